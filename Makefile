@@ -16,6 +16,9 @@ SECONDS ?= 60
 NODES ?=
 KEY ?=
 
+# The environments are installed without bytecode. If Python may not write it, every process compiles all its imports again.
+unexport PYTHONDONTWRITEBYTECODE
+
 PY := $(VENV)/bin/python
 # ARGS="-n 0" runs the tests in one process.
 PYTEST := -m pytest -n auto
