@@ -34,7 +34,8 @@ trap 'rm -rf "$work"' EXIT
 chmod 755 "$work" # for mmdebstrap's user namespace
 stage "$work/replicad"
 kind=build
-git diff --quiet "$commit" HEAD -- packaging/debian/control || kind=build-previous # its dependencies differ
+[ "$(source_paragraph <"$work/replicad/debian/control")" = "$(git show HEAD:packaging/debian/control | source_paragraph)" ] ||
+    kind=build-previous
 root=$(build_root "$release" "$work/replicad/debian" "$kind")
 if [ "$(cat "$out/made-of" 2>/dev/null)" != "$commit $root" ]; then
     command="cd /build/replicad && DEB_BUILD_OPTIONS='${DEB_BUILD_OPTIONS-nocheck}' dpkg-buildpackage --no-sign --build=full && $check"

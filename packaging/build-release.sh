@@ -44,7 +44,7 @@ debsbom generate --sbom-type cdx --root "$work"/image/*.tar --distro-name replic
     --out - >"$dist/$image.cdx.json"
 
 cd "$dist"
-find . -type f ! -name InRelease -printf '%P\0' | sort --zero-terminated | xargs --null sha256sum >SHA256SUMS
+find . -type f ! -name InRelease ! -name SHA256SUMS -printf '%P\0' | sort --zero-terminated | xargs --null sha256sum >SHA256SUMS
 [ -z "${KEY-}" ] || gpg --batch --quiet --local-user "$KEY" --armor --detach-sign SHA256SUMS
 cd "$OLDPWD"
 rm -rf dist

@@ -4,10 +4,15 @@
 
 roots=$PWD/build/roots
 
-# A root has tens of thousands of small files: create it in memory if there is enough space.
-if [ "$(df --output=avail --block-size=1G /dev/shm 2>/dev/null | tail -n 1)" -ge 6 ] 2>/dev/null; then
-    export TMPDIR=/dev/shm
-fi
+# A root has tens of thousands of small files: create it in memory if there is enough space. Not in the machine's own /dev/shm:
+# mmdebstrap mounts that inside the root, and an interrupted run deletes its contents with the root.
+mmdebstrap() {
+    if [ "$(df --output=avail --block-size=1G /dev/shm | tail -n 1)" -ge 6 ] && unshare --mount true 2>/dev/null; then
+        TMPDIR=/dev/shm unshare --mount sh -ec 'mount -t tmpfs tmpfs /dev/shm; exec mmdebstrap "$@"' sh "$@"
+    else
+        command mmdebstrap "$@"
+    fi
+}
 
 debian_tools() {
     local packages=(mmdebstrap)
@@ -40,9 +45,14 @@ keep_root() {
     echo "$root"
 }
 
+# Print the paragraph of debian/control that has the build dependencies.
+source_paragraph() {
+    sed -n '1,/^$/p'
+}
+
 # build_root RELEASE DEBIAN NAME: a root with lintian and the build dependencies of DEBIAN/control.
 build_root() {
-    keep_root tar "$1" "$3" "$(cat "$2/control")" --variant=buildd --include=lintian \
+    keep_root tar "$1" "$3" "$(source_paragraph <"$2/control")" --variant=buildd --include=lintian \
         --customize-hook='mkdir -p "$1/tmp/replicad/debian"' \
         --customize-hook="sync-in $2 /tmp/replicad/debian" \
         --customize-hook='chroot "$1" apt-get build-dep --yes --quiet --no-install-recommends /tmp/replicad' \
