@@ -26,7 +26,7 @@ x-environment: &environment
   REPLICAD_KEY: /etc/replicad/operator.key
 
 services:
-  setup:                                        # creates keys, certificates and configurations, and ends
+  setup:                                        # creates keys, certificates, configurations and the log
     image: replicad
     pull_policy: never
     build:
@@ -45,7 +45,7 @@ services:
       - worker1-data:/data/worker1
       - worker2-data:/data/worker2
 
-  master:
+  master:                                       # the first master; later, the nodes elect any of the three
     <<: *node
     environment: {<<: *environment, MACHINE_ID: master, PORT: 50052}
     ports: ["127.0.0.1:50052:50052"]

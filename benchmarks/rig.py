@@ -7,7 +7,7 @@ import shutil
 import signal
 import socket
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -82,7 +82,7 @@ class Rig:
 
 
 @contextmanager
-def own_rig(parent: Path, *, tls: bool = False) -> Iterator[Rig]:
+def own_rig(parent: Path, *, tls: bool = False, settings: Mapping[str, object] | None = None) -> Iterator[Rig]:
     """Run a new cluster in a temporary directory below ``parent``, which is removed even after a signal.
 
     Starting and stopping nodes blocks the event loop, so that nothing else is measured and no node starts during a
@@ -97,7 +97,7 @@ def own_rig(parent: Path, *, tls: bool = False) -> Iterator[Rig]:
         mutual_ports = ports[NODES:] if tls else []
         with (
             _signals_interrupt(),
-            DevCluster(create(folder, ports=ports[:NODES], mutual_ports=mutual_ports)) as cluster,
+            DevCluster(create(folder, ports=ports[:NODES], mutual_ports=mutual_ports, settings=settings)) as cluster,
         ):
             cluster.start()
             addresses = tuple(node.address for node in cluster.nodes)

@@ -98,6 +98,14 @@ class FolderInUseError(DataFolderError):
     """Another process uses the data directory."""
 
 
+class ExcludedError(OperatorError):
+    """The cluster has removed this node, or has another instance of it. ``event`` names the log event."""
+
+    def __init__(self, event: str, text: str) -> None:
+        super().__init__(text)
+        self.event = event
+
+
 class BusyError(OperatorError):
     """The data directory or the listen address is in use, or not available yet."""
 
@@ -150,9 +158,7 @@ class ForgottenError(DamagedError):
     """The record of the node's promises and acknowledgements is lost, so its vote could contradict an earlier one."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(
-            f"{text}; set the node up again with an empty data directory, and without a vote until it is in sync"
-        )
+        super().__init__(f"{text}; start the node with an empty data directory: it gets the log from the other nodes")
 
 
 class DuplicateIdError(StorageError):

@@ -80,6 +80,11 @@ def daemon_page() -> str:
         " workers; a post is answered when as many nodes as it asks for have it on disk. Clients use replicad-cli(1)."
     )
     page.prose(
+        "A new cluster needs `replicad-cli init` once, on the node with `role: master`. With three or more voters, the"
+        " nodes elect a new master if the old one fails. Never start a node from a snapshot or an older copy of its"
+        " data directory: acknowledged records can be lost. An empty data directory is safe."
+    )
+    page.prose(
         "`replicad dev` runs a whole cluster on this machine, for trying it out; `replicad dev --help` tells more."
     )
     page.section("OPTIONS")
@@ -91,7 +96,10 @@ def daemon_page() -> str:
     page.section("SIGNALS")
     page.tagged(
         bold("SIGTERM, SIGINT"),
-        text("Refuse new posts, finish pending ones, and exit with 0 within 10 s."),
+        text(
+            "Refuse new posts, finish pending ones, and exit with 0 within 10 s. With automatic failover, a master"
+            " first hands over to another node."
+        ),
     )
     page.tagged(
         bold("SIGHUP"),
@@ -102,9 +110,9 @@ def daemon_page() -> str:
     )
     page.section("UNDER SYSTEMD")
     page.prose(
-        "`systemctl start` returns when the node is ready: a worker when it listens, the master when it reaches a"
-        " majority of the nodes. Until then, `systemctl status` shows what the node waits for. `systemctl start"
-        " --no-block` does not wait."
+        "`systemctl start` returns when the node follows a master or is the master, and at the latest 3 s after it"
+        " listens. `systemctl status` shows what the node waits for. `replicad-cli status` exits with 0 when the"
+        " cluster accepts posts."
     )
     page.prose(
         "The watchdog restarts a node whose event loop or disk hangs. After a failed start, `systemctl status` shows"
@@ -119,6 +127,7 @@ def daemon_page() -> str:
     page.tagged(italic("/var/lib/replicad"), text("The data directory of the packaged configuration."))
     retried = {ExitCode.TRY_AGAIN: "the address or the data directory is in use; systemd tries again"}
     exit_status(page, dict(sorted(({code: EXIT_CODES[code] for code in DAEMON_EXIT_CODES} | retried).items())))
+    page.prose("A node also exits with 3 if it was removed from the cluster, or if another instance of it runs.")
     page.section("EVENTS")
     page.prose(
         "The log has one line for each event. Events marked with * can repeat often. The log has the first 10 with the"
@@ -169,7 +178,10 @@ def config_page() -> str:
     for name in ("PORT", "MACHINE_ID", "AUTH_TOKEN", "CREDENTIALS_DIRECTORY"):
         page.tagged(bold(name), text(ENVIRONMENT[name]))
     page.section("EXAMPLES")
-    page.prose("A cluster of one node. More examples are in /usr/share/doc/replicad/examples.")
+    page.prose(
+        "A cluster of one node; run `replicad-cli init` before its first start. More examples are in"
+        " /usr/share/doc/replicad/examples."
+    )
     page.literal(
         "cluster: example\nnode: node-1\nrole: master\nlisten: 127.0.0.1:50052\ndata_dir: /var/lib/replicad\n"
         "key: /etc/replicad/node.key\nnodes:\n  - name: node-1\n    address: 127.0.0.1:50052\n"

@@ -27,7 +27,9 @@ class TourError(Exception):
 def tour(cluster: DevCluster) -> None:
     """Show and run each command. Raises TourError if one fails."""
     folder = _short(cluster.layout.folder)
-    worker, last = cluster.nodes[1:3]
+    from replicad.dev.status import status_of  # noqa: PLC0415 - the cluster's start configures gRPC first
+
+    master, worker, *_ = sorted(cluster.nodes, key=lambda node: status_of(cluster.layout, node).role != "master")
     steps = {
         "Post a message. It is acknowledged when a majority of the nodes has it on disk.": [
             'replicad-cli post "hello, log"',
@@ -35,16 +37,16 @@ def tour(cluster: DevCluster) -> None:
         f"Read it from {worker.name}. All nodes have the same log.": [
             f"replicad-cli list --address {worker.address} --from 1 --min-offset 1 --limit 1",
         ],
-        f"Kill {last.name}. The other two nodes are a majority, so the cluster still accepts messages.": [
-            f"kill -9 $(cat {folder}/{last.name}/pid)",
-            f'replicad-cli post "{last.name} is down"',
+        f"Kill the master, {master.name}. The other two nodes elect a new master, which accepts messages.": [
+            f"kill -9 $(cat {folder}/{master.name}/pid)",
+            f'replicad-cli post "{master.name} is down"',
         ],
-        f"Verify the signed log on the disk of {last.name}. This needs no running node.": [
-            f"replicad-cli verify --config {folder}/{last.name}/replicad.yaml",
+        f"Verify the signed log on the disk of {master.name}. This needs no running node.": [
+            f"replicad-cli verify --config {folder}/{master.name}/replicad.yaml",
         ],
-        f"Start {last.name} again. It catches up by itself; -w all waits until every node has the message.": [
-            f"replicad dev start {last.name} --dir {folder}",
-            f'replicad-cli post -w all "{last.name} is back"',
+        f"Start {master.name} again. It catches up by itself; -w all waits until every node has the message.": [
+            f"replicad dev start {master.name} --dir {folder}",
+            f'replicad-cli post -w all "{master.name} is back"',
         ],
     }
     path = f"{sysconfig.get_path('scripts')}{os.pathsep}{os.environ.get('PATH', os.defpath)}"

@@ -26,6 +26,7 @@ ansible:
       callback_result_format: yaml
       interpreter_python: /usr/bin/python3
       forks: 6
+      internal_poll_interval: 0.01 # with the default of 1 ms, a waiting controller takes processor time from the hosts
       host_key_checking: false
     connection:
       pipelining: true

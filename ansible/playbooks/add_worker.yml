@@ -1,6 +1,7 @@
 ---
 # Add a worker: ansible-playbook replicad.cluster.add_worker -e worker=log-4, a host in the inventory's group workers.
-# The node gets a vote only after it has caught up, so posts never wait for an empty node. If a run fails, run it again.
+# The node gets a vote only after it has caught up, so the majority does not grow while it copies the log. If a run
+# fails, run it again.
 - name: Check which hosts are reachable
   ansible.builtin.import_playbook: parts/reach.yml
 
@@ -37,7 +38,7 @@
       vars:
         replicad_keys_keep: join_keep
 
-- name: Open the other nodes' firewalls to the new node
+- name: Find the addresses for the new node's firewall
   hosts: "replicad:!{{ worker | default('none') }}"
   any_errors_fatal: true
   gather_facts: false
@@ -48,59 +49,26 @@
         name: replicad.cluster.replicad
         tasks_from: sources
 
-    - name: Update the firewall
-      ansible.builtin.include_role:
-        name: replicad.cluster.replicad
-        tasks_from: firewall
+# Before the node starts: one that has a log stops if the others do not know it.
+- name: Add the new node to the other nodes' configurations, without a vote
+  ansible.builtin.import_playbook: parts/rolling.yml
+  vars:
+    replicad_roll_pattern: "workers:master:!{{ worker | default('none') }}"
 
-- name: Deploy the new node without a vote
+- name: Deploy the new node and wait until it has caught up
   hosts: "{{ worker | default('none') }}"
   any_errors_fatal: true
   gather_facts: false
   become: true
   roles:
     - role: replicad.cluster.replicad_worker
-
-- name: Add the new node to the master's configuration
-  hosts: master
-  any_errors_fatal: true
-  gather_facts: false
-  become: true
   tasks:
-    - name: Make the inventory's master the leader
-      ansible.builtin.include_role:
-        name: replicad.cluster.replicad
-        tasks_from: lead
-
-    - name: Apply the change to the master
-      ansible.builtin.include_role:
-        name: replicad.cluster.replicad
-        tasks_from: roll
-
-- name: Give the new node a vote
-  hosts: "{{ worker | default('none') }}"
-  any_errors_fatal: true
-  gather_facts: false
-  become: true
-  tasks:
-    - name: Wait until the new node has caught up, then record its vote
+    - name: Give the new node a vote
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
         tasks_from: join_vote
 
-# The master counts the votes, so it gets the new configuration first.
-- name: Apply the vote to the master
-  hosts: master
-  any_errors_fatal: true
-  gather_facts: false
-  become: true
-  tasks:
-    - name: Apply the change to the master
-      ansible.builtin.include_role:
-        name: replicad.cluster.replicad
-        tasks_from: roll
-
-- name: Apply the change to the workers
+- name: Apply the vote to all nodes
   ansible.builtin.import_playbook: parts/rolling.yml
 
 - name: Check that the cluster replicates

@@ -20,11 +20,15 @@
         name: replicad.cluster.replicad
         tasks_from: preflight
 
+# The master's list of voters is the one in force. So one node gets the shorter list first and leads while the others
+# restart: with the old list, a lost worker and a restarting one could be too many.
 - name: Remove the worker from the master's configuration
   hosts: master
   any_errors_fatal: false # the worker's host may be down
   gather_facts: false
   become: true
+  vars:
+    replicad_roll_leads: true
   tasks:
     - name: Make the inventory's master the leader
       ansible.builtin.include_role:
@@ -58,7 +62,7 @@
 - name: Apply the change to the workers
   ansible.builtin.import_playbook: parts/rolling.yml
   vars:
-    replicad_roll_workers: "workers:!{{ worker }}"
+    replicad_roll_pattern: "workers:!{{ worker }}"
 
 - name: Check that the cluster replicates
   ansible.builtin.import_playbook: parts/prove.yml

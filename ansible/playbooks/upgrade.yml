@@ -1,5 +1,5 @@
 ---
-# Upgrade one node at a time, the master last, while the cluster takes posts. The packages come from replicad_deb_dir or
+# Upgrade one node at a time while the cluster takes posts. The packages come from replicad_deb_dir or
 # apt, as in replicad.cluster.deploy. If a run fails, run it again.
 - name: Check all nodes before any change
   hosts: replicad

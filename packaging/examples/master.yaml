@@ -3,7 +3,8 @@
 #
 #   replicad-cli keys generate node-1 --out /etc/replicad/node.key     # prints the line for every node's nodes
 #   replicad --config /etc/replicad.yaml --check-config
-#   systemctl start replicad     # comes back when a majority of the nodes is there; start the workers first
+#   sudo -u replicad replicad-cli init     # once, for a new cluster
+#   systemctl start replicad     # the first epoch begins when all voters are running
 
 cluster: example
 node: node-1
@@ -24,6 +25,5 @@ nodes:
     address: 127.0.0.1:50054
     public_key: node-3+00000000+PUT-THE-LINE-OF-NODE-3-HERE
 
-# With fewer nodes reachable than a majority, refuse posts before anything is appended: a post that is taken then has a
-# good chance to reach a majority, too. The default, 1, takes posts with w=1 while all workers are away.
+# Refuse posts while fewer voters than a majority are reachable, also with failover: manual or fewer than three voters.
 min_nodes: majority

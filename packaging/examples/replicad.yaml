@@ -18,8 +18,8 @@ cluster: example
 # This node's name, one of those under nodes. MACHINE_ID overrides it.
 node: node-1
 
-# The role at the node's first start: master (one node of the cluster; accepts posts) or worker (replicates the log,
-# serves reads). Later, replicad-cli switchover and promote change it.
+# master on the one node that begins the log of a new cluster (replicad-cli init), worker on the others. Later, elections,
+# replicad-cli switchover and promote decide which node is the master.
 role: master
 
 # HOST:PORT to listen on. PORT overrides the port. Without tls (see below) it must be a loopback address. Write an IPv6
@@ -44,7 +44,9 @@ key: /etc/replicad/node.key
 #   former_keys
 #   - public_key  the line of that key
 #     until       the key's signatures are valid up to this offset; 0: none is. Without it, the node may still use the key
-# For a node that is new, until it is in sync, and for one that is about to leave:
+# Optional:
+#   priority    0 to 100. An election prefers the node with the highest priority among those that are in sync. A node
+#               with 0 votes, but becomes the master only by an operator's command. Default: 1
 #   voter       false: the node replicates the log and serves reads, but does not count for quorums and write concerns.
 #               Default: true
 # Never delete the key of a node that was master before. Without it, the log cannot be verified, and new nodes cannot
@@ -81,8 +83,8 @@ write_concern:
 min_nodes: 1
 
 # What happens if the master fails. automatic: the other nodes elect a new one, which needs three voters or more. manual: an
-# operator runs `replicad-cli promote`. Default: manual.
-failover: manual
+# operator runs `replicad-cli promote`. Default: automatic.
+failover: automatic
 
 # The file with the principals that may call: names, roles, hashes of tokens; mode 0640. Create it with:
 # replicad-cli tokens create NAME --role ROLE --file FILE. A reload reads it again. Without it and without AUTH_TOKEN, a
@@ -129,8 +131,8 @@ timeouts:
   # Interval between heartbeats of an idle master. Default: 250ms.
   heartbeat: 250ms
   # With automatic failover, the nodes elect a new master if they have not heard from the old one for this time. At least
-  # four heartbeats, and less than unhealthy. Default: 1.5s.
-  election: 1.5s
+  # four heartbeats; the default rises to that. A value above the default must not exceed unhealthy. Default: 1.5s.
+  failover: 1.5s
   # A node is SUSPECTED after this time without a message from it. Default: 2s.
   suspect: 2s
   # A node is UNHEALTHY after this time without a message from it, and the master connects to it again. On a slow link,

@@ -15,10 +15,10 @@ from replicad.cli.errors import Failure
 from replicad.cli.options import Session
 from replicad.cli.output import Output, escape_text
 from replicad.cli.status import show_rows
-from replicad.cli.survey import Row, survey
+from replicad.cli.survey import Row, open_master, survey
 from replicad.client import AsyncClient, Leading
 from replicad.errors import ExitCode
-from replicad.log.voters import election_quorum
+from replicad.log.voters import commit_quorum
 
 SURVEY_TIMEOUT_S = 2.0  # for each node
 
@@ -70,28 +70,36 @@ def execute(
     run(work())
 
 
-def open_master(rows: Sequence[Row]) -> Row | None:
-    """Return the master that accepts posts. If two nodes claim to be it, the one with the higher epoch is."""
-    masters = [(row.own.epoch, row) for row in rows if row.own and row.takes_posts]
-    return max(masters, key=lambda each: each[0], default=(0, None))[1]
-
-
 def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = False) -> Plan:
     """Return the plan to make ``name`` the master. Raises Failure if that is not possible now, or not needed."""
     row, master = _row(rows, name), open_master(rows)
     if row.own is None:
         raise _failure(f"{name} does not answer at {row.address}: {row.error}", "start it, or promote another node")
-    if row is master:
-        return Plan(name, None, f"{name} is already the master and accepts posts; nothing to do")
-    if master is not None:
+    voters = [each for each in rows if each.voter]
+    sizes = {each.name: each.own.size for each in voters if each.own is not None and not each.partial}
+    partial = [each.name for each in voters if each.own is not None and each.partial]
+    missing = [each.name for each in voters if each.own is None]
+    needed = commit_quorum(len(voters))
+    if master is not None and not master.takes_posts:
+        remedy = "replicad-cli switchover" + ("" if row is master else f" --to {name}")
+        raise _failure(f"{master.name} is the master and read-only; promote is for a failed master", remedy)
+    if master is not None and row is not master:
         remedy = f"replicad-cli switchover --to {name}"
         raise _failure(f"{master.name} is the master and accepts posts; promote is for a failed master", remedy)
-    voters = [each for each in rows if each.seen is not None and each.seen.voter]
-    sizes = {each.name: each.own.size for each in voters if each.own is not None}
-    missing = [each.name for each in voters if each.own is None]
+    if row is master and not (accept_data_loss and partial and len(sizes) < needed):
+        return Plan(name, None, f"{name} is already the master and accepts posts; nothing to do")
     if accept_data_loss:
         return Plan(name, row.address, _data_loss_text(voters, missing))
-    needed = election_quorum(len(voters))
+    if partial and len(sizes) < needed:
+        raise _failure(
+            f"{name} needs the votes of {needed} of {len(voters)} voters; can vote: {_names(sizes)}; unreachable: "
+            f"{_names(missing)}; partial: {_names(partial)}. A partial node started with an empty disk, and may have "
+            "lost acknowledged records",
+            ("start one of the unreachable nodes; " if missing else "")
+            + "to continue with the records that are left, see --accept-data-loss in replicad-cli promote --help",
+        )
+    if row.partial:
+        raise _failure(f"{name} is partial: it started with an empty disk", f"promote one of {_names(sizes)}")
     if len(sizes) < needed:
         raise _failure(
             f"{name} needs the votes of {needed} of {len(voters)} voters; reachable: {_names(sizes)}; "
@@ -105,12 +113,8 @@ def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = F
         text += f"{name} has {size} records and copies {most - size} more from {max(sizes, key=sizes.__getitem__)}. "
     else:
         text += f"{name} has {size} records; no reachable voter has more. "
-    empty = [each for each, records in sizes.items() if most and not records]
-    if empty:
-        text += (
-            f"Voters without records: {_names(empty)}. If a disk was replaced there, committed records can be lost: "
-            "before you promote a node, set `voter: false` for these voters in every node's config. "
-        )
+    if partial:
+        text += f"Partial voters, which do not count: {_names(partial)}. "
     if missing:
         text += (
             f"Unreachable voters: {_names(missing)}. Committed records are kept. Records that only these voters have "
@@ -152,13 +156,17 @@ def plan_switchover(rows: Sequence[Row], to: str) -> Plan:
     if chosen is master:
         return Plan(to, None, f"{to} is already the master and accepts posts; nothing to do")
     if chosen is None:
-        workers = [each for each in rows if each is not master and each.seen and each.seen.voter]
-        able = [each for each in workers if each.health == "HEALTHY" and not (each.own and each.own.damage)]
+        able = [each for each in rows if each is not master and _can_take_over(each)]
         if not able:
             raise _failure(f"{master.name} has no healthy worker that is a voter", "see replicad-cli status")
-        chosen = min(able, key=lambda each: each.lag or 0)
+        chosen = min(able, key=lambda each: (not each.priority, each.lag or 0, -(each.priority or 0)))
     lag = f"{chosen.lag} records behind" if chosen.lag else "in sync"
     return Plan(chosen.name, master.address, f"switchover from {master.name} to {chosen.name}, which is {lag}")
+
+
+def _can_take_over(row: Row) -> bool:
+    unfit = row.own is not None and (bool(row.own.damage) or row.own.state == "read-only")
+    return row.voter and row.health == "HEALTHY" and not row.partial and not unfit
 
 
 def _row(rows: Sequence[Row], name: str) -> Row:

@@ -42,6 +42,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "status": ("status", "Show the state of all nodes."),
     "switchover": ("switchover", "Move the master role to another node without data loss."),
     "promote": ("promote", "Make a node the master after the master has failed."),
+    "init": ("init", "Allow a node to begin the log of a new cluster."),
     "verify": ("verify", "Verify a data directory or a backup offline."),
     "backup": ("backup", "Back up a node's log to a file while the node runs."),
     "restore": ("restore", "Restore a node's log from a backup, after all nodes of a cluster were lost."),

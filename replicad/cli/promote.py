@@ -43,11 +43,14 @@ Examples:
 def command(session: Session, *, node: str, dry_run: bool, accept_data_loss: bool, yes: bool, timeout_s: float) -> None:
     """Make a node the master after the master has failed.
 
+    You need this command with failover: manual, or if no node can be elected; replicad-cli status shows why.
+
     NODE asks the other voters for their votes and copies the records that it lacks from them. Committed records are not
     lost. When the old master returns, it becomes a worker. While the master still runs, use replicad-cli switchover.
 
-    Use --accept-data-loss only if most voters are lost for good. First remove them from the config of every remaining
-    node. The command shows which offsets are at risk and asks for confirmation. The log records the decision.
+    Use --accept-data-loss only if most voters are lost for good or have lost their disks. First remove the lost voters
+    from the config of every remaining node. The command shows which offsets are at risk and asks for confirmation. The
+    log records the decision.
     """
 
     async def act(client: AsyncClient, plan: Plan, address: str) -> Leading:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+import socket
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import click
@@ -10,48 +13,64 @@ from replicad.cli.errors import Failure
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output, confirm, count_text
 from replicad.config.file import load_config
+from replicad.config.model import Config
+from replicad.config.values import split_address
 from replicad.errors import DamagedError, ExitCode
 from replicad.node.missing_keys import missing_keys
 from replicad.security.keyring import keyring_of
 
 _WARNING = """\
 Restore only after the loss of all nodes. Every node of the cluster must be stopped, and must get the same file.
-If you restore one node of a running cluster, it loses records that it has acknowledged since the backup, and the
-cluster can lose them too. To replace a single node, start it with an empty data directory, and set `voter: false` for
-it in every node's config until it is in sync."""
+Records that are newer than the backup are lost. To replace a single node, start it with an empty data directory."""
+_CONNECT_S = 2.0  # a node that accepts no connection in this time counts as stopped
+
+
+def _parse_log_id(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    if not re.fullmatch(r"[0-7][0-9a-fA-F]{15}", text) or not int(text, 16):
+        raise click.BadParameter("give the 16 hex digits that the first restore printed", context, parameter)
+    return int(text, 16)
 
 
 @click.command(
     "restore",
     epilog=epilog(
         """\
-JSON fields: data_dir, cluster, node, size, commit_size, last_epoch, root.
+JSON fields: data_dir, cluster, node, size, commit_size, last_epoch, root,
+  log_id.
 Exit code 10: verification failed, or the backup is damaged or incomplete; 3:
   the file is not a backup, or belongs to another cluster, or the data
-  directory is in use or not empty; 11: disk error or full disk.""",
+  directory is in use or not empty, or a node runs; 11: disk error or full
+  disk.""",
         """\
 Examples:
-  # On every node, while all nodes are stopped
+  # On the first node, while all nodes are stopped
   replicad-cli restore prod-node-2-20261125T031500Z.backup
 
-  # In a script, without a question
-  replicad-cli restore n1.backup --config n1.yaml --yes""",
+  # On each other node, with the log id that the first restore printed
+  replicad-cli restore log.backup --log-id 5f3a9c0e71d2b846 --yes""",
     ),
 )
 @click.argument("backup", metavar="FILE", type=FilePath())
 @config_option("Config of the node to restore; its data_dir must be missing or empty.")
+@click.option(
+    "--log-id", metavar="HEX", callback=_parse_log_id, help="The log id that the restore on the first node printed."
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @output_option
 @click.pass_obj
-def command(session: Session, *, backup: Path, config_file: Path, yes: bool) -> None:
+def command(session: Session, *, backup: Path, config_file: Path, log_id: int | None, yes: bool) -> None:
     """Restore a node's log from a backup, after all nodes of a cluster were lost.
 
-    Stop all nodes. Restore the same file on every node. Then start the workers, and the master last. Records that are
-    newer than the backup are lost; new records reuse their offsets.
+    Stop all nodes. Restore the same file on every node. The first restore prints a new log id; pass it to the others
+    with --log-id. Then start all nodes. Records that are newer than the backup are lost; new records reuse their
+    offsets.
 
     The file is verified first. An existing log is never overwritten: move it to another directory before you restore.
     """
-    from replicad.storage.restore import restore  # noqa: PLC0415 - slow to import
+    from replicad.storage.bootstrap import new_log_id  # noqa: PLC0415
+    from replicad.storage.restore import check_source, restore  # noqa: PLC0415 - slow to import
     from replicad.wire.records import decode_records  # noqa: PLC0415
 
     output = Output(session)
@@ -59,13 +78,18 @@ def command(session: Session, *, backup: Path, config_file: Path, yes: bool) -> 
     if not yes:
         confirm(f"{_WARNING}\nRestore this node of cluster {config.cluster}?", config.cluster)
     data_dir = Path(config.data_dir)
+    is_first, log_id = log_id is None, log_id or new_log_id()
     with output.busy(f"restoring {data_dir} ..."):
         try:
+            check_source(backup, config.cluster)
+            _require_stopped(config)
             report = restore(
                 backup,
                 data_dir,
                 cluster=config.cluster,
                 node=config.node,
+                log_id=log_id,
+                leads=config.role == "master",
                 keyring=keyring_of(config),
                 decode_records=decode_records,
             )
@@ -82,9 +106,10 @@ def command(session: Session, *, backup: Path, config_file: Path, yes: bool) -> 
             remedy="; ".join(each.remedy for each in missing_keys(config, backup)) or "use another backup",
             facts={"offset": report.fault.offset},
         )
+    advice = f"; restore the other nodes with --log-id {log_id:016x}" if is_first and len(config.nodes) > 1 else ""
     output.show_completed(
         f"{data_dir}: node {config.node} of cluster {report.cluster} has "
-        f"{count_text(report.records, 'record')}, epoch {report.last_epoch}, root {report.root.hex()}",
+        f"{count_text(report.records, 'record')}, epoch {report.last_epoch}, root {report.root.hex()}{advice}",
         {
             "data_dir": str(data_dir),
             "cluster": report.cluster,
@@ -93,5 +118,28 @@ def command(session: Session, *, backup: Path, config_file: Path, yes: bool) -> 
             "commit_size": report.commit_size,
             "last_epoch": report.last_epoch,
             "root": report.root.hex(),
+            "log_id": f"{log_id:016x}",
         },
     )
+
+
+def _require_stopped(config: Config) -> None:
+    """Raise Failure if an address of a configured node accepts a connection. This needs no credentials."""
+    names = {address: node.name for node in config.nodes for address in (node.address, node.mutual_address) if address}
+    with ThreadPoolExecutor(len(names)) as pool:
+        for address, answers in zip(names, pool.map(_answers, names), strict=True):
+            if answers:
+                raise Failure(
+                    f"Nothing was restored: {names[address]} answers at {address}",
+                    exit_code=ExitCode.CONFIG,
+                    remedy="stop all nodes first; to replace a single node, start it with an empty data directory; "
+                    "for a test cluster, change all addresses under nodes",
+                )
+
+
+def _answers(address: str) -> bool:
+    try:
+        socket.create_connection(split_address(address) or (address, 0), timeout=_CONNECT_S).close()
+    except OSError:
+        return False
+    return True

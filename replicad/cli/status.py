@@ -11,7 +11,7 @@ from replicad.cli.connect import make_client, node_addresses, run
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output, columns_text, count_text, escape_text
-from replicad.cli.survey import SHORT_ROOT, Row, survey
+from replicad.cli.survey import SHORT_ROOT, Row, open_master, survey
 from replicad.client import Status
 from replicad.errors import ExitCode
 
@@ -29,14 +29,16 @@ SIZE, COMMITTED: number of records on the node, and how many of them a
   majority has on disk, as far as the node knows.
 LAG: number of records that the node lacks.
 ROOT: hash of the whole log; nodes of equal SIZE must have the same ROOT.
-HEALTH: as the master reports it. If the master cannot reach a majority, it
-  still accepts posts, but they time out at the default write concern.
+HEALTH: as the master reports it.
+The last line shows whether another node can take over, and how many more
+  nodes may fail.
 Exit code 0: a master accepts posts; 12: nodes answer, but the cluster
   accepts no posts; 7: no node answers.
 JSON fields, one object per node: cluster, node, address, reachable, error,
   role, state, epoch, size, commit_size, lag, root (hex), rss_bytes, health,
   voter, version, uptime_ms, master, commit_quorum, certificate_expires_ms,
-  damage, missing_keys, quarantined (records), scrubbed_ms, detail, note;
+  damage, missing_keys, quarantined (records), scrubbed_ms, detail, note,
+  failover, spare, changes, heard_ms, log_id, priority, partial, links_down;
   null if unknown.""",
         """\
 Examples:
@@ -66,9 +68,62 @@ def command(session: Session, timeout_s: float) -> None:
 
     rows = run(ask())
     show_rows(rows, output)
+    if not output.json:
+        output.write(f"failover: {escape_text(failover_text(rows))}\n")
     output.flush()
     if not any(row.takes_posts for row in rows):
         raise no_posts(rows)
+
+
+def failover_text(rows: Sequence[Row]) -> str:
+    """Return whether another node takes over if the master fails, and how many more nodes may fail."""
+    voters, master = [row for row in rows if row.voter], open_master(rows)
+    if len(voters) < 3:
+        add = "a third voter" if len(voters) == 2 else "two voters"
+        return f"manual, {count_text(len(voters), 'voter')}: posts stop if one fails, no node can take over; add {add}"
+    if not any(row.own and row.own.failover == "automatic" for row in voters):
+        return "manual: if the master fails, run replicad-cli promote NODE"
+    if master is None or master.own is None:
+        return "NONE, no master accepts posts"
+    return _tolerance_text(master.own, [row for row in voters if row is not master])
+
+
+def _tolerance_text(master: Status, workers: Sequence[Row]) -> str:
+    spare = master.spare
+    if spare is None:
+        return f"unknown, the master {master.node} runs release {master.version}"
+    ready = [row for row in workers if row.seen and row.seen.ready]
+    if spare <= 0:
+        causes = "".join(f", {row.name} is {_unready(row)}" for row in workers if row not in ready)
+        return f"NONE{causes}: {'there is no majority' if spare else 'posts stop if one more node fails'}"
+    obstacles = [_obstacle(row, ready, master.commit_quorum) for row in ready]
+    if all(obstacles):
+        return f"NONE, no node can take over: {'; '.join(dict.fromkeys(obstacles))}"
+    return f"automatic, {'one more node' if spare == 1 else f'{spare} more nodes'} may fail"
+
+
+def _unready(row: Row) -> str:
+    """Return why the master does not count on a worker."""
+    if row.own is None:
+        return "unreachable"
+    if row.partial:
+        return "partial"
+    if row.own.damage:
+        return "damaged"
+    return "read-only" if row.own.state == "read-only" else "not following the master"
+
+
+def _obstacle(row: Row, ready: Sequence[Row], quorum: int) -> str:
+    """Return why the ``ready`` workers cannot elect this one of them; "" if they can."""
+    if row.priority == 0:
+        return f"{row.name} has priority 0"
+    if row.own and row.own.failover == "manual":
+        return f"{row.name} has failover: manual"
+    cut = [each.name for each in ready if each.name in row.links_down]
+    old = [each.name for each in ready if each.own and not each.own.failover]
+    if row.name not in old and len(ready) - len({*cut, *old}) >= quorum:
+        return ""
+    return f"{row.name} has no connection to {', '.join(cut)}" if cut else f"upgrade {', '.join(old)}"
 
 
 def no_posts(rows: Sequence[Row]) -> Failure:
@@ -81,12 +136,17 @@ def no_posts(rows: Sequence[Row]) -> Failure:
         why = f"the master {master.node} is {master.state}: {master.detail}"
         remedy = f"start {silent}" if silent else f"wait; if the state does not change, check the log of {master.node}"
         if master.state == "read-only":
-            remedy = f"free disk space on {master.node}; it then accepts posts again automatically"
-    elif known:
-        why = f"the master {known} does not answer"
-        remedy = f"start {known}; if it is lost, promote another node: replicad-cli promote NODE"
+            remedy = f"free disk space on {master.node}, or move the master: replicad-cli switchover"
     else:
-        why, remedy = "no node is the master", "replicad-cli promote NODE"
+        # The node with the most records knows best what is missing; in a new cluster, any node does.
+        best = max(own, key=lambda each: each.size)
+        why = f"the master {known} does not answer" if known else f"no node is the master; {best.node}: {best.detail}"
+        if any(each.failover == "automatic" for each in own) or not best.size:
+            remedy = f"start {silent}" if silent else "wait a few seconds; then follow the notes of the nodes"
+        elif silent:
+            remedy = f"start {silent}; if the master is lost, promote another node: replicad-cli promote NODE"
+        else:
+            remedy = "replicad-cli promote NODE"
     return Failure(f"the cluster accepts no posts: {why}", exit_code=ExitCode.NO_POSTS, remedy=remedy)
 
 
@@ -156,7 +216,7 @@ def _cells(row: Row) -> tuple[str, ...]:
 #: JSON fields that a node reports itself, null if it does not answer.
 _OWN_FIELDS = (
     *("cluster", "state", "epoch", "size", "commit_size", "rss_bytes", "version", "uptime_ms", "master"),
-    *("commit_quorum", "damage", "missing_keys", "quarantined", "detail"),
+    *("commit_quorum", "damage", "missing_keys", "quarantined", "detail", "spare", "changes", "heard_ms"),
 )
 
 
@@ -173,8 +233,13 @@ def _fields(row: Row) -> dict[str, object]:
         "root": own.root.hex() if own else None,
         "certificate_expires_ms": own_fields["certificate_expires_ms"] or None,
         "scrubbed_ms": own_fields["scrubbed_ms"] or None,
+        "failover": (own.failover or "manual") if own else None,
+        "log_id": own_fields["log_id"] or None,
         "lag": row.lag,
         "health": row.health,
         "voter": seen.voter if seen else None,
+        "priority": row.priority,
+        "partial": row.partial,
+        "links_down": row.links_down if own else None,
         "note": row.note,
     }

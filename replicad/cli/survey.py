@@ -34,6 +34,25 @@ class Row:
     seen: NodeStatus | None  # as the master reports it; without a master, as another node does
     seen_by_master: bool
     lag: int | None  # records; None if unknown
+    links_down: tuple[str, ...] = ()  # nodes that answer, and to which this node has no connection
+
+    @property
+    def voter(self) -> bool:
+        return self.seen is not None and self.seen.voter
+
+    @property
+    def priority(self) -> int | None:
+        return self._entry.priority if self._entry else None
+
+    @property
+    def partial(self) -> bool | None:
+        """Whether the node started with an empty disk and does not count yet; None if unknown."""
+        return self._entry.partial if self._entry and (self.own or self.seen_by_master) else None
+
+    @property
+    def _entry(self) -> NodeStatus | None:
+        """The node as it reports itself; if it does not answer, as another node does."""
+        return next((node for node in (self.own.nodes if self.own else ()) if node.name == self.name), self.seen)
 
     @property
     def takes_posts(self) -> bool:
@@ -63,8 +82,20 @@ class Row:
             quarantined = f"{records} in quarantine; on {self.name}'s host, run: replicad-cli quarantine list"
         # The master repeats a node's own reason for a refusal.
         reported = "" if seen in own else f"the master reports: {seen}"
-        remarks = (self.error, damage, missing_keys, quarantined, vote, own, reported, certificate)
+        partial = "partial: does not count until it is in sync" if self.partial else ""
+        links = f"no connection to {', '.join(self.links_down)}" if self.links_down else ""
+        remarks = (self.error, damage, missing_keys, quarantined, vote, partial, links, own, reported, certificate)
         return "; ".join(filter(None, remarks))
+
+
+def open_master(rows: Iterable[Row]) -> Row | None:
+    """Return the master that has opened its epoch, even if its disk is full. Of two, the one with the higher epoch."""
+    masters = [
+        (row.own.epoch, row)
+        for row in rows
+        if row.own and row.own.role == "master" and row.own.state in ("open", "read-only")
+    ]
+    return max(masters, key=lambda each: each[0], default=(0, None))[1]
 
 
 def certificate_note(expires_ms: int, *, now_s: float) -> str:
@@ -127,7 +158,10 @@ def rows_of(by_address: Mapping[str, Answer]) -> list[Row]:
                 error=failed.message if answer is None and isinstance(failed, ServiceError) else "",
                 seen=node,
                 seen_by_master=bool(masters),
-                lag=node.lag if masters and node.health != "unknown" else None,  # a candidate does not know the lag
+                lag=node.lag if masters and node.health != "unknown" else None,  # "unknown": release 0.2
+                links_down=tuple(each.name for each in answer.nodes if each.link_down and each.name in own)
+                if answer
+                else (),
             )
         )
     known = {node.address for node in reporter.nodes}

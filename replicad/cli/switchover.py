@@ -35,7 +35,7 @@ def command(session: Session, to: str | None, dry_run: bool, timeout_s: float) -
     """Move the master role to another node without data loss.
 
     The master stops accepting posts, waits until the other node has all records, and becomes a worker. Clients of the
-    library wait for less than a second and get no error.
+    library wait for less than a second and get no error. This also works if the master's disk is full.
     """
     if to == "":  # an unset shell variable must not mean "any node"
         raise click.BadParameter("the name is empty; give a node's name, or omit --to", param_hint="'--to'")

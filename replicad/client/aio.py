@@ -403,6 +403,7 @@ class AsyncClient:
         response = await self._reader.ask(STATUS, b"", address=address)
         message = parse_peer(log_pb2.StatusResponse, response)
         same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields if name != "nodes"}
+        same |= {name: None for name in ("spare", "heard_ms") if not message.HasField(name)}
         return Status(**same, nodes=tuple(map(_node_status, message.nodes)))
 
     async def promote(self, address: str, *, accept_data_loss: bool = False, timeout_s: float | None = None) -> Leading:
@@ -457,6 +458,10 @@ def _node_status(node: log_pb2.NodeStatus) -> NodeStatus:
         node.detail,
         keys=tuple(NodeKey(key.key_id, key.until if key.HasField("until") else None) for key in node.keys),
         voter=not node.no_vote,
+        priority=node.priority if node.HasField("priority") else 1,
+        partial=node.partial,
+        link_down=node.link_down,
+        ready=node.ready,
     )
 
 

@@ -52,7 +52,6 @@ class PendingFrame:
         self.sequence = 0  # of the latest attempt
         self.first_sequence = 0  # of the first attempt; 0 before it
         self.sent_at = 0.0  # start of the latest attempt
-        self.written_at = 0.0  # when gRPC had accepted all of it; 0.0 before
         self.tries = 0
         self.lost = False
         self.last_error: ServiceError | None = None

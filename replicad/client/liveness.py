@@ -1,51 +1,52 @@
-"""Find out whether a node that no longer answers posts is still the master.
+"""Find out whether a node that no longer answers posts has been replaced as the master.
 
 Silence alone does not show it: a post that waits for a worker that is down makes the stream silent, too. So the client
-asks all nodes for their status.
+opens a PostStream at the other nodes. Only a master accepts it, and its first response has its epoch.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from contextlib import suppress
 
-from replicad.client.connection import STATUS, Connections
-from replicad.errors import Forbidden, PeerError, ServiceError, Unauthorized
+from replicad.client.connection import POST_STREAM, STATUS, Connections
+from replicad.errors import NotMaster, PeerError, ServiceError
 from replicad.wire.parsing import parse_peer
 from replicad.wire.v1 import log_pb2
 
-SILENCE_S = 1.0  # a majority usually answers in a hundredth of this time
-MAX_PAUSE_S = 8.0  # between two checks; a usual timeout leaves time for one more
-ASK_S = 1.0  # timeout of a status request
-# Without the role reader, the client can't ask. It leaves a silent stream after:
-BLIND_S = 5.0
-BLIND_WRITING_S = 15.0  # while the frame is still being sent: 1 MiB at 70 KB/s
+SILENCE_S = 0.4  # a majority usually answers in a few milliseconds
+ASK_S = 1.0  # for a node's answer
 
 
-class MayNotAsk(Exception):
-    """The client's principal does not have the role reader."""
+async def find_master(connections: Connections, address: str, *, known: tuple[str, ...]) -> tuple[str, int]:
+    """Return the address and the epoch of the master at ``address``. The epoch is 0 if there is none.
 
-
-async def newer_master(connections: Connections, addresses: Iterable[str], silent: str) -> str:
-    """Return the address of a master with a higher epoch than the node at ``silent``, or "" if there is none.
-
-    Raises MayNotAsk.
+    If the node names a master whose address is not among ``known``, return that master.
     """
-    wanted = dict.fromkeys([silent, *addresses])
-    answers = await asyncio.gather(*(_led_epoch(connections, address) for address in wanted))
-    epochs = dict(zip(wanted, answers, strict=True))
-    own = epochs.pop(silent)
-    best = max(epochs, key=lambda address: epochs[address], default=silent)
-    return best if epochs.get(best, 0) > own else ""
+    with suppress(ServiceError, PeerError, TimeoutError):
+        try:
+            return address, await _led_epoch(connections, address)
+        except NotMaster as error:
+            if error.master_address not in ("", *known):
+                return error.master_address, await _led_epoch(connections, error.master_address)
+    return address, 0
+
+
+def epoch_of(greeting: bytes) -> int:
+    """Return the epoch in the first response of a PostStream; 0 from release 0.2. Raises PeerError."""
+    return parse_peer(log_pb2.PostFrameResults, greeting).epoch
 
 
 async def _led_epoch(connections: Connections, address: str) -> int:
-    """Return the epoch that the node leads as the master, or 0 if it leads none or does not answer."""
-    try:
-        data = await connections.to(address).unary(STATUS, b"", timeout_s=ASK_S)
-        status = parse_peer(log_pb2.StatusResponse, data)
-    except (Unauthorized, Forbidden) as exc:
-        raise MayNotAsk from exc
-    except (ServiceError, PeerError):
-        return 0
+    async with asyncio.timeout(ASK_S):
+        connection = await connections.to(address).ready()
+        call = connection.duplex(POST_STREAM)
+        try:
+            epoch = epoch_of(await connections.read(call, address) or b"")
+        finally:
+            call.cancel()
+    if epoch:
+        return epoch
+    # In release 0.2, every node accepts the stream.
+    status = parse_peer(log_pb2.StatusResponse, await connection.unary(STATUS, b"", timeout_s=ASK_S))
     return status.epoch if (status.role, status.state) == ("master", "open") else 0

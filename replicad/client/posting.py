@@ -33,8 +33,8 @@ from replicad.client.batching import WINDOW_BYTES, Lane, Lanes
 from replicad.client.connection import POST_STREAM, Connections, DuplexStream, first_ready
 from replicad.client.frames import BulkFrame, LaneKey, PendingFrame, outcomes_of, timeout_error
 from replicad.client.framing import Content
-from replicad.client.liveness import BLIND_S, BLIND_WRITING_S, MAX_PAUSE_S, SILENCE_S, MayNotAsk, newer_master
-from replicad.client.retry import Route, may_retry, next_delay
+from replicad.client.liveness import SILENCE_S, epoch_of, find_master
+from replicad.client.retry import ELECTION_DELAY_S, MAX_DELAY_S, Route, expects_master, may_retry, next_delay
 from replicad.client.types import Posted
 from replicad.errors import (
     Applied,
@@ -73,6 +73,7 @@ class PostStream:
         self.in_flight: dict[int, PendingFrame] = {}
         self.heard = asyncio.Event()  # set by the first response, or by the end of the stream
         self.heard_at = 0.0  # by the loop's clock
+        self.epoch = 0  # of the master; 0 if it is not known
         self.left = False  # nothing more is sent on it, but it may still have answers
         self.over = False
         self.unanswered_bytes = 0  # of the largest frame whose timeout ended without an answer
@@ -201,36 +202,30 @@ class Poster:
             return None
         self._last_error = None
         self._stream = stream
-        self._run(self._watch(stream))
+        for address in self._route.addresses:  # a task for each: a node that hangs must not delay the others
+            if address != stream.address:
+                self._run(self._watch(stream, address))
         return stream
 
-    async def _watch(self, stream: PostStream) -> None:
-        """End a silent stream if another node is the master.
-
-        If the stream still answers other frames, the pause between two checks grows: most likely a post waits for a
-        worker that is down.
-        """
-        pause_s, ask_at = SILENCE_S, 0.0
+    async def _watch(self, stream: PostStream, address: str) -> None:
+        """End the stream if it is silent and the node at ``address`` is a newer master, or names one."""
+        known = (stream.address, *self._route.addresses)
         while not stream.over:
-            await asyncio.sleep(SILENCE_S)
-            if self._silent_s(stream) < SILENCE_S:
-                pause_s, ask_at = SILENCE_S, 0.0
+            if not self._is_silent(stream):
+                await asyncio.sleep(SILENCE_S - self._silent_s(stream))
                 continue
-            now = self._loop.time()
-            if now - stream.heard_at < SILENCE_S:  # it still answers other frames
-                if now < ask_at:
-                    continue
-                pause_s = min(2 * pause_s, MAX_PAUSE_S)
-                ask_at = now + pause_s
-            try:
-                master = await newer_master(self._connections, self._route.addresses, stream.address)
-            except MayNotAsk:
-                master = ""
-                if self._seems_dead(stream):
-                    self._end(stream, Unavailable(f"{stream.address} does not answer"))
-            if master and self._silent_s(stream) >= SILENCE_S:
+            master, epoch = await find_master(self._connections, address, known=known)
+            if epoch and stream.heard.is_set() and not stream.epoch:  # release 0.2
+                _, stream.epoch = await find_master(self._connections, stream.address, known=known)
+            if epoch > stream.epoch and self._is_silent(stream):
                 text = f"{stream.address} does not answer, and the master is at {master}"
                 self._end(stream, NotMaster(text, master_address=master))
+            # Asking adds at most a tenth to a long wait, whose likely cause is a worker that is down.
+            await asyncio.sleep(min(MAX_DELAY_S, max(ELECTION_DELAY_S, self._silent_s(stream) / 10)))
+
+    def _is_silent(self, stream: PostStream) -> bool:
+        """Return whether a frame has waited for SILENCE_S, or waits on a stream that the node has not accepted."""
+        return bool(stream.in_flight) and (not stream.heard.is_set() or self._silent_s(stream) >= SILENCE_S)
 
     def _silent_s(self, stream: PostStream) -> float:
         """Return for how long the oldest frame has waited, or 0.0 if none waits.
@@ -239,28 +234,17 @@ class Poster:
         """
         return self._loop.time() - stream.oldest.sent_at if stream.oldest else 0.0
 
-    def _seems_dead(self, stream: PostStream) -> bool:
-        """Return whether to give up the stream, if the client may not ask for the nodes' status.
-
-        The limit doubles with each attempt, so that a large frame can get through a slow line.
-        """
-        frame = stream.oldest
-        if frame is None:
-            return False
-        blind_s: float = (BLIND_S if frame.written_at else BLIND_WRITING_S) * 2 ** (frame.tries - 1)
-        return self._loop.time() - max(stream.heard_at, frame.written_at or frame.sent_at) >= blind_s
-
     async def _send(self, stream: PostStream, frame: PendingFrame) -> None:
         self._last_sequence += 1
         frame.sequence = self._last_sequence
         frame.first_sequence = frame.first_sequence or frame.sequence
         frame.tries += 1
-        frame.sent_at, frame.written_at = self._loop.time(), 0.0
+        frame.sent_at, written = self._loop.time(), False
         stream.in_flight[frame.sequence] = frame
         self._lanes.of(frame.key).in_flight_bytes += frame.size_bytes
         try:
             await stream.call.write(frame.encode(now=frame.sent_at))
-            frame.written_at = self._loop.time()
+            written = True
         except asyncio.InvalidStateError:  # the call had ended before, so the frame was not sent
             if frame.sequence in stream.in_flight:
                 self._landed(stream, frame)
@@ -269,7 +253,7 @@ class Poster:
             pass  # the call has ended, or this task is cancelled
         if is_cancelled():  # gRPC 1.51 can hide it, see net.calls.next_message()
             raise asyncio.CancelledError
-        if not frame.written_at:
+        if not written:
             await asyncio.wait([stream.reader])  # it handles the error and the frames
 
     # --- answers ----------------------------------------------------------------------------------------------------
@@ -277,6 +261,8 @@ class Poster:
     async def _read(self, stream: PostStream) -> None:
         try:
             while (data := await self._connections.read(stream.call, stream.address)) is not None:
+                if not stream.heard.is_set():
+                    stream.epoch = epoch_of(data)
                 stream.heard_at = self._loop.time()
                 stream.heard.set()
                 for result in decode_post_results(data):
@@ -284,6 +270,10 @@ class Poster:
             error: ServiceError = Unavailable(f"{stream.address} ended the stream")
         except ServiceError as exc:
             error = exc
+            if expects_master(exc) and not stream.heard.is_set():  # the node has refused the stream, and read no frame
+                for frame in list(stream.in_flight.values()):
+                    self._landed(stream, frame)
+                    self._queue_again(frame)
         except PeerError as exc:
             error = InternalError(f"{stream.address} sent an invalid result: {exc}")
         self._end(stream, error)
@@ -341,7 +331,7 @@ class Poster:
                     stream.left = True
                     self._stream = None
                     self._run(self._half_close(stream))
-                    self._reopen_at = now + self._route.failed(error.master_address)
+                    self._reopen_at = now + self._route.failed(error.master_address, hurry=expects_master(error))
                 self._queue_again(frame)
             case RateLimited() | StorageFull():
                 delay = max(error.retry_after_s or 0.0, next_delay(frame.tries - 1, self._rng))
@@ -386,7 +376,7 @@ class Poster:
         self._last_error = error
         if not stream.left:
             self._stream = None
-            wait_s = self._route.failed(error.master_address)
+            wait_s = self._route.failed(error.master_address, hurry=expects_master(error))
             self._reopen_at = max(self._reopen_at, self._loop.time() + wait_s)
         # Before the server accepts a stream, such an error is about the client, so it holds for all frames, and none
         # was applied. Later it does not show whether the frames sent before were applied.
@@ -424,16 +414,16 @@ class Poster:
 
     def _reason(self, frame: PendingFrame) -> ServiceError | None:
         """Return why the frame has no result: its last error, or why the master can't be reached."""
-        last = frame.last_error
+        last = frame.last_error or self._last_error
         if isinstance(last, NotMaster) and (obstacle := self._connections.obstacle(last.master_address)):
             return Unavailable(
                 f"{last.message}, which does not answer: {obstacle}",
                 master=last.master,
                 master_address=last.master_address,
             )
-        if last is None and self._last_error is None and (obstacle := self._connections.obstacle(self._route.current)):
+        if last is None and (obstacle := self._connections.obstacle(self._route.current)):
             return Unavailable(obstacle)
-        return last or self._last_error
+        return last
 
     # --- tasks ------------------------------------------------------------------------------------------------------
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from random import Random
 
 from replicad.client.connection import LIST, STATUS, TAIL, Connections, ResponseStream, first_ready
-from replicad.client.retry import Route, may_retry, next_delay
+from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import Record, RecordBatches
 from replicad.config.values import MAX_OFFSET
 from replicad.errors import PeerError, RateLimited, ServiceError, Unavailable
@@ -285,7 +285,7 @@ class LogReader:
         """Choose the next address after an error. Return the seconds to wait first."""
         if isinstance(error, RateLimited):
             return max(error.retry_after_s or 0.0, next_delay(0, self._rng))
-        return self.route.failed(error.master_address, tried)
+        return self.route.failed(error.master_address, tried, hurry=expects_master(error))
 
 
 def _list_request(wanted: Range, cursor: Cursor) -> bytes:

@@ -18,10 +18,12 @@ from replicad.errors import (
     Unavailable,
     WriteConcernTimeout,
 )
+from replicad.log.voters import MAX_VOTERS
 from replicad.net.backoff import backoff_s
 
 FIRST_DELAY_S = 0.02  # a new master opens its epoch in about this time
 MAX_DELAY_S = 1.0  # leaves time for several attempts within a usual timeout
+ELECTION_DELAY_S = 0.05  # the longest delay while nodes answer that they are not the master
 REPAIR_S = 10.0  # a full disk or a missing node takes at least this long to repair
 
 
@@ -37,6 +39,11 @@ def may_retry(error: ServiceError, left_s: float = 0.0) -> bool:
     if isinstance(error, NotMaster | Unavailable | RateLimited | OutcomeUnknown):
         return True
     return isinstance(error, InternalError) and error.applied is not Applied.NO
+
+
+def expects_master(error: ServiceError) -> bool:
+    """Return whether the error is the answer of a running node that another node is the master, or soon will be."""
+    return isinstance(error, NotMaster) or (isinstance(error, Unavailable) and bool(error.retry_after_s))
 
 
 def own_instance(error: ServiceError, message: str | None = None, *, id: str = "") -> ServiceError:
@@ -58,6 +65,8 @@ class Route:
     1. ``current`` is one of ``addresses``, or an address that a node has named as the master's.
     2. After a failure the next address is tried at once, until each has failed in a row. Then the delays grow, whatever
        the failures are: two nodes that each name the other as the master must not cause a busy loop.
+    3. A master that is named for the first time is tried at once.
+    4. While one of the nodes expects a master, the delays stay below ELECTION_DELAY_S.
     """
 
     def __init__(self, addresses: Sequence[str], rng: Random) -> None:
@@ -65,6 +74,8 @@ class Route:
         self.current = self.addresses[0]
         self._following = deque([*self.addresses[1:], self.current])  # in the order in which to try them
         self._failures = 0
+        self._named: deque[str] = deque(maxlen=MAX_VOTERS)  # since the last success
+        self._hurry_until = 0  # a number of failures
         self._rng = rng
 
     @property
@@ -74,13 +85,14 @@ class Route:
 
     def succeeded(self) -> None:
         """Reset the delay: the current address works."""
-        self._failures = 0
+        self._failures = self._hurry_until = 0
+        self._named.clear()
 
-    def failed(self, master_address: str = "", tried: str | None = None) -> float:
+    def failed(self, master_address: str = "", tried: str | None = None, *, hurry: bool = False) -> float:
         """Go to the master that the current node has named, or to the next address if it named none.
 
         Stay if ``tried`` is no longer the current address: a concurrent request has moved on already. Return the
-        seconds to wait first.
+        seconds to wait first. ``hurry``: see :func:`expects_master`.
         """
         if master_address and master_address != self.current:
             self.current = master_address
@@ -90,5 +102,11 @@ class Route:
             self.current = self._following[0]
             self._following.rotate(-1)
         self._failures += 1
+        if hurry:
+            self._hurry_until = self._failures + len(self.addresses)
+        if master_address and master_address not in self._named:
+            self._named.append(master_address)
+            return 0.0
         spare = self._failures - len(self.addresses)
-        return 0.0 if spare <= 0 else next_delay(spare - 1, self._rng)
+        high_s = ELECTION_DELAY_S if self._failures <= self._hurry_until else MAX_DELAY_S
+        return 0.0 if spare <= 0 else backoff_s(spare - 1, low_s=FIRST_DELAY_S, high_s=high_s, rng=self._rng)

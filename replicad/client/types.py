@@ -59,6 +59,10 @@ class NodeStatus(NamedTuple):
     detail: str  # why it was last refused or disconnected
     keys: tuple[NodeKey, ...] = ()  # its public keys in the config, newest first
     voter: bool = True  # False: it does not count for quorums and write concerns
+    priority: int = 1  # in elections; with 0, only an operator makes it the master
+    partial: bool = False  # it started with an empty disk, and does not count until it is in sync
+    link_down: bool = False  # the node that answered has no connection to it
+    ready: bool = False  # only from the master: it is connected, healthy, not partial, and can store records
 
 
 class Leading(NamedTuple):
@@ -82,7 +86,7 @@ class Status(NamedTuple):
     size: int  # records on disk
     commit_size: int  # committed records
     root: bytes  # of the Merkle tree over ``size`` records
-    master: str  # "" if the node knows none
+    master: str  # "" if the node hears none
     master_address: str
     uptime_ms: int
     rss_bytes: int
@@ -95,3 +99,8 @@ class Status(NamedTuple):
     scrubbed_ms: int = 0  # when the last full scrub since its start ended; 0 if none has
     certificate_expires_ms: int = 0  # of its certificate or the CA's, whichever is first; 0 without TLS
     missing_keys: str = ""  # keys that signed its log and are not in its config, with the lines to add
+    failover: str = ""  # automatic | manual; "" from an earlier release
+    spare: int | None = None  # only from the master: how many more voters may fail; negative without a majority
+    changes: int = 0  # epochs that have begun since its start
+    heard_ms: int | None = None  # how long ago this worker last heard from a master
+    log_id: str = ""  # in hex; nodes with different ids have different logs

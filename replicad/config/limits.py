@@ -146,11 +146,12 @@ class Timeouts:
     heartbeat_s: Annotated[
         float, Duration("Interval between heartbeats of an idle master.", at_least=0.01, at_most=60, live=True)
     ] = 0.25
-    election_s: Annotated[
+    failover_s: Annotated[
         float,
         Duration(
             "With automatic failover, the nodes elect a new master if they have not heard from the old one for this"
-            " time. At least four heartbeats, and less than unhealthy.",
+            " time. At least four heartbeats; the default rises to that. A value above the default must not exceed"
+            " unhealthy.",
             at_least=0.04,
             at_most=3600,
             live=True,

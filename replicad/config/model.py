@@ -85,9 +85,19 @@ class Node:
         bool,
         Flag(
             "Whether the node votes. A node without a vote replicates the log and serves reads, but does not count for"
-            " quorums and write concerns. Use it for a node that is new or about to leave. The master must have a vote."
+            " quorums and write concerns. The master must have a vote."
         ),
     ] = True
+    priority: Annotated[
+        int,
+        Count(
+            "An election prefers the node with the highest priority among those that are in sync. A node with 0 votes,"
+            " but becomes the master only by an operator's command.",
+            at_least=0,
+            at_most=100,
+            live=True,
+        ),
+    ] = 1
 
     @property
     def signing_keys(self) -> tuple[str, ...]:
@@ -224,7 +234,7 @@ class Config:
     2. Every public key is a canonical vkey line with the name of its node.
     3. Without ``tls``, ``listen`` and all addresses are loopback. With it, every node has a mutual address.
     4. ``write_concern.default`` is at most the number of voters.
-    5. heartbeat < suspect < unhealthy. With automatic failover, 4 * heartbeat <= election < unhealthy.
+    5. heartbeat < suspect < unhealthy. 4 * heartbeat <= failover. A failover above its default is at most unhealthy.
     """
 
     cluster: Annotated[str, Name("The cluster's name. Every signature covers it, so it cannot change later.")]
@@ -232,8 +242,8 @@ class Config:
     role: Annotated[
         str,
         Choice(
-            "The role at the node's first start: master (one node of the cluster) or worker. Later the role is in the"
-            " data directory; `replicad-cli switchover` and `promote` change it.",
+            "master on the one node that begins the log of a new cluster (`replicad-cli init`), worker on the others."
+            " Later, elections, `replicad-cli switchover` and `promote` decide which node is the master.",
             words=("master", "worker"),
         ),
     ]
@@ -285,7 +295,7 @@ class Config:
             words=("automatic", "manual"),
             live=True,
         ),
-    ] = "manual"
+    ] = "automatic"
     limits: Annotated[Limits, Section("Limits on memory, disk and connections.", of=Limits)] = field(
         default_factory=Limits
     )
@@ -333,11 +343,6 @@ class Config:
         """W = floor(V/2) + 1."""
         return self.voters // 2 + 1
 
-    @property
-    def election_quorum(self) -> int:
-        """R = V - W + 1: any R voters and any W voters have one in common."""
-        return self.voters - self.commit_quorum + 1
-
 
 def parse(mapping: object, *, env: Mapping[str, str], credential: str = "", tls_credential: str = "") -> Config:
     """Return the config in ``mapping``, which comes from YAML, with the overrides from the environment.
@@ -357,6 +362,8 @@ def parse(mapping: object, *, env: Mapping[str, str], credential: str = "", tls_
         mapping = {**mapping, "node": env["MACHINE_ID"]}
     reader = Reader(Config, refused=_REFUSED, removed=REMOVED)
     draft = reader.section(Config, mapping, ())
+    if "heartbeat_s" in draft["timeouts"] and "failover" not in (mapping.get("timeouts") or {}):
+        draft["timeouts"]["failover_s"] = rules.default_failover_s(draft["timeouts"]["heartbeat_s"])
     overrides, env_faults = rules.read_environment(draft, env)
     draft |= overrides
     faults = [*reader.faults, *rules.check(draft), *env_faults]

@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
+from replicad.config.limits import Timeouts
 from replicad.config.sections import Draft, Fault, Path, path_text
 from replicad.config.values import Bad, Duration, is_loopback, join_address, shown, split_address
 from replicad.log.public_key import parse_vkey
@@ -16,7 +17,7 @@ from replicad.log.public_key import parse_vkey
 TOKEN_CHARS_MIN = 8  # shorter tokens are easy to guess
 TOKEN_CHARS_MAX = 4096  # a call's metadata is limited
 
-HEARTBEATS_MIN = 4  # in an election timeout: a late heartbeat must not cost the master its role
+HEARTBEATS_MIN = 4  # in timeouts.failover: a late heartbeat must not cost the master its role
 
 # The smaller timeout, the larger one, and the reason
 _ORDERED = (
@@ -27,7 +28,7 @@ _ORDERED = (
 
 def check(draft: Draft) -> list[Fault]:
     """Return an error for every rule that the draft breaks."""
-    rules = (_nodes, _this_node, _votes, _loopback, _mutual, _write_concern, _order, _election)
+    rules = (_nodes, _this_node, _votes, _loopback, _mutual, _write_concern, _order, _failover)
     return [fault for rule in rules for fault in rule(draft)]
 
 
@@ -186,20 +187,24 @@ def _write_concern(draft: Draft) -> Iterator[Fault]:
         )
 
 
-def _election(draft: Draft) -> Iterator[Fault]:
-    """Check the election timeout, which matters only with automatic failover."""
+def default_failover_s(heartbeat_s: float) -> float:
+    """Return timeouts.failover for a config without that key. It is valid with any other timeouts."""
+    return max(Timeouts().failover_s, HEARTBEATS_MIN * heartbeat_s)
+
+
+def _failover(draft: Draft) -> Iterator[Fault]:
     timeouts, show = draft.get("timeouts", {}), Duration("", at_most=0).show
-    heartbeat_s, election_s, unhealthy_s = (
-        timeouts.get(f"{name}_s") for name in ("heartbeat", "election", "unhealthy")
+    heartbeat_s, failover_s, unhealthy_s = (
+        timeouts.get(f"{name}_s") for name in ("heartbeat", "failover", "unhealthy")
     )
-    if draft.get("failover") != "automatic" or election_s is None:
+    if heartbeat_s is None or failover_s is None:
         return
-    if heartbeat_s is not None and election_s < HEARTBEATS_MIN * heartbeat_s:
-        wrong = f"{show(election_s)} is less than {HEARTBEATS_MIN} times timeouts.heartbeat ({show(heartbeat_s)})"
-        yield Fault(("timeouts", "election"), wrong, "raise it, or lower timeouts.heartbeat")
-    if unhealthy_s is not None and election_s >= unhealthy_s:
-        wrong = f"{show(election_s)} is not below timeouts.unhealthy ({show(unhealthy_s)})"
-        yield Fault(("timeouts", "election"), wrong, "lower it, or raise timeouts.unhealthy")
+    if failover_s < HEARTBEATS_MIN * heartbeat_s:
+        wrong = f"{show(failover_s)} is less than {HEARTBEATS_MIN} times timeouts.heartbeat ({show(heartbeat_s)})"
+        yield Fault(("timeouts", "failover"), wrong, "raise it, or lower timeouts.heartbeat")
+    if unhealthy_s is not None and failover_s > max(unhealthy_s, default_failover_s(heartbeat_s)):
+        wrong = f"{show(failover_s)} is above timeouts.unhealthy ({show(unhealthy_s)})"
+        yield Fault(("timeouts", "failover"), wrong, "lower it, or raise timeouts.unhealthy")
 
 
 def _order(draft: Draft) -> Iterator[Fault]:

@@ -2,13 +2,12 @@
 
 A node runs one machine at a time:
 
-* :class:`~replicad.core.candidate.Candidate` asks the voters whether this node may be the master (a pre-vote, as in
-  Raft).
 * :class:`~replicad.core.master.Master` opens an epoch, gives posts their offsets, replicates them and commits them.
-* :class:`~replicad.core.worker.Worker` copies the log of one master.
+* :class:`~replicad.core.worker.Worker` copies the log of one master, and takes part in the election of the next.
+  Every node starts as a worker.
 
 The runtime calls ``step(event, now=..., wall_ms=...)`` and performs the effects that it returns, in their order. The
-effects Campaign, Lead and Follow replace the machine by another one, which starts from what is on disk.
+effects Lead and Follow replace the machine by another one, which starts from what is on disk.
 
 An *epoch* is a term in Raft and a ballot in Paxos: it has one master at most. A node promises an epoch to a master, on
 disk, before it answers that master, and refuses every lower epoch from then on.

@@ -106,6 +106,7 @@ def fork_text(node: str, commit_size: int) -> str:
     """Return the error text for logs of this master and ``node`` that differ in committed records."""
     return (
         f"fork: the logs of {node} and of this master differ in committed records, below offset {commit_size}: each may"
-        " have acknowledged messages that the other does not have; do not delete the data directory of either node; see"
+        " have acknowledged messages that the other does not have; do not delete the data directory of either node;"
+        " choose one log and run `replicad-cli rebuild --follow NODE` on the nodes with the other one: see"
         " /usr/share/doc/replicad/docs/operate/troubleshooting.md"
     )

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from enum import Enum, StrEnum
+from enum import StrEnum
 from typing import NamedTuple
 
 from replicad.core.messages import MasterFrame, WorkerFrame
@@ -20,18 +20,20 @@ from replicad.log.keyring import Keyring
 from replicad.log.record import Messages
 from replicad.log.results import FrameResult
 from replicad.log.seal import Sealer
-from replicad.log.state import EpochRecord
+from replicad.log.state import EpochRecord, Membership
 from replicad.log.tree import Tree
+from replicad.log.voters import VoterList
 
 # --- effects ----------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class StorePromise:
-    """Write the promise of this epoch to this master to disk; answered by :class:`PromiseStored`."""
+    """Write the promise of this epoch and the membership to disk; answered by :class:`PromiseStored`."""
 
     epoch: int
     master: str
+    membership: Membership = Membership()
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +60,7 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Hangup:
-    """End the stream with this peer after what was already sent to it. A master's runtime connects again."""
+    """End the stream with this peer after what was already sent to it. The node that opened it connects again."""
 
     peer: str
     reason: str
@@ -125,37 +127,32 @@ class SwitchoverEnded:
     error: ServiceError | None = None
 
 
-class CampaignReason(Enum):
-    """Why a node campaigns to become the master."""
+@dataclass(frozen=True, slots=True)
+class Stop:
+    """End the process, because an operator must act. ``event`` is the name for the node's own log."""
 
-    BEGIN = "begin"  # its config has the role master, and it has never promised an epoch
-    RESUME = "resume"  # its last promise was to itself: it was the master, or was about to be
-    PROMOTED = "promoted"  # `replicad-cli promote`
-    ACCEPT_DATA_LOSS = "accept-data-loss"  # `replicad-cli promote --accept-data-loss`
-    SWITCHOVER = "switchover"  # the master sent TimeoutNow
+    event: str
+    text: str
 
 
-# The next three effects end this machine: it gets no more events. The runtime completes all disk writes that were
+# The next two effects end this machine: it gets no more events. The runtime completes all disk writes that were
 # requested before, then starts the next machine from the state on disk.
 
 
 @dataclass(frozen=True, slots=True)
-class Campaign:
-    """Become a Candidate."""
-
-    reason: CampaignReason
-
-
-@dataclass(frozen=True, slots=True)
 class Lead:
-    """Become the Master, in an epoch above ``above_epoch``.
-
-    ``retries_epoch``: when a voter has promised that epoch to another node, take a higher one instead of giving way.
-    """
+    """Become the Master, in an epoch above ``above_epoch`` and above this node's promise."""
 
     above_epoch: int
-    retries_epoch: bool
+    voters: VoterList
+    bootstrap: bool = False  # for the first epoch of a new cluster
     accept_data_loss: bool = False
+    log_id: int | None = None  # a node without records takes this one
+
+    @property
+    def needs_all(self) -> bool:
+        """Whether partial voters count, provided that all voters promise."""
+        return self.bootstrap or self.accept_data_loss
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,10 +162,11 @@ class Follow:
     epoch: int
     master: str
     detail: str
+    gave_up: bool = False  # this node could not open its epoch, so others should try first
 
 
 class State(StrEnum):
-    OPENING = "opening"  # candidate or master: the epoch's first record is not on a commit quorum yet
+    OPENING = "opening"  # master: the epoch's first record is not on a commit quorum yet
     OPEN = "open"  # master: takes posts
     HANDING_OVER = "handing-over"  # master: refuses posts during a switchover
     DEPOSED = "deposed"  # master: another node has a higher epoch; refuses posts
@@ -206,7 +204,7 @@ Effect = (
     | Answer
     | Confirmed
     | SwitchoverEnded
-    | Campaign
+    | Stop
     | Lead
     | Follow
     | StateChanged
@@ -253,7 +251,7 @@ class Switchover:
     """An operator asks for another master; answered by :class:`SwitchoverEnded`."""
 
     ticket: int
-    to: str  # "" for the worker that has the most records
+    to: str  # "" for the best worker
     deadline: float  # on the clock of `now`
 
 
@@ -279,6 +277,7 @@ class FrameArrived:
 @dataclass(frozen=True, slots=True)
 class PromiseStored:
     epoch: int
+    membership: Membership = Membership()
 
 
 @dataclass(frozen=True, slots=True)

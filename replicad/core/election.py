@@ -1,52 +1,77 @@
-"""Automatic failover: decide when a worker takes the place of a master that has failed.
+"""Decide when a worker becomes the master (docs/understand/adr/0029).
 
 This is the pre-vote of Raft (Ongaro's dissertation, 9.6). A worker that hears no master asks all other nodes whether
-they hear one (PreVote). It campaigns when a majority of the voters hears none, in each list of voters in force.
+they hear one (PreVote). It campaigns, which means that it takes a new epoch, in these cases:
+
+| case                                                   | it needs                                                  |
+|--------------------------------------------------------|-----------------------------------------------------------|
+| failover is automatic, or this node was the last master | a majority of each list of voters that hears no master   |
+| ``replicad-cli init`` chose it to begin the log        | answers from all voters, none of which has another log    |
+| ``replicad-cli promote``                               | answers from a majority, none of which is an open master  |
+| a switchover                                           | the old master's answer that it still waits for this node |
 
 The election only decides when a node begins to ask for promises. Whether it becomes the master depends on the promises
-(:mod:`replicad.core.opening`). So a mistake here can cost time, but never records.
+(:mod:`replicad.core.opening`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import replace
 from hashlib import sha256
 
-from replicad.core import election_rules
-from replicad.core.effects import Effect, Hangup, Send
-from replicad.core.messages import PreVote, PreVoteReply
+from replicad.core import election_rules, voters_text
+from replicad.core.effects import Effect, Hangup, Lead, Note, Promote, Send, Stop
+from replicad.core.messages import PreVoteReply, Refused, TimeoutNow
+from replicad.core.ownlog import OwnLog
 from replicad.core.settings import CoreSettings
-from replicad.log.voters import VoterList, commit_quorum
+from replicad.log.voters import VoterList, has_majority
 
 ASKS_PER_HEARTBEAT = 2
 REPLY_VALID_HEARTBEATS = 2
-RANK_HEARTBEATS = 2  # how much longer a node waits for one that comes before it
+RANK_HEARTBEATS = 2  # how much longer a node waits if another one ranks higher
+RANK_RECORDS = 10_000  # a node that lacks more would delay the failover while it fetches them
+GAVE_UP_S = 60.0  # a node whose epoch did not open ranks last for so long
+
+Replies = dict[str, PreVoteReply]  # by node, this one included
 
 
 class Election:
-    """1. Only replies that are at most two heartbeats old count, on streams that are still up."""
+    """1. Only recent replies count, on streams that are still up. Partial voters count in no majority."""
 
-    def __init__(self, settings: CoreSettings, *, now: float) -> None:
-        self.settings = settings
-        self._heard_until = now + settings.election_s
+    def __init__(self, settings: CoreSettings, log: OwnLog, *, gave_up: bool) -> None:
+        self.settings, self._log, self._gave_up = settings, log, gave_up
+        self.unfit = ""  # why this node must not become the master
+        self.master = ""  # the master that was heard last, unless its stream has ended
+        self.request: Promote | TimeoutNow | None = None
+        self.request_failure = ""  # why the last request ended without a campaign
+        self.obstacle = ""  # why this node does not campaign although it hears no master
+        self._reported = ""
+        self._began = self._heard_until = self._requested_at = 0.0
         self._asked_at = float("-inf")
+        self._granted_at = self._campaign_at = float("inf")
         self._up: set[str] = set()
         self._unanswered: dict[str, float] = {}  # since when, by node
-        self._replies: dict[str, tuple[float, PreVoteReply]] = {}  # with the time of arrival
-        self._granted_at = float("inf")  # since when a majority grants its pre-vote
-        self._campaign_at = float("inf")
+        self._replies: dict[str, tuple[float, PreVoteReply]] = {}  # with the time until which they count
+        self._refusals: dict[str, Refused] = {}
+
+    def start(self, now: float, *, expects_master: bool) -> None:
+        self._began = now
+        self._heard_until = now + self.settings.failover_s * expects_master
+
+    # --- what this node hears ----------------------------------------------------------------------
 
     def hears_master(self, now: float) -> bool:
-        """Return whether this node has heard from a master within ``election_s``."""
         return now < self._heard_until
 
-    def heard_master(self, now: float) -> None:
-        self._heard_until = now + self.settings.election_s
+    def heard_master(self, master: str, now: float) -> None:
+        self.master, self._heard_until = master, now + self.settings.failover_s
         self._granted_at = self._campaign_at = float("inf")
+        self.obstacle = self._reported = ""
 
     def lost_master(self, now: float) -> None:
         """Wait only one heartbeat more: a stream ends when its process does, but also when it is renewed."""
-        self._heard_until = min(self._heard_until, now + self.settings.heartbeat_s)
+        self.master, self._heard_until = "", min(self._heard_until, now + self.settings.heartbeat_s)
 
     def up(self, peer: str) -> None:
         self._up.add(peer)
@@ -56,58 +81,238 @@ class Election:
         self._unanswered.pop(peer, None)
         self._replies.pop(peer, None)
 
+    def refused(self, peer: str, refusal: Refused) -> None:
+        self.down(peer)
+        self._refusals[peer] = refusal
+
     def replied(self, reply: PreVoteReply, now: float) -> None:
-        self._replies[reply.node] = (now, reply)
+        settings = self.settings
         self._unanswered.pop(reply.node, None)
+        self._refusals.pop(reply.node, None)
+        if reply.promised_epoch < self._log.last_epoch:  # a master that does not know that it was replaced
+            reply = replace(reply, leads=False)
+        asked_ms = reply.asked_ms if reply.start_id else settings.uptime_ms(now)  # release 0.2 does not repeat it
+        if self.request is None or asked_ms >= settings.uptime_ms(self._requested_at):
+            # The second limit is for a reply that was long on its way, or waited while this process was paused.
+            asked_at = settings.started_at + asked_ms / 1000
+            until = min(now + REPLY_VALID_HEARTBEATS * settings.heartbeat_s, asked_at + settings.failover_s)
+            self._replies[reply.node] = (until, reply)
         if reply.leads:
-            self.heard_master(now)
+            self.heard_master(reply.node, now)
+
+    def requested(self, request: Promote | TimeoutNow, now: float) -> None:
+        """Campaign as an operator or the master asks, after new answers."""
+        self.request, self.request_failure, self._requested_at, self._asked_at = request, "", now, float("-inf")
+        self._replies.clear()
+
+    # --- questions and answers ---------------------------------------------------------------------
+
+    def own_reply(self, now: float, *, epoch: int, promised_to: str) -> PreVoteReply:
+        """Return this node's answer to a PreVote. A promise to itself is no claim to lead, so it names no node."""
+        was_master = promised_to == self.settings.node
+        promised_to = "" if was_master else promised_to
+        return replace(
+            election_rules.pre_vote_reply(self.settings, self._log, now, epoch=epoch, promised_to=promised_to),
+            granted=not self.hears_master(now) and not self._log.membership.partial,
+            priority=0 if self._own_obstacle(was_master=was_master) else self.settings.priority,
+            gave_up=self._gave_up and now < self._began + GAVE_UP_S,
+        )
 
     def wake_at(self) -> float:
-        """Return when to call :meth:`ask` and :meth:`above_epoch` again."""
-        return min(self._next_ask, self._campaign_at) if self.settings.elects else float("inf")
+        """Return when to call :meth:`ask` and :meth:`decide` again."""
+        return min(self._next_ask, self._campaign_at)
 
     @property
     def _next_ask(self) -> float:
         """The first time is two heartbeats after the last message of the master, before the node gives it up."""
         settings = self.settings
-        silent_at = self._heard_until - settings.election_s + 2 * settings.heartbeat_s
-        return max(silent_at, self._asked_at + settings.heartbeat_s / ASKS_PER_HEARTBEAT)
+        again_at = self._asked_at + settings.heartbeat_s / ASKS_PER_HEARTBEAT
+        silent_at = self._heard_until - settings.failover_s + 2 * settings.heartbeat_s
+        return again_at if self.request else max(silent_at, again_at)
 
     def ask(self, now: float) -> list[Effect]:
         """Ask the other nodes, if it is time. End streams without an answer: a broken connection may go unnoticed."""
-        if not self.settings.elects or now < self._next_ask:
+        if now < self._next_ask:
             return []
         self._asked_at = now
-        silent = [peer for peer, since in self._unanswered.items() if now >= since + self.settings.election_s]
+        silent = [peer for peer, since in self._unanswered.items() if now >= since + self.settings.failover_s]
         for peer in silent:
             self.down(peer)
-        for peer in self._up:
+        peers, question = sorted(self._up), election_rules.pre_vote(self.settings, self._log, now)
+        for peer in peers:
             self._unanswered.setdefault(peer, now)
-        question = PreVote(self.settings.cluster, self.settings.node)
-        return [*(Hangup(peer, "silent") for peer in silent), *(Send(peer, question) for peer in sorted(self._up))]
+        return [*(Hangup(peer, "silent") for peer in silent), *(Send(peer, question) for peer in peers)]
 
-    def above_epoch(self, own: PreVoteReply, lists: Collection[VoterList], now: float) -> int | None:
-        """Return the highest promised epoch if this node must campaign above it now, else None.
+    # --- the decision ------------------------------------------------------------------------------
 
-        ``own`` is this node's answer to a PreVote, and ``lists`` are the lists of voters in force: none if the node
-        must not become the master now.
+    def decide(self, now: float, *, epoch: int, promised_to: str, is_writing: bool) -> list[Effect]:
+        """Return effects that end with Lead if this node must campaign now.
+
+        Call it while there is a request or no master is heard. A node that ``is_writing`` waits for its disk.
         """
-        settings = self.settings
         self._campaign_at = float("inf")
-        valid_s = REPLY_VALID_HEARTBEATS * settings.heartbeat_s
-        replies = [reply for at, reply in self._replies.values() if now <= at + valid_s]
-        granted = {reply.node for reply in [*replies, own] if reply.granted}
-        if not lists or any(len(granted.intersection(each)) < commit_quorum(len(each)) for each in lists):
+        if is_writing and self.request is None:
+            return []
+        replies = {node: reply for node, (until, reply) in self._replies.items() if now <= until}
+        replies[self.settings.node] = self.own_reply(now, epoch=epoch, promised_to=promised_to)
+        lead = Lead(max(reply.promised_epoch for reply in replies.values()), self._voters(replies))
+        if self.request is not None:
+            effects = self._decide_request(self.request, lead, replies, now, master=promised_to)
+            if is_writing and not self.request_failure:
+                effects, self.obstacle = [], "a write to its disk has not finished"
+            has_expired = not effects and now >= self._requested_at + self.settings.unhealthy_s
+            return self.drop_request(self.obstacle or f"no answer from {promised_to}") if has_expired else effects
+        membership = self._log.membership
+        if membership.bootstrap and (membership.partial or not has_majority(lead.voters, _whole(replies))):
+            self.obstacle = self._bootstrap_obstacle(replies)
+            # Two nodes may be marked by mistake, so they try again at different times.
+            retry_at = self._began + RANK_HEARTBEATS * self.settings.heartbeat_s * _spread(replies[self.settings.node])
+            waits = self.obstacle or (epoch and now < retry_at)
+            return self._report(now) if waits else [replace(lead, bootstrap=True)]
+        self.obstacle = self._obstacle(lead.voters, replies, was_master=promised_to == self.settings.node)
+        if self.obstacle:
             self._granted_at = float("inf")
-            return None
+            return self._report(now)
         self._granted_at = min(self._granted_at, now)
-        wait_s = settings.heartbeat_s * _spread(own)
-        if any(reply.granted and election_rules.comes_before(reply, own) for reply in replies):
-            wait_s += RANK_HEARTBEATS * settings.heartbeat_s
-        if now < self._granted_at + wait_s:
-            self._campaign_at = self._granted_at + wait_s
-            return None
-        return max(reply.promised_epoch for reply in [*replies, own])
+        if now < (campaign_at := self._granted_at + self._delay_s(replies)):
+            self._campaign_at = campaign_at
+            return []
+        granted = ", ".join(sorted(node for node, reply in replies.items() if reply.granted))
+        text = f"no master is heard by {granted}; this node tries to become the master"
+        level = "info" if promised_to == self.settings.node else "warning"
+        return [Note(level, "campaigns", text, {"epoch": lead.above_epoch + 1, "size": self._log.tip}), lead]
+
+    def _voters(self, replies: Replies) -> VoterList:
+        """Return the voters of the next epoch: the configured ones, or the former while the new ones are partial."""
+        settings, configured = self.settings, self.settings.voter_list
+        former = self._log.lists.voters if self._log.lists else ()
+        too_new = has_majority(configured, replies) and not has_majority(configured, _whole(replies))
+        is_usable = settings.node in former and set(former) <= {settings.node, *settings.workers}
+        return former if too_new and is_usable else configured
+
+    def _own_obstacle(self, *, was_master: bool) -> str:
+        """Return why this node never campaigns by itself; "" if it may."""
+        settings = self.settings
+        if settings.node in settings.non_voters:
+            return "this node has no vote"
+        if self._log.membership.partial:
+            return "this node has a new data directory, and no vote until a master has sent it the log"
+        if self.unfit:
+            return f"this node cannot become the master: {self.unfit}"
+        promote = f"run `replicad-cli promote {settings.node}`"
+        if not settings.elects and not was_master:
+            return f"failover is manual: start the master, or {promote}"
+        return "" if settings.priority else f"this node has priority 0: start another voter, or {promote}"
+
+    def _obstacle(self, voters: VoterList, replies: Replies, *, was_master: bool) -> str:
+        """Return why this node cannot campaign by itself now; "" if it can."""
+        log, node = self._log, self.settings.node
+        if all(reply.partial and not reply.size for reply in replies.values()):
+            return voters_text.NO_LOG + self._refusals_text
+        lists = log.lists_in_force(voters)
+        if text := self._shortfall(lists, replies) or self._own_obstacle(was_master=was_master):
+            return text
+        granted = {name for name, reply in replies.items() if reply.granted}
+        # A node of release 0.2 does not say whether it hears a master. It lets the last master return, as it did then.
+        old = {name for name, reply in replies.items() if not reply.start_id}
+        for reply in replies.values():
+            # Compare with the last epoch that began, not with the own promise: that may come from a failed campaign.
+            epoch = reply.promised_epoch if reply.promised_to else reply.last_epoch
+            knows_later = reply.promised_to != node and epoch > log.last_epoch
+            if knows_later and not self.settings.elects:
+                return f"{reply.node} knows the later epoch {epoch}; {self._own_obstacle(was_master=False)}"
+            if was_master and reply.node in old and not knows_later:
+                granted.add(reply.node)
+        if all(has_majority(each, granted) for each in lists):
+            return ""
+        if hearing := _whole(replies) - granted - old:
+            return f"a master is still heard by {', '.join(sorted(hearing))}"
+        return f"release 0.2 on {', '.join(sorted(old))} takes no part in elections: run `replicad-cli promote {node}`"
+
+    def _bootstrap_obstacle(self, replies: Replies) -> str:
+        for reply in replies.values():
+            if reply.size and reply.log_id != self._log.membership.log_id:
+                return f"this node does not begin a new log, because {reply.node} has one with {reply.size} records"
+        return self.unfit or self._missing_voters(replies, "a new cluster")
+
+    def _missing_voters(self, replies: Replies, purpose: str) -> str:
+        missing = ", ".join(name for name in self.settings.voter_list if name not in replies)
+        return missing and f"{purpose} needs all voters in the config; no answer from {missing}{self._refusals_text}"
+
+    def _shortfall(self, lists: Collection[VoterList], replies: Replies) -> str:
+        whole = _whole(replies)
+        text = voters_text.shortfall(self.settings, lists, "answer", have=whole, partial=replies.keys() - whole)
+        return text and text + self._refusals_text
+
+    @property
+    def _refusals_text(self) -> str:
+        return "".join(f"; {name} refuses: {each.text}" for name, each in sorted(self._refusals.items()))
+
+    def _delay_s(self, replies: Replies) -> float:
+        """Return how long to wait once a majority has granted, so that usually only the best node campaigns."""
+        own, most = replies[self.settings.node], max(reply.size for reply in replies.values())
+        rivals = [reply for reply in replies.values() if reply.granted and reply.priority]
+        if any(r.promised_to == r.node and r.promised_epoch > own.promised_epoch for r in replies.values()):
+            return self.settings.heartbeat_s * (_spread(own) + RANK_HEARTBEATS)  # that node campaigns already
+        if len(rivals) == 1 and replies.keys() >= set(self.settings.voter_list):
+            return 0.0
+        first = min(
+            rivals, key=lambda r: (r.gave_up, r.size < most - RANK_RECORDS, -r.priority, -r.last_epoch, -r.size, r.node)
+        )
+        return self.settings.heartbeat_s * (_spread(own) + (0 if first is own else RANK_HEARTBEATS))
+
+    def _report(self, now: float) -> list[Effect]:
+        """Log an obstacle that lasts, once. Stop a node that the others have removed from their configs."""
+        settings, silent_s = self.settings, now - self._heard_until
+        voters = self._log.lists.voters if self._log.lists else ()
+        refusing = [name for name in voters if name in self._refusals and self._refusals[name].reason == "unknown"]
+        if refusing and silent_s >= settings.unhealthy_s and not has_majority(voters, set(voters) - set(refusing)):
+            text = (
+                f"this node was removed from the cluster: it is missing in the config of {', '.join(refusing)}; "
+                "disable its service, or add it to these configs and start it again"
+            )
+            return [Stop("removed", text)]
+        if self.obstacle == self._reported or silent_s < 2 * settings.failover_s:
+            return []
+        self._reported = self.obstacle
+        return [Note("error", "failover_blocked", f"there is no master: {self.obstacle}")]
+
+    def _decide_request(
+        self, request: Promote | TimeoutNow, lead: Lead, replies: Replies, now: float, *, master: str
+    ) -> list[Effect]:
+        settings, waited_s = self.settings, now - self._requested_at
+        if leading := [reply.node for reply in replies.values() if reply.leads]:
+            return self.drop_request(f"{leading[0]} is the master and accepts posts; use `replicad-cli switchover`")
+        if isinstance(request, Promote) and request.accept_data_loss:
+            self.obstacle = self._missing_voters(replies, "--accept-data-loss")
+            longest = max(replies.values(), key=lambda reply: reply.size)
+            log_id = longest.log_id if longest.size else settings.start_id  # as random as a new log id must be
+            lead = Lead(lead.above_epoch, settings.voter_list, accept_data_loss=True, log_id=log_id)
+        elif self.unfit:
+            return self.drop_request(self.unfit)
+        elif isinstance(request, TimeoutNow) and master in replies and lead.above_epoch == request.epoch:
+            return [lead]
+        else:
+            # Other lists are left to the opening, whose fetched records may show that they were replaced.
+            lists = () if has_majority(lead.voters, _whole(replies)) else self._log.lists_in_force(lead.voters)
+            self.obstacle = self._shortfall(lists, replies)
+        if self.obstacle:
+            return []
+        # A voter that has not answered yet may be an open master.
+        nobody_hears = all(reply.granted or reply.partial for reply in replies.values())
+        is_overdue = isinstance(request, Promote) and waited_s >= settings.failover_s
+        return [lead] if nobody_hears or is_overdue or replies.keys() >= set(settings.voter_list) else []
+
+    def drop_request(self, why: str) -> list[Effect]:
+        """Give up a promotion or switchover, if there is one."""
+        if self.request is None:
+            return []
+        self.request, self.request_failure = None, why
+        return [Note("warning", "gave_up", f"this node stays a worker: {why}")]
+
+
+def _whole(replies: Replies) -> set[str]:
+    return {name for name, reply in replies.items() if not reply.partial}
 
 
 def _spread(own: PreVoteReply) -> float:

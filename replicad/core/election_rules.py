@@ -1,80 +1,58 @@
-"""Rules that all machines share: which node may campaign, which master is accepted, and which candidate gives way.
-
-After its first start, a node's role follows from the promise on its disk, not from its config. A node whose last
-promise is to itself was the master, or was about to be, and campaigns again. Every other node is a worker. The role in
-the config counts only on a node that has never promised an epoch.
-"""
+"""Rules that master and worker share: which callers a node accepts, and what it tells them about itself."""
 
 from __future__ import annotations
 
-from replicad.core.effects import CampaignReason
 from replicad.core.messages import Prepare, PreVote, PreVoteReply, Refused
 from replicad.core.ownlog import OwnLog
 from replicad.core.settings import CoreSettings
-from replicad.log.state import StoreState
 
 
-def campaign_reason(settings: CoreSettings, start: StoreState, *, configured_master: bool) -> CampaignReason | None:
-    """Return why a node that starts campaigns to become the master; None if it starts as a worker."""
-    if settings.node in settings.non_voters:
-        return None
-    if start.promised_to == settings.node:
-        return CampaignReason.RESUME
-    return CampaignReason.BEGIN if configured_master and not start.promised_to else None
+def pre_vote(settings: CoreSettings, log: OwnLog, now: float) -> PreVote:
+    """Return this node's question to another one."""
+    uptime_ms, log_id = settings.uptime_ms(now), log.membership.log_id
+    return PreVote(settings.cluster, settings.node, settings.start_id, uptime_ms, log_id, log.tip)
 
 
-def promotion_reason(*, accept_data_loss: bool) -> CampaignReason:
-    """Return the reason for the campaign of a node that an operator promotes."""
-    return CampaignReason.ACCEPT_DATA_LOSS if accept_data_loss else CampaignReason.PROMOTED
+def pre_vote_reply(settings: CoreSettings, log: OwnLog, now: float, *, epoch: int, promised_to: str) -> PreVoteReply:
+    """Return the part of an answer to a PreVote that does not depend on the node's role."""
+    return PreVoteReply(
+        settings.node,
+        epoch,
+        promised_to,
+        log.last_epoch,
+        log.stored_size,
+        partial=log.membership.partial,
+        log_id=log.membership.log_id,
+        start_id=settings.start_id,
+        uptime_ms=settings.uptime_ms(now),
+    )
 
 
-def pre_vote_reply(
-    settings: CoreSettings,
-    log: OwnLog,
-    *,
-    epoch: int,
-    promised_to: str,
-    leads: bool = False,
-    asks: bool = False,
-    granted: bool = False,
-) -> PreVoteReply:
-    """Return this node's answer to a PreVote of its own cluster."""
-    return PreVoteReply(settings.node, epoch, promised_to, log.last_epoch, log.stored_size, leads, asks, granted)
+def caller_refusal(settings: CoreSettings, log: OwnLog, frame: PreVote | Prepare) -> Refused | None:
+    """Return the refusal of a node of another cluster or log, or of an unknown one; None to accept it.
 
-
-def prepare_fault(settings: CoreSettings, prepare: Prepare, *, epoch: int, promised_to: str) -> tuple[str, str] | None:
-    """Return why a node that has promised ``epoch`` refuses this Prepare, as a reason and a text; None to accept it."""
-    if prepare.cluster != settings.cluster:
-        return "cluster", f"this node belongs to cluster {settings.cluster!r}, not {prepare.cluster!r}"
-    if prepare.master not in settings.workers:
-        return "master", f"{prepare.master!r} is not listed under nodes in this node's config"
-    promised = f"promised to {promised_to}" if promised_to else "promised"
-    if prepare.epoch < epoch:
-        return "epoch", f"epoch {prepare.epoch} is outdated: epoch {epoch} is already {promised}"
-    if prepare.epoch == epoch and prepare.master != promised_to:
-        return "epoch", f"epoch {epoch} is already {promised}"
+    A node without records belongs to no log yet.
+    """
+    caller, has_log = (frame.node, bool(frame.size)) if isinstance(frame, PreVote) else (frame.master, True)
+    if frame.cluster != settings.cluster:
+        return Refused("cluster", f"this node belongs to cluster {settings.cluster!r}, not {frame.cluster!r}", 0)
+    if has_log and log.tip and frame.log_id != log.membership.log_id:
+        text = (
+            f"{settings.node} has log {log.membership.log_id:016x}, and {caller} has log {frame.log_id:016x}: one of "
+            "them was restored or belongs to another cluster; correct the addresses under nodes, or run `replicad-cli "
+            "rebuild --follow NODE` on the node with the wrong log"
+        )
+        return Refused("log", text, 0)
+    if caller not in settings.workers:
+        return Refused("unknown", f"{caller!r} is not listed under nodes in this node's config", 0)
     return None
 
 
-def answer_pre_vote(settings: CoreSettings, pre_vote: PreVote, own: PreVoteReply) -> PreVoteReply | Refused:
-    """Return the answer to a PreVote: ``own``, or Refused for another cluster."""
-    if pre_vote.cluster == settings.cluster:
-        return own
-    text = f"this node belongs to cluster {settings.cluster!r}, not {pre_vote.cluster!r}"
-    return Refused("cluster", text, own.promised_epoch, own.promised_to)
-
-
-def gives_way(node: str, epoch: int, *, to: str, their_epoch: int) -> bool:
-    """Return whether a node that is about to begin ``epoch`` gives way to node ``to``, which was promised
-    ``their_epoch``.
-
-    For equal epochs both give way: only an operator can have started a second candidate, and can choose one."""
-    return to not in ("", node) and their_epoch >= epoch
-
-
-def comes_before(rival: PreVoteReply, own: PreVoteReply) -> bool:
-    """Return whether ``rival`` goes before this node when both resume, as when all nodes start at once.
-
-    The first is the node with more of the log, then the one with the higher promise, then the first by name."""
-    theirs, ours = ((s.last_epoch, s.size, s.promised_epoch) for s in (rival, own))
-    return theirs > ours or (theirs == ours and rival.node < own.node)
+def epoch_fault(prepare: Prepare, *, epoch: int, promised_to: str) -> str:
+    """Return why a node that has promised ``epoch`` refuses this Prepare; "" to accept it."""
+    promised = f"promised to {promised_to}" if promised_to else "promised"
+    if prepare.epoch < epoch:
+        return f"epoch {prepare.epoch} is outdated: epoch {epoch} is already {promised}"
+    if prepare.epoch == epoch and prepare.master != promised_to:
+        return f"epoch {epoch} is already {promised}"
+    return ""

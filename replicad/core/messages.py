@@ -17,6 +17,7 @@ class Prepare:
     cluster: str
     master: str
     epoch: int
+    log_id: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +40,7 @@ class AppendBatch:
 class Heartbeat:
     commit_size: int
     probe: int
+    whole: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +53,16 @@ class Fetch:
 class PreVote:
     cluster: str
     node: str
+    start_id: int = 0
+    uptime_ms: int = 0
+    log_id: int = 0
+    size: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Ping:
+    number: int
+    is_answer: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,9 +77,15 @@ class PreVoteReply:
     promised_to: str
     last_epoch: int
     size: int
-    leads: bool
-    asks: bool = False
+    leads: bool = False
     granted: bool = False
+    partial: bool = False
+    priority: int = 0
+    gave_up: bool = False
+    log_id: int = 0
+    start_id: int = 0
+    uptime_ms: int = 0
+    asked_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +95,7 @@ class Promise:
     size: int
     root: bytes
     commit_size: int
+    partial: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +113,8 @@ class Truncated:
 class Ack:
     size: int
     probe: int
+    partial: bool = False
+    unfit: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,5 +131,5 @@ class Refused:
     promised_to: str = ""
 
 
-MasterFrame = Prepare | RootQuery | Truncate | AppendBatch | Heartbeat | Fetch | PreVote | TimeoutNow
-WorkerFrame = Promise | RootAnswer | Truncated | Ack | Supply | Refused | PreVoteReply
+MasterFrame = Prepare | RootQuery | Truncate | AppendBatch | Heartbeat | Fetch | PreVote | TimeoutNow | Ping | Refused
+WorkerFrame = Promise | RootAnswer | Truncated | Ack | Supply | Refused | PreVoteReply | Ping

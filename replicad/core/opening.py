@@ -1,214 +1,322 @@
-"""How a master opens an epoch, up to the epoch's first record (docs/understand/semantics.md, Epochs and failover).
+"""How a master opens an epoch (docs/understand/semantics.md, Epochs and failover).
 
 1. The master promises the epoch to itself, on disk.
 2. It sends Prepare to the workers. Each writes the promise to disk before it answers Promise.
-3. With the promises of an election quorum of the configured voters (R = V - W + 1, this node included), it looks for
-   the node with the most recent log, by (last epoch, size). Any R voters include one that has every committed record.
+3. With the promises of a majority of its voters, it looks for the node with the most recent log, by (last epoch, size).
+   Any majority includes a node that has every committed record.
 4. If that is another node, the master fetches the records that it lacks. If its own log differs from there on, it moves
    its own records to quarantine first: they were never committed.
-5. The log may name other lists of voters that may still be in force. The epoch begins when each of them has an election
-   quorum, too (docs/understand/adr/0023 explains why this is safe for any lists).
+5. The log may name other lists of voters that may still be in force. A majority of each must promise, too
+   (docs/understand/adr/0023).
+6. These nodes answer a probe, which shows that none of them has lost its disk since its promise.
+7. The master appends the epoch's first record. The epoch is open when a majority of each list has it on disk.
 
-With --accept-data-loss, all configured voters must promise, because any of them may have the most records. Other lists
-that have no quorum are then ignored ("waived").
+Partial voters count in no step. There are two exceptions: a new cluster, and --accept-data-loss. If all configured
+voters have promised then, no other records can turn up, so partial voters become whole with the first record.
+--accept-data-loss also ignores ("waives") other lists without a majority.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from dataclasses import replace
 
+from replicad.core import voters_text
 from replicad.core.common_prefix import RootSearch, fork_text
-from replicad.core.effects import DropTail, Effect, Hangup, Note, Send, StoreBatch
-from replicad.core.messages import Fetch, Promise, Supply
-from replicad.core.ownlog import OwnLog
+from replicad.core.effects import (
+    DropTail,
+    Effect,
+    Event,
+    FrameArrived,
+    Lead,
+    Note,
+    PromiseStored,
+    RootRead,
+    Send,
+    StoreBatch,
+    StoreFailed,
+    StorePromise,
+    TailDropped,
+)
+from replicad.core.messages import Fetch, Promise, RootAnswer, Supply
+from replicad.core.progress import Progress
+from replicad.core.replication import Replication
 from replicad.errors import PeerError
-from replicad.log.batch import Append, Batch
-from replicad.log.tree import Tree
-from replicad.log.voters import MAX_IN_FORCE, VoterList, election_quorum
-
-#: Checks a batch against a log's end and tree; raises PeerError.
-Check = Callable[[Batch, Tree, int], tuple[Append, Tree]]
+from replicad.log.batch import Batch
+from replicad.log.voters import MAX_IN_FORCE, EpochLists, VoterList, has_majority
 
 
 class Opening:
-    """1. ``ready`` is set only when each of ``lists`` has an election quorum of promises for this epoch, and no node
-    that promised has a more recent log. ``lists`` and ``waived`` are the configured list and those in the own log.
-    2. ``waived`` is empty unless ``accept_data_loss`` is set.
-    """
+    """The steps of one opening. It sees each event after :class:`Replication`, which runs the workers' sessions."""
 
     def __init__(
         self,
+        replication: Replication,
+        lead: Lead,
         *,
-        node: str,
-        configured: VoterList,
-        fetch_bytes: int,
-        check: Check,
-        truncating: bool = False,
-        accept_data_loss: bool = False,
+        append_fetched: Callable[[Batch], StoreBatch],
+        append_first: Callable[[EpochLists], list[Effect]],
     ) -> None:
-        """``truncating``: records are being moved to quarantine already, for an epoch that was given up."""
-        self._node, self._configured = node, configured
-        self._fetch_bytes, self._check = fetch_bytes, check
-        self._promises: dict[str, tuple[int, Promise]] = {}  # session and Promise, by worker
+        """``append_fetched`` checks and appends a batch, or raises PeerError. ``append_first`` begins the epoch."""
+        self._replication, self._log, self.lead = replication, replication.log, lead
+        self._append_fetched, self._append_first = append_fetched, append_first
+        self._node, self._voters = replication.settings.node, replication.settings.voter_list
+        self._membership = self._log.membership  # as it is being written
+        self._source: Progress | None = None  # the worker whose records are being fetched
+        self._source_promise: Promise | None = None
         self._search: RootSearch | None = None
-        self._promised = False
         self._fetching = False  # a Fetch has no answer yet
-        self.truncating = truncating
-        self.accept_data_loss = accept_data_loss
-        self.source: str | None = None  # the worker whose records are being fetched
-        self.lists: tuple[VoterList, ...] = ()  # set when ready
-        self.waived: tuple[VoterList, ...] = ()  # set when ready
-        self.ready = False
+        self._truncating = False
+        self._probed: set[tuple[str, int]] = set()  # the workers and sessions that got the last probe
+        self._trusted: dict[str, int] = {}  # the sessions of partial workers that become whole with the first record
+        self._best = (0, 0, 0)  # promises, records here, records on workers
+        self._reported = ""
+        self.lists: tuple[VoterList, ...] = ()  # set when the epoch begins
+        self.moved_at = 0.0  # when the opening last made progress
+        self.detail = "writing the promise to disk"
+        self.is_open = False
+        self.must_restart = False  # a partial voter that is needed has a new session, and perhaps another disk
+
+    def start(self, now: float) -> list[Effect]:
+        self.moved_at = now
+        if self.lead.log_id is not None and not self._log.tip:
+            self._membership = replace(self._membership, log_id=self.lead.log_id)
+        return [StorePromise(self._replication.epoch, self._node, self._membership)]
+
+    def step(self, event: Event, now: float) -> list[Effect]:
+        """Handle an event, and take the steps that are possible now."""
+        if self._source is not None and self._source.promise is not self._source_promise:  # its session has ended
+            self._drop_source()
+        effects = self._handle(event)
+        if self._replication.is_promised and not self.lists:
+            effects += self._gather(now)
+        if self.lists:
+            effects += self._await_first_record(now)
+        self._note_progress(now)
+        return effects
+
+    def _handle(self, event: Event) -> list[Effect]:
+        log, source, search = self._log, self._source, self._search
+        match event:
+            case PromiseStored():
+                log.membership = event.membership
+                return self._replication.promised()
+            case TailDropped():
+                log.reset(event.tree, event.last_epoch, event.epoch_record)
+                self._truncating = False
+            case StoreFailed() if not self.lists:  # fetched records can be fetched again
+                log.reset(event.tree, event.last_epoch, event.epoch_record)
+                return self._interrupt("full")
+            case RootRead() if search and source and (event.peer, event.session) == (source.name, source.session):
+                return search.own_root(event.size, event.root, log)
+            case FrameArrived(peer, RootAnswer(size, root)) if search and peer == search.peer:
+                return search.peer_root(size, root, log)
+            case FrameArrived(peer, Supply(batches)) if self._fetching and source and peer == source.name:
+                return self._supplied(peer, batches)
+        return []
+
+    def _note_progress(self, now: float) -> None:
+        """Compare with the best so far: a worker that comes and goes is no progress."""
+        workers = self._replication.workers.values()
+        reached = (len(self._promises), self._log.stored_size, sum(worker.acked_size for worker in workers))
+        best = (max(reached[0], self._best[0]), max(reached[1], self._best[1]), max(reached[2], self._best[2]))
+        if best != self._best or self._truncating:
+            self._best, self.moved_at = (0, 0, 0) if self._truncating else best, now
+
+    # --- promises ----------------------------------------------------------------------------------
 
     @property
-    def promised_by(self) -> Collection[str]:
-        """The nodes that have promised the epoch, this node included."""
-        return {self._node, *self._promises} if self._promised else ()
-
-    @property
-    def is_fetching(self) -> bool:
-        """Whether the own log is being replaced from some offset on."""
-        return self.source is not None or self.truncating
-
-    def lacking(self, log: OwnLog) -> list[VoterList]:
-        """Return the lists of voters that still need an election quorum, the configured one first."""
-        lists = log.lists_in_force(self._configured)
-        lacking = [each for each in sorted(lists, key=self._configured.__ne__) if not self._has_election_quorum(each)]
-        if self.accept_data_loss and lacking and lacking[0] != self._configured and not self._has_all:
-            return [self._configured, *lacking]
-        return lacking
-
-    def _has_election_quorum(self, voters: VoterList) -> bool:
-        return len(set(voters).intersection(self.promised_by)) >= election_quorum(len(voters))
+    def _promises(self) -> dict[str, Promise]:
+        return {name: worker.promise for name, worker in self._replication.workers.items() if worker.promise}
 
     @property
     def _has_all(self) -> bool:
-        """Whether every configured voter has promised. Needed to waive a list: any may have the most records."""
-        return set(self._configured) <= set(self.promised_by)
+        """Whether the exception for a new cluster and for --accept-data-loss applies."""
+        return self.lead.needs_all and set(self._voters) <= {self._node, *self._promises}
 
-    def begin(self, log: OwnLog) -> list[Effect]:
-        """Start: this node's own promise is on disk."""
-        self._promised = True
-        return self._next(log)
+    def _counted(self) -> set[str]:
+        """Return the nodes whose promises count, this node included."""
+        if self._has_all:
+            return {self._node, *self._promises}
+        whole = {name for name, promise in self._promises.items() if not promise.partial}
+        return set() if self._membership.partial else {self._node, *whole}
 
-    def promise(self, session: int, promise: Promise, log: OwnLog) -> list[Effect]:
-        self._promises[promise.node] = (session, promise)
-        return self._next(log)
+    def _gather(self, now: float) -> list[Effect]:
+        """Get the promises and the most recent log, then begin the epoch."""
+        log = self._log
+        effects = self._fetch()
+        if self._source is not None or self._is_writing:
+            return effects
+        counted = self._counted()
+        if not has_majority(self._voters, counted):
+            return effects + self._wait_for([self._voters], "promise", counted)
+        # A more recent log has all records that are committed here, and may show that an older list was replaced.
+        ahead = max(self._promises.values(), key=_end, default=None)
+        if ahead is not None and _end(ahead) > (log.last_epoch, log.tip):
+            return effects + self._choose_source(ahead) + self._fetch()
+        return effects + self._try_begin(counted, now)
 
-    def down(self, peer: str) -> None:
-        """Forget a worker's promise. It sends a new one when it is back, possibly with another log."""
-        self._promises.pop(peer, None)
-        if self.source == peer:
-            self.source, self._search, self._fetching = None, None, False
+    def _try_begin(self, counted: set[str], now: float) -> list[Effect]:
+        """Begin the epoch if each list of voters in force has enough promises. This log is the most recent one."""
+        in_force = self._log.lists_in_force(self._voters)
+        if len(in_force) > MAX_IN_FORCE:
+            self.detail = voters_text.too_many(in_force)
+            return self._report()
+        lacking = tuple(each for each in in_force if not has_majority(each, counted))
+        if lacking and not self.lead.accept_data_loss:
+            return self._wait_for(lacking, "promise", counted)
+        if lacking and not self._has_all:
+            missing = ", ".join(name for name in self._voters if name not in (self._node, *self._promises))
+            self.detail = f"--accept-data-loss needs all voters in the config; waiting for {missing}"
+            return []
+        lists = tuple(each for each in in_force if each not in lacking)
+        return self._begin(lists, lacking) if self._is_confirmed(lists, counted) else self._probe(now)
 
-    def allow_data_loss(self, log: OwnLog) -> list[Effect]:
-        """Accept data loss from now on."""
-        self.accept_data_loss = True
-        return self._next(log)
+    @property
+    def _is_writing(self) -> bool:
+        return self._truncating or self._log.stored_size < self._log.tip
 
-    def resume(self, log: OwnLog) -> list[Effect]:
-        """Continue without a worker that was lost, if the other promises are enough."""
-        return self._next(log)
+    def _is_confirmed(self, lists: Collection[VoterList], counted: set[str]) -> bool:
+        """Return whether enough promises were on disks at the same time.
 
-    def _next(self, log: OwnLog) -> list[Effect]:
-        """Start to fetch from the node with the most recent log; set ``ready`` if that is this node.
-
-        Does nothing before an election quorum of the configured voters has promised and all fetched records are on
-        disk. A more recent log has all records that are committed here, and may show that an older list was replaced.
+        One worker alone needs no probe: this node's promise was on disk when that worker gave its own.
         """
-        if (
-            self.ready
-            or self.is_fetching
-            or log.stored_size < log.tip
-            or not self._has_election_quorum(self._configured)
-        ):
+        replication = self._replication
+        probed = [w for w in replication.workers.values() if (w.name, w.session) in self._probed]
+        answered = {worker.name for worker in probed if worker.probe_acked >= replication.probe}
+        groups = [answered & counted, *({name} for name in counted)]
+        return any(all(has_majority(each, {self._node, *group}) for each in lists) for group in groups)
+
+    def _probe(self, now: float) -> list[Effect]:
+        sessions = {(name, self._replication.workers[name].session) for name in self._promises}
+        if sessions <= self._probed:
             return []
-        ahead = max(self._promises.values(), key=lambda entry: _end(entry[1]), default=None)
-        if ahead is None or _end(ahead[1]) <= (log.last_epoch, log.tip):
-            in_force, lacking = log.lists_in_force(self._configured), self.lacking(log)
-            self.waived = tuple(sorted(lacking)) if self.accept_data_loss and self._has_all else ()
-            self.lists = tuple(each for each in in_force if each not in self.waived)
-            self.ready = len(in_force) <= MAX_IN_FORCE and not set(lacking) - set(self.waived)
+        self._probed, self.detail = sessions, "waiting for the voters to confirm their promises"
+        return self._replication.send_probe(now)
+
+    def _wait_for(self, lists: Collection[VoterList], need: voters_text.Need, have: Collection[str]) -> list[Effect]:
+        """Set ``detail`` to the voters that are missing. Log it if only a change of the config can end the wait."""
+        settings = self._replication.settings
+        partial = [name for name, promise in self._promises.items() if promise.partial and not self.lead.needs_all]
+        self.detail = voters_text.shortfall(settings, lists, need, have=have, partial=partial)
+        return [] if all(has_majority(each, (self._node, *settings.workers)) for each in lists) else self._report()
+
+    def _report(self) -> list[Effect]:
+        if self.detail == self._reported:
             return []
-        session, promise = ahead
-        self.source = promise.node
-        text = f"{promise.node} has a more recent log: size {promise.size}, epoch {promise.last_epoch}; fetching it"
-        note = Note("info", "fetch", text, {"peer": promise.node, "size": log.tip, "peer_size": promise.size})
+        self._reported = self.detail
+        return [Note("error", "voters", self.detail, {"epoch": self._replication.epoch})]
+
+    # --- the most recent log -----------------------------------------------------------------------
+
+    def _choose_source(self, promise: Promise) -> list[Effect]:
+        log, source = self._log, self._replication.workers[promise.node]
+        self._source, self._source_promise = source, promise
+        self.detail = (
+            f"{source.name} has a more recent log: size {promise.size}, epoch {promise.last_epoch}; fetching it"
+        )
+        note = Note("info", "fetch", self.detail, {"peer": source.name, "size": log.tip, "peer_size": promise.size})
         high = min(promise.size, log.stored_size)
-        self._search = RootSearch(promise.node, session, promise, low=log.commit_size, high=high)
-        return [note, *self._search.ask(log), *self._found(log)]
+        self._search = RootSearch(source.name, source.session, promise, low=log.commit_size, high=high)
+        return [note, *self._search.ask(log)]
 
-    def own_root_read(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
-        return self._search.own_root(size, root, log) + self._found(log) if self._search else []
-
-    def peer_root_arrived(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
-        return self._search.peer_root(size, root, log) + self._found(log) if self._search else []
-
-    def _found(self, log: OwnLog) -> list[Effect]:
-        """Continue when the search for the last common size has ended."""
-        agreed = self._search.agreed if self._search else None
-        if agreed is None or self.source is None:
+    def _fetch(self) -> list[Effect]:
+        """Take the next step with the source: end the search for the last common size, truncate, or fetch."""
+        log, promise = self._log, self._source_promise
+        if promise is None or self._fetching or self._is_writing:
             return []
-        self._search = None
-        if agreed < log.commit_size:
-            text = fork_text(self.source, log.commit_size)
-            return [Note("error", "fork", text, {"peer": self.source}), *self.interrupted(text)]
-        if agreed < log.tip:
-            if log.roots_asked:  # by an earlier search, whose answer must not come from a truncated log
-                return self.interrupted("busy")
-            self.truncating = True
-            return [
-                DropTail(agreed, f"{self.source} has a more recent log, with other records from offset {agreed} on")
-            ]
-        return self._fetch(log)
-
-    def truncated(self, log: OwnLog) -> list[Effect]:
-        self.truncating = False
-        return self._fetch(log) if self.source else self._next(log)
-
-    def _fetch(self, log: OwnLog) -> list[Effect]:
-        if self.source is None:
+        if self._search is not None:
+            return self._end_search(self._search)
+        if log.tip >= promise.size:
+            if log.last_epoch < promise.last_epoch:
+                return self._interrupt("its log is not the one that it announced")
+            self._drop_source()
             return []
         self._fetching = True
-        return [Send(self.source, Fetch(log.tip, self._fetch_bytes))]
+        return [Send(promise.node, Fetch(log.tip, self._replication.settings.read_bytes))]
 
-    def supply(self, supply: Supply, log: OwnLog) -> list[Effect]:
-        """Check and append fetched batches."""
-        if not self._fetching:
+    def _end_search(self, search: RootSearch) -> list[Effect]:
+        log, agreed = self._log, search.agreed
+        if agreed is None or (agreed < log.tip and log.roots_asked):  # an earlier search must not read a truncated log
             return []
+        if agreed < log.commit_size:
+            text = fork_text(search.peer, log.commit_size)
+            return [Note("error", "fork", text, {"peer": search.peer}), *self._interrupt(text)]
+        self._search = None
+        if agreed == log.tip:
+            return self._fetch()
+        self._truncating = True
+        return [DropTail(agreed, f"{search.peer} has a more recent log, with other records from offset {agreed} on")]
+
+    def _supplied(self, peer: str, batches: Collection[Batch]) -> list[Effect]:
         self._fetching = False
         effects: list[Effect] = []
         try:
-            if not supply.batches:
-                raise PeerError("gap", f"{self.source} sent no batch at offset {log.tip}, though its log is longer")
-            for batch in supply.batches:
-                append, tree = self._check(batch, log.tree, log.last_epoch)
-                log.appended(append, tree)
-                effects.append(StoreBatch(append, log.commit_size))
+            if not batches:
+                raise PeerError("gap", f"{peer} sent no batch at offset {self._log.tip}, though its log is longer")
+            for batch in batches:
+                effects += [self._append_fetched(batch)]
         except PeerError as exc:
-            effects.append(Note("error", "refused", str(exc), {"peer": self.source, "reason": exc.reason}))
-            effects += self.interrupted(exc.reason)
+            effects.append(Note("error", "refused", str(exc), {"peer": peer, "reason": exc.reason}))
+            effects += self._interrupt(exc.reason)
         return effects
 
-    def stored(self, log: OwnLog) -> list[Effect]:
-        """Fetch more, or look again for the most recent log: the fetched records are on disk."""
-        if self.source is None:
-            return self._next(log)
-        if self._search or self._fetching or self.truncating or log.stored_size < log.tip:
-            return []
-        promise = self._promises[self.source][1]
-        if log.tip < promise.size:
-            return self._fetch(log)
-        self.source = None
-        return self._next(log)
+    def _interrupt(self, reason: str) -> list[Effect]:
+        """Stop fetching from the source and end its stream. It may be used again when it is back."""
+        source = self._source
+        self._drop_source()
+        return [source.hang_up(reason)] if source else []
 
-    def interrupted(self, reason: str) -> list[Effect]:
-        """Stop fetching from this worker and end its stream. It may be used again when it is back."""
-        peer = self.source
-        if peer is None:
+    def _drop_source(self) -> None:
+        self._source, self._source_promise, self._search, self._fetching = None, None, None, False
+
+    # --- the first record --------------------------------------------------------------------------
+
+    def _begin(self, lists: tuple[VoterList, ...], waived: tuple[VoterList, ...]) -> list[Effect]:
+        log, replication, size = self._log, self._replication, self._log.tip
+        self.lists = lists
+        if self._has_all:
+            self._trusted = {name: replication.workers[name].session for name in self._promises}
+        prior = tuple(each for each in lists if each != self._voters)
+        effects = self._append_first(EpochLists(self._voters, prior, waived)) + replication.began()
+        whole = [name for name, promise in self._promises.items() if not promise.partial]
+        whole += [] if self._membership.partial else [self._node]
+        at_risk = [*waived, *(each for each in lists if not has_majority(each, whole))]
+        if at_risk and self.lead.accept_data_loss:
+            text = voters_text.waived(at_risk, size=size, commit_size=log.commit_size)
+            effects.append(Note("error", "data_loss_accepted", text, {"epoch": replication.epoch, "size": size}))
+        return effects
+
+    def _await_first_record(self, now: float) -> list[Effect]:
+        log, workers = self._log, self._replication.workers.values()
+        if log.stored_size <= log.epoch_offset or log.membership != self._membership:
+            self.detail = "writing the first record to disk"
             return []
-        self.down(peer)
-        return [Hangup(peer, reason)]
+        if log.membership.partial:
+            self._membership = replace(log.membership, partial=False)
+            return [StorePromise(self._replication.epoch, self._node, self._membership)]
+        effects: list[Effect] = []
+        for worker in workers:
+            # Only with the first record: a worker that refuses it reconnects often, and each restart takes an epoch.
+            if (
+                worker.partial
+                and worker.promise
+                and worker.name in self._trusted
+                and worker.acked_size > log.epoch_offset
+            ):
+                if worker.session != self._trusted[worker.name]:
+                    self.must_restart = True
+                else:
+                    effects += self._replication.declare_whole(worker, now)
+        have = {self._node, *(worker.name for worker in workers if worker.counted_size > log.epoch_offset)}
+        if lacking := [each for each in self.lists if not has_majority(each, have)]:
+            return effects + self._wait_for(lacking, "store", have)
+        self.must_restart = False
+        if log.membership.bootstrap:
+            self._membership = replace(log.membership, bootstrap=False)
+            return [*effects, StorePromise(self._replication.epoch, self._node, self._membership)]
+        self.is_open = True
+        return effects
 
 
 def _end(promise: Promise) -> tuple[int, int]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from replicad.errors import DamagedError, invariant
 from replicad.log.batch import Append, Batch
-from replicad.log.state import EpochRecord, StoreState
+from replicad.log.state import EpochRecord, Membership, StoreState
 from replicad.log.tree import EMPTY_ROOT, Tree
 from replicad.log.voters import EpochLists, VoterList, lists_in_force, parse_lists
 
@@ -63,13 +63,14 @@ class OwnLog:
     recent: RecentBatches
     epoch_offset: int = -1  # of the last epoch's first record; -1 for an empty log
     lists: EpochLists | None = None  # the lists of voters in that record
+    membership: Membership = Membership()  # as it is on disk
     roots_asked: int = 0  # ReadRoot effects without an answer yet: the log must not be truncated meanwhile
 
     @classmethod
     def restore(cls, start: StoreState, cache_bytes: int) -> OwnLog:
         offset, lists = _parse_epoch_record(start.epoch_record)
         recent = RecentBatches(cache_bytes)
-        return cls(start.tree, start.size, start.commit_size, start.last_epoch, recent, offset, lists)
+        return cls(start.tree, start.size, start.commit_size, start.last_epoch, recent, offset, lists, start.membership)
 
     @property
     def tip(self) -> int:

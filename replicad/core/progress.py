@@ -24,7 +24,7 @@ from enum import Enum, StrEnum
 
 from replicad.core.common_prefix import RootSearch, fork_text
 from replicad.core.effects import Effect, Hangup, Note, ReadBatches, Send
-from replicad.core.messages import AppendBatch, Heartbeat, Promise, Truncate
+from replicad.core.messages import Ack, AppendBatch, Heartbeat, Promise, Truncate
 from replicad.core.ownlog import OwnLog
 from replicad.errors import InvariantError
 from replicad.log.batch import Batch
@@ -64,7 +64,13 @@ class Progress:
     probe_acked: int = 0
     next_offset: int = 0
     commit_sent: int = 0  # the latest commit size that was sent
-    last_heard: float = 0.0  # on the stream of this session
+    partial: bool = False
+    whole_size: int = 0  # a partial worker needs these records
+    whole_probe: int = 0  # and a majority must have answered this probe
+    declared_whole: bool = False  # in this session
+    unfit: bool = False  # it cannot become the master now
+    connected_at: float = 0.0
+    last_heard: float = 0.0  # on a stream that this master opened
     asked_at: float = 0.0  # when it last sent a PreVote, on a stream of its own
     last_sent: float = 0.0
     promise: Promise | None = None
@@ -73,24 +79,50 @@ class Progress:
     reading: bool = False
     search: RootSearch | None = None
 
+    @property
+    def counted_size(self) -> int:
+        """The size that counts for write concerns and commits."""
+        return 0 if self.partial else self.acked_size
+
+    @property
+    def heard_at(self) -> float:
+        """When this worker last helped the master to a majority. An Ack can wait behind batches, a PreVote cannot."""
+        return 0.0 if self.partial else max(self.last_heard, self.asked_at)
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether this worker can take part in a new epoch at once."""
+        return self.phase is Phase.REPLICATING and self.health is Health.HEALTHY and not (self.partial or self.unfit)
+
     # --- the session -------------------------------------------------------------------------------
 
     def up(self, now: float) -> None:
         """Start a session: a stream is up."""
         self.phase, self.session = Phase.PREPARING, self.session + 1
-        self.health, self.last_heard, self.last_sent, self.detail = Health.HEALTHY, now, now, ""
+        self.health, self.connected_at, self.last_sent, self.detail = Health.HEALTHY, now, now, ""
         self.promise, self.search, self.reading, self.commit_sent = None, None, False, 0
+        self.probe_acked, self.declared_whole = 0, False
         self.window.clear()
         self.in_flight_bytes = 0
 
     def down(self, reason: str) -> None:
         """End the session, or note a failed attempt to connect. ``acked_size`` stays: the worker keeps its disk."""
         if self.phase is Phase.DOWN:
-            self.fault = ""
+            self.fault, self.unfit = "", False
+        self.promise = None
         self.phase, self.health, self.detail = Phase.DOWN, Health.UNHEALTHY, reason
         self.session += 1
         self.window.clear()
         self.in_flight_bytes = 0
+
+    def hang_up(self, reason: str) -> Effect:
+        self.down(reason)
+        return Hangup(self.name, reason)
+
+    def asked(self, now: float) -> None:
+        """Note a PreVote. It counts only if the worker gets the log, or refuses it because its disk is full."""
+        if self.phase is not Phase.DOWN or self.unfit:
+            self.asked_at = now
 
     def heard(self, now: float) -> None:
         self.last_heard, self.health = now, Health.HEALTHY
@@ -181,18 +213,20 @@ class Progress:
         self.commit_sent = log.commit_size
         return Send(self.name, AppendBatch(batch, log.commit_size))
 
-    def acknowledged(self, size: int, probe: int) -> bool:
-        """Handle an Ack and return whether ``acked_size`` has grown. An Ack beyond what was sent is ignored."""
-        self.probe_acked = max(self.probe_acked, probe)
+    def acknowledged(self, ack: Ack) -> None:
+        """Handle an Ack. A size beyond what was sent is ignored."""
+        size, self.probe_acked, self.unfit = ack.size, max(self.probe_acked, ack.probe), ack.unfit
+        if self.declared_whole and not ack.partial:
+            self.partial = False
         if self.phase is Phase.REPLICATING and size == self.next_offset:  # in sync, perhaps without a new batch
             self.fault = ""
         if self.phase is not Phase.REPLICATING or not self.acked_size < size <= self.next_offset:
-            return False
+            return
         self.acked_size, self.fault = size, ""
         while self.window and self.window[0][0] <= size:
             self.in_flight_bytes -= self.window.popleft()[1]
-        return True
 
-    def heartbeat(self, *, commit_size: int, probe: int, now: float) -> Effect:
-        self.last_sent, self.commit_sent = now, commit_size
-        return Send(self.name, Heartbeat(commit_size, probe))
+    def heartbeat(self, log: OwnLog, *, probe: int, now: float) -> Effect:
+        self.last_sent = now
+        self.commit_sent = log.commit_size if self.phase is Phase.REPLICATING else 0  # else the logs may still differ
+        return Send(self.name, Heartbeat(self.commit_sent, probe, whole=self.declared_whole and self.partial))

@@ -8,7 +8,6 @@ for. When a majority has echoed it, the read may proceed.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
 
 from replicad.core.effects import Confirmed, Effect
 from replicad.errors import Unavailable
@@ -17,28 +16,22 @@ from replicad.errors import Unavailable
 class ReadIndex:
     """The reads that wait for a majority."""
 
-    __slots__ = ("_waiting", "probe")
+    __slots__ = ("_waiting",)
 
     def __init__(self) -> None:
-        self.probe = 0  # number of the latest probe
         self._waiting: deque[tuple[int, int, float]] = deque()  # (probe, ticket, time of the request)
 
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def ask(self, ticket: int, now: float) -> None:
-        """Let a read wait for a new probe."""
-        self.probe += 1
-        self._waiting.append((self.probe, ticket, now))
+    def ask(self, ticket: int, *, probe: int, now: float) -> None:
+        """Let a read wait for a probe that was just sent."""
+        self._waiting.append((probe, ticket, now))
 
-    def answered(self, answers: Iterable[int], *, quorum: int) -> list[Effect]:
-        """Confirm the reads whose probe a quorum of voters has echoed.
-
-        ``answers`` has the latest probe that each other voter echoed. This node counts as one that echoed all.
-        """
-        majority = [self.probe, *sorted(answers, reverse=True)][quorum - 1]
+    def answered(self, probe: int) -> list[Effect]:
+        """Confirm the reads up to this probe, which a majority has echoed."""
         effects: list[Effect] = []
-        while self._waiting and self._waiting[0][0] <= majority:
+        while self._waiting and self._waiting[0][0] <= probe:
             effects.append(Confirmed(self._waiting.popleft()[1], None))
         return effects
 

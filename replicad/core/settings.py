@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from functools import cached_property
 
-from replicad.log.voters import VoterList, commit_quorum, election_quorum
+from replicad.log.voters import VoterList, commit_quorum
 
 BATCH_BYTES = 1 << 20  # a batch with these payloads is closed; larger batches only add delay
 BATCH_RECORDS = 8192  # a batch with these records is closed; hashing it blocks each node for about 8 ms
@@ -12,7 +14,7 @@ WAITING_FRAMES = 100_000  # posts that wait for their write concern, with about 
 READ_BYTES = 1 << 20  # of records that are read from disk at a time
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class CoreSettings:
     """Limits, timeouts and the cluster's nodes, as one node sees them."""
 
@@ -31,13 +33,16 @@ class CoreSettings:
     heartbeat_s: float = 0.5
     suspect_s: float = 2.0
     unhealthy_s: float = 10.0
-    election_s: float = 1.5  # a master that is silent for so long has failed
+    failover_s: float = 1.5  # a master that is silent for so long has failed
     automatic_failover: bool = False
+    priorities: Mapping[str, int] = field(default_factory=dict)  # by node; 1 for a node that is missing
+    start_id: int = 1  # random for each process, and never 0
+    started_at: float = 0.0  # when the process started, on the clock of `now`
     announce_s: float = 0.005  # a commit size that no batch has carried by then is told by itself
     unstored_batches: int = 2  # one being written, one ready to be: more would only cut batches smaller
     retry_store_s: float = 1.0  # after a full disk
 
-    @property
+    @cached_property
     def voter_list(self) -> VoterList:
         """The names of the nodes with a vote, sorted."""
         return tuple(sorted({self.node, *self.workers} - self.non_voters))
@@ -56,5 +61,13 @@ class CoreSettings:
         return commit_quorum(self.voters)
 
     @property
-    def election_quorum(self) -> int:
-        return election_quorum(self.voters)
+    def priority(self) -> int:
+        return self.priorities.get(self.node, 1)
+
+    def uptime_ms(self, now: float) -> int:
+        return int((now - self.started_at) * 1000)
+
+    def with_voters(self, voters: VoterList) -> CoreSettings:
+        """Return these settings with other voters, which must be among the nodes."""
+        non_voters = frozenset((self.node, *self.workers)).difference(voters)
+        return replace(self, non_voters=non_voters, min_nodes=min(self.min_nodes, len(voters)))

@@ -11,7 +11,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from replicad.core.effects import SwitchoverEnded
-from replicad.core.progress import Health, Phase, Progress
+from replicad.core.election import RANK_RECORDS
+from replicad.core.progress import Progress
+from replicad.core.settings import CoreSettings
 from replicad.errors import BadRequest, ServiceError, Unavailable
 
 
@@ -19,7 +21,7 @@ from replicad.errors import BadRequest, ServiceError, Unavailable
 class OngoingSwitchover:
     """``asked``: TimeoutNow was sent to the target, in ``session``."""
 
-    ticket: int
+    ticket: int  # 0 if the master has started it by itself
     to: str
     deadline: float
     asked: bool = False
@@ -30,25 +32,47 @@ class OngoingSwitchover:
         """What the target did not do before the deadline."""
         return "did not become the master in time" if self.asked else "did not catch up in time"
 
-    def ended(self, master: str) -> SwitchoverEnded:
-        """Return the outcome when ``master`` has taken a higher epoch; "" if it is not known which node has."""
+    def ended(self, master: str, why: str) -> SwitchoverEnded:
+        """Return the outcome when the old master's epoch ends. ``master`` has the promise of the next one."""
         if master == self.to and self.asked:
             return SwitchoverEnded(self.ticket, master)
-        text = f"{master or 'another node'} has become the master meanwhile, by another command"
-        return SwitchoverEnded(self.ticket, master, Unavailable(text))
+        return SwitchoverEnded(self.ticket, "", Unavailable(f"the switchover was interrupted: {why}"))
 
 
-def choose(to: str, voting: Sequence[Progress], *, tip: int) -> str | ServiceError:
-    """Return the target of a switchover: ``to``, or for "" the healthy worker with the most records; or an error."""
+def successor(settings: CoreSettings, voting: Sequence[Progress]) -> str:
+    """Return the worker that takes over from a master that stops or has a full disk; "" if none can.
+
+    The other voters must be a majority without that master.
+    """
+    ready = [worker for worker in voting if worker.is_ready]
+    if not settings.elects or len(ready) < settings.commit_quorum:
+        return ""
+    willing = [worker for worker in ready if settings.priorities.get(worker.name, 1)]
+    return _best(settings, willing) if willing else ""
+
+
+def _best(settings: CoreSettings, ready: Sequence[Progress]) -> str:
+    enough = max(worker.acked_size for worker in ready) - RANK_RECORDS
+    return max(ready, key=lambda w: (w.acked_size >= enough, settings.priorities.get(w.name, 1), w.acked_size)).name
+
+
+def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: int) -> str | ServiceError:
+    """Return the target of a switchover: ``to``, or for "" the best worker by priority and records; or an error."""
     wanted = [worker for worker in voting if to in ("", worker.name)]
     if not wanted:
         names = ", ".join(worker.name for worker in voting)
         return BadRequest(
             f"{to!r} is not a worker with a vote; use one of: {names}" if names else "no worker has a vote"
         )
-    ready = [w for w in wanted if w.phase is Phase.REPLICATING and w.health is Health.HEALTHY]
+    ready = [w for w in wanted if w.is_ready]
     if not ready:
         subject = f"{to} is not" if to else "no worker with a vote is"
-        why = "; ".join(f"{w.name} is {w.health}, {tip - w.acked_size} records behind: {w.detail}" for w in wanted)
+        why = "; ".join(f"{w.name} is {w.health}, {tip - w.acked_size} records behind: {_fault(w)}" for w in wanted)
         return Unavailable(f"{subject} connected and healthy ({why})")
-    return max(ready, key=lambda worker: worker.acked_size).name
+    return _best(settings, ready)
+
+
+def _fault(worker: Progress) -> str:
+    if worker.partial:
+        return "its data directory is new, and it is not in sync yet"
+    return "its disk is full or damaged, or it is stopping" if worker.unfit else worker.detail

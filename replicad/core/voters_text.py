@@ -1,20 +1,20 @@
-"""Status texts for a master that cannot open its epoch yet: which voters are missing, and what to do."""
+"""Status texts for a cluster without an open master: which voters are missing, and what to do."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 from typing import Literal
 
-from replicad.log.voters import MAX_PRIOR, VoterList, commit_quorum, election_quorum
+from replicad.core.settings import CoreSettings
+from replicad.log.voters import MAX_PRIOR, VoterList, commit_quorum, has_majority
 
-Need = Literal["promise", "store"]  # promise the epoch, or store its first record
+Need = Literal["answer", "promise", "store"]
+_VERBS = {"answer": "answer", "promise": "promise the new epoch", "store": "store the epoch's first record"}
 
-
-def waiting(configured: VoterList, *, accept_data_loss: bool = False) -> str:
-    """Return the status before any other node has answered."""
-    if accept_data_loss:
-        return f"waiting for all {len(configured)} voters in this node's config, because of --accept-data-loss"
-    return f"waiting for {election_quorum(len(configured))} of {len(configured)} nodes"
+NO_LOG = (
+    "no reachable node has a log: start the other nodes; only for a new cluster, stop the node with `role: master`, "
+    "run `replicad-cli init` there, and start it again"
+)
 
 
 def waived(lists: Collection[VoterList], *, size: int, commit_size: int) -> str:
@@ -28,57 +28,37 @@ def waived(lists: Collection[VoterList], *, size: int, commit_size: int) -> str:
 
 
 def shortfall(
-    lacking: Collection[VoterList],
-    need: Need,
-    *,
-    have: Collection[str],
-    nodes: Collection[str],
-    configured: VoterList,
-    epoch: int,
-    accept_data_loss: bool = False,
-) -> tuple[str, str]:
-    """Return what these lists of voters wait for, and the part of it that cannot end without a change of the config.
-
-    ``have`` are the nodes that have promised or stored, ``nodes`` are all nodes in the config. While the configured
-    list itself lacks promises, other lists are left out: the log of a node that has more may show that they were
-    replaced.
-    """
-    texts, blocked = [], []
-    lacking = [configured] if need == "promise" and configured in lacking else lacking
-    for voters in lacking:
-        quorum = (election_quorum if need == "promise" else commit_quorum)(len(voters))
-        if voters == configured:
-            texts.append(
-                waiting(configured, accept_data_loss=accept_data_loss)
-                if need == "promise"
-                else f"epoch {epoch} waits for its first record to be on {quorum} nodes"
-            )
-            continue
-        text = _of_earlier(voters, quorum, need, have=have, nodes=nodes, epoch=epoch)
-        texts.append(text)
-        if sum(name in nodes for name in voters) < quorum:
-            blocked.append(text)
-    return "; ".join(texts), "; ".join(blocked)
-
-
-def _of_earlier(
-    voters: VoterList, quorum: int, need: Need, *, have: Collection[str], nodes: Collection[str], epoch: int
+    settings: CoreSettings, lists: Collection[VoterList], need: Need, *, have: Collection[str], partial: Collection[str]
 ) -> str:
-    """Return what a list of voters from an earlier config waits for."""
-    got = [name for name in voters if name in have]
-    pending = [name for name in voters if name in nodes and name not in have]
-    removed = [name for name in voters if name not in nodes]
-    what = f"promise epoch {epoch}" if need == "promise" else f"have the first record of epoch {epoch} on disk"
-    text = f"the voters {', '.join(voters)} may still be in force, and {quorum} of them must {what}: {len(got)} so far"
-    if pending:
-        text += f"; not yet: {', '.join(pending)}"
-    if removed:
-        text += f"; not under nodes in this config: {', '.join(removed)}"
-    missing = quorum - len(got) - len(pending)
-    if missing > 0:
-        names = f"{missing} of them" if missing < len(removed) else ", ".join(removed)
-        text += f"; add {names} to nodes again, with voter: false, and restart; remove them when this master is open"
-    return text
+    """Return what the lists of voters wait for; "" if the nodes in ``have`` are a majority of each.
+
+    While the configured list itself waits, other lists are left out: the log of a node that has more may show that they
+    were replaced. If it waits only because its voters are new, the other lists have the remedy.
+    """
+    lacking = [each for each in lists if not has_majority(each, have)]
+    nodes, texts = {settings.node, *settings.workers}, []
+    if settings.voter_list in lacking:
+        others = [each for each in lacking if each != settings.voter_list]
+        lacking = others if others and has_majority(settings.voter_list, {*have, *partial}) else [settings.voter_list]
+    for voters in lacking:
+        quorum = commit_quorum(len(voters))
+        if voters == settings.voter_list:
+            texts.append(f"{quorum} of {len(voters)} voters must {_VERBS[need]}")
+        else:
+            texts.append(f"the voters {', '.join(voters)} may still be in force, and {quorum} must {_VERBS[need]}")
+        if pending := [name for name in voters if name in nodes and name not in have and name not in partial]:
+            texts.append(f"waiting for {', '.join(pending)}")
+        if new := [name for name in voters if name in partial]:
+            texts.append(f"without a vote because of a new data directory: {', '.join(new)}")
+            if len(voters) - len(new) < quorum:
+                texts.append("if the old data is lost, see --accept-data-loss in `replicad-cli promote --help`")
+        if removed := [name for name in voters if name not in nodes]:
+            texts.append(f"not under nodes in this config: {', '.join(removed)}")
+            if (missing := quorum - len(voters) + len(removed)) > 0:
+                names = f"{missing} of them" if missing < len(removed) else ", ".join(removed)
+                texts.append(f"add {names} to nodes again, with voter: false, and restart")
+                texts.append("remove them when a master is open")
+    return "; ".join(texts)
 
 
 def too_many(lists: Collection[VoterList]) -> str:

@@ -16,18 +16,18 @@ on disk.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 
 from replicad.core import election_rules
 from replicad.core.effects import (
     Answer,
     BatchesRead,
-    Campaign,
-    CampaignReason,
     Confirm,
     Confirmed,
     DropTail,
     Effect,
     Event,
+    Follow,
     FrameArrived,
     Hangup,
     Lead,
@@ -79,7 +79,7 @@ from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.record import Records
 from replicad.log.results import FrameResult
-from replicad.log.state import StoreState
+from replicad.log.state import Membership, StoreState
 
 _CACHE_BYTES = 0  # a worker sends its log to no other node
 
@@ -94,12 +94,12 @@ class Worker:
         *,
         keyring: Keyring,
         decode: Callable[[bytes], Records],
-        detail: str = "no master has connected yet",
+        follow: Follow | None = None,
     ) -> None:
-        """``detail`` is the status text until a master connects."""
+        """``follow`` is the effect that ended this node's time as the master; None at the start of the process."""
         self.settings = settings
         self.state = State.WAITING
-        self.detail = detail
+        self._detail = follow.detail if follow else "no master has connected yet"
         self.epoch, self.master = start.promised_epoch, start.promised_to
         self.log = OwnLog.restore(start, _CACHE_BYTES)
         self._keyring, self._decode = keyring, decode
@@ -111,10 +111,10 @@ class Worker:
         self._truncate_to: int | None = None  # requested in this session
         self._agreed_epoch = 0  # the latest epoch in which this log was known to be a prefix of the master's
         self._truncating = False
-        self._unfit = ""  # why this node must not become the master
-        self._last_heard = 0.0
+        self._membership = start.membership  # as it is being written
+        self.last_heard = 0.0
         self._now = 0.0
-        self._election = Election(settings, now=0.0)
+        self.election = Election(settings, self.log, gave_up=follow is not None and follow.gave_up)
         self._handlers: dict[type, Callable[..., list[Effect]]] = {
             FrameArrived: self._frame,
             Stored: self._stored,
@@ -142,61 +142,88 @@ class Worker:
             TimeoutNow: self._timeout_now,
         }
 
+    @property
+    def detail(self) -> str:
+        """The status text. Without a master, it says why this node does not campaign."""
+        return "; ".join(filter(None, (self._detail, self.election.obstacle)))
+
+    def known_master(self, now: float) -> str:
+        """Return the name of the master while this node hears it, else ""."""
+        return self.election.master if self.election.hears_master(now) else ""
+
     def start(self, *, now: float, wall_ms: int) -> list[Effect]:
-        """Return the first effects: none, because a worker waits for a master to connect."""
+        """Return the first effects. The only voter of a cluster campaigns at once."""
         del wall_ms  # only a master gives records a time
         self._now = now
-        self._election.heard_master(now)  # there may be one: its Prepare comes within this time
-        return []
+        self.election.start(now, expects_master=bool(self._bound_to))
+        return self._elect()
 
     def step(self, event: Event, *, now: float, wall_ms: int) -> list[Effect]:
         """Return the effects of an event. ``now`` is monotonic, in seconds."""
         del wall_ms
         self._now = now
-        effects = self._handlers[type(event)](event)
-        leaves = bool(effects) and isinstance(effects[-1], Campaign)
-        return effects if leaves else effects + self._maybe_campaign()
+        return self._handlers[type(event)](event) + self._elect()
 
     def wake_at(self) -> float:
         """Return when the next :class:`Tick` is due."""
-        silent_at = self._last_heard + self.settings.unhealthy_s if self._session else float("inf")
-        return min(silent_at, self._election.wake_at())
+        silent_at = self.last_heard + self.settings.unhealthy_s if self._session else float("inf")
+        return min(silent_at, self.election.wake_at())
 
     # --- the session -------------------------------------------------------------------------------
 
     def _frame(self, event: FrameArrived) -> list[Effect]:
         frame = event.frame
-        if isinstance(frame, Prepare):
-            return self._prepare(event.peer, frame)
-        if isinstance(frame, PreVote):
-            return [Send(event.peer, election_rules.answer_pre_vote(self.settings, frame, self._pre_vote_reply))]
-        if isinstance(frame, PreVoteReply) and event.peer == frame.node:
-            self._election.replied(frame, self._now)
-            return []
         handler = self._frames.get(type(frame))
-        if event.peer != self._session or not self._promise_sent or handler is None:
+        if handler is None:
+            return self._other_frame(event)
+        if event.peer != self._session or not self._promise_sent:
             return []  # belongs to an earlier session
-        self._last_heard = self._now
-        self._election.heard_master(self._now)
+        self.last_heard = self._now
+        self.election.heard_master(self.master, self._now)
         try:
             return handler(frame)
         except PeerError as exc:
             return self._end_session(exc.reason, str(exc))
 
+    def _other_frame(self, event: FrameArrived) -> list[Effect]:
+        """Handle a frame that is not part of a session."""
+        peer = event.peer
+        match event.frame:
+            case Prepare() as prepare:
+                return self._prepare(peer, prepare)
+            case PreVote() as question:
+                reply = self.election.own_reply(self._now, epoch=self.epoch, promised_to=self.master)
+                refusal = election_rules.caller_refusal(self.settings, self.log, question)
+                return [Send(peer, refusal or replace(reply, asked_ms=question.uptime_ms))]
+            case PreVoteReply() as reply if peer == reply.node:
+                self.election.replied(reply, self._now)
+            case Refused() as refusal if peer in self.settings.workers:
+                self.election.refused(peer, refusal)
+                return [Hangup(peer, refusal.text)]
+        return []
+
     def _prepare(self, peer: str, prepare: Prepare) -> list[Effect]:
         """Accept a master and promise its epoch, or refuse it."""
-        fault = election_rules.prepare_fault(self.settings, prepare, epoch=self.epoch, promised_to=self.master)
-        if fault is not None:
-            return self._refuse(peer, prepare.master, *fault)
+        if refusal := election_rules.caller_refusal(self.settings, self.log, prepare):
+            return self._refuse(peer, prepare.master, refusal.reason, refusal.text)
+        if fault := election_rules.epoch_fault(prepare, epoch=self.epoch, promised_to=self.master):
+            return self._refuse(peer, prepare.master, "epoch", fault)
         effects: list[Effect] = []
         if self._session not in (None, peer):
             effects.append(Hangup(self._session or "", "replaced by a newer stream"))
-        self._session, self._promise_sent, self._last_heard = peer, False, self._now
-        self._election.heard_master(self._now)
+        self._session, self._promise_sent, self.last_heard = peer, False, self._now
+        self.election.heard_master(prepare.master, self._now)
         self._master_commit_size, self._probe, self._truncate_to = 0, 0, None
-        if (prepare.epoch, prepare.master) != (self.epoch, self.master):
-            self.epoch, self.master = prepare.epoch, prepare.master
-            effects.append(StorePromise(prepare.epoch, prepare.master))
+        if prepare.epoch != self.epoch:
+            effects += self.election.drop_request(f"{prepare.master} has become the master meanwhile")
+        partial = self._membership.partial or self._membership.log_id != prepare.log_id
+        promise = (prepare.epoch, prepare.master, Membership(prepare.log_id, partial))
+        if promise != (self.epoch, self.master, self._membership):
+            self.epoch, self.master, self._membership = promise
+            effects.append(StorePromise(*promise))
+            if partial:
+                text = "this node's data directory is new: it counts in no majority until it is in sync"
+                effects.append(Note("info", "partial", text, {"peer": self.master, "epoch": self.epoch}))
         return effects + self._send_promise()
 
     def _refuse(self, peer: str, master: str, reason: str, text: str) -> list[Effect]:
@@ -205,22 +232,34 @@ class Worker:
 
     def _promise_stored(self, event: PromiseStored) -> list[Effect]:
         self._promised = max(self._promised, event.epoch)
-        return self._send_promise()
+        was_partial, self.log.membership = self.log.membership.partial, event.membership
+        if not was_partial or event.membership.partial:
+            return self._send_promise()
+        note = Note("info", "whole", "this node is in sync, and counts from now on", {"size": self.log.stored_size})
+        return [note, *([self._ack()] if self._session and self._promise_sent else self._send_promise())]
+
+    @property
+    def _is_writing(self) -> bool:
+        log = self.log
+        if log.stored_size < log.tip or self._truncating:
+            return True
+        return self._promised < self.epoch or log.membership != self._membership
 
     def _send_promise(self) -> list[Effect]:
         """Send Promise once the promise and all earlier batches are on disk."""
-        busy = self._truncating or self._promised < self.epoch or self.log.stored_size < self.log.tip
-        if busy or self._session is None or self._promise_sent:
+        if self._is_writing or self._session is None or self._promise_sent:
             return []
         self._promise_sent = True
         log = self.log
-        promise = Promise(self.settings.node, log.last_epoch, log.tip, log.tree.root(), log.commit_size)
-        self.state, self.detail = State.FOLLOWING, f"connected to master {self.master}, epoch {self.epoch}"
+        promise = Promise(
+            self.settings.node, log.last_epoch, log.tip, log.tree.root(), log.commit_size, log.membership.partial
+        )
+        self.state, self._detail = State.FOLLOWING, f"connected to master {self.master}, epoch {self.epoch}"
         fields: dict[str, object] = {"peer": self.master, "epoch": self.epoch, "size": log.tip}
         return [
             Send(self._session, promise),
-            StateChanged(self.state, self.detail),
-            Note("info", "following", self.detail, fields),
+            StateChanged(self.state, self._detail),
+            Note("info", "following", self._detail, fields),
         ]
 
     def _end_session(self, reason: str, text: str) -> list[Effect]:
@@ -228,110 +267,81 @@ class Worker:
         peer, self._session = self._session, None
         if peer is None:
             return []
-        self.state, self.detail = State.WAITING, f"ended the stream of master {self.master}: {text}"
+        self.state, self._detail = State.WAITING, f"ended the stream of master {self.master}: {text}"
         return [
-            Note("error", "refused", self.detail, {"peer": self.master, "reason": reason, "size": self.log.tip}),
+            Note("error", "refused", self._detail, {"peer": self.master, "reason": reason, "size": self.log.tip}),
             Send(peer, Refused(reason, text, self.epoch, self._bound_to)),
             Hangup(peer, reason),
-            StateChanged(self.state, self.detail),
+            StateChanged(self.state, self._detail),
         ]
 
     def _peer_up(self, event: PeerUp) -> list[Effect]:
-        """Introduce this node on a stream that it has opened, so that the other node connects to it, too."""
-        settings = self.settings
-        if event.peer not in settings.workers:
-            return []
-        self._election.up(event.peer)
-        return [Send(event.peer, PreVote(settings.cluster, settings.node))]
+        if event.peer in self.settings.workers:
+            self.election.up(event.peer)
+        return []
 
     def _peer_down(self, event: PeerDown) -> list[Effect]:
-        self._election.down(event.peer)
+        self.election.down(event.peer)
         if event.peer != self._session:
             return []
         self._session = None
-        self._election.lost_master(self._now)
-        self.state, self.detail = State.WAITING, f"lost {self.master}: {event.reason}"
-        note = Note("warning", "lost", self.detail, {"peer": self.master, "epoch": self.epoch})
-        return [note, StateChanged(self.state, self.detail)]
+        self.election.lost_master(self._now)
+        self.state, self._detail = State.WAITING, f"lost {self.master}: {event.reason}"
+        note = Note("warning", "lost", self._detail, {"peer": self.master, "epoch": self.epoch})
+        return [note, StateChanged(self.state, self._detail)]
 
     def _tick(self, _: Tick) -> list[Effect]:
-        if self._session is None or self._now < self._last_heard + self.settings.unhealthy_s:
+        if self._session is None or self._now < self.last_heard + self.settings.unhealthy_s:
             return []
-        reason = f"silent for {self._now - self._last_heard:.1f} s"
+        reason = f"silent for {self._now - self.last_heard:.1f} s"
         return [Hangup(self._session, reason), *self._peer_down(PeerDown(self._session, reason))]
 
     def _reconfigured(self, event: Reconfigured) -> list[Effect]:
         self.settings, self._keyring = event.settings, event.keyring
-        self._election.settings = event.settings
+        self.election.settings = event.settings
         return []
 
     # --- becoming the master -----------------------------------------------------------------------
 
-    @property
-    def _pre_vote_reply(self) -> PreVoteReply:
-        """Return this node's answer to a PreVote.
-
-        A node with an empty log grants nothing: its disk may be new, and nodes with new disks must not begin a new log.
-        """
-        return election_rules.pre_vote_reply(
-            self.settings,
-            self.log,
-            epoch=self.epoch,
-            promised_to=self._bound_to,
-            granted=bool(self.log.tip) and not self._election.hears_master(self._now),
-        )
-
-    def _maybe_campaign(self) -> list[Effect]:
-        """Ask whether the master has failed, and take its place if a majority of the voters agrees."""
-        if not self.settings.elects:
-            return []
-        asks = self._election.ask(self._now)
-        if self._election.hears_master(self._now):
-            return asks
-        is_fit = not self._unfit and not self._truncating and self.log.stored_size == self.log.tip
-        lists = self.log.lists_in_force(self.settings.voter_list) if is_fit else ()
-        above_epoch = self._election.above_epoch(self._pre_vote_reply, lists, self._now)
-        if above_epoch is None:
-            return asks
-        text = "a majority of the voters hears no master; this node tries to become the master"
-        note = Note("warning", "campaigns", text, {"epoch": above_epoch + 1, "size": self.log.tip})
-        return [note, *self._leave(Lead(above_epoch, retries_epoch=False))]
-
-    def _leave(self, turn: Campaign | Lead) -> list[Effect]:
-        """End this machine, and the stream of the master that it followed."""
-        return [*([Hangup(self._session, "campaigns")] if self._session else []), turn]
+    def _elect(self) -> list[Effect]:
+        """Take part in the election. If this node campaigns, end the stream of the master that it followed."""
+        election, now = self.election, self._now
+        effects = election.ask(now)
+        if election.request or not election.hears_master(now):
+            effects += election.decide(now, epoch=self.epoch, promised_to=self.master, is_writing=self._is_writing)
+        if effects and isinstance(effects[-1], Lead) and self._session:
+            effects.insert(-1, Hangup(self._session, "campaigns"))
+        return effects
 
     def _timeout_now(self, frame: TimeoutNow) -> list[Effect]:
         """Campaign, as the master asks: this node has the master's whole log."""
         if frame.epoch != self.epoch:
             return []
-        if self._unfit:
-            return self._end_session("unfit", f"{self.settings.node} must not become the master: {self._unfit}")
-        note = Note(
-            "info",
-            "takes_over",
-            f"switchover from {self.master} to this node",
-            {"peer": self.master, "epoch": frame.epoch},
-        )
-        return [note, *self._leave(Campaign(CampaignReason.SWITCHOVER))]
+        if (error := self.promotion_error(accept_data_loss=False)) is not None:
+            return self._end_session("unfit", error.message)
+        self.election.requested(frame, self._now)
+        fields: dict[str, object] = {"peer": self.master, "epoch": frame.epoch}
+        return [Note("info", "takes_over", f"switchover from {self.master} to this node", fields)]
 
     def promotion_error(self, *, accept_data_loss: bool) -> ServiceError | None:
         """Return why this node cannot be promoted to master; None if it can."""
         node = self.settings.node
         if node in self.settings.non_voters:
             return BadRequest(f"{node} has no vote, and only a voter can be the master: see `nodes` in its config")
-        if self._unfit and not accept_data_loss:
-            return Unavailable(f"{node} cannot become the master: {self._unfit}; promote another node")
+        is_new = "its data directory is new, and it is not in sync yet" if self.log.membership.partial else ""
+        if (why := self.election.unfit or is_new) and not accept_data_loss:
+            return Unavailable(f"{node} cannot become the master: {why}; promote another node")
         return None
 
     def _promote(self, event: Promote) -> list[Effect]:
         if (error := self.promotion_error(accept_data_loss=event.accept_data_loss)) is not None:
             return [Note("warning", "unfit", error.message, {})]
-        return self._leave(Campaign(election_rules.promotion_reason(accept_data_loss=event.accept_data_loss)))
+        self.election.requested(event, self._now)
+        return []
 
     def _set_unfit(self, event: Unfit) -> list[Effect]:
-        self._unfit = event.reason
-        return []
+        self.election.unfit = event.reason
+        return [self._ack()] if self._session and self._promise_sent else []
 
     @property
     def _bound_to(self) -> str:
@@ -434,10 +444,14 @@ class Worker:
     def _heartbeat(self, frame: Heartbeat) -> list[Effect]:
         self._probe = max(self._probe, frame.probe)
         self._advance_commit(frame.commit_size)
+        if frame.whole and self._membership.partial:
+            self._membership = replace(self._membership, partial=False)
+            return [StorePromise(self.epoch, self.master, self._membership), self._ack()]
         return [self._ack()]
 
     def _ack(self) -> Effect:
-        return Send(self._session or "", Ack(self.log.stored_size if self._agreed else 0, self._probe))
+        size = self.log.stored_size if self._agreed else 0
+        return Send(self._session or "", Ack(size, self._probe, self.log.membership.partial, bool(self.election.unfit)))
 
     @property
     def _agreed(self) -> bool:

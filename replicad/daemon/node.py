@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
+import secrets
 import signal
 import sys
 import time
@@ -13,9 +15,8 @@ from pathlib import Path
 from replicad import __version__
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
-from replicad.core import election_rules
-from replicad.core.candidate import Candidate
-from replicad.core.effects import Follow, Lead, Reconfigured, State
+from replicad.core.effects import Follow, Reconfigured, State
+from replicad.core.instances import ANOTHER_INSTANCE
 from replicad.core.master import Master
 from replicad.core.progress import Phase
 from replicad.core.settings import CoreSettings
@@ -28,11 +29,15 @@ from replicad.daemon.systemd import Notifier, Supervision, in_time
 from replicad.errors import (
     BusyError,
     DamagedError,
+    DataFolderError,
     DiskFullError,
+    ExcludedError,
     ExitCode,
     FolderInUseError,
     ReplicadError,
+    ServiceError,
 )
+from replicad.files import sync_folder
 from replicad.log.batch import Batch
 from replicad.log.seal import Sealer
 from replicad.net import event_loop
@@ -43,6 +48,7 @@ from replicad.node.runtime import Machine, Runtime, Turn, role_of
 from replicad.node.scrub import Scrubbing
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
+from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.quarantine import quarantined_records, write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store, StoreState
@@ -56,10 +62,17 @@ from replicad.wire.frames import encode_batch
 from replicad.wire.records import decode_records, encode_records
 
 SPACE_CHECK_S = 1.0  # between checks of the free disk space, which other programs use too
-STOP_S = 8.0  # for open calls at SIGTERM; the node stops within 10 s, and closing the store takes some time
+READY_S = 3.0  # longest wait of a start for a master: a boot must not depend on other hosts
+HAND_OVER_S = 2.0  # for the switchover of a master that stops
+STOP_S = 8.0  # for that and for open calls; the node stops within 10 s, and closing the store takes some time
 SWITCH_S = 0.0002  # longest wait of the writing thread for the interpreter lock; Python's default is 5 ms
 GOOD_TOKEN_CHARS = 32
 READ_BYTES = 1 << 20  # read at a time while records are copied to quarantine
+
+_ONE_INSTANCE = (
+    "if this host is a copy, remove it; to use it instead of the other instance, stop that one and run `replicad-cli "
+    "rebuild --follow NODE` here, where NODE is the master"
+)
 
 _log = get_logger("replicad")
 
@@ -89,19 +102,15 @@ async def run_node(kit: Kit, config_file: str, hangup: Hangup) -> int:
             fetch=repair_client.batches,
             journal=_log,
         )
-        settings = machine_settings(config)
-        reason = election_rules.campaign_reason(settings, start, configured_master=config.role == "master")
-        machine: Machine
-        if reason is not None:
-            machine = Candidate(settings, start, reason=reason)
-        else:
-            machine = Worker(settings, start, keyring=keyring, decode=decode_records)
+        start_id = 1 + secrets.randbits(62)
+        settings = machine_settings(config, start_id=start_id, started_at=asyncio.get_running_loop().time())
+        machine = Worker(settings, start, keyring=keyring, decode=decode_records)
     except BaseException:
         store.close()
         raise
     _log.info(
         "starting",
-        f"{role_of(machine)} {config.node} of cluster {config.cluster}",
+        f"node {config.node} of cluster {config.cluster}",
         version=__version__,
         size=start.size,
         commit_size=start.commit_size,
@@ -123,6 +132,8 @@ def _make_sealer(config: Config, signer: signing_key.Signer) -> Sealer:
 
 
 def _open_store(config: Config) -> SqliteStore:
+    if os.path.exists(marker := Path(config.data_dir, ANOTHER_INSTANCE_NAME)):  # noqa: PTH110 - never raises
+        raise DataFolderError(f"{marker} exists: another instance of {config.node} was running; {_ONE_INSTANCE}")
     try:
         return SqliteStore(
             Path(config.data_dir),
@@ -233,10 +244,12 @@ class Node:
         self._readers = [loop.create_task(part) for part in reading]
         for task in (*self._tasks, *self._readers):
             task.add_done_callback(self._task_ended)
+        ready = loop.call_later(READY_S, self._supervision.ready)
         self._turned()
         self._runtime.start()
         self._peers.start()
         fault = await self._ending
+        ready.cancel()
         await self._stop(fault)
         if fault is None:
             return ExitCode.OK
@@ -282,7 +295,7 @@ class Node:
         if not was_open:
             self._warn_without_tokens()
         sealer, keyring = _make_sealer(config, signer), keyring_of(config)
-        self._runtime.feed(Reconfigured(machine_settings(config), keyring, sealer))
+        self._runtime.feed(Reconfigured(self._settings(), keyring, sealer))
         if self._tls is not None:
             await self._tls.reload()  # last, because it waits for the disk
 
@@ -309,38 +322,28 @@ class Node:
     def _next_machine(self, effect: Turn, state: StoreState) -> Machine:
         """Return the machine that replaces the one that requested ``effect``."""
         config = self._live.config
-        settings, keyring = machine_settings(config), keyring_of(config)
+        settings, keyring = self._settings(), keyring_of(config)
         if isinstance(effect, Follow):
-            return Worker(settings, state, keyring=keyring, decode=decode_records, detail=effect.detail)
-        if isinstance(effect, Lead):
-            return Master(
-                settings,
-                state,
-                sealer=_make_sealer(config, self._signer),
-                keyring=keyring,
-                decode=decode_records,
-                above_epoch=effect.above_epoch,
-                retries_epoch=effect.retries_epoch,
-                accept_data_loss=effect.accept_data_loss,
-            )
-        return Candidate(settings, state, reason=effect.reason)
+            return Worker(settings, state, keyring=keyring, decode=decode_records, follow=effect)
+        sealer = _make_sealer(config, self._signer)
+        return Master(settings, state, effect, sealer=sealer, keyring=keyring, decode=decode_records)
+
+    def _settings(self) -> CoreSettings:
+        former = self._runtime.machine.settings
+        return machine_settings(self._live.config, start_id=former.start_id, started_at=former.started_at)
 
     def _turned(self) -> None:
         """Prepare for a new machine."""
-        if isinstance(self._runtime.machine, Worker):
-            self._become_ready()
-        else:
-            self._server.health.set_serving(False)
-            self._peers.hurry()
-
-    def _become_ready(self) -> None:
-        self._server.health.set_serving(True)
-        self._supervision.ready()
+        self._server.health.set_serving(isinstance(self._runtime.machine, Worker) and not self._ending.done())
+        self._peers.hurry()
 
     def _state_changed(self, state: State, detail: str) -> None:
         del detail  # the status line shows it within a second, and the log has it
-        if state is State.OPEN:
-            self._become_ready()
+        if state in (State.OPEN, State.FOLLOWING) and not self._ending.done():
+            self._server.health.set_serving(True)
+            self._supervision.ready()
+        elif state is State.WAITING:
+            self._peers.hurry()
         elif state in (State.DEPOSED, State.READ_ONLY, State.HANDING_OVER):
             self._server.health.set_serving(False)
 
@@ -381,7 +384,7 @@ class Node:
             await self._reconfigured.wait()
 
     def _update_fitness(self) -> None:
-        self._runtime.set_unfit(self._damage.text or self._no_space)
+        self._runtime.set_unfit("it is stopping" if self._ending.done() else self._damage.text or self._no_space)
 
     def _task_ended(self, task: asyncio.Task[None]) -> None:
         """Stop the node if a background task failed: it would do only half its work."""
@@ -396,7 +399,15 @@ class Node:
         bug = None if isinstance(fault, ReplicadError) else fault
         fault = with_remedy(fault) if isinstance(fault, DamagedError) else fault
         text = f"{type(fault).__name__}: {fault}; the node stops"
-        _log.error("fatal", text, exc=bug)
+        event = "fatal"
+        if isinstance(fault, ExcludedError):
+            event, text = fault.event, f"{fault}; the node stops"
+        if event == ANOTHER_INSTANCE:
+            text += f"; {_ONE_INSTANCE}"
+            with contextlib.suppress(OSError):  # without the file, the other nodes stop it again at its next start
+                Path(self._live.config.data_dir, ANOTHER_INSTANCE_NAME).touch()
+                sync_folder(Path(self._live.config.data_dir))
+        _log.error(event, text, exc=bug)
         self._supervision.failed(f"failed: {text}")
         self._end(fault)
 
@@ -404,10 +415,14 @@ class Node:
         """Refuse new posts, answer those under way, flush, and stop."""
         self._supervision.stopping()
         _log.info("stopping", "answering the calls under way" if fault is None else "after an error")
+        deadline = time.monotonic() + STOP_S
+        if fault is None:
+            self._update_fitness()
+            await self._hand_over()
         for task in self._readers:  # they read the disk, which is closed next
             task.cancel()
         await asyncio.gather(*self._readers, return_exceptions=True)
-        await self._server.stop(0.0 if fault else STOP_S)
+        await self._server.stop(0.0 if fault else deadline - time.monotonic())
         await self._runtime.close()  # before the peers: the end of their streams must not be handled or logged
         self._peers.stop()
         for task in self._tasks:
@@ -415,6 +430,14 @@ class Node:
         await asyncio.gather(*self._tasks, self._peers.stopped(), return_exceptions=True)
         own_log = self._runtime.machine.log
         _log.info("stopped", "", size=own_log.stored_size, commit_size=own_log.commit_size)
+
+    async def _hand_over(self) -> None:
+        """Make another node the master, if this one leads and the others can continue without it."""
+        machine = self._runtime.machine
+        if isinstance(machine, Master) and (to := machine.successor):
+            _log.info("hands_over", f"switchover to {to}, because this node stops", peer=to)
+            with contextlib.suppress(ServiceError, TimeoutError):  # then the others elect a master
+                await asyncio.wait_for(self._runtime.switchover(to, HAND_OVER_S), HAND_OVER_S)
 
     def _status_line(self) -> str:
         machine = self._runtime.machine
@@ -427,7 +450,6 @@ class Node:
             line += f", {level} of {len(workers)} workers in sync, lag {max(0, lag)}"
         certificate = self._tls.remark if self._tls else ""
         remarks = (
-            self._missing(),
             self._damage.text,
             self._held_wal,
             self._missing_keys,
@@ -436,16 +458,8 @@ class Node:
         )
         return "; ".join(filter(None, (line, machine.detail, *remarks)))
 
-    def _missing(self) -> str:
-        """Return the workers that an opening master has not reached yet: `systemctl start` waits for them."""
-        machine = self._runtime.machine
-        if not isinstance(machine, Master) or machine.state is not State.OPENING:
-            return ""
-        missing = [worker.name for worker in machine.workers.values() if worker.phase is Phase.DOWN]
-        return f"not reached: {', '.join(missing)}" if missing else ""
 
-
-def machine_settings(config: Config) -> CoreSettings:
+def machine_settings(config: Config, *, start_id: int, started_at: float) -> CoreSettings:
     """Return the part of the config that the core needs."""
     limits, timeouts = config.limits, config.timeouts
     return CoreSettings(
@@ -458,7 +472,10 @@ def machine_settings(config: Config) -> CoreSettings:
         heartbeat_s=timeouts.heartbeat_s,
         suspect_s=timeouts.suspect_s,
         unhealthy_s=timeouts.unhealthy_s,
-        election_s=timeouts.election_s,
+        failover_s=timeouts.failover_s,
+        priorities={node.name: node.priority for node in config.nodes},
+        start_id=start_id,
+        started_at=started_at,
         automatic_failover=config.failover == "automatic",
     )
 

@@ -78,10 +78,9 @@ def watchdog_interval_s(env: Mapping[str, str]) -> float | None:
 class Supervision:
     """Decides when systemd is notified.
 
-    1. READY=1 is sent once the node works, and after each reload; never before.
+    1. READY=1 is sent once, when the node asks for it, and after each later reload.
     2. WATCHDOG=1 is sent by the event loop, and only while no write hangs.
-    3. More time is requested during a start and a stop, unless a write hangs: a start may wait for a majority or for
-       other nodes' records, a stop for the disk.
+    3. More time is requested during a start and a stop, unless a write hangs.
     """
 
     def __init__(self, notifier: Notifier, *, describe: Callable[[], str], stalled_s: Callable[[], float]) -> None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
+import time
 from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Self
@@ -11,8 +13,10 @@ from typing import Self
 from replicad.dev import layout, process
 from replicad.dev.layout import DevNode
 from replicad.errors import OperatorError
+from replicad.net import grpc_tuning
 
 READY_TIMEOUT_S = 60.0
+POLL_S = 0.05  # between two requests for the status
 STOP_TIMEOUT_S = 10.0  # a node stops within 10 s of SIGTERM unless it hangs
 
 
@@ -45,7 +49,7 @@ class DevCluster:
 
     @property
     def master(self) -> DevNode:
-        """The node that is the master in its configuration."""
+        """The node that has ``role: master``. It is the first master; later any node may be elected."""
         return next(node for node in self.nodes if node.role == "master")
 
     def node(self, name: str) -> DevNode:
@@ -78,18 +82,52 @@ class DevCluster:
     ) -> bool:
         """Start the named nodes, or all. With ``wait``, return when all are ready.
 
+        If the first master is one of them and all nodes run, also wait as :meth:`wait_open` does: at the first start,
+        until all nodes are whole.
+
         Returns False if ``interrupt_fd`` becomes readable first. ``say`` gets progress messages of slow starts. Raises
         OperatorError if a node already runs, ends, or is not ready in time; the other nodes keep running.
         """
         starting: list[process.Starting] = []
+        is_new = not self.master.log_file.exists()
         try:
             for node in self._named(names):
                 starting.append(process.spawn(node, command=self._command, token=self.layout.token))
                 self._children[starting[-1].child.pid] = starting[-1].child
-            return not wait or process.wait_ready(starting, timeout_s=timeout_s, interrupt_fd=interrupt_fd, say=say)
+            ready = not wait or process.wait_ready(starting, timeout_s=timeout_s, interrupt_fd=interrupt_fd, say=say)
         finally:
             for each in starting:
                 each.notifications.close()
+        if wait and ready and self.master in self._named(names) and len(self.running()) == len(self.nodes):
+            return self.wait_open(whole=is_new, timeout_s=timeout_s, interrupt_fd=interrupt_fd, say=say)
+        return ready
+
+    def wait_open(
+        self,
+        *,
+        whole: bool = False,
+        timeout_s: float = READY_TIMEOUT_S,
+        interrupt_fd: int | None = None,
+        say: Callable[[str], None] = lambda _: None,
+    ) -> bool:
+        """Wait until any node is an open master; with ``whole``, until all running nodes count in its quorums.
+
+        Returns False if ``interrupt_fd`` becomes readable first. Raises OperatorError after ``timeout_s``.
+        """
+        grpc_tuning.tune(os.environ)
+        from replicad.dev.status import why_not_open  # noqa: PLC0415 - gRPC reads the environment when it is imported
+
+        began, report_s = time.monotonic(), process.REPORT_S
+        while why := why_not_open(self.layout, [self.node(name) for name in self.running()], whole=whole):
+            waited_s = time.monotonic() - began
+            if waited_s >= timeout_s:
+                raise OperatorError(f"the cluster is not ready after {timeout_s:g} s: {why}")
+            if waited_s >= report_s:
+                report_s *= 2
+                say(f"the cluster is not ready yet: {why}")
+            if process.readable([] if interrupt_fd is None else [interrupt_fd], timeout_s=POLL_S):
+                return False
+        return True
 
     def send_signal(self, name: str, number: signal.Signals) -> None:
         """Send a signal to a node. Raises OperatorError if it is not running."""
@@ -105,10 +143,10 @@ class DevCluster:
     def stop(self, *names: str, timeout_s: float = STOP_TIMEOUT_S, say: Callable[[str], None] | None = None) -> None:
         """Stop the named nodes, or all. A node that still runs ``timeout_s`` after SIGTERM is killed.
 
-        The master stops first, because it needs its workers to finish pending posts.
+        The first master stops last: otherwise it would hand its role over to a node that is about to stop.
         """
         nodes = self._named(names)
-        for role in ("master", "worker"):
+        for role in ("worker", "master"):
             group = [node for node in nodes if node.role == role]
             # SIGCONT: a process paused by SIGSTOP does not handle SIGTERM
             for node in self._end(group, signal.SIGTERM, signal.SIGCONT, timeout_s=timeout_s):

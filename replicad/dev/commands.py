@@ -26,8 +26,8 @@ MAX_PORT = 65535
 POLL_S = 1.0  # how often to check which nodes run
 
 _DESCRIPTION = """\
-Run a cluster on this machine for development and tests: node-1 (the master),
-node-2, ... on consecutive ports of 127.0.0.1. Ctrl-C stops all nodes.
+Run a cluster on this machine for development and tests: node-1, node-2, ...
+on consecutive ports of 127.0.0.1. Ctrl-C stops all nodes.
 
 The first run creates keys, certificates, configurations and a token in DIR.
 Later runs continue with the data in DIR."""
@@ -42,8 +42,8 @@ To simulate a failure, kill a node and start it again:
 
 The log of each node is in DIR/NODE/log."""
 _START_DESCRIPTION = """\
-Start one node of a cluster that `replicad dev` created, and return when it is ready. A worker is ready when it
-listens, the master when it reaches a majority of the nodes."""
+Start one node of a cluster that `replicad dev` created, and return when it is ready. A node is ready when it
+leads or follows a master, or after 3 seconds without one."""
 
 
 def main(argv: list[str], *, command: Sequence[str] | None = None) -> int:
@@ -212,10 +212,7 @@ def _welcome(cluster: DevCluster, running: dict[str, int]) -> str:
     return "\n".join(
         (
             "all nodes are ready:",
-            *(
-                f"  {node.name:{width}}  {node.role:6}  {node.address}  pid {running.get(node.name, '-')}"
-                for node in cluster.nodes
-            ),
+            *(f"  {node.name:{width}}  {node.address}  pid {running.get(node.name, '-')}" for node in cluster.nodes),
             f"To use them from another terminal: . {_shell_path(cluster)}/env && replicad-cli status",
             "Ctrl-C stops all nodes.",
         )

@@ -29,6 +29,7 @@ from replicad.config.file import load_config
 from replicad.errors import OperatorError
 from replicad.files import replace_whole
 from replicad.security import pki, signing_key
+from replicad.storage.bootstrap import mark_new_cluster
 
 CLUSTER = "dev"
 PKI = "pki"
@@ -117,11 +118,13 @@ def create(
     mutual_ports: Sequence[int] = (),
     token: str | None = None,
     settings: Mapping[str, object] | None = None,
+    mark: bool = True,
 ) -> Layout:
     """Create a cluster of ``len(ports)`` nodes on 127.0.0.1, the first one the master. Keeps existing keys.
 
     ``mutual_ports``: one port for each node to enable TLS. ``token``: "" for none, None for a random one.
-    ``settings``: additional keys for every node's configuration. Raises OSError and OperatorError.
+    ``settings``: additional keys for every node's configuration. ``mark``: do what ``replicad-cli init`` does, unless
+    a node has a data directory. Raises OSError and ReplicadError.
     """
     folder = folder.resolve()
     names = [f"node-{number}" for number in range(1, len(ports) + 1)]
@@ -138,6 +141,8 @@ def create(
         renew_certificates(folder, names)
         for entry, port in zip(nodes, mutual_ports, strict=True):
             entry["mutual_address"] = f"127.0.0.1:{port}"
+    if mark and not any((folder / name / "data").exists() for name in names):
+        mark_new_cluster(folder / FIRST_NODE / "data", cluster=CLUSTER, node=FIRST_NODE)
     for node in reversed(nodes):
         config = {
             "cluster": CLUSTER,

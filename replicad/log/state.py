@@ -16,6 +16,19 @@ class EpochRecord(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
+class Membership:
+    """Which log a node belongs to, and whether its vote counts. The defaults are those of a node of release 0.2."""
+
+    log_id: int = 0  # random, below 2**63; drawn for each new or restored cluster
+    partial: bool = False  # the data directory is new, and may lack records that this node once acknowledged
+    bootstrap: bool = False  # an operator chose this node to begin the log of a new cluster
+
+
+#: The membership of a new data directory.
+NEW_MEMBER = Membership(partial=True)
+
+
+@dataclass(frozen=True, slots=True)
 class StoreState:
     """1. commit_size <= size == tree.size; last_epoch <= promised_epoch."""
 
@@ -27,3 +40,4 @@ class StoreState:
     commit_size: int  # as last written; the real one may be higher
     epoch_record: EpochRecord | None  # of `last_epoch`; None when the log has none
     tree: Tree  # over all `size` records; the caller may change it
+    membership: Membership = Membership()

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Container
 from dataclasses import dataclass
 
 VoterList = tuple[str, ...]  # node names: sorted, no duplicates
@@ -27,9 +28,9 @@ def commit_quorum(voters: int) -> int:
     return voters // 2 + 1
 
 
-def election_quorum(voters: int) -> int:
-    """Return R = V - W + 1, the number of voters that must promise an epoch. Any R voters and any W voters overlap."""
-    return voters - commit_quorum(voters) + 1
+def has_majority(voters: VoterList, nodes: Container[str]) -> bool:
+    """Return whether ``nodes`` include a majority of ``voters``."""
+    return sum(name in nodes for name in voters) >= commit_quorum(len(voters))
 
 
 @dataclass(frozen=True, slots=True)

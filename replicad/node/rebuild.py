@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -13,7 +13,6 @@ from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
-from replicad.node.repair import Fetch
 from replicad.storage.salvage import Salvaged, rebuilding
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import NO_END
@@ -21,7 +20,10 @@ from replicad.wire.records import decode_records
 
 #: Return the log's size according to the named node, which must be the master: no node has acknowledged a record beyond
 #: it. Raises ServiceError, PeerError.
-End = Callable[[str], Awaitable[int]]
+End = Callable[[str, int], Awaitable[int]]
+#: Return the named node's committed batches between two offsets. The last argument of both is the log id: a restored
+#: log begins like this one, so its later records would pass every other check.
+FetchOfLog = Callable[[str, int, int, int], Awaitable[Sequence[Batch]]]
 
 _GROUP_BYTES = 8 << 20  # of bodies in one transaction
 
@@ -37,7 +39,7 @@ class Rebuilt:
     root: bytes
 
 
-async def rebuild(config: Config, *, keyring: Keyring, fetch: Fetch, end: End) -> Rebuilt:
+async def rebuild(config: Config, *, keyring: Keyring, fetch: FetchOfLog, end: End) -> Rebuilt:
     """Rebuild the log of the config's node. ``end`` is called if the old file does not show where its log ended.
 
     Raises DamagedError if records are damaged here and no reachable node has them committed, and the errors of
@@ -64,7 +66,7 @@ async def _end_of(config: Config, end: End, old: Salvaged) -> int:
     reasons = []
     for name in _others(config):
         try:
-            return max(await end(name), old.commit_size)
+            return max(await end(name, old.membership.log_id), old.commit_size)
         except (ServiceError, PeerError) as exc:
             reasons.append(f"{name}: {exc}")
     raise DamagedError(
@@ -80,7 +82,7 @@ def _others(config: Config) -> list[str]:
 class _Rebuild:
     """1. ``tree`` covers all records that were verified; those in ``_waiting`` are not in the new log yet."""
 
-    def __init__(self, config: Config, keyring: Keyring, fetch: Fetch, old: Salvaged, store: SqliteStore) -> None:
+    def __init__(self, config: Config, keyring: Keyring, fetch: FetchOfLog, old: Salvaged, store: SqliteStore) -> None:
         self._config, self._fetch, self._old, self._store = config, fetch, old, store
         self._check = partial(check_batch, cluster=config.cluster, keyring=keyring, decode=decode_records)
         self.tree, self._last_epoch = Tree(), 0
@@ -118,7 +120,7 @@ class _Rebuild:
         """Take batches from the first node that has any; add the other nodes' reasons to ``reasons``."""
         for name in _others(self._config):
             try:
-                for batch in await self._fetch(name, start, end):
+                for batch in await self._fetch(name, start, end, self._old.membership.log_id):
                     self._take(batch)
                     self.fetched += batch.count
             except (ServiceError, PeerError) as exc:

@@ -11,14 +11,13 @@ import asyncio
 import contextlib
 import itertools
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, TypeVar, cast
 
-from replicad.core.candidate import Candidate
 from replicad.core.effects import (
     Answer,
     BatchesRead,
-    Campaign,
     Confirm,
     Confirmed,
     ContentRead,
@@ -40,12 +39,12 @@ from replicad.core.effects import (
     ReadContent,
     ReadFailed,
     ReadRoot,
-    Reconfigured,
     RootRead,
     SaltedLeaf,
     Send,
     State,
     StateChanged,
+    Stop,
     StoreBatch,
     Stored,
     StoreFailed,
@@ -57,10 +56,11 @@ from replicad.core.effects import (
     Tick,
     Unfit,
 )
+from replicad.core.instances import Instances
 from replicad.core.master import Master
 from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.worker import Worker
-from replicad.errors import DamagedError, DiskFullError, OutcomeUnknown, Unavailable
+from replicad.errors import DamagedError, DiskFullError, ExcludedError, OutcomeUnknown, Unavailable
 from replicad.log.batch import Batch
 from replicad.log.record import SALT_BYTES, Messages, Records
 from replicad.log.results import FrameResult
@@ -75,12 +75,14 @@ COMMIT_WAIT_S = 1.0  # longest wait of a reader for the newest commit size, if t
 CATCH_UP_BURST_S = 0.25  # a larger read is allowed, and the following ones wait longer
 DAMAGE_WAIT_S = 5.0  # longest wait of a post that must be compared with a damaged record; a repair takes less
 RETRY_S = 1.0  # until a promise or a truncation is tried again on a full disk, or a damaged record is read again
+FREQUENT_CHANGES, FREQUENT_S = 3, 600.0  # so many new masters in this time are a sign of a wrong timeout or a bad link
+HELD_EVENTS = 10_000  # while a change of role waits for a disk that hangs; older ones are of streams that have ended
 CONTENT_READ_BYTES = 1  # one batch at a time: duplicates are rare
 
 T = TypeVar("T")
 
-Machine = Master | Worker | Candidate
-Turn = Campaign | Lead | Follow
+Machine = Master | Worker
+Turn = Lead | Follow
 
 
 def role_of(machine: Machine) -> str:
@@ -88,8 +90,11 @@ def role_of(machine: Machine) -> str:
     return "worker" if isinstance(machine, Worker) else "master"
 
 
-#: Events from outside: they wait for the next machine. All others are answers to the former one, and are dropped.
-_OUTSIDE = (PeerUp, PeerDown, FrameArrived, Submit, Confirm, Promote, Switchover, Reconfigured)
+def waits_for_next_machine(event: Event, former: Machine) -> bool:
+    """Return whether an event between two machines is for the next one. The others are answers to the former one."""
+    if isinstance(event, PeerUp | PeerDown | FrameArrived):
+        return event.peer not in former.settings.workers
+    return isinstance(event, Promote | Switchover)
 
 
 class Link(Protocol):
@@ -126,7 +131,12 @@ class Runtime:
         """
         self.machine, self.store = machine, store
         self._next_machine, self._turned = next_machine, turned
-        self._held: list[Event] | None = None  # events from outside while there is no machine
+        self._held: deque[Event] | None = None  # events from outside while there is no machine
+        self._instances = Instances()
+        self._promise: StorePromise | None = None  # the latest that was requested
+        self.master_changes = 0  # epochs that began while this process ran
+        self._last_epoch = machine.log.last_epoch
+        self._changed_at: deque[float] = deque(maxlen=FREQUENT_CHANGES)
         self._decode, self._quarantine, self._damaged, self._log = decode, quarantine, damaged, log
         self._catch_up: Bucket | None = None
         self._unread_since: dict[int, float] = {}  # by ticket: since when its records have been damaged
@@ -166,7 +176,7 @@ class Runtime:
             Confirmed: self._answer_question,
             SwitchoverEnded: self._answer_question,
             StateChanged: self._change_state,
-            Campaign: self._turn,
+            Stop: lambda e: self._stop_for(ExcludedError(e.event, e.text)),
             Lead: self._turn,
             Follow: self._turn,
         }
@@ -178,14 +188,28 @@ class Runtime:
         """Give the machine an event and perform its effects."""
         if self._stopped:
             return
-        if self._held is not None:
-            if isinstance(event, _OUTSIDE):
-                self._held.append(event)
-            return
         try:
-            self._perform(self.machine.step(event, now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000))
+            effects, events = self._instances.step(event, self.machine.settings, self.machine.log, self._loop.time())
+            if effects or not events:
+                self._perform(effects)
+            for each in events:
+                self._step(each)
         except Exception as exc:  # a broken invariant, damage or another bug: never continue after it
             self._stop_for(exc)
+
+    def _step(self, event: Event) -> None:
+        if self._stopped:
+            return
+        if self._held is None:
+            self._perform(self.machine.step(event, now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000))
+        elif isinstance(event, Submit | Confirm):  # the next machine may wait for a disk that hangs
+            error = Unavailable(f"{self.machine.settings.node} is changing its role", retry_after_s=0.02)
+            if isinstance(event, Submit):
+                self._answer(Answer(event.ticket, FrameResult(error=error)))
+            else:
+                self._answer_question(Confirmed(event.ticket, error))
+        elif waits_for_next_machine(event, self.machine):
+            self._held.append(event)
 
     def _perform(self, effects: Sequence[Effect]) -> None:
         for effect in effects:
@@ -199,9 +223,14 @@ class Runtime:
 
     # --- one machine after the other ------------------------------------------------------------------------------
 
+    @property
+    def is_turning(self) -> bool:
+        """Whether ``machine`` has ended, and the next one waits for the disk."""
+        return self._held is not None
+
     def _turn(self, effect: Turn) -> None:
         """Replace the machine, once the disk has finished the writes of the current one."""
-        self._held = []
+        self._held = deque(maxlen=HELD_EVENTS)
         if isinstance(self.machine, Master):  # a late Promise or Ack names no epoch, and would count for the next one
             for worker in self.machine.workers:
                 if (link := self.links.pop(worker, None)) is not None:
@@ -209,7 +238,7 @@ class Runtime:
 
         def load() -> StoreState:
             state = self.store.load()
-            if isinstance(effect, Follow) and effect.master and effect.epoch > state.promised_epoch:
+            if isinstance(effect, Follow) and effect.epoch > state.promised_epoch:
                 with contextlib.suppress(DiskFullError):  # then it is promised when that master connects
                     self.store.set_promise(effect.epoch, effect.master)
                     state = self.store.load()
@@ -222,18 +251,15 @@ class Runtime:
             return
         try:
             self.machine = self._next_machine(effect, state)
-            held, self._held = self._held or [], None
+            held, self._held = self._held or (), None
             self._unread_since.clear()
             self._room.set()
             self._turned()
             self.start()
+            for event in (Unfit(self.unfit), *map(PeerUp, self.links), *held):
+                self._step(event)
         except Exception as exc:  # as in feed(): without a machine the node would only seem to run
             self._stop_for(exc)
-            return
-        if self.unfit:
-            held.insert(0, Unfit(self.unfit))
-        for event in [*map(PeerUp, self.links), *held]:
-            self.feed(event)
 
     def set_unfit(self, reason: str) -> None:
         """Set the reason why this node must not become the master; "" if it may."""
@@ -242,7 +268,7 @@ class Runtime:
             self.feed(Unfit(reason))
 
     async def switchover(self, to: str, timeout_s: float) -> str:
-        """Make the node ``to`` the master and return its name; "" is the worker with the most records.
+        """Make the node ``to`` the master and return its name; "" lets the master choose.
 
         Raises ServiceError if this node stays the master.
         """
@@ -399,25 +425,35 @@ class Runtime:
     def _publish(self) -> None:
         machine = self.machine
         self.sizes.publish(machine.log.stored_size, machine.log.commit_size, machine.state)
+        if self._last_epoch < machine.log.last_epoch == machine.epoch:
+            self._last_epoch = machine.epoch
+            self.master_changes += 1
+            self._changed_at.append(self._loop.time())
         if not self._room.is_set() and isinstance(machine, Master):
             self._room.set()
 
     # --- time -----------------------------------------------------------------------------------------------------
 
+    def _wake_at(self) -> float:
+        return min(self.machine.wake_at(), self._instances.wake_at())
+
     def _set_timer(self) -> None:
         """Set the timer for the machine's next tick. An earlier timer can stay: it then finds nothing to do."""
-        due = self.machine.wake_at()
+        due = self._wake_at()
         if self._timer_due <= due or self._stopped:
             return
         if self._timer is not None:
             self._timer.cancel()
-        self._timer_due = due  # kept here because not every event loop's handle has it
+        self._timer_due = max(due, self._loop.time())  # kept here because not every event loop's handle has it
         self._timer = self._loop.call_at(max(due, self._loop.time() + TICK_S), self._tick)
 
     def _tick(self) -> None:
+        if (late_s := self._loop.time() - self._timer_due) >= self.machine.settings.failover_s / 2:
+            text = f"this process did not run for {late_s:.1f} s; check the host for overload, swapping or a paused VM"
+            self._log.warning("stood_still", text)
         self._timer, self._timer_due = None, float("inf")
         try:
-            if self.machine.wake_at() > self._loop.time():
+            if self._wake_at() > self._loop.time():
                 self._set_timer()
                 return
         except Exception as exc:  # as in feed()
@@ -455,7 +491,11 @@ class Runtime:
             link.hang_up(effect.reason)
 
     def _note(self, effect: Note) -> None:
-        getattr(self._log, effect.level)(effect.event, effect.text, **effect.fields)
+        text, recent = effect.text, sum(at > self._loop.time() - FREQUENT_S for at in self._changed_at)
+        if effect.event == "campaigns" and recent == FREQUENT_CHANGES:
+            text += "; the master changes often: raise timeouts.failover, or check the network between the nodes"
+        getattr(self._log, effect.level)(effect.event, text, **effect.fields)
+        self.sizes.wake()  # a promotion can fail without a change of state
 
     # --- disk -----------------------------------------------------------------------------------------------------
 
@@ -467,19 +507,19 @@ class Runtime:
         self.feed(StoreFailed(reason, text, state.size, state.last_epoch, state.epoch_record, state.tree))
 
     def _store_promise(self, effect: StorePromise) -> None:
-        machine = self.machine
+        machine, self._promise = self.machine, effect
 
         def done(result: object) -> None:
             if not isinstance(result, DiskFullError):
-                self.feed(PromiseStored(effect.epoch))
+                self.feed(PromiseStored(effect.epoch, effect.membership))
             elif self._is_current(machine):  # the master gets no answer until then
                 self._loop.call_later(RETRY_S, again)
 
         def again() -> None:
-            if effect.epoch == machine.epoch:  # no higher epoch was promised since
+            if effect is self._promise:
                 self._again(machine, effect)
 
-        self.disk.write(lambda: self.store.set_promise(effect.epoch, effect.master), done)
+        self.disk.write(lambda: self.store.set_promise(effect.epoch, effect.master, effect.membership), done)
 
     def _drop_tail(self, effect: DropTail) -> None:
         machine = self.machine
@@ -539,7 +579,7 @@ class Runtime:
         now = self._loop.time()
         if isinstance(effect, ReadBatches | ReadRoot):
             link = self.links.get(effect.peer)
-            if link is not None and isinstance(machine, Worker):  # a candidate can get the records from another node
+            if link is not None and isinstance(machine, Worker):  # a new master can fetch from another node
                 link.hang_up(str(fault))
             self._later(RETRY_S, effect)
             return
@@ -617,8 +657,11 @@ class SizeWatch:
     def publish(self, stored_size: int, commit_size: int, state: State) -> None:
         if (stored_size, commit_size, state) != self._sizes:
             self._sizes = (stored_size, commit_size, state)
-            self._changed.set()
-            self._changed = asyncio.Event()
+            self.wake()
+
+    def wake(self) -> None:
+        self._changed.set()
+        self._changed = asyncio.Event()
 
     async def wait_until(self, reached: Callable[[], bool], timeout_s: float) -> bool:
         """Wait until ``reached()`` is true, and return whether it was within ``timeout_s``.

@@ -80,7 +80,7 @@ def back_up(
                 if end < begin or reader.root_at(begin) != tree.root():
                     raise _truncated(begin)
                 commit_size = min(state.commit_size, begin)
-                store.set_promise(state.promised_epoch, state.promised_to)
+                store.set_promise(state.promised_epoch, state.promised_to, state.membership)
                 store.set_commit_size(commit_size)
             finished = schema.database_path(draft)
             sync_closed(finished)

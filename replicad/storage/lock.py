@@ -6,12 +6,14 @@ import contextlib
 import fcntl
 import os
 import stat
+from collections.abc import Iterator
 from pathlib import Path
 
 from replicad.errors import DataFolderError, FolderInUseError
 from replicad.files import our_user, sync_folder
 
 LOCK_NAME = "lock"
+ANOTHER_INSTANCE_NAME = "another-instance"  # a node that found a second instance of itself leaves this file
 
 
 def prepare_folder(directory: Path) -> None:
@@ -66,6 +68,39 @@ def _check_writable(directory: Path, remedy: str) -> None:
             "drop-in of the unit (systemctl edit); otherwise mount it for writing"
         )
     raise DataFolderError(f"user {our_user()} may not write to {directory}: {remedy}")
+
+
+def owner_for(directory: Path) -> tuple[int, int] | None:
+    """Return the user id and group id for files that root creates in a data directory; None for other users.
+
+    They are those of the directory, or of its parent if it is missing.
+    """
+    if os.geteuid() == 0:
+        for path in (directory, directory.parent):
+            with contextlib.suppress(OSError):  # prepare_folder reports it
+                found = path.stat()
+                return found.st_uid, found.st_gid
+    return None
+
+
+def give_to(owner: tuple[int, int] | None, *paths: Path) -> None:
+    """Set the owner of files, unless it is None. Raises OSError."""
+    if owner is not None:
+        for path in paths:
+            os.chown(path, *owner, follow_symlinks=False)  # the daemon's user could link to any file
+
+
+@contextlib.contextmanager
+def as_owner_of(directory: Path) -> Iterator[None]:
+    """If this process is root, run the block as the directory's owner, to whom new files then belong."""
+    owner = owner_for(directory)
+    with contextlib.ExitStack() as stack:
+        if owner is not None:
+            stack.callback(os.setegid, os.getegid())
+            stack.callback(os.seteuid, 0)
+            os.setegid(owner[1])
+            os.seteuid(owner[0])
+        yield
 
 
 class FolderLock:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from replicad.errors import DamagedError, ForgottenError, PeerError, invariant
 from replicad.log.batch import Batch
 from replicad.log.record import RESERVED_ID_PREFIX, Leaf, Records, epoch_record_id, parse_leaf
-from replicad.log.state import EpochRecord
+from replicad.log.state import EpochRecord, Membership
 from replicad.log.tree import HASH_BYTES, TILE_WIDTH, Tree, edge_length, leaf_hashes
 from replicad.storage import schema
 from replicad.storage.errors import translated
@@ -31,6 +31,8 @@ _MAX_FIELD_BYTES = (1 << 16) - 1  # of a signer, a signature or a root: checksum
 #: The columns of a batch in the order of Batch's fields, then its checksum.
 _COLUMNS = "epoch, first_offset, count, time_ms, root, signer, signature, body, checksum"
 COLUMN_TYPES = (int, int, int, int, bytes, str, bytes, bytes)
+_STATE_TYPES = (int, str, int, int, int, int)
+_STATE_2_TYPES = (int, str, int)  # schema version 2 has no membership
 
 # The batch that contains an offset is the last one that begins at or below it.
 _BATCHES_FROM = f"""SELECT {_COLUMNS} FROM batches
@@ -77,18 +79,23 @@ class StoredState(NamedTuple):
     promised_epoch: int
     promised_to: str
     commit_size: int
+    membership: Membership
     intact: bool  # the checksum is valid
 
 
 def stored_state(connection: sqlite3.Connection) -> StoredState:
     """Read the state. Raises DamagedError if there is none, or its types are wrong."""
-    rows = connection.execute("SELECT promised_epoch, promised_to, commit_size, checksum FROM state").fetchall()
+    rows = connection.execute("SELECT * FROM state").fetchall()
     if len(rows) != 1:
         raise DamagedError(f"the table state has {len(rows)} rows, expected one: the file is damaged")
-    *values, checksum = rows[0]
-    promised_epoch, promised_to, commit_size = typed(tuple(values), (int, str, int), "state")
-    intact = checksum in (None, checksum_of_state(promised_epoch, promised_to, commit_size))
-    return StoredState(promised_epoch, promised_to, commit_size, intact)
+    values, checksum = rows[0][1:-1], rows[0][-1]
+    if len(values) == len(_STATE_2_TYPES):
+        epoch, master, commit_size = typed(values, _STATE_2_TYPES, "state")
+        membership = Membership(partial=not epoch and connection.execute(_LAST).fetchone()[0] is None)
+        return StoredState(epoch, master, commit_size, membership, checksum in (None, checksum_of_state(*values)))
+    epoch, master, commit_size, log_id, partial, bootstrap = typed(values, _STATE_TYPES, "state")
+    membership = Membership(log_id, partial=bool(partial), bootstrap=bool(bootstrap))
+    return StoredState(epoch, master, commit_size, membership, checksum == checksum_of_state(*values))
 
 
 def intact_state(connection: sqlite3.Connection) -> StoredState:

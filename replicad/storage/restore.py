@@ -16,12 +16,12 @@ from replicad.errors import DataFolderError
 from replicad.files import sync_folder
 from replicad.log.keyring import Keyring
 from replicad.log.record import Records
+from replicad.log.state import Membership
 from replicad.storage import schema
 from replicad.storage.backup import check_free_space, sync_closed
 from replicad.storage.errors import opening, translated
-from replicad.storage.lock import LOCK_NAME, FolderLock, prepare_folder
+from replicad.storage.lock import LOCK_NAME, FolderLock, give_to, owner_for, prepare_folder
 from replicad.storage.reader import intact_state
-from replicad.storage.schema import checksum_of_state
 from replicad.storage.verify import Report, verify_folder
 
 #: Epochs that a restored node skips. The cluster may have used some after the backup, and other records must not get
@@ -40,17 +40,21 @@ def restore(
     *,
     cluster: str,
     node: str,
+    log_id: int,
+    leads: bool,
     keyring: Keyring,
     decode_records: Callable[[bytes], Records],
 ) -> Report:
     """Restore the file ``backup`` as the log of ``node`` in ``data_dir``, which must be missing or empty.
+
+    ``log_id`` must be new, and the same on all nodes. ``leads``: this node becomes the master without an election.
 
     The copy is verified first. If the report is not ok, nothing was restored. If this runs as root, the files get the
     owner of the directory, or of its parent if it is missing. Raises DataFolderError if the file is no backup or of
     another cluster, or the directory is in use or not empty; DamagedError if the backup is damaged; DiskFullError;
     DiskFailedError. After an error the directory is unchanged.
     """
-    _check_source(backup, cluster)
+    check_source(backup, cluster)
     with _held(data_dir) as owner:
         check_free_space(backup, data_dir, remedy="free some space")
         draft = data_dir / _DRAFT
@@ -58,17 +62,15 @@ def restore(
         report = verify_folder(draft, cluster=cluster, keyring=keyring, decode_records=decode_records)
         if not report.ok:
             return report
-        _rewrite(draft, node=node)
+        _rewrite(draft, node=node, log_id=log_id, leads=leads)
         with translated(f"restore to {data_dir}"):
-            if owner is not None:
-                for path in (draft, data_dir / LOCK_NAME, data_dir):
-                    os.chown(path, *owner)
+            give_to(owner, draft, data_dir / LOCK_NAME, data_dir.resolve())
             draft.rename(schema.database_path(data_dir))
             sync_folder(data_dir)
     return report
 
 
-def _check_source(backup: Path, cluster: str) -> None:
+def check_source(backup: Path, cluster: str) -> None:
     """Check, before anything is copied, that the file is a backup of this cluster. Raises DataFolderError."""
     if not backup.is_file():
         raise DataFolderError(f"{backup} is not a file: use a file that `replicad-cli backup` created")
@@ -87,9 +89,7 @@ def _held(data_dir: Path) -> Iterator[tuple[int, int] | None]:
     Returns the owner (user id, group id) for the restored files; None for our own. If the block leaves no log there,
     the directory is restored to its previous state.
     """
-    existed = data_dir.exists()
-    with contextlib.suppress(FileNotFoundError):  # prepare_folder reports a missing parent
-        like = (data_dir if existed else data_dir.parent).stat()
+    existed, owner = data_dir.exists(), owner_for(data_dir)
     prepare_folder(data_dir)
     lock = FolderLock(data_dir)
     try:
@@ -101,7 +101,7 @@ def _held(data_dir: Path) -> Iterator[tuple[int, int] | None]:
                 f"{data_dir} is not empty ({', '.join(found[:3])}), and files are not overwritten: "
                 "move its files to another directory"
             )
-        yield (like.st_uid, like.st_gid) if os.geteuid() == 0 else None
+        yield owner
     finally:
         if not schema.database_path(data_dir).exists():
             with contextlib.suppress(OSError):
@@ -121,15 +121,13 @@ def _copy(backup: Path, draft: Path) -> None:
             os.fsync(file.fileno())
 
 
-def _rewrite(draft: Path, *, node: str) -> None:
-    """Change the node's name, and raise its promise so that it follows no master of an epoch that was used before."""
+def _rewrite(draft: Path, *, node: str, log_id: int, leads: bool) -> None:
+    """Set the node's name and log id, and raise its promise above all epochs that were used before."""
     with opening(draft), closing(schema.connect(draft, mode="rw")) as connection:
         connection.execute("PRAGMA synchronous = FULL")
-        connection.execute("BEGIN IMMEDIATE")
         connection.execute("UPDATE meta SET value = ? WHERE key = 'node'", (node,))
         state = intact_state(connection)
         epoch = state.promised_epoch + EPOCHS_SKIPPED
-        checksum = checksum_of_state(epoch, "", state.commit_size)
-        connection.execute("UPDATE state SET promised_epoch = ?, promised_to = '', checksum = ?", (epoch, checksum))
-        connection.execute("COMMIT")
+        row = schema.state_row(epoch, node if leads else "", state.commit_size, Membership(log_id))
+        schema.replace_state(connection, row)
     sync_closed(draft)

@@ -1,6 +1,6 @@
-"""Replace a database whose structure is damaged by a new one, with all batches that can still be read.
+"""Replace a database by a new one: a damaged one with all batches that can still be read, or any by an empty one.
 
-The caller provides the other batches. The old file is kept under another name.
+The caller provides the batches that cannot be read. The old file is kept under another name.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from pathlib import Path
 from replicad.errors import DamagedError, ForgottenError
 from replicad.files import sync_folder
 from replicad.log.batch import Batch
+from replicad.log.state import Membership
 from replicad.storage import schema
 from replicad.storage.backup import draft_directory, sync_closed
 from replicad.storage.errors import opening, translated
-from replicad.storage.lock import LOCK_NAME, FolderLock
-from replicad.storage.reader import DecodeRecords, intact_state
+from replicad.storage.lock import ANOTHER_INSTANCE_NAME, LOCK_NAME, FolderLock
+from replicad.storage.reader import DecodeRecords, LogReader, intact_state
 from replicad.storage.scrub import intact_batch, next_intact
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import NO_END
 
 _DRAFT = "rebuild.unfinished"
-_KEPT = schema.DATABASE_NAME + ".damaged-"
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +38,7 @@ class Salvaged:
     promised_epoch: int
     promised_to: str
     commit_size: int
+    membership: Membership
     size: int | None  # of the old log, whose records may all have been acknowledged; None if it cannot be read
     why: str = ""  # the reason, if ``size`` is None
 
@@ -73,20 +74,43 @@ def rebuilding(
                 with closing(SqliteStore(draft, cluster=cluster, node=node, decode_records=decode_records)) as store:
                     yield old, store
                     _finish(old, store)
-            _swap(path, schema.database_path(draft))
+            _swap(path, schema.database_path(draft), kept_as="damaged")
+
+
+@contextmanager
+def emptying(data_dir: Path, *, cluster: str, node: str, decode_records: DecodeRecords) -> Iterator[LogReader]:
+    """Open the log for reading. After the block, replace it by that of a new node, and allow the node to start.
+
+    If the block fails, the log is unchanged. Raises DataFolderError as :func:`rebuilding` does; DamagedError;
+    DiskFullError; DiskFailedError.
+    """
+    path = schema.existing_database(data_dir)
+    with closing(FolderLock(data_dir)), draft_directory(data_dir / _DRAFT) as draft:
+        _apply_wal(path)
+        SqliteStore(draft, cluster=cluster, node=node, decode_records=decode_records).close()
+        with closing(LogReader(path, decode_records)) as old:
+            with opening(path):
+                old.prepare(1)
+            with old.snapshot() as connection:
+                schema.check_meta(connection, path, cluster=cluster, node=node)
+            yield old
+        _swap(path, schema.database_path(draft), kept_as="replaced")
+        with translated(f"write to {data_dir}"):  # last, so that a copy of a node never starts with its old promise
+            (data_dir / ANOTHER_INSTANCE_NAME).unlink(missing_ok=True)
+            sync_folder(data_dir)
 
 
 def _finish(old: Salvaged, store: SqliteStore) -> None:
-    """Check that the new log is not too short, and store the old one's promise and commit size."""
+    """Check that the new log is not too short, and store the old one's promise, membership and commit size."""
     state = store.load()
     least = old.commit_size if old.size is None else old.size
     if state.size < least:
         raise DamagedError(f"only {state.size} of {least} records could be recovered")
     if state.last_epoch > old.promised_epoch:  # a promise must not be lower than the epoch of a record
         master = store.read(state.size - 1, max_bytes=1)[-1].signer
-        store.set_promise(state.last_epoch, "" if master == old.node else master)
+        store.set_promise(state.last_epoch, "" if master == old.node else master, old.membership)
     else:
-        store.set_promise(old.promised_epoch, old.promised_to)
+        store.set_promise(old.promised_epoch, old.promised_to, old.membership)
     store.set_commit_size(old.commit_size)
 
 
@@ -108,14 +132,14 @@ def _salvage(connection: sqlite3.Connection, path: Path, cluster: str, node: str
         schema.allow_missing_pages(connection)
         schema.set_up(connection, cache_kib=schema.READER_CACHE_KIB)
         schema.check_meta(connection, path, cluster=cluster, node=node)
-        promised_epoch, promised_to, commit_size, _ = intact_state(connection)
+        promised_epoch, promised_to, commit_size, membership, _ = intact_state(connection)
     except ForgottenError:
         raise
     except (sqlite3.DatabaseError, DamagedError) as exc:
         raise ForgottenError(f"the stored promise of this node cannot be read ({exc})") from exc
     size, why = _size(connection)
     size = size if size is None else max(size, commit_size)
-    return Salvaged(connection, node, promised_epoch, promised_to, commit_size, size, why)
+    return Salvaged(connection, node, promised_epoch, promised_to, commit_size, membership, size, why)
 
 
 def _size(connection: sqlite3.Connection) -> tuple[int | None, str]:
@@ -139,7 +163,7 @@ def _size(connection: sqlite3.Connection) -> tuple[int | None, str]:
     return (max(sizes), "") if sizes else (None, why)
 
 
-def _swap(path: Path, rebuilt: Path) -> None:
+def _swap(path: Path, rebuilt: Path, *, kept_as: str) -> None:
     """Replace the old file by the new one in one step, and keep the old one under another name."""
     sync_closed(rebuilt)
     with translated(f"replace {path}"):
@@ -147,7 +171,7 @@ def _swap(path: Path, rebuilt: Path) -> None:
         if os.geteuid() == 0:
             for each in (rebuilt, path.with_name(LOCK_NAME)):  # FolderLock may have created the lock
                 os.chown(each, owner.st_uid, owner.st_gid)
-        os.link(path, path.with_name(f"{_KEPT}{time.time_ns() // 1_000_000}"))
+        os.link(path, path.with_name(f"{path.name}.{kept_as}-{time.time_ns() // 1_000_000}"))
         for name in (f"{path.name}-wal", f"{path.name}-shm"):
             path.with_name(name).unlink(missing_ok=True)  # the WAL is empty
         rebuilt.replace(path)

@@ -17,15 +17,38 @@ from pathlib import Path
 from replicad.errors import DamagedError, DataFolderError, DiskFullError, ForgottenError
 from replicad.files import sync_folder
 from replicad.log.batch import Batch
+from replicad.log.state import NEW_MEMBER, Membership
 from replicad.storage.errors import from_sqlite, is_damage, opening, translated
 from replicad.storage.wal import WalIndex, unreached_commits
 
 DATABASE_NAME = "log.db"
 META_KEYS = frozenset({"schema_version", "cluster", "node"})
-SCHEMA_VERSION = 2
+SCHEMA_VERSION = 3
 APPLICATION_ID = 0x72706C64  # "rpld", for `file log.db`
 # The beginning of every database: SQLite's header, https://www.sqlite.org/fileformat.html#the_database_header
 _MAGIC, _APPLICATION_ID_AT, _HEADER_BYTES = b"SQLite format 3\0", 68, 100
+
+_STATE = """CREATE TABLE state (
+  one INTEGER PRIMARY KEY CHECK (one = 1),
+  promised_epoch INTEGER NOT NULL,
+  promised_to TEXT NOT NULL,
+  commit_size INTEGER NOT NULL,
+  log_id INTEGER NOT NULL,
+  partial INTEGER NOT NULL,
+  bootstrap INTEGER NOT NULL,
+  checksum INTEGER NOT NULL
+) STRICT"""
+# Version 2, of release 0.2, differs only in this table.
+_STATE_2 = """CREATE TABLE state (
+  one INTEGER PRIMARY KEY CHECK (one = 1),
+  promised_epoch INTEGER NOT NULL,
+  promised_to TEXT NOT NULL,
+  commit_size INTEGER NOT NULL,
+  checksum INTEGER
+) STRICT"""
+#: The values of the row of ``state`` after ``one``.
+StateRow = tuple[int, str, int, int, int, int, int]
+WRITE_STATE = "INSERT OR REPLACE INTO state VALUES (1, ?, ?, ?, ?, ?, ?, ?)"
 
 # STRICT makes SQLite refuse values of a wrong type when they are written. `body` comes after the columns that are read
 # without it, so that SQLite need not read its pages for them. `checksum` is NULL in rows that release 0.1 wrote.
@@ -34,13 +57,7 @@ SCHEMA = (
   key TEXT PRIMARY KEY,
   value TEXT NOT NULL
 ) STRICT, WITHOUT ROWID""",
-    """CREATE TABLE state (
-  one INTEGER PRIMARY KEY CHECK (one = 1),
-  promised_epoch INTEGER NOT NULL,
-  promised_to TEXT NOT NULL,
-  commit_size INTEGER NOT NULL,
-  checksum INTEGER
-) STRICT""",
+    _STATE,
     """CREATE TABLE batches (
   first_offset INTEGER PRIMARY KEY,
   count INTEGER NOT NULL,
@@ -86,7 +103,6 @@ WAL_KEEP_BYTES = 2 * WAL_BYTES
 BUSY_TIMEOUT_S = 5.0
 
 _BATCH_NUMBERS = struct.Struct(">qqqqHHI")
-_STATE_NUMBERS = struct.Struct(">qq")
 
 
 def checksum_of(batch: Batch) -> int:
@@ -104,9 +120,25 @@ def checksum_of(batch: Batch) -> int:
     return zlib.crc32(batch.body, zlib.crc32(b"".join((head, signer, batch.signature, batch.root))))
 
 
-def checksum_of_state(promised_epoch: int, promised_to: str, commit_size: int) -> int:
-    """Return the CRC-32 of the row of ``state``."""
-    return zlib.crc32(_STATE_NUMBERS.pack(promised_epoch, commit_size) + promised_to.encode())
+def checksum_of_state(promised_epoch: int, promised_to: str, *numbers: int) -> int:
+    """Return the CRC-32 of the row of ``state``. ``numbers`` are the columns between promised_to and checksum."""
+    return zlib.crc32(struct.pack(f">q{len(numbers)}q", promised_epoch, *numbers) + promised_to.encode())
+
+
+def state_row(promised_epoch: int, promised_to: str, commit_size: int, membership: Membership) -> StateRow:
+    """Return the row of ``state``; its last value is the checksum."""
+    values = (promised_epoch, promised_to, commit_size, membership.log_id, membership.partial, membership.bootstrap)
+    return (*values, checksum_of_state(*values))
+
+
+def replace_state(connection: sqlite3.Connection, row: StateRow) -> None:
+    """Create the table ``state`` anew, in one transaction. This converts version 2. Raises sqlite3.Error."""
+    connection.execute("BEGIN IMMEDIATE")
+    connection.execute("DROP TABLE state")
+    connection.execute(_STATE)
+    connection.execute(WRITE_STATE, row)
+    connection.execute("UPDATE meta SET value = ? WHERE key = 'schema_version'", (str(SCHEMA_VERSION),))
+    connection.execute("COMMIT")
 
 
 def database_path(data_dir: Path) -> Path:
@@ -294,7 +326,7 @@ def _create_file(path: Path, *, cluster: str, node: str) -> None:
             connection.execute(f"PRAGMA application_id = {APPLICATION_ID}")
             for statement in SCHEMA:
                 connection.execute(statement)
-            connection.execute("INSERT INTO state VALUES (1, 0, '', 0, ?)", (checksum_of_state(0, "", 0),))
+            connection.execute(WRITE_STATE, state_row(0, "", 0, NEW_MEMBER))
             connection.execute(
                 "INSERT INTO meta VALUES ('schema_version', ?), ('cluster', ?), ('node', ?)",
                 (str(SCHEMA_VERSION), cluster, node),
@@ -353,9 +385,9 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
             f"{path} has the format of release 0.1, which this release cannot read: start the node once with release "
             "0.2, then upgrade; if it is a backup, restore it with release 0.2"
         )
-    if found != str(SCHEMA_VERSION):
+    if found not in ("2", str(SCHEMA_VERSION)):
         raise DataFolderError(
-            f"{path} has schema version {found}, but this release supports only {SCHEMA_VERSION}: "
+            f"{path} has schema version {found}, but this release supports only 2 and {SCHEMA_VERSION}: "
             "run the release that wrote it"
         )
     if cluster is not None and meta.get("cluster") != cluster:
@@ -376,14 +408,17 @@ def check_meta(connection: sqlite3.Connection, path: Path, *, cluster: str, node
             )
 
 
-def check_schema(connection: sqlite3.Connection) -> None:
-    """Raise DamagedError if the tables are not exactly those of SCHEMA."""
-    wanted = {_without_spaces(sql) for sql in SCHEMA}
+def check_schema(connection: sqlite3.Connection) -> int:
+    """Return the schema version. Raises DamagedError if the tables are not exactly those of this version."""
+    is_old = ("schema_version", "2") in connection.execute("SELECT key, value FROM meta").fetchall()
+    version, state = (2, _STATE_2) if is_old else (SCHEMA_VERSION, _STATE)
+    wanted = {_without_spaces(state if sql == _STATE else sql) for sql in SCHEMA}
     rows = connection.execute("SELECT sql FROM main.sqlite_schema WHERE sql IS NOT NULL")
     found = {_without_spaces(str(sql)) for (sql,) in rows}
     if found != wanted:
         differing = sorted(sql.split("(")[0].strip() for sql in found ^ wanted)
-        raise DamagedError(f"the schema is not that of version {SCHEMA_VERSION}: {', '.join(differing)}")
+        raise DamagedError(f"the schema is not that of version {version}: {', '.join(differing)}")
+    return version
 
 
 def _without_spaces(sql: str) -> str:

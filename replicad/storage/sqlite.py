@@ -4,7 +4,8 @@ Tables (the SQL is in :mod:`replicad.storage.schema`):
 
 ========  ==========================================================================================================
 batches   The log: a row for each signed batch of records. ``body`` contains the records.
-state     One row: the highest epoch that this node has promised, the node that it promised to follow, the commit size.
+state     One row: the highest epoch that this node has promised, the node that it promised to follow, the commit size,
+          and the membership (:class:`replicad.log.state.Membership`).
 ids       The offset of each message id, to find duplicates.
 tiles     Hashes of the Merkle tree, 256 in a row, so that a root can be computed without reading all records.
 meta      The schema version, and the names of the cluster and the node.
@@ -39,6 +40,7 @@ from pathlib import Path
 from replicad.errors import DamagedError, DiskFailedError, DiskFullError, StorageError, invariant
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.record import parse_leaf
+from replicad.log.state import Membership
 from replicad.log.tree import HASH_BYTES, Tree, tile_levels
 from replicad.storage import schema, scrub
 from replicad.storage.derived import full_tiles
@@ -55,7 +57,7 @@ from replicad.storage.reader import (
     log_end,
     read_tree,
 )
-from replicad.storage.schema import checksum_of, checksum_of_state
+from replicad.storage.schema import checksum_of, state_row
 from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.store import READ_THREADS, StoreState, check_appends, check_promise, check_truncate
 from replicad.storage.tiles import partial_tiles
@@ -98,9 +100,11 @@ _READERS_MS = 50
 class SqliteStore(LogReader):
     """A node's log in ``data_dir``. The directory is locked until :meth:`close`.
 
-    The constructor creates a missing database. It raises DataFolderError (in use, of another cluster, node or schema,
-    writable by others), DamagedError, DiskFullError or DiskFailedError. After a DiskFailedError, every later writing
-    call raises one too: until the node has restarted, it is not known what is on disk.
+    The constructor creates a missing database, and converts one of schema version 2.
+
+    It raises DataFolderError (in use, of another cluster, node or schema, writable by others), DamagedError,
+    DiskFullError or DiskFailedError. After a DiskFailedError, every later writing call raises one too: until the node
+    has restarted, it is not known what is on disk.
 
     1. ``_size``, ``_commit_size`` and the promise are what is on disk: they change after the commit, never before.
     """
@@ -128,15 +132,20 @@ class SqliteStore(LogReader):
             raise
 
     def _begin(self) -> None:
-        schema.check_schema(self._writer)  # otherwise a damaged schema would look like a bug
-        self._writer.execute(_APPEND_VIEW)
-        self._writer.execute(_APPEND_TRIGGER)
+        version = schema.check_schema(self._writer)  # otherwise a damaged schema would look like a bug
         self._size, self._last_epoch, _ = log_end(self._writer)
-        self._promised_epoch, self._promised_to, self._commit_size, _ = intact_state(self._writer)
+        self._promised_epoch, self._promised_to, self._commit_size, self._membership, _ = intact_state(self._writer)
         if not 0 <= self._commit_size <= self._size:
             raise DamagedError(f"{self._path} has {self._size} records, but the commit size is {self._commit_size}")
         self._kept_wal_bytes = schema.grow_wal(self._writer, self._path)
+        if version != schema.SCHEMA_VERSION:
+            schema.replace_state(self._writer, self._state_row(self._commit_size))
+        self._writer.execute(_APPEND_VIEW)
+        self._writer.execute(_APPEND_TRIGGER)
         self.prepare(READ_THREADS)
+
+    def _state_row(self, commit_size: int) -> schema.StateRow:
+        return state_row(self._promised_epoch, self._promised_to, commit_size, self._membership)
 
     def load(self) -> StoreState:
         """Return the state from which the core starts. Reads only the last batches (at least 255 records) and a tile
@@ -154,6 +163,7 @@ class SqliteStore(LogReader):
             commit_size=self._commit_size,
             epoch_record=record,
             tree=tree,
+            membership=self._membership,
         )
 
     def append(self, appends: Sequence[Append], *, commit_size: int) -> None:
@@ -180,7 +190,7 @@ class SqliteStore(LogReader):
         values: list[object] = []
         places, hashes = _pack_tiles(appends)
         ids = json.dumps([message_id for append in appends for message_id in append.ids])
-        state_checksum = checksum_of_state(self._promised_epoch, self._promised_to, commit_size)
+        state_checksum = self._state_row(commit_size)[-1]
         shared: tuple[object, ...] = (ids, places, hashes, commit_size, state_checksum)
         for append in appends:
             batch = append.batch
@@ -194,24 +204,22 @@ class SqliteStore(LogReader):
         with translated(f"check the free space for {self._path}"):
             self._reserve.measure()
 
-    def set_promise(self, epoch: int, master: str) -> None:
+    def set_promise(self, epoch: int, master: str, membership: Membership | None = None) -> None:
         check_promise(epoch, master, promised_epoch=self._promised_epoch, promised_to=self._promised_to)
-        if epoch != self._promised_epoch:
-            self._write_state("promise", epoch, master, self._commit_size)
+        membership = membership or self._membership
+        if (epoch, membership) != (self._promised_epoch, self._membership):
+            self._write_state("promise", epoch, master, self._commit_size, membership)
 
     def set_commit_size(self, commit_size: int) -> None:
         invariant(commit_size <= self._size, f"commit size {commit_size} exceeds the log's size {self._size}")
         if commit_size > self._commit_size:
-            self._write_state("commit size", self._promised_epoch, self._promised_to, commit_size)
+            self._write_state("commit size", self._promised_epoch, self._promised_to, commit_size, self._membership)
 
-    def _write_state(self, what: str, promised_epoch: int, promised_to: str, commit_size: int) -> None:
-        state = (promised_epoch, promised_to, commit_size)
+    def _write_state(self, what: str, epoch: int, master: str, commit_size: int, membership: Membership) -> None:
+        state = (epoch, master, commit_size, membership)
         with self._writing(what):
-            self._writer.execute(
-                "UPDATE state SET promised_epoch = ?, promised_to = ?, commit_size = ?, checksum = ?",
-                (*state, checksum_of_state(*state)),
-            )
-        self._promised_epoch, self._promised_to, self._commit_size = state
+            self._writer.execute(schema.WRITE_STATE, state_row(*state))
+        self._promised_epoch, self._promised_to, self._commit_size, self._membership = state
         self._checkpoint()
 
     def truncate(self, size: int) -> Tree:

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from replicad.errors import invariant
 from replicad.log.batch import Append, Batch
-from replicad.log.state import StoreState
+from replicad.log.state import Membership, StoreState
 from replicad.log.tree import Tree
 
 __all__ = ["NO_END", "READ_THREADS", "Store", "StoreState", "check_appends", "check_promise", "check_truncate"]
@@ -47,9 +47,11 @@ class Store(Protocol):
         This is a writing call. Call it regularly, also while nothing else is written.
         """
 
-    def set_promise(self, epoch: int, master: str) -> None:
-        """Store the promise to follow ``master`` in ``epoch``, and no lower epoch. Raises InvariantError if the epoch
-        is lower than the promised one, or is promised to another node."""
+    def set_promise(self, epoch: int, master: str, membership: Membership | None = None) -> None:
+        """Store the promise to follow ``master`` in ``epoch``, and no lower epoch; with it ``membership``, if given.
+
+        Raises InvariantError if the epoch is lower than the promised one, or is promised to another node.
+        """
 
     def set_commit_size(self, commit_size: int) -> None:
         """Raise the commit size; a lower one changes nothing. Raises InvariantError if it is above ``size``."""

@@ -18,6 +18,7 @@ from replicad.log.batch import Batch, Tile
 from replicad.log.check import check_batch, check_records
 from replicad.log.keyring import Keyring
 from replicad.log.record import Records
+from replicad.log.state import Membership
 from replicad.log.tree import Tree
 from replicad.storage import schema
 from replicad.storage.derived import Corruption, wrong_entry, wrong_tile
@@ -144,7 +145,7 @@ class _Verification:
         self._last_tiles: dict[int, Tile] = {}  # of each level
         self._batches = self._epochs = self._last_epoch = 0
         self._meta = schema.read_meta(connection, path, cluster=cluster)
-        self._state = StoredState(0, "", 0, intact=True)
+        self._state = StoredState(0, "", 0, Membership(), intact=True)
 
     def run(self) -> None:
         """Verify the log. Raises _ViolationError for the first invalid record."""

@@ -33,15 +33,46 @@ EVENTS: dict[str, Kind] = {
         "This node is not the master any more: another node has a higher epoch, or it has lost the majority of the"
         " voters. It accepts no more posts.",
     ),
-    "asks": Kind(
-        "d590b354053b4c09aa818749270cbd01", "The node campaigns: it asks the voters whether it may become the master."
-    ),
     "campaigns": Kind(
         "a9739937ca0e4b87b4ed5ad7df0929e0",
-        "A majority of the voters hears no master, and this node tries to become the master (`failover: automatic`).",
+        "A majority of the voters hears no master, and this node tries to become the master.",
     ),
-    "follows_instead": Kind(
-        "ce43bbd4b62e43f4aeba7a41e392df8e", "The node campaigned and stays a worker; the text has the reason."
+    "no_majority": Kind(
+        "cb103f799f54412eacab835dc685b63d",
+        "The master has not heard from a majority of the voters, and becomes a worker.",
+    ),
+    "gave_up": Kind(
+        "3c9465e869ba4db69d62757cf784801a",
+        "The node gives up a promotion, a switchover or its epoch; the text has the reason.",
+    ),
+    "failover_blocked": Kind(
+        "dd5e4174c0014378a2758c7270dbf86f",
+        "The node hears no master and cannot become it; the text says why, and what to do.",
+    ),
+    "stood_still": Kind(
+        "3023f41489554fbcbe4009bdf2382724",
+        "The process did not run for a while. A master that pauses for too long is replaced.",
+    ),
+    "hands_over": Kind(
+        "6797587766e648f9a05a9dd8c52c04b6", "The master starts a switchover, because it stops or its disk is full."
+    ),
+    "partial": Kind(
+        "d8bc8f2519a14175bbfbce2f390426d1",
+        "The node's data directory is new. It counts in no majority until it is in sync.",
+    ),
+    "whole": Kind(
+        "5d663ef54cc841ffa848345a84658d4b", "A node with a new data directory is in sync, and counts from now on."
+    ),
+    "older_disk": Kind(
+        "04dc82fedb94434480b99ddad0312dd8",
+        "A worker has fewer records than it had acknowledged: its data directory was emptied or replaced.",
+    ),
+    "another_instance": Kind(
+        "b99cec95c0644f4f9005f10965e95aed",
+        "Two processes run under one node's name. The younger one stops, and does not start again.",
+    ),
+    "removed": Kind(
+        "46b76ac4fbb443ed98b39a5e8b022151", "The other nodes no longer have this node in their configs. It stops."
     ),
     "handing-over": Kind(
         "0711e4dd20764860a47d3dc98162ac06",

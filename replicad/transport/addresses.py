@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextvars import ContextVar
 
 from replicad.config.model import Config, Node
+from replicad.core.worker import Worker
+from replicad.errors import NotMaster, Unavailable
 
 #: Whether the current call came in on the port that requires a certificate. Each call has its own task.
 by_mutual_port: ContextVar[bool] = ContextVar("by_mutual_port", default=False)
@@ -18,3 +21,13 @@ def address_for_caller(node: Node) -> str:
 def address_of(config: Config, name: str) -> str:
     """Return the same for a node's name; "" if the config has no such node."""
     return next((address_for_caller(node) for node in config.nodes if node.name == name), "")
+
+
+def redirect(worker: Worker, config: Config, why: str) -> NotMaster | Unavailable:
+    """Return a worker's error for a request to the master. It names a master only while the worker hears it."""
+    master = worker.known_master(asyncio.get_running_loop().time())
+    if not master:
+        text = f"{why}; {config.node} hears no master: {worker.detail}"
+        return Unavailable(text, retry_after_s=config.timeouts.heartbeat_s)
+    address = address_of(config, master)
+    return NotMaster(f"{why}; the master is {master} at {address}", master=master, master_address=address)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from replicad.config.live import LiveConfig
 from replicad.core.effects import Promote, State
+from replicad.core.master import Master
 from replicad.core.worker import Worker
-from replicad.errors import BadRequest, DiskFullError, NotMaster, Unavailable
-from replicad.node.runtime import Runtime
+from replicad.errors import BadRequest, DiskFullError, Unavailable
+from replicad.node.runtime import Machine, Runtime
 from replicad.telemetry.log import Logger
-from replicad.transport.addresses import address_of
+from replicad.transport.addresses import redirect
 from replicad.wire.parsing import parse_request
 from replicad.wire.v1 import control_pb2 as pb
 
@@ -36,15 +37,15 @@ class ControlMethods:
                 runtime.store.check_room()  # the machine hears of a full disk only a second later
             except DiskFullError as exc:
                 raise Unavailable(f"{config.node} cannot become the master: {exc}; promote another node") from exc
-        if runtime.machine.state is not State.OPEN:
+        if not _accepts_posts(runtime.machine):
             how = " with --accept-data-loss" if accept_data_loss else ""
             self._log.warning("promote", f"{author} promotes {config.node} to master{how}", principal=author)
-            was = runtime.machine
             runtime.feed(Promote(accept_data_loss))
 
             def ended() -> bool:
                 machine = runtime.machine
-                return machine.state is State.OPEN or (machine is not was and isinstance(machine, Worker))
+                has_failed = isinstance(machine, Worker) and machine.election.request is None
+                return not runtime.is_turning and (has_failed or _accepts_posts(machine))
 
             if not await runtime.sizes.wait_until(ended, timeout_s):
                 raise Unavailable(
@@ -52,7 +53,7 @@ class ControlMethods:
                 )
         machine = runtime.machine
         if isinstance(machine, Worker):
-            raise Unavailable(f"{config.node} is still a worker: {machine.detail}")
+            raise Unavailable(f"{config.node} is still a worker: {machine.election.request_failure or machine.detail}")
         response = pb.PromoteResponse(node=config.node, epoch=machine.epoch, size=machine.log.stored_size)
         return response.SerializeToString()
 
@@ -62,8 +63,7 @@ class ControlMethods:
         runtime, config = self._runtime, self._live.config
         machine = runtime.machine
         if isinstance(machine, Worker):
-            address = address_of(config, machine.master)
-            raise NotMaster(f"{config.node} is a worker", master=machine.master, master_address=address)
+            raise redirect(machine, config, f"{config.node} is a worker")
         if asked.to == config.node:
             return pb.SwitchoverResponse(master=config.node).SerializeToString()
         if asked.to and all(asked.to != node.name for node in config.nodes):
@@ -74,6 +74,10 @@ class ControlMethods:
         )
         master = await runtime.switchover(asked.to, _timeout_s(asked.timeout_ms))
         return pb.SwitchoverResponse(master=master).SerializeToString()
+
+
+def _accepts_posts(machine: Machine) -> bool:
+    return isinstance(machine, Master) and machine.state is State.OPEN and machine.can_commit
 
 
 def _timeout_s(timeout_ms: int) -> float:

@@ -20,12 +20,24 @@ from grpc import aio
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config, Node
-from replicad.core.messages import Ack, AppendBatch, MasterFrame, Prepare, PreVote, PreVoteReply, Refused, WorkerFrame
+from replicad.core.effects import State
+from replicad.core.messages import (
+    Ack,
+    AppendBatch,
+    MasterFrame,
+    Prepare,
+    PreVote,
+    PreVoteReply,
+    Promise,
+    Refused,
+    WorkerFrame,
+)
 from replicad.errors import PeerError
 from replicad.net.backoff import backoff_s
 from replicad.net.calls import is_cancelled, next_message
 from replicad.net.dial import Dial
-from replicad.node.runtime import Runtime, role_of
+from replicad.node.runtime import Runtime
+from replicad.security.roles import NODE_REFUSAL
 from replicad.telemetry.log import Logger
 from replicad.transport.gate import Context
 from replicad.transport.tls import NodeTls
@@ -168,7 +180,7 @@ class Dialer:
                 self._log.info("unreachable", f"{self._node.name}: {reason}", peer=self._node.name, address=address)
             logged = reason if attempt else ""
             wait_s = backoff_s(attempt, low_s=RECONNECT_MIN_S, high_s=RECONNECT_MAX_S, rng=self._rng)
-            if reason.startswith(_REFUSALS) and role_of(self._runtime.machine) == "worker":
+            if reason.startswith(_REFUSALS) and self._runtime.machine.state is State.FOLLOWING:
                 wait_s = REFUSED_S
             await asyncio.sleep(min(wait_s, RECONNECT_MIN_S))
             with contextlib.suppress(TimeoutError):
@@ -179,8 +191,8 @@ class Dialer:
     async def _stream(self) -> tuple[bool, str]:
         """Run one stream, from the connection attempt to its end. Return whether it was useful, and why it ended.
 
-        A stream is useful if the other node answered as a worker or voter. A node that only refuses would refuse again
-        at once, so it is dialled with a growing delay.
+        A stream is useful if the other node's last answer was that of a working worker or voter. A node that refuses,
+        or promises and never acknowledges, would do so again at once, so it is dialled with a growing delay.
         """
         name, outbox, redials = self._node.name, Outbox(self._encode), self._redials
         loop, is_useful, reason, is_up = asyncio.get_running_loop(), False, "the stream ended", False
@@ -198,7 +210,8 @@ class Dialer:
                     outbox.hang_up("the connection must be renewed")
                 while (data := await next_message(call)) is not aio.EOF:
                     frame = decode_worker_frame(cast(bytes, data))
-                    is_useful = is_useful or isinstance(frame, Ack | PreVoteReply)
+                    if isinstance(frame, (Ack, PreVoteReply, Promise, Refused)):
+                        is_useful = isinstance(frame, (Ack, PreVoteReply))
                     self._runtime.frame_arrived(name, outbox, frame)
                 reason = await call.details() or reason
             except asyncio.CancelledError:
@@ -211,6 +224,9 @@ class Dialer:
                 reason = f"{exc.reason}: {exc}"
             except aio.AioRpcError as exc:
                 reason = f"{exc.code().name}: {exc.details()}"
+                if NODE_REFUSAL in reason:  # with TLS, an unknown node is refused before its first frame
+                    outbox.hang_up(reason)
+                    self._runtime.frame_arrived(name, outbox, Refused("unknown", NODE_REFUSAL, 0))
             finally:
                 self._outbox = None
                 if is_up:

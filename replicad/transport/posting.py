@@ -11,16 +11,18 @@ from dataclasses import replace
 from grpc import aio
 
 from replicad.config.live import LiveConfig
+from replicad.core.effects import State
 from replicad.core.settings import BATCH_RECORDS
 from replicad.core.worker import Worker
 from replicad.core.write_concern import resolve
-from replicad.errors import NotMaster, OutcomeUnknown, RateLimited, ServiceError, TooLarge, Unavailable
+from replicad.errors import OutcomeUnknown, RateLimited, ServiceError, TooLarge, Unavailable
 from replicad.log.results import FrameResult
 from replicad.node.rate_limit import BURST_S, Rate, Rates
 from replicad.node.runtime import Runtime
-from replicad.transport.addresses import address_of
+from replicad.transport.addresses import redirect
 from replicad.transport.gate import Context
 from replicad.wire.posts import FrameError, PostFrame, decode_post_frame, decode_post_request, encode_post_results
+from replicad.wire.v1 import log_pb2 as pb
 
 FRAME_BYTES = 4 << 20  # of payloads in a client's frame, beyond one largest payload
 QUEUE_BYTES = 64 << 20  # accepted and not yet on disk; then streams wait. Half a second of a disk with 128 MiB/s
@@ -41,7 +43,8 @@ class PostMethods:
         try:
             self._check(frame, author)
             concern = self._live.config.write_concern
-            nodes = resolve(frame.write_concern or concern.default, voters=self._live.config.voters)
+            # Not the config's voters: the master keeps the former ones while new voters are partial.
+            nodes = resolve(frame.write_concern or concern.default, voters=self._runtime.machine.settings.voters)
             timeout_s = frame.timeout_ms / 1000 or concern.timeout_s
             deadline = asyncio.get_running_loop().time() + min(timeout_s, MAX_TIMEOUT_S)
         except ServiceError as exc:
@@ -50,15 +53,19 @@ class PostMethods:
         answered = results.expect(frame.sequence)
         self._runtime.submit(frame.messages, author=author, nodes=nodes, deadline=deadline, answered=answered)
 
-    def _check(self, frame: PostFrame, author: str) -> None:
-        runtime, limits = self._runtime, self._live.config.limits
-        if isinstance(runtime.machine, Worker):
-            master = runtime.machine.master
-            address = address_of(self._live.config, master)
-            known = f"the master is {master} at {address}" if master else "the master is not known yet"
-            raise NotMaster(f"{self._live.config.node} is a worker; {known}", master=master, master_address=address)
+    def _check_master(self) -> None:
+        """Raise NotMaster or Unavailable unless this node is the master and has opened its epoch."""
+        machine, config = self._runtime.machine, self._live.config
+        if isinstance(machine, Worker):
+            raise redirect(machine, config, f"{config.node} is a worker")
         if self.stopping:
-            raise Unavailable(f"{self._live.config.node} is stopping", retry_after_s=0.5)
+            raise Unavailable(f"{config.node} is stopping", retry_after_s=0.5)
+        if machine.state is State.OPENING:
+            raise Unavailable(f"the master is opening epoch {machine.epoch}: {machine.detail}", retry_after_s=0.2)
+
+    def _check(self, frame: PostFrame, author: str) -> None:
+        self._check_master()
+        limits = self._live.config.limits
         if len(frame.messages) > BATCH_RECORDS:
             raise TooLarge(f"the frame has {len(frame.messages)} messages; send at most {BATCH_RECORDS} in a frame")
         now, messages = asyncio.get_running_loop().time(), frame.messages
@@ -78,7 +85,9 @@ class PostMethods:
         """Handle PostStream."""
         del requests  # context.read() is faster than the iterator
         results = PostResults(STREAM_FRAMES)
-        yield encode_post_results([])  # tells the client that it was accepted, before it sends: see log.proto
+        self._check_master()
+        # Tells the client that it was accepted, before it sends: see log.proto.
+        yield pb.PostFrameResults(epoch=self._runtime.machine.epoch).SerializeToString()
         reader = asyncio.create_task(self._read(context, author, results))
         self._watch_idle(results, reader)
         try:

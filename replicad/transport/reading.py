@@ -10,10 +10,10 @@ from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.core.settings import READ_BYTES
 from replicad.core.worker import Worker
-from replicad.errors import BadRequest, DamagedError, NotMaster, StorageError, Unavailable
+from replicad.errors import BadRequest, DamagedError, StorageError, Unavailable
 from replicad.log.batch import Batch
 from replicad.node.runtime import LEVELS, Runtime
-from replicad.transport.addresses import address_of
+from replicad.transport.addresses import redirect
 from replicad.transport.gate import Context
 from replicad.transport.read_quota import Quota, Share
 from replicad.wire.parsing import MAX_PLACE, parse_request
@@ -33,8 +33,7 @@ async def confirm_master(runtime: Runtime, config: Config, what: str, wait_s: fl
     """
     machine = runtime.machine
     if isinstance(machine, Worker):
-        address = address_of(config, machine.master)
-        raise NotMaster(f"{what}: only the master can answer", master=machine.master, master_address=address)
+        raise redirect(machine, config, f"{what}: only the master can answer")
     await runtime.confirm_master(wait_s)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import time
 from collections.abc import Callable
@@ -53,7 +54,15 @@ class StatusMethods:
         root = log.known_root(size)
         if root is None:
             root = await runtime.read(lambda: runtime.store.root_at(size))
-        master = machine.master if isinstance(machine, Worker) else config.node
+        master, heard_ms, spare = config.node, None, None
+        if isinstance(machine, Worker):
+            now = asyncio.get_running_loop().time()
+            master = machine.known_master(now)
+            heard_ms = max(0, int((now - machine.last_heard) * 1000)) if machine.last_heard else None
+        else:
+            voters = machine.settings.voter_list
+            ready = sum(worker.is_ready for name, worker in machine.workers.items() if name in voters)
+            spare = 1 + ready - machine.settings.commit_quorum
         return pb.StatusResponse(
             cluster=config.cluster,
             node=config.node,
@@ -68,23 +77,30 @@ class StatusMethods:
             master_address=address_of(config, master),
             uptime_ms=int((time.monotonic() - self._started) * 1000),
             rss_bytes=rss_bytes(),
-            nodes=self._nodes(),
-            commit_quorum=config.commit_quorum,
+            nodes=self._nodes(machine, master),
+            commit_quorum=machine.settings.commit_quorum,
             detail=machine.detail,
             quarantined=runtime.quarantined,
+            failover="automatic" if machine.settings.elects else "manual",
+            spare=spare,
+            changes=runtime.master_changes,
+            heard_ms=heard_ms,
+            log_id=f"{log.membership.log_id:016x}",
             **self._node_state()._asdict(),
         ).SerializeToString()
 
-    def _nodes(self) -> list[pb.NodeStatus]:
-        machine, config = self._runtime.machine, self._live.config
+    def _nodes(self, machine: Master | Worker, master: str) -> list[pb.NodeStatus]:
+        config = self._live.config
         nodes = []
         for node in config.nodes:
             keys = [pb.NodeKey(key_id=key.key_id, until=key.until) for key in keys_of(node)]
             address = address_for_caller(node)
             seen = pb.NodeStatus(name=node.name, address=address, role="worker", health="unknown", keys=keys)
-            seen.no_vote = not node.voter
+            seen.no_vote, seen.priority = not node.voter, node.priority
+            seen.link_down = node.name != config.node and node.name not in self._runtime.links
             if node.name == config.node:
                 seen.role, seen.health, seen.size = role_of(machine), "self", machine.log.stored_size
+                seen.partial, seen.ready = machine.log.membership.partial, isinstance(machine, Master)
             elif isinstance(machine, Master):
                 worker = machine.workers[node.name]
                 seen.health, seen.size, seen.detail = (
@@ -93,7 +109,8 @@ class StatusMethods:
                     worker.fault or worker.detail,
                 )
                 seen.lag = max(0, machine.log.stored_size - worker.acked_size)
-            elif isinstance(machine, Worker) and node.name == machine.master:
+                seen.partial, seen.ready = worker.partial, worker.is_ready
+            elif node.name == master:
                 seen.role = "master"
             nodes.append(seen)
         return nodes

@@ -45,7 +45,7 @@ class RepairMethods:
         """Handle Batches."""
         del context, author
         query, runtime = parse_request(pb.BatchesRequest, request), self._runtime
-        self._check_cluster(query.cluster)
+        self._check_log(query)
         end = min(query.until_offset, await runtime.visible_size("committed"))
         offset = min(query.from_offset, MAX_PLACE)
         while offset < end and (batches := await self._read(offset, end)):
@@ -55,7 +55,7 @@ class RepairMethods:
     async def end(self, request: bytes, author: str) -> bytes:
         """Handle End."""
         del author
-        self._check_cluster(parse_request(pb.EndRequest, request).cluster)
+        self._check_log(parse_request(pb.EndRequest, request))
         runtime, wait_s = self._runtime, END_WAIT_S
         size = runtime.machine.log.tip  # the node that asks may have been the only one with the newest records on disk
         await confirm_master(runtime, self._live.config, "the end of the log", wait_s)
@@ -64,9 +64,12 @@ class RepairMethods:
             raise Unavailable(f"only {committed} of {size} records are committed after {wait_s:g} s; try again")
         return pb.EndResponse(size=size).SerializeToString()
 
-    def _check_cluster(self, cluster: str) -> None:
+    def _check_log(self, query: pb.BatchesRequest | pb.EndRequest) -> None:
+        cluster, log_id = query.cluster, self._runtime.machine.log.membership.log_id
         if cluster != self._live.config.cluster:
             raise BadRequest(f"this node belongs to cluster {self._live.config.cluster!r}, not to {cluster[:64]!r}")
+        if query.HasField("log_id") and query.log_id != log_id:
+            raise BadRequest(f"this node has log {log_id:016x}, not {query.log_id:016x}")
 
     async def _read(self, offset: int, end: int) -> tuple[Batch, ...]:
         store, max_bytes = self._runtime.store, READ_BYTES
@@ -75,18 +78,21 @@ class RepairMethods:
 
 
 class RepairClient:
-    """Calls Batches and End on another node, over a new connection for each call."""
+    """Calls Batches and End on another node, over a new connection for each call.
+
+    With ``log_id``, a node with another log refuses the call.
+    """
 
     def __init__(self, config: Config, *, tls: NodeTls | None) -> None:
         self._config, self._tls = config, tls
 
-    async def batches(self, name: str, start: int, end: int) -> Sequence[Batch]:
+    async def batches(self, name: str, start: int, end: int, log_id: int | None = None) -> Sequence[Batch]:
         """Return the committed batches of node ``name`` with offsets ``start`` to ``end - 1``, as many as it has.
 
         Beyond MAX_FETCH_BYTES the rest is left out. Raises ServiceError if the node is unreachable or refuses,
         PeerError if its response is invalid.
         """
-        request = pb.BatchesRequest(cluster=self._config.cluster, from_offset=start, until_offset=end)
+        request = pb.BatchesRequest(cluster=self._config.cluster, from_offset=start, until_offset=end, log_id=log_id)
         batches, size = list[Batch](), 0
         async with self._connected(name) as channel:
             ask: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(BATCHES)
@@ -101,13 +107,13 @@ class RepairClient:
                 size += sum(len(batch.body) for batch in taken)
         return batches
 
-    async def end(self, name: str) -> int:
+    async def end(self, name: str, log_id: int) -> int:
         """Return the log's size according to the master ``name``: no node has acknowledged a record beyond it.
 
         Raises ServiceError if the node is unreachable, is not the master or has no majority, PeerError if its response
         is invalid.
         """
-        request = pb.EndRequest(cluster=self._config.cluster).SerializeToString()
+        request = pb.EndRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
         async with self._connected(name) as channel:
             ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(END)
             async with asyncio.timeout(SILENT_S):

@@ -17,6 +17,7 @@ from replicad.core.messages import (
     Fetch,
     Heartbeat,
     MasterFrame,
+    Ping,
     Prepare,
     PreVote,
     PreVoteReply,
@@ -45,6 +46,8 @@ _MASTER_KINDS: dict[str, type[MasterFrame]] = {
     "fetch": Fetch,
     "pre_vote": PreVote,
     "timeout_now": TimeoutNow,
+    "ping": Ping,
+    "refused": Refused,
 }
 _WORKER_KINDS: dict[str, type[WorkerFrame]] = {
     "promise": Promise,
@@ -54,6 +57,7 @@ _WORKER_KINDS: dict[str, type[WorkerFrame]] = {
     "supply": Supply,
     "refused": Refused,
     "pre_vote_reply": PreVoteReply,
+    "ping": Ping,
 }
 _KIND_OF = {frame: kind for kind, frame in (*_MASTER_KINDS.items(), *_WORKER_KINDS.items())}
 
@@ -161,7 +165,7 @@ def _root(value: bytes) -> bytes:
 
 #: The check of a field, by its name. It returns the value, and raises PeerError if the value is invalid.
 _CHECKS: dict[str, Callable[[Any], Any]] = {
-    **dict.fromkeys(("epoch", "last_epoch", "promised_epoch"), _place),
+    **dict.fromkeys(("epoch", "last_epoch", "promised_epoch", "log_id"), _place),
     **dict.fromkeys(("size", "commit_size", "from_offset", "max_bytes"), _place),
     "root": _root,
     "batches": _batches,

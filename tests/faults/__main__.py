@@ -6,20 +6,34 @@ import argparse
 import os
 import random
 import shutil
+import signal
 import sys
 import tempfile
+import threading
+import time
+import traceback
+from functools import partial
 from pathlib import Path
 
-from tests.faults.campaign import Campaign
+from tests.faults.campaign import Campaign, Result
 from tests.faults.history import Violation
 from tests.faults.nemesis import FAULTS, possible
 from tests.faults.release import previous_release
 from tests.faults.report import lines
 
+ROUND_S = 180  # a run has one round for each of these, even if they take longer: 20 in an hour
+
+say = partial(print, flush=True)
+
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.faults", description=__doc__.splitlines()[0])
-    parser.add_argument("--seconds", type=float, default=300, help="how long faults are done (default: %(default)s)")
+    parser.add_argument(
+        "--seconds",
+        type=float,
+        default=300,
+        help="minimum duration; Ctrl-C ends the run early, with all checks (default: %(default)s)",
+    )
     parser.add_argument("--seed", type=int, help="which faults, in which order; not how the machine runs them")
     parser.add_argument("--nodes", type=int, default=3, choices=(3, 5), help="default: %(default)s")
     options = parser.parse_args()
@@ -27,32 +41,44 @@ def main() -> int:
         parser.error("network namespaces and disks need root")
     seed = random.SystemRandom().randrange(1 << 31) if options.seed is None else options.seed
     left_out = sorted(FAULTS.keys() - possible().keys())
-    print(f"seed {seed}" + (f"; this machine can't do: {', '.join(left_out)}" if left_out else ""), flush=True)
+    say(f"seed {seed}" + (f"; this machine can't do: {', '.join(left_out)}" if left_out else ""))
     folder = Path(tempfile.mkdtemp(prefix="replicad-faults-"))
     if why := previous_release(folder / "previous"):
-        print(f"without a rolling upgrade: {why}", flush=True)
-    campaign = Campaign(
-        folder / "cluster",
-        seed=seed,
-        nodes=options.nodes,
-        seconds=options.seconds,
-        number=os.getpid() % 256,
-        say=lambda text: print(text, flush=True),
-        previous=None if why else folder / "previous",
-    )
-    try:
-        result = campaign.run()
-    except Violation as exc:
-        print(
-            "\n".join(lines(campaign.result, broken=True)),
-            f"\nBROKEN: {exc}\nlogs: {folder}/cluster/node-*/log",
-            sep="\n",
-            flush=True,
+        say(f"without a rolling upgrade: {why}")
+    interrupted, began = threading.Event(), time.monotonic()
+    signal.signal(signal.SIGINT, lambda *_: interrupted.set())
+    results: list[Result] = []
+    failures = []
+    while not interrupted.is_set() and (
+        time.monotonic() - began < options.seconds or len(results) < options.seconds // ROUND_S
+    ):
+        cluster = folder / f"seed-{seed}"
+        say(f"round {len(results) + 1}: {cluster}")
+        campaign = Campaign(
+            cluster,
+            seed=seed,
+            nodes=options.nodes,
+            number=os.getpid() % 250,  # the tests use the higher numbers
+            say=say,
+            interrupted=interrupted.is_set,
+            previous=None if why or seed % 2 else folder / "previous",
         )
-        return 1
-    print("\n".join(["", *lines(result)]), flush=True)
-    shutil.rmtree(folder)
-    return 0
+        results.append(campaign.result)
+        try:
+            campaign.run()
+        except Exception as exc:  # the other rounds still have a result
+            reason = str(exc) if isinstance(exc, Violation) else traceback.format_exc()
+            failures.append(f"BROKEN with seed {seed}: {reason}\nlogs: {cluster}/*/log")
+            say(failures[-1])
+        else:
+            say(f"round {len(results)} passed: {len(campaign.result.history.safe)} acknowledged, none lost")
+            shutil.rmtree(cluster)
+        seed += 1
+    say(f"\n{options.nodes} nodes, {len(results)} rounds, {time.monotonic() - began:.0f} s\n")
+    say(*lines(results), "", *(failures or ["All checks passed."]), sep="\n")
+    if not failures:
+        shutil.rmtree(folder)
+    return 1 if failures else 0
 
 
 if __name__ == "__main__":

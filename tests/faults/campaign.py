@@ -1,11 +1,11 @@
-"""One run: start a cluster and clients, inject faults, and check the guarantees at the end."""
+"""One round: start a cluster and clients, inject every kind of fault once, and check the guarantees."""
 
 from __future__ import annotations
 
 import asyncio
 import random
+import signal
 import time
-from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,15 +17,13 @@ from replicad.storage.verify import verify_folder
 from replicad.wire.records import decode_records
 from tests.faults.cluster import FaultCluster
 from tests.faults.history import History, Violation
-from tests.faults.nemesis import FAULTS, Fault, Nemesis, possible, rolling_upgrade
+from tests.faults.nemesis import Fault, Nemesis, possible, rolling_upgrade
 from tests.faults.records import ids_of
-from tests.faults.workload import Workload
+from tests.faults.workload import POST_S, Workload
 
-START_S = 30.0
-RECOVERED_S = 60.0  # from the end of a fault to a post that a majority has
-OPERATOR_S = 10.0  # without a master, until an operator promotes somebody
+FAULT_S = 400.0  # for a fault and the recovery from it
 SETTLED_S = 180.0  # from the last fault until all nodes have the same, looked over and whole
-CALM_S = (0.2, 2.0)  # between two faults
+BURST_S = 0.3  # of posts; a fault begins in the middle
 UPGRADE = "rolling upgrade"
 SAYS_A_BUG = (" exception=", "InvariantError", "event=fork")
 
@@ -35,8 +33,8 @@ class Window:
     """A fault and its effect on clients."""
 
     kind: str
-    detail: str
-    took_s: float
+    epochs: int  # by how much the epoch rose
+    acknowledged: int  # posts, by a majority
     gap_s: float  # the longest time without a post that a majority has
 
 
@@ -44,17 +42,9 @@ class Window:
 class Result:
     seed: int
     nodes: int
-    seconds: float
     history: History
     windows: list[Window] = field(default_factory=list)
-    records: int = 0
-    operators: int = 0  # how often somebody had to be promoted, since no master came by itself
-
-    def by_kind(self) -> dict[str, list[Window]]:
-        kinds = Counter(window.kind for window in self.windows)
-        return {
-            kind: [each for each in self.windows if each.kind == kind] for kind in (UPGRADE, *FAULTS) if kind in kinds
-        }
+    lost: int | None = None  # None if the run ended before the logs were compared
 
 
 class Campaign:
@@ -64,21 +54,19 @@ class Campaign:
         *,
         seed: int,
         nodes: int,
-        seconds: float,
         number: int,
         say: Callable[[str], None],
+        interrupted: Callable[[], bool] = lambda: False,
         previous: Path | None = None,
     ) -> None:
-        """Inject every kind of fault at least once, then more until ``seconds`` are over.
-
-        ``say`` gets a line after each fault. ``previous`` is the directory of the previous release, with which the
-        cluster starts.
+        """``say`` gets a line after each fault. Once ``interrupted`` returns true, the remaining faults are skipped.
+        ``previous`` is the directory of the previous release, with which the cluster starts.
         """
-        self._folder, self._seconds, self._say, self._previous = folder, seconds, say, previous
-        self._number = number
+        self._folder, self._say, self._previous = folder, say, previous
+        self._number, self._interrupted = number, interrupted
         self._rng = random.Random(seed)
         self._history = History()
-        self.result = Result(seed, nodes, seconds, self._history)
+        self.result = Result(seed, nodes, self._history)
 
     def run(self) -> Result:
         """Run the campaign. Raises Violation if a guarantee is broken; the cluster's directory is kept then."""
@@ -93,62 +81,51 @@ class Campaign:
 
     async def _work(self, cluster: FaultCluster) -> None:
         seed = self.result.seed
-        nemesis = Nemesis(cluster, seed=seed + 1)
+        workload = Workload(cluster, self._history, seed=seed)
         try:
-            async with asyncio.timeout(START_S + self._seconds + SETTLED_S + (2 + len(FAULTS)) * RECOVERED_S):
-                async with Workload(cluster, self._history, seed=seed, seconds=self._seconds).running():
-                    await self._posts_go_on(cluster, nemesis, "the start")
-                    if self._previous is not None:
-                        await self._one(cluster, nemesis, UPGRADE, rolling_upgrade)
-                    await self._faults(cluster, nemesis)
-                await self._settled(cluster)
+            async with cluster.client(timeout_s=POST_S) as client, workload.running():
+                await self._faults(Nemesis(cluster, workload, client, seed=seed + 1))
+            await self._settled(cluster)
         except ExceptionGroup as group:
             violations = group.subgroup(Violation)
             if violations is None:
                 raise
             raise _first(violations) from group
 
-    async def _faults(self, cluster: FaultCluster, nemesis: Nemesis) -> None:
-        loop = asyncio.get_running_loop()
-        end = loop.time() + self._seconds
-        faults = possible()
-        kinds, weights = list(faults), [weight for _, weight in faults.values()]
-        fresh = self._rng.sample(kinds, len(kinds))
-        while fresh or loop.time() < end:
-            kind = fresh.pop() if fresh else self._rng.choices(kinds, weights)[0]
-            await self._one(cluster, nemesis, kind, faults[kind][0])
-            await asyncio.sleep(self._rng.uniform(*CALM_S))
+    async def _faults(self, nemesis: Nemesis) -> None:
+        await nemesis.recovered()
+        if self._previous is not None:
+            await self._one(nemesis, UPGRADE, rolling_upgrade)
+        faults = list(possible().items())
+        for kind, fault in self._rng.sample(faults, len(faults)):
+            if not self._interrupted():
+                await self._one(nemesis, kind, fault)
 
-    async def _one(self, cluster: FaultCluster, nemesis: Nemesis, kind: str, fault: Fault) -> None:
-        loop = asyncio.get_running_loop()
-        began = loop.time()
-        detail = await fault(nemesis)
-        await asyncio.to_thread(cluster.network.heal)
-        ended = loop.time()
-        await self._posts_go_on(cluster, nemesis, f"{kind}: {detail}")
-        gap_s = self._history.longest_gap_s(began, loop.time())
-        self.result.windows.append(Window(kind, detail, ended - began, gap_s))
-        self._say(f"{kind:<20} {ended - began:5.1f} s, {gap_s:5.2f} s without a post: {detail}")
-        self._look_at_logs(cluster)
-
-    async def _posts_go_on(self, cluster: FaultCluster, nemesis: Nemesis, what: str) -> None:
-        """Wait until a post that starts now has reached a majority."""
-        loop, acknowledged = asyncio.get_running_loop(), self._history.acknowledged_at
-        since, asked = loop.time(), False
-        while not (acknowledged and acknowledged[-1] > since):
-            waited_s = loop.time() - since
-            if waited_s > OPERATOR_S and not asked and not await nemesis.master():
-                asked = True
-                self.result.operators += 1
-                self._say(f"no master {waited_s:.0f} s after {what}: {await nemesis.promote_another(than='')}")
-            if waited_s > RECOVERED_S:
-                raise Violation(f"no post reached a majority within {RECOVERED_S:g} s after {what}")
-            await asyncio.sleep(0.05)
+    async def _one(self, nemesis: Nemesis, kind: str, fault: Fault) -> None:
+        loop, history = asyncio.get_running_loop(), self._history
+        began, master, epoch, safe = loop.time(), nemesis.master, nemesis.epoch, len(history.safe)
+        try:
+            async with asyncio.timeout(FAULT_S):
+                nemesis.workload.burst(BURST_S)
+                await asyncio.sleep(BURST_S / 2)
+                detail = await fault(nemesis)
+                await asyncio.to_thread(nemesis.cluster.network.heal)
+                await nemesis.recovered()
+            await asyncio.to_thread(self._look_at_logs, nemesis.cluster)
+        except (Violation, ServiceError, TimeoutError) as error:
+            raise Violation(f"{kind}: {str(error) or 'timeout'}") from error
+        took_s, gap_s = loop.time() - began, history.longest_gap_s(began, loop.time())
+        self.result.windows.append(Window(kind, nemesis.epoch - epoch, len(history.safe) - safe, gap_s))
+        self._say(
+            f"{time.strftime('%T')} {kind:<24}{took_s:5.1f} s, {gap_s:5.2f} s without a post, "
+            f"master {master} -> {nemesis.master}, epoch {nemesis.epoch}: {detail}"
+        )
 
     async def _settled(self, cluster: FaultCluster) -> None:
         """Wait until all nodes have the same committed log and have scrubbed it."""
         for name in cluster.names:
-            cluster.start(name)
+            cluster.configure(name, {"timeouts": {"scrub_interval": "2s"}})
+            cluster.signal(name, signal.SIGHUP)
         loop, now_ms = asyncio.get_running_loop(), time.time() * 1000
         deadline, why = loop.time() + SETTLED_S, ""
         while loop.time() < deadline:
@@ -176,11 +153,16 @@ class Campaign:
     def _judge(self, cluster: FaultCluster) -> None:
         """Stop all nodes, verify each data directory, and compare the logs with the answers to clients."""
         for name in cluster.names:
-            if cluster.stop(name) != 0:
+            cluster.network.pull(name)  # a switchover at a stop would add a record to some of the logs
+        for name in cluster.names:
+            cluster.signal(name, signal.SIGTERM)
+        for name in cluster.names:
+            if cluster.wait(name) != 0:
                 raise Violation(f"{name} did not stop as it should")
         self._look_at_logs(cluster)
         logs = {}
-        for name, node in cluster.nodes.items():
+        for name in cluster.names:
+            node = cluster.nodes[name]
             config = load_config(node.config_file, env={})
             report = verify_folder(
                 node.data_dir, cluster=config.cluster, keyring=keyring_of(config), decode_records=decode_records
@@ -188,14 +170,16 @@ class Campaign:
             if not report.ok:
                 raise Violation(f"the log of {name} does not prove: {report.fault}")
             logs[name] = ids_of(node.data_dir, name)
-        self.result.records = len(logs[cluster.names[0]])
+        self.result.lost = len(self._history.lost(logs))
         self._history.judge(logs)
 
     def _look_at_logs(self, cluster: FaultCluster) -> None:
-        for name in cluster.names:
-            for line in cluster.log_text(name).splitlines():
-                if any(word in line for word in SAYS_A_BUG):
-                    raise Violation(f"{name} met what should not be: {line}")
+        for name in cluster.nodes:
+            text = cluster.log_text(name)
+            for word in SAYS_A_BUG:
+                if word in text:
+                    line = next(line for line in text.splitlines() if word in line)
+                    raise Violation(f"{name} logged a bug: {line}")
 
 
 def _first(group: BaseExceptionGroup[Violation]) -> Violation:

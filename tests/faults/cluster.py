@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
-import time
+from collections import Counter
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path
@@ -16,6 +17,8 @@ from typing import Self
 import yaml
 
 from replicad.client import AsyncClient
+from replicad.client.connection import Connections
+from replicad.client.tls import ClientTls, TlsFiles
 from replicad.dev import layout
 from replicad.dev.layout import DevNode
 from replicad.security import pki
@@ -28,15 +31,13 @@ DISK_MB = 2048  # sparse: it takes what is written
 PORT, MUTUAL_PORT = 50052, 50053
 TOKEN = "fault-token-c0ffee"
 STOP_S = 15.0
-REBUILD_S = 120.0
+COMMAND_S = 120.0
+SPARE = "spare"  # a host that no config names, for a second instance of a node
 FAKETIME = Path("/usr/lib") / f"{os.uname().machine}-linux-gnu/faketime/libfaketime.so.1"
 # Short patience, so that a fault of some seconds is longer than any of it.
 SETTINGS: dict[str, dict[str, object]] = {"timeouts": {"suspect": "1s", "unhealthy": "2s"}}
 #: What the previous release does not know.
-NEW_SETTINGS: dict[str, dict[str, object]] = {
-    "timeouts": {"scrub_interval": "30s"},
-    "limits": {"disk_reserve": "16MiB", "scrub_rate": "64MiB"},
-}
+NEW_SETTINGS: dict[str, dict[str, object]] = {"limits": {"disk_reserve": "16MiB", "scrub_rate": "64MiB"}}
 
 
 class FaultCluster:
@@ -48,11 +49,13 @@ class FaultCluster:
         """
         self.folder = folder
         self.names = [f"node-{each}" for each in range(1, nodes + 1)]
-        self.network = Network(self.names, number=number)
-        self._code = dict.fromkeys(self.names, previous or ROOT)
+        self.network = Network([*self.names, SPARE], number=number)
+        self._code = dict.fromkeys(self.names, previous or ROOT) | {SPARE: ROOT}
+        self._ca = str(folder / layout.PKI / "ca.crt")
         self._stack = ExitStack()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self.disks: dict[str, Disk] = {}
+        self.disk_numbers: Counter[str] = Counter()  # how often each node got another data directory
         self.nodes: dict[str, DevNode] = {}
 
     def __enter__(self) -> Self:
@@ -63,6 +66,8 @@ class FaultCluster:
                 node = self.nodes[name]
                 self.disks[name] = Disk(self.folder / f"{name}.img", node.data_dir, megabytes=DISK_MB)
                 stack.callback(self.disks[name].unmount)
+            if self._code[layout.FIRST_NODE] == ROOT and (error := self.cli(layout.FIRST_NODE, "init")):
+                raise RuntimeError(error)
             stack.callback(self.kill_all)
             self._stack = stack.pop_all()
         return self
@@ -76,11 +81,11 @@ class FaultCluster:
         """Create keys, certificates and configurations, each node with its own address."""
         ports = range(20_001, 20_001 + len(self.names))
         mutual_ports = range(21_001, 21_001 + len(self.names))
-        layout.create(self.folder, ports=ports, mutual_ports=mutual_ports, token=TOKEN, settings=SETTINGS)
+        layout.create(self.folder, ports=ports, mutual_ports=mutual_ports, token=TOKEN, settings=SETTINGS, mark=False)
         now = datetime.now(UTC)
         authority, _ = pki.Authority.create(self.folder / layout.PKI, name="", days=1, now=now)
         for name in self.names:
-            hosts = [self.network.ip[name], "localhost"]
+            hosts = [self.network.ip[name], self.network.ip[SPARE], "localhost"]
             authority.issue(name, kind=pki.NODE, hosts=hosts, days=pki.LEAF_DAYS, now=now, force=True)
             file = self.folder / name / "replicad.yaml"
             text = file.read_text()
@@ -90,26 +95,51 @@ class FaultCluster:
             file.write_text(text)
             self._clock(name).write_text("+0\n")
         self.nodes = {node.name: node for node in layout.load(self.folder).nodes}
-        for name, code in self._code.items():
-            if code == ROOT:
-                self._configure_newly(name)
+        self.nodes[SPARE] = DevNode(SPARE, "worker", f"{self.network.ip[SPARE]}:{PORT}", self.folder / SPARE)
+        self.nodes[SPARE].data_dir.mkdir(mode=0o700, parents=True)
+        for name in self.names:
+            if self._code[name] == ROOT:
+                self.configure(name, NEW_SETTINGS)
 
     def upgrade(self, name: str) -> None:
         """Use this checkout from the node's next start on."""
         self._code[name] = ROOT
-        self._configure_newly(name)
+        self.configure(name, NEW_SETTINGS)
 
-    def _configure_newly(self, name: str) -> None:
+    def configure(self, name: str, settings: dict[str, dict[str, object]]) -> None:
+        """Change keys in sections of the node's config file."""
         file = self.nodes[name].config_file
         config = yaml.safe_load(file.read_text())
-        for section, keys in NEW_SETTINGS.items():
+        for section, keys in settings.items():
             config[section] = config.get(section, {}) | keys
         file.write_text(yaml.safe_dump(config, sort_keys=False))
 
     def client(self, *names: str, timeout_s: float) -> AsyncClient:
         """Return a client of the named nodes, by default all."""
         addresses = [self.nodes[name].address for name in names or self.names]
-        return AsyncClient(addresses, token=TOKEN, ca=str(self.folder / layout.PKI / "ca.crt"), timeout_s=timeout_s)
+        return AsyncClient(addresses, token=TOKEN, ca=self._ca, timeout_s=timeout_s)
+
+    def connections(self) -> Connections:
+        """Return connections for requests that are neither repeated nor redirected."""
+        return Connections(TOKEN, ClientTls(TlsFiles(self._ca)))
+
+    def empty(self, name: str) -> None:
+        """Delete the data of a stopped node."""
+        self.disk_numbers[name] += 1
+        for path in self.nodes[name].data_dir.iterdir():
+            if path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
+
+    def prepare_spare(self, name: str) -> None:
+        """Give the spare host the node's config and key, and an empty data directory."""
+        node, spare = self.nodes[name], self.nodes[SPARE]
+        self.empty(SPARE)
+        shutil.copy(node.folder / "key", spare.folder)
+        config = yaml.safe_load(node.config_file.read_text())
+        config["listen"], config["tls"]["mutual_listen"] = spare.address, f"{self.network.ip[SPARE]}:{MUTUAL_PORT}"
+        spare.config_file.write_text(yaml.safe_dump(config, sort_keys=False))
 
     # --- processes ------------------------------------------------------------------------------------------------
 
@@ -124,6 +154,7 @@ class FaultCluster:
         if with_clock:
             clock = {"FAKETIME_TIMESTAMP_FILE": str(self._clock(name)), "FAKETIME_CACHE_DURATION": "1"}
             env |= {"LD_PRELOAD": str(FAKETIME), "FAKETIME_DONT_FAKE_MONOTONIC": "1", **clock}
+            env["FAKETIME_FORCE_MONOTONIC_FIX"] = "0"  # with it, timed waits return at once, and threads spin
         program = "replicad"
         if self._code[name] == ROOT:
             program = "tests.support.tuned_node"
@@ -139,15 +170,16 @@ class FaultCluster:
                 start_new_session=True,
             )
 
-    def rebuild(self, name: str) -> str:
-        """Run `replicad-cli rebuild` for the node. Returns "" on success, else its error."""
-        command = [sys.executable, "-m", "replicad.cli", "rebuild", "--config", str(self.nodes[name].config_file)]
+    def cli(self, name: str, *arguments: str, offline: bool = False) -> str:
+        """Run replicad-cli with the node's config, on its host or without a network. Returns its error or ""."""
+        command = [sys.executable, "-m", "replicad.cli", *arguments, "--config", str(self.nodes[name].config_file)]
         done = subprocess.run(
-            self.network.command(name, *command),
+            ["unshare", "--net", *command] if offline else self.network.command(name, *command),
+            process_group=0,
             env=os.environ | {"PYTHONPATH": str(ROOT), "AUTH_TOKEN": TOKEN},
             capture_output=True,
             text=True,
-            timeout=REBUILD_S,
+            timeout=COMMAND_S,
             check=False,
         )
         return "" if done.returncode == 0 else done.stderr.strip() or f"exit code {done.returncode}"
@@ -186,8 +218,11 @@ class FaultCluster:
             return None
 
     def kill_all(self) -> None:
-        for name in self.names:
-            self.kill(name)
+        """Kill all nodes at the same time."""
+        for name in self._processes:
+            self.signal(name, signal.SIGKILL)
+        for name in self._processes:
+            self.wait(name)
 
     # --- clocks -----------------------------------------------------------------------------------------------------
 
@@ -206,9 +241,6 @@ class FaultCluster:
         file = self.nodes[name].log_file
         return file.read_text(errors="replace") if file.exists() else ""
 
-    def wait_ready(self, name: str, timeout_s: float) -> bool:
-        """Return whether the node still runs after a short time, for starts that may be refused."""
-        deadline = time.monotonic() + timeout_s
-        while time.monotonic() < deadline and self.runs(name):
-            time.sleep(0.05)
-        return self.runs(name)
+    def stalls(self) -> int:
+        """Return how often nodes stood still. On an overloaded machine, this changes the master without a fault."""
+        return sum(self.log_text(name).count("event=stood_still") for name in self.names)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import pairwise
+from itertools import pairwise, zip_longest
 
 from replicad.errors import Applied, ServiceError
 
@@ -26,11 +26,18 @@ class History:
     unknown: set[str] = field(default_factory=set)
     refused: set[str] = field(default_factory=set)  # said not to be applied, now and for ever
     seen: dict[int, str] = field(default_factory=dict)  # read as committed: offset and id
-    commit_sizes: dict[str, int] = field(default_factory=dict)  # the greatest that each node has told
+    commit_sizes: dict[tuple[str, int], int] = field(default_factory=dict)  # the greatest, by node and disk
     rss_mib: dict[str, int] = field(default_factory=dict)  # the most that each node's process has had
     masters: dict[int, str] = field(default_factory=dict)  # who was open in each epoch
     outcomes: Counter[str] = field(default_factory=Counter)
     acknowledged_at: list[float] = field(default_factory=list)  # of those that are safe, by the loop's clock
+    committed: int = 0  # the commit size that clients know of, from acknowledgements and reads
+    lowest_offsets: dict[str, int] = field(default_factory=dict)  # ``committed`` when the post of each id began
+    linearizable_reads: int = 0
+
+    def began(self, message_id: str) -> None:
+        """Record that a post begins now."""
+        self.lowest_offsets[message_id] = self.committed
 
     def acknowledged(self, message_id: str, offset: int, *, by_majority: bool, now: float) -> None:
         self.outcomes["acknowledged by a majority" if by_majority else "acknowledged by less"] += 1
@@ -38,6 +45,7 @@ class History:
             self.weak.add(message_id)
             return
         self.safe[message_id] = offset
+        self.committed = max(self.committed, offset + 1)
         self.acknowledged_at.append(now)
 
     def failed(self, message_id: str, error: ServiceError) -> None:
@@ -49,33 +57,50 @@ class History:
         """Record a read at level committed."""
         if self.seen.setdefault(offset, message_id) != message_id:
             raise Violation(f"offset {offset} was read as {self.seen[offset]}, and then as {message_id}")
+        self.committed = max(self.committed, offset + 1)
 
-    def status(self, node: str, *, epoch: int, commit_size: int, is_open: bool, rss_mib: int = 0) -> None:
-        """Record a node's status."""
+    def read_linearizably(self, node: str, ids: Mapping[int, str], *, committed: int) -> None:
+        """Record the ids of a linearizable read, by offset. ``committed`` is from the time when the read began."""
+        if committed and committed - 1 not in ids:
+            raise Violation(f"a linearizable read on {node} lacks offset {committed - 1}, which was committed before")
+        self.linearizable_reads += 1
+        for offset, message_id in ids.items():
+            self.read(offset, message_id)
+
+    def status(
+        self, node: str, *, epoch: int, commit_size: int, is_open: bool, rss_mib: int = 0, disk: int = 0
+    ) -> None:
+        """Record a node's status. ``disk`` changes when the node gets another data directory."""
         self.rss_mib[node] = max(rss_mib, self.rss_mib.get(node, 0))
         if rss_mib > RSS_MIB:
             raise Violation(f"{node} has {rss_mib} MiB of memory")
-        if commit_size < self.commit_sizes.get(node, 0):
-            raise Violation(f"the commit size of {node} fell from {self.commit_sizes[node]} to {commit_size}")
-        self.commit_sizes[node] = commit_size
+        if commit_size < self.commit_sizes.get((node, disk), 0):
+            raise Violation(f"the commit size of {node} fell from {self.commit_sizes[node, disk]} to {commit_size}")
+        self.commit_sizes[node, disk] = commit_size
         if is_open and self.masters.setdefault(epoch, node) != node:
             raise Violation(f"{self.masters[epoch]} and {node} were both open in epoch {epoch}")
+
+    def lost(self, logs: Logs) -> list[str]:
+        """Return the ids that a majority acknowledged and that are not at their offset in every log."""
+        return [each for each, at in self.safe.items() if any(each not in ids[at : at + 1] for ids in logs.values())]
 
     def judge(self, logs: Logs) -> None:
         """Check every node's log after all faults have ended. Raises Violation."""
         first, *others = logs
         for other in others:
             if logs[other] != logs[first]:
-                at = next(i for i, (a, b) in enumerate(zip(logs[first], logs[other], strict=False)) if a != b)
+                at = next(i for i, (a, b) in enumerate(zip_longest(logs[first], logs[other])) if a != b)
                 raise Violation(f"{first} and {other} differ at offset {at}")
         ids = logs[first]
         place = {message_id: offset for offset, message_id in enumerate(ids)}
         if len(place) != len(ids):
             twice = [message_id for message_id, times in Counter(ids).items() if times > 1]
             raise Violation(f"ids that stand in the log more than once: {twice[:5]}")
-        lost = {each: (at, place.get(each)) for each, at in self.safe.items() if place.get(each) != at}
-        if lost:
-            raise Violation(f"{len(lost)} acknowledged messages are lost or moved, {dict(list(lost.items())[:5])}")
+        if lost := self.lost(logs):
+            raise Violation(f"{len(lost)} acknowledged messages are lost or moved: {lost[:5]}")
+        early = [each for each, at in place.items() if at < self.lowest_offsets.get(each, 0)]
+        if early:
+            raise Violation(f"{len(early)} posts precede a record that was committed before they began: {early[:5]}")
         there = [each for each in self.refused if each in place]
         if there:
             raise Violation(f"{len(there)} messages that were refused are in the log: {there[:5]}")

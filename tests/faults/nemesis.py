@@ -1,4 +1,4 @@
-"""The faults. Each affects one or two nodes for a while and is then undone. A seed selects them."""
+"""The faults. Each begins in a healthy cluster and is undone after a while. Nobody promotes a node."""
 
 from __future__ import annotations
 
@@ -12,27 +12,29 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from replicad import __version__
-from replicad.client import AsyncClient
+from replicad.client import AsyncClient, Status
 from replicad.errors import ExitCode, ServiceError
-from tests.faults.cluster import FAKETIME, FaultCluster
+from replicad.storage.lock import ANOTHER_INSTANCE_NAME
+from tests.faults.cluster import FAKETIME, SPARE, FaultCluster
 from tests.faults.history import Violation
+from tests.faults.network import run
+from tests.faults.workload import Workload
 
 Fault = Callable[["Nemesis"], Awaitable[str]]
 
-SHORT_S, LONG_S = (0.5, 3.0), (4.0, 8.0)  # of a fault: less than timeouts.unhealthy, and more
-PROMOTE_S = 8.0
-STATUS_S = 1.0
-START_S = 15.0  # until a start that must fail has
-REBUILT_S = 60.0
-LEVEL_S = 30.0
+SHORT_S, LONG_S = (0.3, 1.5), (3.0, 4.5)  # of a fault: less than timeouts.failover, and enough for a failover
+SWITCHOVER_S = 8.0
+START_S = 30.0  # until a node answers, or a start that must fail has
+RECOVERED_S = 120.0  # from the end of a fault until all nodes acknowledge a post
 CUT_TO = (0.4, 0.95)  # of a file: what a node has promised is near its beginning, and its newest records at its end
 
 
 class Nemesis:
-    """1. Except for network faults, at most a minority of the nodes is affected at a time."""
+    """What the faults share."""
 
-    def __init__(self, cluster: FaultCluster, *, seed: int) -> None:
-        self.cluster, self.rng = cluster, random.Random(seed)
+    def __init__(self, cluster: FaultCluster, workload: Workload, client: AsyncClient, *, seed: int) -> None:
+        self.cluster, self.workload, self.client, self.rng = cluster, workload, client, random.Random(seed)
+        self.master, self.epoch = "", 0  # when the cluster last recovered
 
     # --- whom and how long ------------------------------------------------------------------------------------------
 
@@ -42,56 +44,49 @@ class Nemesis:
     async def wait(self) -> None:
         await asyncio.sleep(self.rng.uniform(*self.rng.choice((SHORT_S, LONG_S))))
 
-    async def master(self) -> str:
-        """Return the open master of the highest epoch, "" if none answers."""
-        found: list[tuple[int, str]] = []
-
-        async def ask(name: str) -> None:
-            with suppress(ServiceError):
-                async with self.cluster.client(name, timeout_s=STATUS_S) as client:
-                    status = await client.status()
-                    if (status.role, status.state) == ("master", "open"):
-                        found.append((status.epoch, name))
-
-        await asyncio.gather(*(ask(name) for name in self.cluster.names))
-        return max(found, default=(0, ""))[1]
-
-    async def master_or_any(self) -> str:
+    def master_or_any(self) -> str:
         """Choose a node, the master more often than others."""
-        return (await self.master() or self.victim()) if self.rng.random() < 0.6 else self.victim()
+        return self.rng.choice((self.master, self.victim()))
 
-    async def level(self, name: str) -> None:
-        """Wait until the node runs this release and is in sync or leads."""
-        loop = asyncio.get_running_loop()
-        deadline, last = loop.time() + LEVEL_S, ""
+    def workers(self) -> list[str]:
+        """Return the workers in random order."""
+        names = self.cluster.names
+        return [name for name in self.rng.sample(names, len(names)) if name != self.master]
+
+    async def recovered(self) -> None:
+        """Wait until all nodes acknowledge a new post, so that they are in sync and whole. Note the master."""
+        loop, names = asyncio.get_running_loop(), self.cluster.names
+        deadline = loop.time() + RECOVERED_S
         while loop.time() < deadline:
-            try:
-                async with self.cluster.client(name, timeout_s=STATUS_S) as client:
-                    status = await client.status()
-            except ServiceError as error:
-                last = error.message
-            else:
-                if status.version == __version__ and status.state in ("open", "following"):
-                    return
-                last = f"version {status.version}, {status.state}"
+            if ended := {name: self.cluster.wait(name) for name in names if not self.cluster.runs(name)}:
+                raise Violation(f"nodes ended by themselves, with these exit codes: {ended}")
+            # A node that acknowledges the first post can still lack all that was posted while it caught up.
+            if all([await self.workload.post(self.client, len(names)) for _ in range(2)]):
+                with suppress(ServiceError):
+                    status = await self.client.status()
+                    if status.master:
+                        self.master, self.epoch = status.master, status.epoch
+                        return
             await asyncio.sleep(0.1)
-        raise Violation(f"{name} was not level within {LEVEL_S:g} s: {last}")
+        raise Violation(f"no post reached all nodes within {RECOVERED_S:g} s")
 
-    async def promote_another(self, than: str) -> str:
-        """Promote a node like an operator who considers the master lost. Returns a description of the result."""
-        others = [name for name in self.cluster.names if name != than]
-        name = self.rng.choice(others)
+    async def status(self, name: str) -> Status:
+        """Return the node's status as soon as it answers."""
+        async with self.cluster.client(name, timeout_s=START_S) as client:
+            return await client.status()
+
+    async def switch(self, to: str) -> str:
+        """Try a switchover and describe the result."""
         try:
-            async with self.cluster.client(name, timeout_s=PROMOTE_S) as client:
-                leading = await client.promote(self.cluster.nodes[name].address, timeout_s=PROMOTE_S)
+            leading = await self.client.switchover(to, timeout_s=SWITCHOVER_S)
         except ServiceError as error:
-            return f"{name} was not promoted: {error.message}"
-        return f"{name} was promoted to epoch {leading.epoch}"
+            return f"to {to or 'any'}: {error.message}"
+        return f"to {leading.node}"
 
-    async def perhaps_promote(self, than: str) -> str:
-        if than and self.rng.random() < 0.5 and await self.master() in ("", than):
-            return f"; {await self.promote_another(than)}"
-        return ""
+    async def cli(self, name: str, *arguments: str, offline: bool = False) -> None:
+        """Run a command that must succeed."""
+        if error := await asyncio.to_thread(self.cluster.cli, name, *arguments, offline=offline):
+            raise Violation(f"{arguments[0]} failed on {name}: {error}")
 
     async def call(self, function: Callable[..., object], *arguments: object) -> None:
         """Run a blocking function in a thread."""
@@ -102,12 +97,11 @@ class Nemesis:
 
 
 async def kill(nemesis: Nemesis) -> str:
-    name = await nemesis.master_or_any()
+    name = nemesis.master_or_any()
     await nemesis.call(nemesis.cluster.kill, name)
-    promoted = await nemesis.perhaps_promote(name)
     await nemesis.wait()
     nemesis.cluster.start(name)
-    return f"{name}{promoted}"
+    return name
 
 
 async def kill_all(nemesis: Nemesis) -> str:
@@ -115,24 +109,23 @@ async def kill_all(nemesis: Nemesis) -> str:
     await nemesis.call(nemesis.cluster.kill_all)
     for name in nemesis.rng.sample(nemesis.cluster.names, len(nemesis.cluster.names)):
         nemesis.cluster.start(name)
-        await asyncio.sleep(nemesis.rng.uniform(0, 1))
+        await asyncio.sleep(nemesis.rng.uniform(0, 0.5))
     return "all"
 
 
 async def pause(nemesis: Nemesis) -> str:
     """Pause a node with SIGSTOP. It does not notice how much time has passed."""
-    name = await nemesis.master_or_any()
+    name = nemesis.master_or_any()
     nemesis.cluster.signal(name, signal.SIGSTOP)
     try:
-        promoted = await nemesis.perhaps_promote(name)
         await nemesis.wait()
     finally:
         nemesis.cluster.signal(name, signal.SIGCONT)
-    return f"{name}{promoted}"
+    return name
 
 
 async def restart(nemesis: Nemesis) -> str:
-    name = await nemesis.master_or_any()
+    name = nemesis.master_or_any()
     await nemesis.call(nemesis.cluster.stop, name)
     nemesis.cluster.start(name)
     return name
@@ -143,31 +136,27 @@ async def restart(nemesis: Nemesis) -> str:
 
 async def cut_off(nemesis: Nemesis) -> str:
     """Separate a node from all other nodes and from the clients."""
-    name = await nemesis.master_or_any()
+    name = nemesis.master_or_any()
     await nemesis.call(nemesis.cluster.network.pull, name)
-    promoted = await nemesis.perhaps_promote(name)
     await nemesis.wait()
-    return f"{name}{promoted}"
+    return name
 
 
 async def cut_in_two(nemesis: Nemesis) -> str:
     """Separate a minority from the majority. Clients reach both."""
     names, network = nemesis.cluster.names, nemesis.cluster.network
-    few = nemesis.rng.sample(names, (len(names) - 1) // 2)
-    if (master := await nemesis.master()) and nemesis.rng.random() < 0.5:
-        few = [master, *(name for name in few if name != master)][: len(few)]
+    few = [*nemesis.rng.choice(([nemesis.master], [])), *nemesis.workers()][: len(names) // 2]
     for one in few:
         for other in names:
             if other not in few:
                 await nemesis.call(network.drop, one, network.ip[other], "in", "out")
-    promoted = await nemesis.perhaps_promote(few[0])
     await nemesis.wait()
-    return f"{', '.join(few)}{promoted}"
+    return ", ".join(few)
 
 
 async def one_way(nemesis: Nemesis) -> str:
     """Drop packets in one direction between two nodes."""
-    deaf, network = await nemesis.master_or_any(), nemesis.cluster.network
+    deaf, network = nemesis.master_or_any(), nemesis.cluster.network
     others = [name for name in nemesis.cluster.names if name != deaf]
     unheard = nemesis.rng.sample(others, nemesis.rng.randint(1, len(others)))
     for name in unheard:
@@ -177,14 +166,14 @@ async def one_way(nemesis: Nemesis) -> str:
 
 
 async def lossy(nemesis: Nemesis) -> str:
-    name, share = await nemesis.master_or_any(), nemesis.rng.choice((0.05, 0.2, 0.5))
+    name, share = nemesis.master_or_any(), nemesis.rng.choice((0.05, 0.2, 0.5))
     await nemesis.call(nemesis.cluster.network.lose, name, share)
     await nemesis.wait()
     return f"{name} loses {share:.0%}"
 
 
 async def slow(nemesis: Nemesis) -> str:
-    name, kbit = await nemesis.master_or_any(), nemesis.rng.choice((200, 1000, 5000))
+    name, kbit = nemesis.master_or_any(), nemesis.rng.choice((200, 1000, 5000))
     await nemesis.call(nemesis.cluster.network.slow_down, name, kbit)
     await nemesis.wait()
     return f"{name} sends {kbit} kbit/s"
@@ -192,7 +181,7 @@ async def slow(nemesis: Nemesis) -> str:
 
 async def late(nemesis: Nemesis) -> str:
     """Delay, reorder and duplicate packets."""
-    name, delay_s = await nemesis.master_or_any(), nemesis.rng.choice((0.005, 0.05, 0.2))
+    name, delay_s = nemesis.master_or_any(), nemesis.rng.choice((0.005, 0.05, 0.2))
     await nemesis.call(lambda: nemesis.cluster.network.lengthen(name, delay_s=delay_s, jitter_s=delay_s, twice=0.01))
     await nemesis.wait()
     return f"{name} by {delay_s * 1000:.0f} to {delay_s * 2000:.0f} ms"
@@ -202,12 +191,11 @@ async def late(nemesis: Nemesis) -> str:
 
 
 async def power_loss(nemesis: Nemesis) -> str:
-    name = await nemesis.master_or_any()
+    name = nemesis.master_or_any()
     await nemesis.call(nemesis.cluster.kill, name)
     await nemesis.call(nemesis.cluster.disks[name].take_power)
-    promoted = await nemesis.perhaps_promote(name)
     nemesis.cluster.start(name)
-    return f"{name}{promoted}"
+    return name
 
 
 async def power_loss_of_all(nemesis: Nemesis) -> str:
@@ -220,37 +208,29 @@ async def power_loss_of_all(nemesis: Nemesis) -> str:
 
 
 async def disk_full(nemesis: Nemesis) -> str:
-    name = await nemesis.master_or_any()
+    name = nemesis.master_or_any()
     disk = nemesis.cluster.disks[name]
     await nemesis.call(disk.fill)
     try:
-        promoted = await nemesis.perhaps_promote(name)
         await nemesis.wait()
     finally:
         await nemesis.call(disk.make_room)
-    return f"{name}{promoted}"
+    return name
 
 
 async def sync_fails(nemesis: Nemesis) -> str:
     """Make fsync fail with EIO. The node must stop, because it no longer knows what is on its disk."""
-    name = await nemesis.master_or_any()
-    if not nemesis.cluster.runs(name):
-        return f"{name} does not run"
-    code = await asyncio.to_thread(_under_strace, nemesis.cluster, name, "error=EIO", 10.0)
-    if code is None and await nemesis.master() == name:
-        raise Violation(f"{name} went on as the master, though its fsync fails")
-    if code is not None and code != ExitCode.STORAGE:
-        raise Violation(f"{name} ended with {code} when its fsync failed")
-    promoted = await nemesis.perhaps_promote(name)
-    await nemesis.call(nemesis.cluster.kill, name)
+    name = nemesis.master_or_any()
+    code = await asyncio.to_thread(_under_strace, nemesis.cluster, name, "error=EIO", START_S)
+    if code != ExitCode.STORAGE:
+        raise Violation(f"{name} has the exit code {code} after its fsync failed")
     nemesis.cluster.start(name)
-    return f"{name} {'went on, with nothing to write' if code is None else 'stopped'}{promoted}"
+    return name
 
 
 async def sync_is_slow(nemesis: Nemesis) -> str:
-    name = await nemesis.master_or_any()
-    if nemesis.cluster.runs(name):
-        await asyncio.to_thread(_under_strace, nemesis.cluster, name, "delay_enter=300000", nemesis.rng.uniform(2, 6))
+    name = nemesis.master_or_any()
+    await asyncio.to_thread(_under_strace, nemesis.cluster, name, "delay_enter=300000", nemesis.rng.uniform(1, 4))
     return name
 
 
@@ -263,6 +243,7 @@ def _under_strace(cluster: FaultCluster, name: str, change: str, timeout_s: floa
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
+        process_group=0,
     )
     try:
         return cluster.wait(name, timeout_s)
@@ -272,11 +253,17 @@ def _under_strace(cluster: FaultCluster, name: str, change: str, timeout_s: floa
 
 
 async def flipped_bit(nemesis: Nemesis) -> str:
-    """Damage the payload of a record while the node is down."""
+    """Damage the payload of a record while the node is down. A read must find the damage and cause a repair."""
     name, cluster = nemesis.victim(), nemesis.cluster
     await nemesis.call(cluster.stop, name)
     offset = await asyncio.to_thread(_flip, cluster, name, nemesis.rng)
+    repairs = cluster.log_text(name).count("event=repaired")
     cluster.start(name)
+    if offset is not None:
+        async with cluster.client(name, timeout_s=START_S) as client:
+            while cluster.log_text(name).count("event=repaired") == repairs:
+                _ = [record async for record in client.list(offset, limit=1)]
+                await asyncio.sleep(0.1)
     return f"{name} at offset {offset}"
 
 
@@ -308,17 +295,98 @@ async def cut_file(nemesis: Nemesis) -> str:
         raise Violation(f"{name} started on a file that was cut to {share:.0%}")
     if code != ExitCode.STORAGE:
         raise Violation(f"{name} ended with {code} when its file was cut to {share:.0%}")
-    promoted = ""
-    deadline = asyncio.get_running_loop().time() + REBUILT_S
-    while said := await asyncio.to_thread(cluster.rebuild, name):
+    deadline = asyncio.get_running_loop().time() + RECOVERED_S
+    while said := await asyncio.to_thread(cluster.cli, name, "rebuild"):
         if asyncio.get_running_loop().time() > deadline:
-            raise Violation(f"{name}, its file cut to {share:.0%}, was not rebuilt within {REBUILT_S:g} s: {said}")
-        if not await nemesis.master():
-            promoted = f"; {await nemesis.promote_another(than=name)}"
+            raise Violation(f"{name}, its file cut to {share:.0%}, was not rebuilt within {RECOVERED_S:g} s: {said}")
     for kept in cluster.nodes[name].data_dir.glob("log.db.damaged-*"):
         kept.unlink()
     cluster.start(name)
-    return f"{name}, to {share:.0%}{promoted}"
+    return f"{name}, to {share:.0%}"
+
+
+# --- lost and copied data directories -------------------------------------------------------------------------------
+
+
+async def emptied_disk(nemesis: Nemesis) -> str:
+    name = nemesis.master_or_any()
+    await nemesis.call(nemesis.cluster.kill, name)
+    await nemesis.call(nemesis.cluster.empty, name)
+    nemesis.cluster.start(name)
+    return name
+
+
+async def emptied_quorum(nemesis: Nemesis) -> str:
+    """Leave a majority without the newest acknowledged post: nodes that missed it, and one that lost its disk.
+
+    They must not elect a master until the other nodes return.
+    """
+    cluster, rng = nemesis.cluster, nemesis.rng
+    behind = nemesis.workers()[: len(cluster.names) // 2]
+    emptied = rng.choice([name for name in cluster.names if name not in behind])
+    for name in behind:
+        await nemesis.call(cluster.kill, name)
+    await nemesis.workload.post(nemesis.client, "majority")
+    await nemesis.call(cluster.kill_all)
+    await nemesis.call(cluster.empty, emptied)
+    majority = [*behind, emptied]
+    for name in majority:
+        cluster.start(name)
+    await asyncio.gather(*map(nemesis.status, majority))
+    await asyncio.sleep(LONG_S[0])
+    for status in await asyncio.gather(*map(nemesis.status, majority)):
+        if status.state == "open":
+            raise Violation(f"{status.node} leads with the vote of {emptied}, which lost its disk")
+    for name in cluster.names:
+        cluster.start(name)
+    return f"{emptied} emptied, {', '.join(behind)} behind"
+
+
+async def clone(nemesis: Nemesis) -> str:
+    """Start a snapshot of a running node on the spare host, and post to it. The clone must stop."""
+    cluster, name = nemesis.cluster, nemesis.master_or_any()
+    copy = cluster.nodes[SPARE].data_dir
+    await nemesis.call(cluster.prepare_spare, name)
+    cluster.signal(name, signal.SIGSTOP)
+    await nemesis.call(run, "cp", "-aT", str(cluster.nodes[name].data_dir), str(copy))
+    cluster.signal(name, signal.SIGCONT)
+    cluster.start(SPARE)
+    ended = asyncio.create_task(asyncio.to_thread(cluster.wait, SPARE, START_S))
+    while not ended.done():
+        async with cluster.client(SPARE, name, timeout_s=START_S) as client:  # a new client tries the clone first
+            await nemesis.workload.post(client, "majority")
+        await asyncio.wait([ended], timeout=0.1)
+    if ended.result() != ExitCode.CONFIG or not (copy / ANOTHER_INSTANCE_NAME).exists():
+        raise Violation(f"the clone of {name} did not stop as another instance; its exit code is {ended.result()}")
+    return name
+
+
+async def restored_backup(nemesis: Nemesis) -> str:
+    """Start a node from a backup, beside the original or instead of a worker. The cluster must keep its epoch."""
+    cluster, backup = nemesis.cluster, nemesis.cluster.folder / "backup"
+    if not backup.exists():
+        await nemesis.cli(nemesis.master, "backup", "--out", str(backup))
+    worker = nemesis.workers()[0]
+    name, host = nemesis.rng.choice(((nemesis.master_or_any(), SPARE), (worker, worker)))
+    if host == SPARE:
+        await nemesis.call(cluster.prepare_spare, name)
+    else:
+        await nemesis.call(cluster.kill, name)
+        await nemesis.call(cluster.empty, name)
+    await nemesis.cli(host, "restore", "--yes", str(backup), offline=True)  # it refuses if a node answers
+    stalls, before = cluster.stalls(), await nemesis.status(nemesis.master)
+    cluster.start(host)
+    await nemesis.status(host)
+    await asyncio.sleep(LONG_S[0])
+    restored, after = await nemesis.status(host), await nemesis.status(nemesis.master)
+    if restored.state != "waiting":
+        raise Violation(f"the restored {name} is {restored.state} in a cluster with another log id")
+    if after.epoch >= restored.epoch or (after.epoch != before.epoch and cluster.stalls() == stalls):
+        raise Violation(f"the epoch went from {before.epoch} to {after.epoch} while the restored {name} ran")
+    await nemesis.call(cluster.kill, host)
+    await nemesis.call(cluster.empty, host)
+    cluster.start(name)
+    return f"{'beside' if host == SPARE else 'instead of'} {name}"
 
 
 # --- clocks and operators -------------------------------------------------------------------------------------------
@@ -326,94 +394,79 @@ async def cut_file(nemesis: Nemesis) -> str:
 
 async def clock_jump(nemesis: Nemesis) -> str:
     """Change the clock of a running node. Restarts the node before and after, to enable and disable libfaketime."""
-    cluster, name = nemesis.cluster, await nemesis.master_or_any()
+    cluster, name, master = nemesis.cluster, nemesis.master_or_any(), nemesis.master
     cluster.set_clock(name, 0)
-    await nemesis.call(cluster.kill, name)
+    await nemesis.call(cluster.stop, name)
     cluster.start(name, with_clock=True)
-    promoted = await nemesis.perhaps_promote(name)
-    await nemesis.wait()
+    await nemesis.recovered()
+    if name == master:
+        await nemesis.switch(name)
     ahead_s = nemesis.rng.choice((-86_400, -60, -1, 1, 60, 86_400))
     cluster.set_clock(name, ahead_s)
-    await nemesis.wait()
+    await asyncio.sleep(LONG_S[0])
     await nemesis.call(cluster.kill, name)
     cluster.start(name)
-    return f"{name} by {ahead_s} s{promoted}"
+    return f"{name} by {ahead_s} s"
 
 
 async def switchover(nemesis: Nemesis) -> str:
-    to = nemesis.rng.choice(["", *nemesis.cluster.names])
-    try:
-        async with nemesis.cluster.client(timeout_s=PROMOTE_S) as client:
-            leading = await client.switchover(to, timeout_s=PROMOTE_S)
-    except ServiceError as error:
-        return f"to {to or 'any'}: {error.message}"
-    return f"to {leading.node}, epoch {leading.epoch}"
-
-
-async def promotion(nemesis: Nemesis) -> str:
-    """Promote another node. It refuses while there is a master."""
-    return await nemesis.promote_another(than="")
+    return await nemesis.switch(nemesis.rng.choice(["", *nemesis.workers()]))
 
 
 async def killed_switchover(nemesis: Nemesis) -> str:
     """Kill the old or the new master during a switchover."""
-    master = await nemesis.master()
-    others = [name for name in nemesis.cluster.names if name != master]
-    to = nemesis.rng.choice(others)
-
-    async def switch(client: AsyncClient) -> None:
-        with suppress(ServiceError):
-            await client.switchover(to, timeout_s=PROMOTE_S)
-
-    async with nemesis.cluster.client(timeout_s=PROMOTE_S) as client:
-        switching = asyncio.create_task(switch(client))
-        await asyncio.sleep(nemesis.rng.uniform(0, 0.06))
-        killed = nemesis.rng.choice([name for name in (master, to) if name])
-        await nemesis.call(nemesis.cluster.kill, killed)
-        promoted = await nemesis.perhaps_promote(killed)
-        nemesis.cluster.start(killed)
-        await switching
-    return f"{master} to {to}, {killed} killed{promoted}"
+    to = nemesis.workers()[0]
+    switching = asyncio.create_task(nemesis.switch(to))
+    await asyncio.sleep(nemesis.rng.uniform(0, 0.04))
+    killed = nemesis.rng.choice((nemesis.master, to))
+    await nemesis.call(nemesis.cluster.kill, killed)
+    nemesis.cluster.start(killed)
+    await switching
+    return f"to {to}, {killed} killed"
 
 
 async def rolling_upgrade(nemesis: Nemesis) -> str:
     """Upgrade from the previous release, the workers first, like upgrade.yml."""
-    cluster, master = nemesis.cluster, await nemesis.master()
-    for name in [*(each for each in cluster.names if each != master), master]:
+    cluster, order = nemesis.cluster, [*nemesis.workers(), nemesis.master]
+    for name in order:
         await nemesis.call(cluster.stop, name)
         cluster.upgrade(name)
         cluster.start(name)
-        await nemesis.level(name)
-    return f"of {len(cluster.names)} nodes, {master} last"
+        await nemesis.recovered()
+        if (version := (await nemesis.status(name)).version) != __version__:
+            raise Violation(f"{name} runs version {version} after its upgrade")
+    return ", ".join(order)
 
 
-#: By name, with how often it is chosen.
-FAULTS: dict[str, tuple[Fault, int]] = {
-    "kill -9": (kill, 4),
-    "kill -9 of all": (kill_all, 1),
-    "SIGSTOP": (pause, 3),
-    "restart": (restart, 2),
-    "node cut off": (cut_off, 3),
-    "network cut in two": (cut_in_two, 3),
-    "one-way partition": (one_way, 3),
-    "packets lost": (lossy, 2),
-    "slow link": (slow, 2),
-    "late packets": (late, 2),
-    "power loss": (power_loss, 4),
-    "power loss of all": (power_loss_of_all, 1),
-    "disk full": (disk_full, 2),
-    "fsync fails (EIO)": (sync_fails, 2),
-    "fsync is slow": (sync_is_slow, 2),
-    "flipped bit": (flipped_bit, 2),
-    "file cut off": (cut_file, 2),
-    "clock jumps": (clock_jump, 2),
-    "switchover": (switchover, 3),
-    "promotion": (promotion, 1),
-    "killed switchover": (killed_switchover, 3),
+FAULTS: dict[str, Fault] = {
+    "kill -9": kill,
+    "kill -9 of all": kill_all,
+    "SIGSTOP": pause,
+    "restart": restart,
+    "node cut off": cut_off,
+    "network cut in two": cut_in_two,
+    "one-way partition": one_way,
+    "packets lost": lossy,
+    "slow link": slow,
+    "late packets": late,
+    "power loss": power_loss,
+    "power loss of all": power_loss_of_all,
+    "disk full": disk_full,
+    "fsync fails (EIO)": sync_fails,
+    "fsync is slow": sync_is_slow,
+    "flipped bit": flipped_bit,
+    "file cut off": cut_file,
+    "emptied disk": emptied_disk,
+    "emptied disk, no quorum": emptied_quorum,
+    "clone": clone,
+    "restored backup": restored_backup,
+    "clock jumps": clock_jump,
+    "switchover": switchover,
+    "killed switchover": killed_switchover,
 }
 
 
-def possible() -> dict[str, tuple[Fault, int]]:
+def possible() -> dict[str, Fault]:
     """Return the faults for which this machine has the required programs."""
     missing = set()
     if shutil.which("strace") is None:

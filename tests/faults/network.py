@@ -15,8 +15,8 @@ _CHAINS = {"in": ("INPUT", "-s"), "out": ("OUTPUT", "-d")}
 
 
 def run(*command: str) -> str:
-    """Run a command. Raises CalledProcessError."""
-    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
+    """Run a command that Ctrl-C does not interrupt. Raises CalledProcessError."""
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True, process_group=0).stdout
 
 
 class Network:

@@ -2,31 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 
-from tests.faults.campaign import Result
+from tests.faults.campaign import UPGRADE, Result
+from tests.faults.nemesis import FAULTS
 
 
-def lines(result: Result, *, broken: bool = False) -> Iterator[str]:
-    """``broken``: the run ended without a result."""
-    history = result.history
-    yield f"seed {result.seed}, {result.nodes} nodes, {result.seconds:g} s: {len(result.windows)} faults"
+def lines(results: Sequence[Result]) -> Iterator[str]:
+    """Yield the report on these rounds."""
+    yield f"{'fault':<24}{'times':>6}{'epochs':>8}{'acknowledged':>14}{'longest without a post':>24}{'median':>9}"
+    for kind in (UPGRADE, *FAULTS):
+        if windows := [window for result in results for window in result.windows if window.kind == kind]:
+            gaps = sorted(window.gap_s for window in windows)
+            counts = f"{len(windows):>6}{sum(w.epochs for w in windows):>8}{sum(w.acknowledged for w in windows):>14}"
+            yield f"{kind:<24}{counts}{gaps[-1]:>22.2f} s{gaps[len(gaps) // 2]:>7.2f} s"
     yield ""
-    yield f"{'fault':<22}{'times':>6}{'longest s':>11}{'longest without a post':>24}{'median':>9}"
-    for kind, windows in result.by_kind().items():
-        gaps = sorted(window.gap_s for window in windows)
-        longest = max(window.took_s for window in windows)
-        yield f"{kind:<22}{len(windows):>6}{longest:>11.1f}{gaps[-1]:>22.2f} s{gaps[len(gaps) // 2]:>7.2f} s"
-    yield ""
-    for outcome, count in history.outcomes.most_common():
+    histories = [result.history for result in results]
+    for outcome, count in sum((each.outcomes for each in histories), Counter[str]()).most_common():
         yield f"{count:>8} posts {outcome}"
-    yield f"{len(history.seen):>8} offsets read as committed"
-    yield f"{result.operators:>8} times no master came by itself, and one was promoted"
-    yield f"{max(history.rss_mib.values(), default=0):>8} MiB of memory at the most, of any node"
-    if broken:
-        return
-    yield f"{result.records:>8} records in each log"
-    yield (
-        f"every one of {len(history.safe)} messages that a majority acknowledged stands once, at its offset, in all "
-        f"{result.nodes} logs; none of {len(history.refused)} refused ones is there"
-    )
+    yield f"{sum(len(each.seen) for each in histories):>8} offsets read as committed"
+    yield f"{sum(each.linearizable_reads for each in histories):>8} linearizable reads"
+    rss_mib = max((mib for each in histories for mib in each.rss_mib.values()), default=0)
+    yield f"{rss_mib:>8} MiB of memory at the most, of any node"
+    checked = sum(len(result.history.safe) for result in results if result.lost is not None)
+    yield f"{checked:>8} posts acknowledged by a majority were looked up in the logs of all nodes"
+    yield f"{sum(result.lost or 0 for result in results):>8} of them lost"

@@ -24,7 +24,6 @@ from tests.faults.network import Network
 from tests.faults.release import ROOT, previous_release
 from tests.faults.report import lines
 
-RUN_S = 60.0  # how many posts there are follows from it
 SEED = 20_261_218
 NETWORK, CAMPAIGN = 250, 251  # one number a test: they may run side by side
 
@@ -91,6 +90,36 @@ def test_two_masters_of_an_epoch_and_a_commit_size_that_falls_are_seen() -> None
         history.status("n2", epoch=4, commit_size=9, is_open=True)
     with pytest.raises(Violation, match="commit size of n1 fell from 10 to 9"):
         history.status("n1", epoch=5, commit_size=9, is_open=False)
+    history.status("n1", epoch=5, commit_size=0, is_open=False, disk=1)
+
+
+def test_a_post_counts_as_lost_if_one_log_lacks_it() -> None:
+    assert told().lost({"n1": GOOD, "n2": GOOD}) == []
+    assert told().lost({"n1": GOOD, "n2": GOOD[:-1]}) == ["b"]
+
+
+def test_only_concurrent_posts_may_overtake_each_other() -> None:
+    history = History()
+    history.began("first")
+    history.began("concurrent")
+    history.acknowledged("first", 1, by_majority=True, now=1.0)
+    history.began("later")
+    for message_id in ("concurrent", "later"):
+        history.failed(message_id, OutcomeUnknown("the master is gone"))
+    history.judge({"n1": ["concurrent", "first", "later"]})
+    with pytest.raises(Violation, match=r"committed before they began: \['later'\]"):
+        history.judge({"n1": ["later", "first", "concurrent"]})
+
+
+def test_a_linearizable_read_must_return_what_was_acknowledged_or_read_before_it_began() -> None:
+    history = told()
+    with pytest.raises(Violation, match="read on n1 lacks offset 2"):
+        history.read_linearizably("n1", {1: "a"}, committed=history.committed)
+    concurrent = history.committed
+    history.read_linearizably("n2", {2: "b", 3: "weak"}, committed=concurrent)
+    history.read_linearizably("n1", {2: "b"}, committed=concurrent)
+    with pytest.raises(Violation, match="read on n1 lacks offset 3"):
+        history.read_linearizably("n1", {2: "b"}, committed=history.committed)
 
 
 def test_an_error_that_says_not_applied_is_a_promise_and_others_are_none() -> None:
@@ -254,7 +283,8 @@ def test_no_fault_loses_a_message(tmp_path: Path) -> None:
     print(f"without a rolling upgrade: {why}" if why else "with a rolling upgrade")
     previous = None if why else tmp_path / "previous"
     folder = tmp_path / "cluster"
-    result = Campaign(folder, seed=SEED, nodes=3, seconds=RUN_S, number=CAMPAIGN, say=print, previous=previous).run()
-    print("\n".join(lines(result)))
+    result = Campaign(folder, seed=SEED, nodes=3, number=CAMPAIGN, say=print, previous=previous).run()
+    print("\n".join(lines([result])))
     assert {window.kind for window in result.windows} >= possible().keys()
     assert result.history.safe
+    assert result.history.linearizable_reads

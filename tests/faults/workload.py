@@ -5,10 +5,14 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from itertools import count
 
 from replicad.client import AsyncClient
+from replicad.client.connection import LIST, Connections
 from replicad.errors import ServiceError
+from replicad.wire.records import decode_list_response
+from replicad.wire.v1.log_pb2 import ListRequest
 from tests.faults.cluster import FaultCluster
 from tests.faults.history import History, Violation
 
@@ -16,17 +20,22 @@ POSTERS: tuple[str | int, ...] = (
     ("majority",) * 8 + (1,) * 2 + ("all",) * 2
 )  # who waits for all waits for whoever is away
 POST_S = 20.0  # longer than most faults: the library's own patience is part of what is tried
-PACE_S = 0.02  # between two posts of one poster, in a short run
-MOST_POSTS = 200_000  # of a long one, whose nodes look over all of their logs again and again
-LOOK_S = 0.5
+PACE_S, BURST_PACE_S = 8.0, 0.02  # the mean time between two posts of one poster
+STEADY_S = 0.2  # between the posts of one more poster: the resolution of the time without a post
+READ_S = 0.7  # between two reads of one reader
+LOOK_S = 1.5
 
 
 class Workload:
-    def __init__(self, cluster: FaultCluster, history: History, *, seed: int, seconds: float) -> None:
-        """``seconds``: the approximate duration."""
-        self._pace_s = max(PACE_S, seconds * len(POSTERS) / MOST_POSTS)
+    def __init__(self, cluster: FaultCluster, history: History, *, seed: int) -> None:
         self._cluster, self._history, self._rng = cluster, history, random.Random(seed)
-        self._over = asyncio.Event()
+        self._over, self._numbers = asyncio.Event(), count(1)
+        self._burst = asyncio.Event()
+
+    def burst(self, seconds: float) -> None:
+        """Post quickly for this time, so that a fault meets posts in progress."""
+        self._burst.set()
+        asyncio.get_running_loop().call_later(seconds, self._burst.clear)
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -37,9 +46,14 @@ class Workload:
                 name: await stack.enter_async_context(self._cluster.client(name, timeout_s=LOOK_S))
                 for name in self._cluster.names
             }
+            connections = self._cluster.connections()
+            stack.push_async_callback(connections.close)
             async with asyncio.TaskGroup() as group:
+                group.create_task(self._post_steadily(clients[0]))
                 for number, concern in enumerate(POSTERS):
-                    group.create_task(self._post(clients[number % 2], number, concern))
+                    group.create_task(self._post_in_bursts(clients[number % 2], concern))
+                for name in self._cluster.names:
+                    group.create_task(self._read_linearizably(connections, name))
                 tail = group.create_task(self._tail(clients[0]))
                 group.create_task(self._read(own))
                 group.create_task(self._look(own))
@@ -47,22 +61,34 @@ class Workload:
                     yield
                 finally:
                     self._over.set()
+                    self._burst.set()
                     tail.cancel()
 
-    async def _post(self, client: AsyncClient, poster: int, concern: str | int) -> None:
+    async def post(self, client: AsyncClient, concern: str | int) -> bool:
+        """Post a message and record the answer. Returns whether it was acknowledged."""
         loop, history, rng = asyncio.get_running_loop(), self._history, self._rng
-        number = 0
+        message_id, payload = f"post-{next(self._numbers)}", rng.randbytes(rng.choice((10, 100, 1000)))
+        history.began(message_id)
+        try:
+            posted = await client.post(payload, id=message_id, write_concern=concern)
+        except ServiceError as error:
+            history.failed(message_id, error)
+            return False
+        history.acknowledged(message_id, posted.offset, by_majority=concern != 1, now=loop.time())
+        return True
+
+    async def _post_steadily(self, client: AsyncClient) -> None:
         while not self._over.is_set():
-            number += 1
-            message_id = f"post-{poster}-{number}"
-            payload = rng.randbytes(rng.choice((10, 100, 1000)))
-            try:
-                posted = await client.post(payload, id=message_id, write_concern=concern, timeout_s=POST_S)
-            except ServiceError as error:
-                history.failed(message_id, error)
-            else:
-                history.acknowledged(message_id, posted.offset, by_majority=concern != 1, now=loop.time())
-            await asyncio.sleep(rng.uniform(0, 2 * self._pace_s))
+            await self.post(client, "majority")
+            await asyncio.sleep(STEADY_S)
+
+    async def _post_in_bursts(self, client: AsyncClient, concern: str | int) -> None:
+        while not self._over.is_set():
+            await self.post(client, concern)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._rng.uniform(0, 2 * PACE_S)):
+                    await self._burst.wait()
+            await asyncio.sleep(self._rng.uniform(0, 2 * BURST_PACE_S))
 
     async def _tail(self, client: AsyncClient) -> None:
         """Follow the log from the beginning and check that there are no gaps."""
@@ -77,13 +103,33 @@ class Workload:
         """Read the newest committed records of each node."""
         while not self._over.is_set():
             name = self._rng.choice(list(own))
-            start = max(0, self._history.commit_sizes.get(name, 0) - 200)
+            start = max(0, self._history.commit_sizes.get((name, self._cluster.disk_numbers[name]), 0) - 30)
             try:
-                async for record in own[name].list(start, limit=300):
+                async for record in own[name].list(start, limit=100):
                     self._history.read(record.offset, record.id)
             except ServiceError:
                 pass  # it is not reached, or is damaged there
-            await asyncio.sleep(PACE_S)
+            await asyncio.sleep(READ_S)
+
+    async def _read_linearizably(self, connections: Connections, name: str) -> None:
+        """Keep asking one node, so that a master that was paused or cut off gets reads after it was replaced.
+
+        The client library would leave such a node for the new master.
+        """
+        loop, address = asyncio.get_running_loop(), self._cluster.nodes[name].address
+        while not self._over.is_set():
+            committed, next_at = self._history.committed, loop.time() + READ_S
+            request = ListRequest(from_offset=max(0, committed - 1), level="linearizable").SerializeToString()
+            with suppress(ServiceError, TimeoutError):
+                ids: dict[int, str] = {}
+                async with asyncio.timeout_at(next_at):
+                    connection = await connections.to(address).ready()
+                    with connection.stream(LIST, request) as stream:
+                        while (response := await connections.read(stream, address)) is not None:
+                            _, bodies = decode_list_response(response)
+                            ids |= {record.offset: record.id for records in bodies for record in records}
+                self._history.read_linearizably(name, ids, committed=committed)
+            await asyncio.sleep(next_at - loop.time())
 
     async def _look(self, own: dict[str, AsyncClient]) -> None:
         while not self._over.is_set():
@@ -91,10 +137,15 @@ class Workload:
             await asyncio.sleep(LOOK_S)
 
     async def _look_at(self, name: str, client: AsyncClient) -> None:
+        disk = self._cluster.disk_numbers[name]
         try:
             status = await client.status()
         except ServiceError:
             return
+        if disk != self._cluster.disk_numbers[name]:
+            return  # the answer can be from either disk
         is_open = (status.role, status.state) == ("master", "open")
         rss_mib = status.rss_bytes >> 20
-        self._history.status(name, epoch=status.epoch, commit_size=status.commit_size, is_open=is_open, rss_mib=rss_mib)
+        self._history.status(
+            name, disk=disk, epoch=status.epoch, commit_size=status.commit_size, is_open=is_open, rss_mib=rss_mib
+        )

@@ -6,14 +6,14 @@ import shutil
 import signal
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from replicad.client import Client
-from replicad.dev import DevCluster
+from replicad.dev import DevCluster, DevNode
 from replicad.storage.restore import EPOCHS_SKIPPED
 from tests.support.commandline import CommandLine
 from tests.support.nodes import running_cluster, verified
@@ -58,8 +58,8 @@ def filled(cluster: DevCluster) -> DevCluster:
 
 @pytest.fixture
 def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
-    """A cluster of the test's own, to lose and to restore."""
-    with running_cluster(tmp_path_factory.mktemp("cluster")) as made:
+    """A cluster of the test's own, to lose and to restore. It must open without an election."""
+    with running_cluster(tmp_path_factory.mktemp("cluster"), settings={"failover": "manual"}) as made:
         fill(made)
         yield made
 
@@ -72,6 +72,14 @@ def fill(cluster: DevCluster) -> None:
 @pytest.fixture
 def cli(tmp_path: Path) -> CommandLine:
     return CommandLine({}, cwd=tmp_path)
+
+
+def restore_on(nodes: Sequence[DevNode], file: str, cli: CommandLine) -> None:
+    log_id: list[str] = []
+    for node in nodes:
+        shutil.rmtree(node.data_dir)
+        [done] = cli.objects("restore", file, "--config", str(node.config_file), "--yes", *log_id)
+        log_id = ["--log-id", done["log_id"]]
 
 
 def ids_of(cluster: DevCluster, node: int) -> dict[str, int]:
@@ -98,9 +106,7 @@ def test_a_backup_under_load_brings_all_nodes_back_with_what_was_acknowledged_be
     assert (proven["ok"], proven["root"]) == (True, made["root"])
 
     own.stop()
-    for node in own.nodes:
-        node.data_dir.rename(node.data_dir.with_name("aside"))
-        cli.good("restore", made["file"], "--config", str(node.config_file), "--yes")
+    restore_on(own.nodes, made["file"], cli)
     own.start()
     for number in range(3):
         there = ids_of(own, number)
@@ -126,12 +132,10 @@ def test_one_who_comes_back_with_what_the_restored_cluster_lost_is_left_out_and_
     offset, address = str(lost["offset"]), own.nodes[2].address
     tool.good("list", "--address", address, "--from", offset, "--min-offset", offset)  # it is shown as committed there
     own.stop()
-    for node in own.nodes[:2]:
-        shutil.rmtree(node.data_dir)
-        cli.good("restore", file, "--config", str(node.config_file), "--yes")
+    restore_on(own.nodes[:2], file, cli)
     own.start("node-1", "node-2")
     own.start("node-3", wait=False)
-    told = "fork: the logs of node-3 and of this master differ in committed records"
+    told = "rebuild --follow"
     eventually_true(lambda: told in own.nodes[0].log_file.read_text(), what="the master to tell")
     tool.good("post", "-w", "majority", "the others go on")
     own.stop()
@@ -159,7 +163,8 @@ def test_a_restore_asks_who_can_answer_and_refuses_a_running_nodes_folder(
     config, file = str(cluster.nodes[1].config_file), str(tmp_path / "one")
     cli.good("backup", "--config", config, "--out", file)
     assert "pass --yes" in cli.fails(2, "restore", file, "--config", config)["message"]
-    assert "is in use by process" in cli.fails(3, "restore", file, "--config", config, "--yes")["message"]
+    assert "16 hex digits" in cli.fails(2, "restore", file, "--config", config, "--log-id", "f" * 16)["message"]
+    assert "node-1 answers at" in cli.fails(3, "restore", file, "--config", config, "--yes")["message"]
     assert "exists and is not overwritten" in cli.fails(3, "backup", "--config", config, "--out", file)["message"]
 
 

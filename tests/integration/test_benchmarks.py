@@ -28,6 +28,14 @@ def test_every_workload_gives_its_line_and_nothing_is_left(tmp_path: Path) -> No
     assert list(tmp_path.iterdir()) == []
 
 
+def test_the_failover_benchmark_prints_the_pause_and_leaves_nothing(tmp_path: Path) -> None:
+    ran = CommandLine({}, module="benchmarks.failover").run(
+        "--event", "kill-all", "--runs", "1", "--dir", str(tmp_path)
+    )
+    assert (ran.code, ran.out.split()[:2]) == (0, ["kill-all", "median"]), ran.err
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_a_signal_ends_it_and_its_cluster(tmp_path: Path) -> None:
     with CommandLine({}, module="benchmarks").started(
         "--workload", "W1", "--seconds", "1h", "--dir", str(tmp_path)

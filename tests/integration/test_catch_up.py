@@ -24,7 +24,7 @@ RESIDENT_MIB = 150  # what a node may take, whatever the log's length
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     """Of this module alone: its log gets long."""
-    with running_cluster(tmp_path_factory.mktemp("cluster")) as made:
+    with running_cluster(tmp_path_factory.mktemp("cluster"), settings={"failover": "manual"}) as made:
         yield made
 
 

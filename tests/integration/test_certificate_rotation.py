@@ -20,6 +20,7 @@ from tests.support.nodes import TOKEN, log_lines, running_cluster
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually
 
 POLL = {"tls": {"poll": "100ms"}}
+PATIENT = {"timeouts": {"failover": "10s"}}  # renewed connections could cause an election, a slow machine cannot
 CALLERS = 2
 
 
@@ -109,7 +110,7 @@ def renew_all(ca: Authority) -> list[Entry]:
 
 
 async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_fails(tmp_path: Path) -> None:
-    with running_cluster(tmp_path / "cluster", tls=True, settings=POLL) as cluster:
+    with running_cluster(tmp_path / "cluster", tls=True, settings=POLL | PATIENT) as cluster:
         ca = Authority.open(cluster.layout.pki)
         client = client_of(ca, "loader")
         async with under_load(cluster, client) as load:
@@ -151,7 +152,8 @@ async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_
 async def test_half_written_files_are_refused_and_the_old_certificate_goes_on_until_all_is_there(
     tmp_path: Path,
 ) -> None:
-    with running_cluster(tmp_path / "cluster", tls=True, settings=POLL) as cluster:
+    every_line = {"constants": {"telemetry.log.BURST": 10_000}}  # each poll repeats the error
+    with running_cluster(tmp_path / "cluster", tls=True, settings={**POLL, **PATIENT, **every_line}) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
         client, files = client_of(ca, "loader"), files_of(ca, node.name)
         assert files.certificate

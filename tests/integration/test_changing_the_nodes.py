@@ -21,9 +21,10 @@ from replicad.storage.sqlite import SqliteStore
 from replicad.wire.records import decode_records
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.commandline import CommandLine
-from tests.support.nodes import TOKEN, all_level, events, raw_logs, reload, running_cluster, verified
+from tests.support.nodes import TOKEN, all_level, events, log_lines, raw_logs, reload, running_cluster, verified
 from tests.support.rawlog import RawLog
-from tests.support.waiting import PACE_S, PATIENCE_S, eventually
+from tests.support.tuned_node import READY_AT_ONCE
+from tests.support.waiting import PACE_S, PATIENCE_S, eventually, eventually_true
 
 Logs = dict[str, RawLog]
 
@@ -31,9 +32,11 @@ Logs = dict[str, RawLog]
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[DevCluster]:
     """Five machines, of which node-1 to node-3 are the cluster."""
-    with running_cluster(tmp_path / "cluster", nodes=5, start=()) as made:
+    settings = {"failover": "manual", "timeouts": {"unhealthy": "2m"}, "constants": READY_AT_ONCE}
+    with running_cluster(tmp_path / "cluster", nodes=5, start=(), settings=settings) as made:
         configure(made, "node-1", "node-2", "node-3", on=[node.name for node in made.nodes])
         made.start("node-1", "node-2", "node-3")
+        made.wait_open(whole=True)
         yield made
 
 
@@ -60,9 +63,10 @@ def _public_key(cluster: DevCluster, name: str) -> str:
 
 
 async def restart(cluster: DevCluster, *names: str) -> None:
-    """One after the other, each ready before the next."""
+    """One after the other, each ready before the next. Then wait for an open master."""
     for name in names:
         await asyncio.to_thread(cluster.restart, name)
+    await asyncio.to_thread(cluster.wait_open)
 
 
 @asynccontextmanager
@@ -93,7 +97,7 @@ async def seen_level(master: RawLog, name: str) -> pb.NodeStatus:
     async def look() -> pb.NodeStatus | None:
         status = await master.status()
         (seen,) = [each for each in status.nodes if each.name == name]
-        return seen if status.state == "open" and seen.health == "HEALTHY" and seen.lag < 50 else None
+        return seen if status.state == "open" and seen.health == "HEALTHY" and not seen.partial else None
 
     return await eventually(look, what=f"{name} is level")
 
@@ -102,6 +106,33 @@ async def last_lists(log: RawLog) -> EpochLists | None:
     """What the first record of the node's last epoch says."""
     records = (await log.list()).records
     return parse_lists(next(each.payload for each in reversed(records) if each.id.startswith("replicad:epoch:")))
+
+
+async def in_force(log: RawLog, lists: EpochLists) -> None:
+    """Wait until the master has changed to these lists by itself."""
+
+    async def look() -> bool:
+        return await last_lists(log) == lists
+
+    await eventually(look, what=f"an epoch with {lists}")
+
+
+async def test_one_node_grows_to_three_voters_in_one_change_while_a_client_posts(tmp_path: Path) -> None:
+    three = ("node-1", "node-2", "node-3")
+    with running_cluster(tmp_path / "cluster", start=(), settings={"timeouts": {"failover": "10s"}}) as cluster:
+        configure(cluster, "node-1", on=["node-1"])
+        await restart(cluster, "node-1")
+        async with raw_logs(cluster) as logs:
+            first = await logs["node-1"].post(b"alone")
+            async with posting(cluster) as posted:
+                configure(cluster, *three, on=three)
+                await asyncio.to_thread(cluster.start, "node-2", "node-3", wait=False)
+                await restart(cluster, "node-1")
+                await in_force(logs["node-1"], EpochLists(three, (("node-1",),)))
+            await all_level(logs)
+            records = (await logs["node-3"].list()).records
+    assert records[first.offset].payload == b"alone"
+    assert [records[offset].id for offset in posted.values()] == list(posted)
 
 
 async def test_workers_come_and_go_while_a_client_posts_and_nothing_is_lost(cluster: DevCluster) -> None:
@@ -151,11 +182,11 @@ async def test_workers_come_and_go_while_a_client_posts_and_nothing_is_lost(clus
 
 
 async def blocked(log: RawLog) -> str:
-    """What the opening master says of voters that its config does not have."""
+    """What the last master says of voters that its config does not have."""
 
     async def look() -> str | None:
         status = await log.status()
-        return str(status.detail) if status.state == "opening" and "may still be in force" in status.detail else None
+        return str(status.detail) if status.state == "waiting" and "may still be in force" in status.detail else None
 
     return await eventually(look, what="the master tells what it waits for")
 
@@ -171,14 +202,20 @@ async def test_a_jump_to_other_nodes_does_not_open_and_says_why_and_is_cured_by_
         await asyncio.to_thread(cluster.stop, "node-1")
         await asyncio.to_thread(lambda: cluster.start("node-1", wait=False))
         detail = await blocked(logs["node-1"])
-        assert detail == (
-            "the voters node-1, node-2, node-3 may still be in force, and 2 of them must promise epoch 2: 1 so far;"
+        assert detail.endswith(
+            "the voters node-1, node-2, node-3 may still be in force, and 2 must answer;"
             " not under nodes in this config: node-2, node-3; add 1 of them to nodes again, with voter: false, and"
-            " restart; remove them when this master is open"
+            " restart; remove them when a master is open"
         )
+        assert "--accept-data-loss" not in detail
         with pytest.raises(Unavailable, match="may still be in force"):
             await logs["node-1"].post(b"not now")
-        assert events(cluster.node("node-1")).count("voters") == 1
+        eventually_true(
+            lambda: any(
+                " event=failover_blocked " in line and "in force" in line for line in log_lines(cluster.master)
+            ),
+            what="the reason is logged",
+        )
         assert (await logs["node-4"].status()).size == 0
 
         configure(cluster, "node-1", "node-2", "node-3", on=["node-1"])
@@ -189,7 +226,7 @@ async def test_a_jump_to_other_nodes_does_not_open_and_says_why_and_is_cured_by_
         everybody = ("node-1", "node-2", "node-3", "node-4", "node-5")
         configure(cluster, *everybody, on=everybody, without_vote=["node-2", "node-3"])
         await restart(cluster, "node-1")
-        assert await last_lists(logs["node-1"]) == EpochLists(others, (("node-1", "node-2", "node-3"),))
+        await in_force(logs["node-1"], EpochLists(others, (("node-1", "node-2", "node-3"),)))
         configure(cluster, *others, on=others)
         await restart(cluster, "node-1")
         assert await last_lists(logs["node-1"]) == EpochLists(others)
@@ -218,7 +255,7 @@ async def test_one_node_of_three_is_left_and_its_operator_accepts_that_data_is_l
 
         left = cli.but(REPLICAD_ADDRESS=cluster.node("node-3").address)
         configure(cluster, "node-3", on=["node-3"])
-        await restart(cluster, "node-3")
+        await asyncio.to_thread(cluster.restart, "node-3")
         error = await asyncio.to_thread(left.fails, 7, "promote", "node-3", "--timeout", "2s")
         assert "the voters node-1, node-2, node-3 may still be in force" in error["message"], "not without the word"
         error = await asyncio.to_thread(left.fails, 2, *promote)

@@ -139,6 +139,7 @@ def test_the_other_levels_show_the_same_when_all_is_committed(cli: CommandLine) 
     assert cli.good("list", "--level", "local", "--address", cli.env["REPLICAD_ADDRESS"]).out == committed
 
 
+@pytest.mark.parametrize("settings", [{"failover": "manual"}], ids=["manual"])
 def test_what_is_not_committed_is_listed_as_such_at_level_local_only(cli: CommandLine, cluster: DevCluster) -> None:
     for name in ("node-2", "node-3"):
         cluster.send_signal(name, signal.SIGSTOP)
@@ -239,7 +240,7 @@ def test_status_shows_all_nodes_whichever_is_asked(cli: CommandLine, cluster: De
 
         def level(alone: CommandLine = alone) -> list[dict[str, object]]:
             rows = alone.objects("status")
-            return rows if all(row["commit_size"] == size for row in rows) else []
+            return rows if all(row["commit_size"] == size and not row["links_down"] for row in rows) else []
 
         rows = eventually_true(level, what="all nodes know that all is committed")
         assert [row["node"] for row in rows] == ["node-1", "node-2", "node-3"]
@@ -250,8 +251,11 @@ def test_status_shows_all_nodes_whichever_is_asked(cli: CommandLine, cluster: De
         assert {row["size"] for row in rows} == {size}
         assert len({row["root"] for row in rows}) == 1
         assert all(isinstance(row["rss_bytes"], int) and row["rss_bytes"] > MIB for row in rows)
+        assert [(row["spare"], row["heard_ms"] is None) for row in rows] == [(1, True), (None, False), (None, False)]
+        assert len({row["log_id"] for row in rows}) == 1
 
-    lines = cli.good("status").out.splitlines()
+    *lines, last = cli.good("status").out.splitlines()
+    assert last == "failover: automatic, one more node may fail"
     assert [line.split()[0] for line in lines] == ["NODE", "node-1", "node-2", "node-3"]
     assert {len(line.split()) for line in lines} == {12}
 

@@ -145,6 +145,7 @@ def test_ctrl_c_tells_how_far_it_got_and_how_to_go_on(cli: CommandLine) -> None:
     assert (told["name"], told["line"], told["lines_confirmed"]) == ("INTERRUPTED", 3, 2)
 
 
+@pytest.mark.parametrize("settings", [{"failover": "manual"}], ids=["manual"])
 def test_a_master_that_falls_silent_leaves_the_outcome_unknown(cli: CommandLine, cluster: DevCluster) -> None:
     with cli.started("post", "--lines", "--timeout", "2s", "--output", "json") as process:
         assert process.stdin

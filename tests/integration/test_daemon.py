@@ -28,6 +28,7 @@ from tests.support.nodes import TOKEN, all_level, log_lines, raw_logs, running_c
 from tests.support.ports import free_ports
 from tests.support.rawlog import RawLog, new_id
 from tests.support.shared_clusters import SharedClusters
+from tests.support.tuned_node import READY_AT_ONCE, set_constants
 from tests.support.waiting import PATIENCE_S
 
 EXIT_OK, EXIT_USAGE, EXIT_CONFIG, EXIT_TRY_AGAIN = 0, 2, 3, 7
@@ -35,10 +36,15 @@ LONG_S = 3600.0  # a node that waited so long for who waits would be found out b
 ENOUGH = 200  # acknowledged before the node is stopped
 
 
+@pytest.fixture(scope="module")
+def settings() -> dict[str, object]:
+    return {"failover": "manual"}
+
+
 @pytest.fixture
 def idle(tmp_path: Path) -> Iterator[DevCluster]:
     """A cluster's folders, of which nothing runs at first."""
-    with running_cluster(tmp_path / "cluster", start=()) as made:
+    with running_cluster(tmp_path / "cluster", start=(), settings={"constants": READY_AT_ONCE}) as made:
         yield made
 
 
@@ -301,7 +307,7 @@ def test_variables_that_can_not_be_taken_are_told(worker: DevNode) -> None:
 async def test_posts_and_reads_leave_no_line_in_any_log(clusters: SharedClusters) -> None:
     secret = "a payload that is nobody's business"
     for level in ("info", "debug"):
-        cluster = clusters.take(settings={"log": {"level": level}})
+        cluster = clusters.take(settings={"failover": "manual", "log": {"level": level}})
         async with raw_logs(cluster) as logs:
             await all_level(logs)
             before = {node.name: log_lines(node) for node in cluster.nodes}
@@ -335,9 +341,10 @@ def test_a_worker_leaves_at_a_signal_with_exit_0(worker: DevNode, number: signal
         assert daemon.names()[-1] == "STOPPING"
 
 
-def test_a_master_that_has_not_opened_leaves_at_a_signal_with_exit_0(idle: DevCluster) -> None:
+def test_a_node_that_is_not_ready_leaves_at_a_signal_with_exit_0(idle: DevCluster) -> None:
+    set_constants(idle.master.config_file, {"daemon.node.READY_S": LONG_S})
     with Daemon(idle.master.config_file) as daemon:
-        daemon.wait_status("opening")
+        daemon.wait_status("a new cluster needs all voters")
         daemon.terminate()
         assert daemon.process.returncode == EXIT_OK
         assert "READY" not in daemon.names()
@@ -404,7 +411,7 @@ async def stopped_by_itself(cluster: DevCluster, name: str) -> None:
 async def test_sigterm_tells_those_who_wait_for_a_node_that_is_down_that_it_is_not_known(
     clusters: SharedClusters,
 ) -> None:
-    cluster = clusters.take(settings={"constants": {"daemon.node.STOP_S": 1.0}})
+    cluster = clusters.take(settings={"failover": "manual", "constants": {"daemon.node.STOP_S": 1.0}})
     await asyncio.to_thread(cluster.kill, "node-3")
     message_id = new_id()
     async with RawLog(cluster.master.address, token=TOKEN) as log, log.post_stream() as stream:
@@ -427,7 +434,7 @@ async def test_sigterm_tells_those_who_wait_for_a_node_that_is_down_that_it_is_n
 
 async def test_a_stopping_node_takes_no_more_posts_and_says_so(clusters: SharedClusters) -> None:
     """It takes none, though it is still there to answer for those under way."""
-    cluster = clusters.take()
+    cluster = clusters.take(settings={"failover": "manual"})
     await asyncio.to_thread(cluster.kill, "node-3")
     async with RawLog(cluster.master.address, token=TOKEN) as log, log.post_stream() as stream:
         await stream.send([new_id()], w=3, timeout_s=LONG_S)
@@ -446,6 +453,7 @@ async def test_a_stopping_node_takes_no_more_posts_and_says_so(clusters: SharedC
     await asyncio.to_thread(cluster.stop, "node-1", timeout_s=PATIENCE_S)  # else the next test may take it for running
 
 
+@pytest.mark.parametrize("settings", [{"failover": "automatic"}], ids=["automatic"])
 async def test_the_library_does_not_notice_a_restart_of_the_master(cluster: DevCluster) -> None:
     async with AsyncClient(cluster.client_env()["REPLICAD_ADDRESS"], token=TOKEN, timeout_s=PATIENCE_S) as client:
         posting = [asyncio.create_task(_post_many(client, 100)) for _ in range(10)]

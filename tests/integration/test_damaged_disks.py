@@ -30,8 +30,8 @@ TIMEOUTS = {"scrub_interval": "1s", "suspect": "1s", "unhealthy": "2s"}
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    """No scrub, unless a test is about it."""
-    return {"timeouts": TIMEOUTS, "limits": {"scrub_rate": 0}}
+    """No scrub, unless a test is about it. node-1 stays the master when it restarts."""
+    return {"failover": "manual", "timeouts": TIMEOUTS, "limits": {"scrub_rate": 0}}
 
 
 class Scene:
@@ -104,7 +104,7 @@ async def test_a_scrub_finds_a_flipped_bit_and_another_nodes_copy_repairs_it(
     cluster: DevCluster, clusters: SharedClusters, scene: Scene
 ) -> None:
     offsets, numbers = await scene.fill(), (3, 634, 635, 1245)
-    clusters.take(settings={"timeouts": TIMEOUTS, "limits": {"scrub_rate": "64MiB"}})
+    clusters.take(settings={"failover": "manual", "timeouts": TIMEOUTS, "limits": {"scrub_rate": "64MiB"}})
     for node in (cluster.node("node-2"), cluster.master):
         await scene.flip(node, *numbers)
         eventually_true(lambda node=node: scene.logged(node, "repaired") == 3, what=f"{node.name} has repaired itself")  # type: ignore[misc]

@@ -13,14 +13,17 @@ def test_ready_is_ready_and_every_start_of_the_master_goes_on_with_its_log_in_a_
         first, *others = statuses(cluster)
         assert (first.role, first.state) == ("master", "open")
         assert [each.role for each in others] == ["worker", "worker"]
+        assert not any(each.partial for each in first.nodes)
 
         cluster.kill("node-1")
         cluster.start("node-1")
-        second = statuses(cluster)[0]
-        cluster.restart("node-1")
-        third = statuses(cluster)[0]
+        [second] = [each for each in statuses(cluster) if each.state == "open"]
+        cluster.stop()
+        cluster.start()
+        [third] = [each for each in statuses(cluster) if each.state == "open"]
         assert first.epoch < second.epoch < third.epoch
         assert first.size < second.size < third.size
+        assert first.log_id == second.log_id == third.log_id
 
         said: list[str] = []
         cluster.stop(say=said.append)

@@ -33,6 +33,7 @@ async def post(log: RawLog, message: Message, *, w: str | int = "majority") -> P
     return await log.post(message.payload, id=message.id, headers=message.headers, w=w, timeout_s=PATIENCE_S)
 
 
+@pytest.mark.parametrize("settings", [{"failover": "manual"}], ids=["manual"])
 async def test_a_retry_after_kill_9_of_all_nodes_gets_the_original_offset(cluster: DevCluster, logs: Logs) -> None:
     message = some_message()
     original = await post(logs["node-1"], message)

@@ -42,6 +42,11 @@ with Client(encryption=Encryption.from_environment()) as client:
 Logs = dict[str, RawLog]
 
 
+@pytest.fixture(scope="module")
+def settings() -> dict[str, object]:
+    return {"failover": "manual"}
+
+
 def client_of(cluster: DevCluster, encryption: Encryption | None, address: str | None = None) -> AsyncClient:
     addresses = [address] if address else [node.address for node in cluster.nodes]
     return AsyncClient(addresses, token=TOKEN, timeout_s=PATIENCE_S, encryption=encryption)

@@ -18,7 +18,7 @@ from replicad.dev import DevCluster
 from replicad.errors import BadRequest, ExitCode, Forbidden, Unavailable
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of
-from tests.support.commandline import CommandLine
+from tests.support.commandline import CommandLine, Ran
 from tests.support.forwarder import coming_from
 from tests.support.nodes import TOKEN, all_level, edit, events, raw_logs
 from tests.support.rawlog import new_id
@@ -31,8 +31,8 @@ UNHEALTHY = {"suspect": "1s", "unhealthy": "2s"}
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    """A silent node is given up soon."""
-    return {"timeouts": UNHEALTHY}
+    """A silent node is given up soon, and only a command changes the master."""
+    return {"failover": "manual", "timeouts": UNHEALTHY}
 
 
 def client_of(cluster: DevCluster) -> AsyncClient:
@@ -144,7 +144,7 @@ async def test_a_token_with_the_role_admin_alone_is_enough_to_move_the_master(
     tokens = tmp_path / "tokens.yaml"
     for role in Role:
         tokens_file.add(tokens, Principal(f"the-{role}", frozenset({role}), hash_of(f"token-of-{role}")))
-    settings = {"tokens_file": str(tokens), "timeouts": UNHEALTHY}
+    settings = {"tokens_file": str(tokens), "failover": "manual", "timeouts": UNHEALTHY}
     cluster = clusters.take(settings=settings)
     cli = CommandLine.of(cluster).but(AUTH_TOKEN="token-of-admin")
     [done] = await asyncio.to_thread(cli.objects, "switchover", "--to", "node-2")
@@ -290,7 +290,7 @@ async def test_what_promote_finds_and_refuses(cluster: DevCluster) -> None:
     error = await asyncio.to_thread(cli.fails, 7, "promote", "node-3")
     assert error["message"].startswith("node-3 does not answer at ")
     async with AsyncClient(cluster.node("node-2").address, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        with pytest.raises(Unavailable, match="not promoted"):
+        with pytest.raises(Unavailable, match="node-2 is still a worker: 2 of 3 voters must answer"):
             await client.promote(cluster.node("node-2").address, timeout_s=10)
         assert (await client.status()).role == "worker"
 
@@ -298,17 +298,20 @@ async def test_what_promote_finds_and_refuses(cluster: DevCluster) -> None:
 async def test_a_node_that_lost_its_data_does_not_begin_the_log_anew(cluster: DevCluster) -> None:
     async with client_of(cluster) as client:
         posted = await client.post(b"kept", write_concern="all")
-        epoch = (await client.status()).epoch
     await asyncio.to_thread(cluster.kill, "node-1")
     shutil.rmtree(cluster.node("node-1").data_dir)
-    await asyncio.to_thread(cluster.start, "node-1")  # its config says that it begins as the master
-    for _ in range(2):
-        ran = await asyncio.to_thread(CommandLine.of(cluster).run, "status", "--output", "json")
-        rows = ran.objects
-        assert (ran.code, ran.error["name"]) == (ExitCode.NO_POSTS, "NO_POSTS")
-        assert [row["role"] for row in rows] == ["worker", "worker", "worker"]
-        assert f"has promised epoch {epoch} to node-1" in rows[0]["detail"]
-        await asyncio.to_thread(cluster.restart, "node-1")  # no more at the next start
+    await asyncio.to_thread(cluster.start, "node-1", wait=False)  # its config has role: master
+    cli = CommandLine.of(cluster)
+
+    async def has_asked_the_others() -> Ran | None:
+        ran = await asyncio.to_thread(cli.run, "status", "--output", "json")
+        return ran if "no vote until a master has sent it the log" in ran.objects[0]["note"] else None
+
+    ran = await eventually(has_asked_the_others, what="node-1 reports why it waits")
+    assert (ran.code, ran.error["name"]) == (ExitCode.NO_POSTS, "NO_POSTS")
+    assert [row["role"] for row in ran.objects] == ["worker", "worker", "worker"]
+    assert [row["partial"] for row in ran.objects] == [True, False, False]
+    assert (await asyncio.to_thread(cli.fails, 7, "promote", "node-1"))["remedy"] == "promote one of node-2, node-3"
     assert (await cli_of(cluster, "promote", "node-2"))["done"] is True
     async with raw_logs(cluster) as logs:
         await all_level(logs, size=posted.offset + 2)
@@ -321,8 +324,25 @@ async def test_a_node_that_lost_its_data_does_not_begin_the_log_anew(cluster: De
 
 async def master_of(cluster: DevCluster) -> str:
     async with client_of(cluster) as client:
-        address = (await client.status()).master_address
-    return next(node.name for node in cluster.nodes if node.address == address)
+
+        async def named() -> str:
+            return (await client.status()).master
+
+        return await eventually(named, what="a node hears the master")
+
+
+async def test_a_clean_stop_of_the_master_hands_over_and_fails_no_post(clusters: SharedClusters) -> None:
+    cluster = clusters.take(settings={"failover": "automatic"})
+    async with load_on(cluster) as load:
+        await all_follow(cluster)
+        master = cluster.node(await master_of(cluster))
+        before = events(master).count("hands_over")
+        await asyncio.to_thread(cluster.stop, master.name)
+        await load.goes_on()
+        assert events(master).count("hands_over") == before + 1
+        ran = await asyncio.to_thread(CommandLine.of(cluster).run, "status")
+        assert ran.out.endswith(f"failover: NONE, {master.name} is unreachable: posts stop if one more node fails\n")
+        await asyncio.to_thread(cluster.start, master.name)
 
 
 async def test_a_killed_master_is_replaced_without_an_operator(clusters: SharedClusters) -> None:

@@ -20,6 +20,7 @@ from replicad.wire.v1 import log_pb2
 from tests.support.fake_master import FakeMaster, History, signer_of, tree_of
 from tests.support.nodes import TOKEN, all_level, events, log_lines, raw_logs, running_cluster, same_records, verified
 from tests.support.rawlog import RawLog, new_id
+from tests.support.tuned_node import READY_AT_ONCE
 from tests.support.waiting import PATIENCE_S, eventually
 
 WORKER = "node-2"
@@ -28,7 +29,9 @@ WORKER = "node-2"
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     """Three nodes of which only a worker runs: the test is its master."""
-    with running_cluster(tmp_path_factory.mktemp("fake"), start=[WORKER]) as made:
+    with running_cluster(
+        tmp_path_factory.mktemp("fake"), start=[WORKER], settings={"constants": READY_AT_ONCE}
+    ) as made:
         yield made
 
 
@@ -45,7 +48,7 @@ class Scene:
     async def state(self) -> log_pb2.StatusResponse:
         """What must not change: the status without what is of the moment."""
         state = await self.worker.status()
-        for name in ("uptime_ms", "rss_bytes", "state", "detail", "nodes"):
+        for name in ("uptime_ms", "rss_bytes", "state", "detail", "nodes", "heard_ms", "master", "master_address"):
             state.ClearField(name)
         return state
 
@@ -75,6 +78,12 @@ async def scene(cluster: DevCluster) -> AsyncIterator[Scene]:
         last = history.batch(new_id(), new_id(), new_id())
         await master.append(first, commit_size=first.first_offset)
         await master.append(last, commit_size=first.end)
+        if promise.partial:
+            await master.send(Heartbeat(first.end, 0, whole=True))
+            assert [await master.receive(), await master.receive()] == [
+                Ack(last.end, 0, partial=True),
+                Ack(last.end, 0),
+            ]
         yield Scene(cluster, worker, master, history, last)
 
 
@@ -228,10 +237,14 @@ async def test_a_node_with_an_empty_folder_that_is_promoted_fetches_what_a_worke
 ) -> None:
     before = await scene.state()
     await asyncio.to_thread(scene.cluster.start, "node-1")
+    await asyncio.to_thread(scene.cluster.start, "node-3")
     async with AsyncClient(scene.cluster.node("node-1").address, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        assert (await client.status()).role == "worker", "it does not begin a log anew"
-        await client.promote(scene.cluster.node("node-1").address)
-    await asyncio.to_thread(scene.cluster.start, "node-3")  # not before: two empty nodes would be a majority
+
+        async def refuses_to_begin() -> bool:
+            return f"does not begin a new log, because {WORKER} has one" in (await client.status()).detail
+
+        await eventually(refuses_to_begin, what="two empty nodes begin no second log")
+        await client.promote(scene.cluster.node("node-1").address, accept_data_loss=True)
 
     async with raw_logs(scene.cluster) as logs:
         level = await all_level(logs, size=before.size + 1)

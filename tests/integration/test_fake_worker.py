@@ -39,7 +39,7 @@ FAR = 1 << 40
 
 @pytest.fixture
 def settings() -> Mapping[str, object]:
-    return {"timeouts": {"suspect": "1s", "unhealthy": "2s"}}
+    return {"failover": "manual", "timeouts": {"unhealthy": "2m"}}
 
 
 @pytest.fixture
@@ -57,8 +57,10 @@ async def follow_and_claim(hear: Callable[[], Awaitable[Any]], say: Callable[[An
     """Follows as a worker does, but stores nothing, and claims to have far more than it was ever sent."""
     while (frame := await hear()) is not None:
         match frame:
+            case PreVote():
+                await say(PreVoteReply(FAKE, 0, "", 0, 0))
             case Prepare():
-                await say(Ack(FAR, 0))  # before any Welcome
+                await say(Ack(FAR, 0))  # before any Promise
                 await say(empty())
                 await say(Ack(FAR, FAR))
             case Truncate():
@@ -76,6 +78,7 @@ async def follow_and_claim(hear: Callable[[], Awaitable[Any]], say: Callable[[An
 async def test_an_ack_beyond_what_was_sent_counts_for_nothing(cluster: DevCluster) -> None:
     async with fake_worker(cluster.node(FAKE).address, follow_and_claim):
         await asyncio.to_thread(cluster.start, "node-1", "node-3")
+        await asyncio.to_thread(cluster.wait_open, whole=True)
         async with RawLog(cluster.master.address, token=TOKEN) as log:
             message_id = new_id()
             assert (await log.post(b"for all", id=message_id, w=2)).nodes == 2
@@ -118,8 +121,13 @@ async def test_a_worker_that_talks_nonsense_is_dialled_ever_more_seldom_and_hold
         streams += 1
         await nonsense[streams % len(nonsense)](hear, say)
 
+    await asyncio.to_thread(cluster.start)
+    await asyncio.to_thread(cluster.kill, FAKE)
+    await asyncio.to_thread(cluster.stop, "node-3")
+    config = cluster.node("node-3").config_file  # so that only the master's streams are counted
+    config.write_text(config.read_text().replace(cluster.node(FAKE).address, "127.0.0.1:1"))
     async with fake_worker(cluster.node(FAKE).address, behave):
-        await asyncio.to_thread(cluster.start, "node-1", "node-3")
+        await asyncio.to_thread(cluster.start, "node-3")
         async with RawLog(cluster.master.address, token=TOKEN) as log:
             await eventually(lambda: _more_than(lambda: streams, 4), what="the wait between two has grown")
             before, lines = streams, len(log_lines(cluster.master))
@@ -157,7 +165,7 @@ async def claim_a_forged_log(hear: Callable[[], Awaitable[Any]], say: Callable[[
 
 async def test_an_opening_master_takes_no_forged_tail(cluster: DevCluster) -> None:
     async with fake_worker(cluster.node(FAKE).address, claim_a_forged_log):
-        await asyncio.to_thread(cluster.start, "node-1", wait=False)
+        await asyncio.to_thread(cluster.start, "node-1", "node-3", wait=False)
 
         async def refused() -> bool:
             return "refused" in events(cluster.master)
@@ -167,7 +175,7 @@ async def test_an_opening_master_takes_no_forged_tail(cluster: DevCluster) -> No
             state = await log.status()
             assert (state.state, state.size) == ("opening", 0)
 
-    await asyncio.to_thread(cluster.start, "node-2", "node-3")  # and now the real ones
+    await asyncio.to_thread(cluster.start, FAKE)  # and now the real one
     async with raw_logs(cluster) as logs:
         await all_level(logs, size=1)
         assert [record.id for record in (await logs["node-1"].list()).records] == ["replicad:epoch:1"]

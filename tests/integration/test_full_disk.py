@@ -27,6 +27,7 @@ from replicad.errors import (
     Unavailable,
     WriteConcernTimeout,
 )
+from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.records import decode_records
 from tests.storage_log import other_program_reading
@@ -67,15 +68,23 @@ def reserve() -> str | int:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, reserve: str | int) -> Iterator[DevCluster]:
+def failover() -> str:
+    """With manual failover, a master whose disk is full stays the master."""
+    return "manual"
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, reserve: str | int, failover: str) -> Iterator[DevCluster]:
     with ExitStack() as stack:
         settings = {
             "constants": {"transport.reading.READ_WAIT_S": 2.0, "transport.status.READ_WAIT_S": 2.0},
             "limits": {"disk_reserve": reserve},
+            "failover": failover,
         }
-        made = stack.enter_context(running_cluster(tmp_path, start=(), settings=settings))
+        made = stack.enter_context(running_cluster(tmp_path, start=(), settings=settings, mark=False))
         for name in ("node-1", "node-2"):
             stack.enter_context(small_disk(made.node(name).data_dir))
+        mark_new_cluster(made.master.data_dir, cluster=CLUSTER, node="node-1")
         made.start()
         yield made
         made.stop()  # before the disks go
@@ -158,6 +167,28 @@ async def test_a_master_whose_disk_is_full_refuses_posts_serves_reads_and_comes_
         posted = await eventually(partial(post_again, master, message_id), what="posts are taken again")
         ledger.acknowledged(message_id, posted.offset)
         assert events(cluster.master).count("read-only") == round_ + 1
+    await all_level(logs)
+    await judge(ledger, logs)
+
+
+@pytest.mark.parametrize(("reserve", "failover"), [("4MiB", "manual"), ("4MiB", "automatic")])
+async def test_a_master_whose_disk_is_full_hands_over_by_command_or_automatically(
+    cluster: DevCluster, logs: Logs, failover: str
+) -> None:
+    ledger = Ledger()
+    fill(cluster.master, left=RESERVE_BYTES + LEFT_BYTES)
+    await post_until_full(logs["node-1"], ledger)
+
+    async def replaced() -> bool:
+        return (await logs["node-3"].status()).master in ("node-2", "node-3")
+
+    async with AsyncClient([node.address for node in cluster.nodes], token=TOKEN, timeout_s=PATIENCE_S) as client:
+        if failover == "manual":
+            await client.switchover()
+        await eventually(replaced, what="another node is the master")
+        posted = await client.post(b"to the new master")
+    ledger.acknowledged(posted.id, posted.offset)
+    make_room(cluster.master)
     await all_level(logs)
     await judge(ledger, logs)
 
@@ -254,8 +285,8 @@ async def test_records_leave_room_for_what_a_node_promises(cluster: DevCluster, 
     async with AsyncClient(cluster.node("node-3").address, token=TOKEN, timeout_s=PATIENCE_S) as client:
         with pytest.raises(Unavailable, match=r"node-2 cannot become the master: .* limits.disk_reserve keeps 4 MiB"):
             await client.promote(node.address, timeout_s=LONG_S)
-        with pytest.raises(Unavailable, match="waits for its first record to be on 2 nodes"):
-            await client.promote(cluster.node("node-3").address, timeout_s=10)
+        with pytest.raises(Unavailable, match="2 of 3 voters must store the epoch's first record"):
+            await client.promote(cluster.node("node-3").address, timeout_s=6)  # before it gives up
         status = await logs["node-2"].status()
         assert (status.epoch, status.master) == (2, "node-3"), "it has promised, on a disk that takes no record"
         make_room(node)
@@ -294,11 +325,11 @@ async def test_a_node_without_room_for_a_record_is_not_handed_to_and_the_master_
     fill(node, left=RESERVE_BYTES // 2)
 
     async def known() -> bool:
-        return "no_room" in events(node)
+        return "no_room" in events(node) and not (await logs["node-1"].status()).nodes[1].ready
 
-    await eventually(known, what="it sees that its disk is full, though nothing is written")
+    await eventually(known, what="it and the master see that its disk is full, though nothing is written")
     async with AsyncClient(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        refusal = "node-2 refuses: node-2 must not become the master: .*; node-1 is still the master"
+        refusal = "node-2 .*its disk is full"
         with pytest.raises(Unavailable, match=refusal):
             await client.switchover("node-2", timeout_s=LONG_S)
         await client.post(b"and it is open")

@@ -21,11 +21,17 @@ from tests.fuzz.mutate import mutate
 from tests.support.fake_master import FakeMaster, History, signer_of
 from tests.support.nodes import TOKEN, running_cluster, verified
 from tests.support.rawlog import CALL_S, RawLog
+from tests.support.tuned_node import READY_AT_ONCE
 
 SEED = 20_261_125
 ATTACKS = 250
 SESSIONS = 40
 LAST_PROBE = 99
+
+
+@pytest.fixture(scope="module")
+def settings() -> dict[str, object]:
+    return {"failover": "manual"}
 
 
 async def test_every_method_that_there_is_is_attacked(cluster: DevCluster) -> None:
@@ -65,7 +71,7 @@ async def test_a_worker_takes_nothing_from_a_masters_mutated_frames_but_what_was
     tmp_path: Path, seed: int
 ) -> None:
     """A worker alone, and a master that has the token and the key, and sends frames that were changed on the way."""
-    with running_cluster(tmp_path, start=["node-2"]) as cluster:
+    with running_cluster(tmp_path, start=["node-2"], settings={"constants": READY_AT_ONCE}) as cluster:
         rng, history = random.Random(seed), History(signer_of(cluster.node("node-1")))
         address = cluster.node("node-2").address
         signed = [history.batch(f"id-{number}", f"more-{number}") for number in range(6)]

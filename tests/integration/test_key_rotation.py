@@ -38,12 +38,13 @@ from tests.support.nodes import (
     verified,
 )
 from tests.support.rawlog import RawLog, new_id
+from tests.support.tuned_node import READY_AT_ONCE
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[DevCluster]:
-    with running_cluster(tmp_path / "cluster") as made:
+    with running_cluster(tmp_path / "cluster", settings={"failover": "manual"}) as made:
         yield made
 
 
@@ -197,7 +198,9 @@ async def test_with_tls_the_nodes_are_asked_by_the_ca_of_the_config_and_with_a_t
     """Nobody reached would mean that nobody is asked whether he knows the new key."""
     tokens = tmp_path / "tokens.yaml"
     tokens_file.add(tokens, Principal("rotator", frozenset({Role.READER}), certificate="rotator"))
-    with running_cluster(tmp_path / "cluster", tls=True, settings={"tokens_file": str(tokens)}) as cluster:
+    with running_cluster(
+        tmp_path / "cluster", tls=True, settings={"failover": "manual", "tokens_file": str(tokens)}
+    ) as cluster:
         shown = client_of(Authority.open(cluster.layout.pki), "rotator")
         by_certificate = {"REPLICAD_CERTIFICATE": str(shown.certificate), "REPLICAD_KEY": str(shown.key)}
         for env in ({"AUTH_TOKEN": TOKEN}, {"REPLICAD_CA": str(shown.ca), **by_certificate}):
@@ -368,7 +371,7 @@ def _without(old: str, new: str) -> dict[str, Any]:
 
 async def test_a_forged_batch_of_a_stolen_old_key_is_refused_and_changes_nothing(tmp_path: Path) -> None:
     """A worker and a master not to be believed, who has the old key: what it signs beyond `until` is not taken."""
-    with running_cluster(tmp_path / "cluster", start=()) as cluster:
+    with running_cluster(tmp_path / "cluster", start=(), settings={"constants": READY_AT_ONCE}) as cluster:
         worker = cluster.node("node-2")
         stolen = signer_of(cluster.master)
         new_line = generate("node-1", tmp_path / "new")

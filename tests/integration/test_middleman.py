@@ -34,7 +34,7 @@ class Scene:
 @pytest.fixture(scope="module")
 def diverted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[DevCluster, str]]:
     """Three nodes; the master takes the address given beside them for VICTIM's."""
-    with running_cluster(tmp_path_factory.mktemp("cluster"), start=()) as cluster:
+    with running_cluster(tmp_path_factory.mktemp("cluster"), start=(), settings={"failover": "manual"}) as cluster:
         address = f"127.0.0.1:{free_ports(1)[0]}"
         divert(cluster, address)
         yield cluster, address

@@ -18,7 +18,7 @@ Logs = dict[str, RawLog]
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    return {"min_nodes": "majority"}
+    return {"failover": "manual", "min_nodes": "majority"}
 
 
 async def in_reach(master: RawLog, wanted: int) -> bool:

@@ -23,7 +23,7 @@ KEY = "bOYbM4qT3ZX7mUSrSLQJQmXyyOAaXtGWbJh1Ynm0YfE="
 @pytest.fixture(scope="module")
 def left(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     """A cluster in which node-1 was left behind."""
-    with running_cluster(tmp_path_factory.mktemp("cluster")) as made:
+    with running_cluster(tmp_path_factory.mktemp("cluster"), settings={"failover": "manual"}) as made:
         left_behind(made, CommandLine.of(made))
         yield made
         made.stop()

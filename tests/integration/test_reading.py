@@ -26,8 +26,8 @@ READ_WAIT_S = 0.5  # where a test is about a read that gives up
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    """The master gives up a silent worker soon."""
-    return {"timeouts": {"suspect": "1s", "unhealthy": "2s"}}
+    """The master gives up a silent worker soon, and stays the master without a majority."""
+    return {"failover": "manual", "timeouts": {"suspect": "1s", "unhealthy": "2s"}}
 
 
 async def let_reads_give_up_soon(cluster: DevCluster) -> None:
@@ -306,7 +306,7 @@ async def test_that_an_id_is_nowhere_is_said_by_a_confirmed_master_alone(cluster
     await asyncio.to_thread(cluster.kill, "node-1")
     await asyncio.to_thread(cluster.start, "node-1", wait=False)
     await eventually(lambda: _answers(logs["node-1"]), what="node-1 is back")
-    with pytest.raises(Unavailable, match="is not the master yet"):
+    with pytest.raises(Unavailable, match="node-1 hears no master"):
         await logs["node-1"].outcome(nowhere)
 
     for worker in ("node-2", "node-3"):

@@ -11,6 +11,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 import pytest
+import yaml
 
 from replicad.dev import DevCluster
 from replicad.errors import Unavailable, WriteConcernTimeout
@@ -19,11 +20,13 @@ from tests.support.nodes import TOKEN, edit, running_cluster
 from tests.support.rawlog import RawLog
 from tests.support.waiting import eventually
 
+SETTINGS = {"failover": "manual", "constants": {"daemon.node.READY_S": 3600.0}}  # ready only when it leads or follows
+
 
 @pytest.fixture
 def idle(tmp_path: Path) -> Iterator[DevCluster]:
     """A cluster's folders, of which nothing runs at first."""
-    with running_cluster(tmp_path / "cluster", start=()) as made:
+    with running_cluster(tmp_path / "cluster", start=(), settings=SETTINGS) as made:
         yield made
 
 
@@ -31,12 +34,21 @@ def idle(tmp_path: Path) -> Iterator[DevCluster]:
 async def master_of(cluster: DevCluster) -> AsyncIterator[tuple[Daemon, RawLog]]:
     """The master as a service of a manager, ready, beside one worker."""
     async with AsyncExitStack() as stack:
-        await asyncio.to_thread(cluster.start, "node-2")
+        await asyncio.to_thread(cluster.start, "node-2", "node-3", wait=False)
         daemon = stack.enter_context(Daemon(cluster.master.config_file, env={"AUTH_TOKEN": TOKEN}))
         await asyncio.to_thread(daemon.wait_ready)
-        yield daemon, await stack.enter_async_context(RawLog(cluster.master.address, token=TOKEN))
+        log = await stack.enter_async_context(RawLog(cluster.master.address, token=TOKEN))
+        await eventually(lambda: _counts(log, "node-2", "node-3"), what="all nodes are whole")
+        await asyncio.to_thread(cluster.kill, "node-3")
+        await eventually(lambda: _counts(log, "node-2"), what="the master has lost node-3")
+        yield daemon, log
         await asyncio.to_thread(daemon.terminate)
         assert daemon.process.returncode == 0
+
+
+async def _counts(log: RawLog, *workers: str) -> bool:
+    nodes = (await log.status()).nodes
+    return {each.name for each in nodes if each.health == "HEALTHY" and not each.partial} - {"node-1"} == set(workers)
 
 
 def logged(daemon: Daemon, event: str) -> list[str]:
@@ -144,7 +156,7 @@ async def test_a_broken_config_leaves_the_node_as_it_was_and_each_fault_is_logge
 
 async def test_a_master_that_waits_for_its_workers_reloads_but_does_not_say_that_it_is_ready(idle: DevCluster) -> None:
     with Daemon(idle.master.config_file, env={"AUTH_TOKEN": TOKEN}) as master:
-        await asyncio.to_thread(master.wait_status, "opening")
+        await asyncio.to_thread(master.wait_status, "waiting")
         edit(idle.master, listen="127.0.0.1:1")
         master.process.send_signal(signal.SIGHUP)
         await asyncio.to_thread(master.wait_status, "reload: listen needs a restart")
@@ -167,7 +179,7 @@ async def test_a_node_survives_a_reload_that_is_asked_for_while_it_starts_and_do
         f"setattr({module}, '{function}', asked)\n"
         "sys.exit(replicad.__main__.main())\n"
     )
-    await asyncio.to_thread(idle.start, "node-2")
+    edit(idle.master, nodes=yaml.safe_load(idle.master.config_file.read_text())["nodes"][:1])
     command = [sys.executable, "-c", asks_meanwhile]
     with Daemon(idle.master.config_file, env={"AUTH_TOKEN": TOKEN}, command=command) as daemon:
         await asyncio.to_thread(daemon.wait_ready)

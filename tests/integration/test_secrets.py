@@ -97,7 +97,12 @@ def tokens_path(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def cluster(tmp_path: Path, tokens_path: Path) -> Iterator[DevCluster]:
-    settings = {"tokens_file": str(tokens_path), "log": {"level": "debug"}, "tls": {"poll": "100ms"}}
+    settings = {
+        "failover": "manual",
+        "tokens_file": str(tokens_path),
+        "log": {"level": "debug"},
+        "tls": {"poll": "100ms"},
+    }
     with running_cluster(tmp_path / "cluster", tls=True, settings=settings) as made:
         yield made
 

@@ -21,7 +21,7 @@ import yaml
 from grpc.aio import AioRpcError
 
 from replicad.config.file import load_config
-from replicad.core.master import Master
+from replicad.core.worker import Worker
 from replicad.daemon import systemd
 from replicad.daemon.node import Node, machine_settings
 from replicad.daemon.startup import Kit
@@ -29,16 +29,16 @@ from replicad.daemon.systemd import EXTEND_S, STATUS_S, Notifier, in_time
 from replicad.dev import DevCluster, DevNode, create
 from replicad.errors import Applied, ExitCode, OutcomeUnknown, Unavailable
 from replicad.log.batch import Append
-from replicad.log.seal import Sealer
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
 from replicad.storage.schema import DATABASE_NAME
 from replicad.storage.sqlite import SqliteStore
-from replicad.wire.records import decode_records, encode_records
+from replicad.wire.records import decode_records
 from tests.support.daemon import Daemon
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.ports import free_ports
 from tests.support.rawlog import RawLog, new_id
+from tests.support.tuned_node import READY_AT_ONCE, set_constants
 from tests.support.waiting import PATIENCE_S
 
 WATCHDOG_S = 2.0
@@ -47,9 +47,10 @@ EXAMPLE = Path(__file__).parents[2] / "packaging" / "examples" / "replicad.yaml"
 
 @pytest.fixture
 def idle(tmp_path: Path) -> Iterator[DevCluster]:
-    """A cluster's folders, of which nothing runs at first."""
-    patience = {"timeouts": {"suspect": "1s", "unhealthy": "2s"}}  # of a new cluster with a voter that is silent
-    with running_cluster(tmp_path / "cluster", start=(), settings=patience) as made:
+    """A cluster's folders, of which nothing runs at first. node-1 is ready only when it is open."""
+    settings = {"failover": "manual", "constants": READY_AT_ONCE}
+    with running_cluster(tmp_path / "cluster", start=(), settings=settings) as made:
+        set_constants(made.master.config_file, {"daemon.node.READY_S": 3600.0})
         yield made
 
 
@@ -57,30 +58,32 @@ def started(cluster: DevCluster, name: str, *, watchdog_s: float = 0.0) -> Daemo
     return Daemon(cluster.node(name).config_file, env={"AUTH_TOKEN": TOKEN}, watchdog_s=watchdog_s)
 
 
-async def test_a_master_is_ready_only_when_a_majority_lets_it_open(idle: DevCluster) -> None:
+async def test_a_master_is_ready_as_soon_as_it_is_open(idle: DevCluster) -> None:
     with started(idle, "node-1") as master:
-        status = await asyncio.to_thread(master.wait_status, "opening")
+        status = await asyncio.to_thread(master.wait_status, "no answer")
         assert status == (
-            "master opening, epoch 0, size 0, committed 0; needs answers from 2 voters (itself included) to become the "
-            "master; no answer from node-2, node-3"
+            "worker waiting, epoch 0, size 0, committed 0; no master has connected yet; a new cluster needs all voters "
+            "in the config; no answer from node-2, node-3"
         )
         async with RawLog(idle.master.address, token=TOKEN) as log:
             with pytest.raises(Unavailable) as caught:
                 await log.post(b"too early")
             assert (caught.value.code, caught.value.applied) == (503, Applied.NO)
-            assert (await log.status()).state == "opening"
+            assert (await log.status()).state == "waiting"
             assert (await log.list()).records == []  # it reads, though
         assert "READY" not in master.names()
 
-        with started(idle, "node-2") as worker:
+        with started(idle, "node-2") as worker, started(idle, "node-3") as third:
             await asyncio.to_thread(worker.wait_ready)
             await asyncio.to_thread(master.wait_ready)
             async with RawLog(idle.master.address, token=TOKEN) as log:
-                assert (await log.post(b"now")).offset == 1
-            status = await asyncio.to_thread(master.wait_status, "size 2")
-            assert status.startswith("master open, epoch 1, size 2, committed 2, 1 of 2 workers in sync, lag 2; ")
-            status = await asyncio.to_thread(worker.wait_status, "size 2")
-            assert status.startswith("worker following, epoch 1, size 2, committed ")
+                assert (await log.post(b"now", w=3, timeout_s=PATIENCE_S)).offset == 1
+                await asyncio.to_thread(third.terminate)
+                await log.post(b"without the third")
+            status = await asyncio.to_thread(master.wait_status, "committed 3")
+            assert status.startswith("master open, epoch 1, size 3, committed 3, 1 of 2 workers in sync, lag 1; ")
+            status = await asyncio.to_thread(worker.wait_status, "size 3")
+            assert status.startswith("worker following, epoch 1, size 3, committed ")
 
             await asyncio.to_thread(master.terminate)
             assert master.names().count("READY") == 1
@@ -89,18 +92,19 @@ async def test_a_master_is_ready_only_when_a_majority_lets_it_open(idle: DevClus
             assert "lost node-1" in status
 
 
-async def test_a_restarted_master_is_ready_only_when_it_is_open_again(idle: DevCluster) -> None:
-    idle.start("node-2", "node-3")
+def test_a_start_without_a_majority_becomes_ready_and_names_the_missing_nodes(idle: DevCluster) -> None:
+    """A boot must not wait for other hosts."""
+    idle.start()
+    idle.kill()
+    set_constants(idle.master.config_file, {})
     with started(idle, "node-1") as master:
-        await asyncio.to_thread(master.wait_ready)
-        await asyncio.to_thread(master.terminate)
-    await asyncio.to_thread(idle.kill, "node-2", "node-3")
-
-    with started(idle, "node-1") as master:
-        await asyncio.to_thread(master.wait_status, "no answer from node-2, node-3")
-        assert "READY" not in master.names()
-        await asyncio.to_thread(idle.start, "node-3")
-        await asyncio.to_thread(master.wait_ready)
+        master.wait_status("worker waiting", "2 of 3 voters must answer; waiting for node-2, node-3")
+        if "READY" not in master.names():
+            master.wait_ready()
+        idle.start("node-3")
+        assert "waiting for" not in master.wait_status("master open,")
+        names = master.names()
+        assert not {"READY", "EXTEND_TIMEOUT_USEC"} & set(names[names.index("READY") + 1 :])
 
 
 @pytest.mark.parametrize("name", ["node-1", "node-2"])
@@ -122,36 +126,20 @@ def test_a_node_that_is_stopped_dead_feeds_no_watchdog(idle: DevCluster) -> None
         daemon.wait_for(lambda key, _: key == "WATCHDOG", what="a sign of life")
 
 
-async def test_a_start_that_waits_for_a_majority_asks_for_time_and_says_whom_it_waits_for(idle: DevCluster) -> None:
-    """However long that is: `systemctl start` comes back when the node is ready, and a restart would not help it."""
-    with started(idle, "node-1") as master:
-        status = await asyncio.to_thread(master.wait_status, "opening, epoch 0")
-        assert status.endswith("; no answer from node-2, node-3")
-        for _ in range(2):
-            _, microseconds = await asyncio.to_thread(
-                master.wait_for, lambda name, _: name == "EXTEND_TIMEOUT_USEC", what="more time"
-            )
-            assert float(microseconds) == EXTEND_S * 1e6
-        await asyncio.to_thread(idle.start, "node-3")
-        await asyncio.to_thread(master.wait_ready)
-        status = await asyncio.to_thread(master.wait_status, "open")
-        assert "no answer" not in status
-        told = len(master.names())
-        await asyncio.to_thread(idle.start, "node-2")
-        await asyncio.to_thread(master.wait_status, "2 of 2 workers in sync")
-        assert "EXTEND_TIMEOUT_USEC" not in master.names()[told:], "ready is ready"
-
-
 async def test_a_stop_that_answers_what_is_under_way_asks_for_time(idle: DevCluster) -> None:
-    with started(idle, "node-1") as master, started(idle, "node-2") as worker:
+    await asyncio.to_thread(idle.start, "node-2", "node-3", wait=False)
+    with started(idle, "node-1") as master:
         await asyncio.to_thread(master.wait_ready)
-        del worker
+        await asyncio.to_thread(idle.kill, "node-3")
         async with RawLog(idle.master.address, token=TOKEN) as log:
             waiting = asyncio.create_task(log.post(b"for all", w=3, timeout_s=3600))
             await asyncio.to_thread(master.wait_status, "size 2")
             master.process.send_signal(signal.SIGTERM)
             await asyncio.to_thread(master.wait_for, lambda name, _: name == "STOPPING", what="that it stops")
-            await asyncio.to_thread(master.wait_for, lambda name, _: name == "EXTEND_TIMEOUT_USEC", what="more time")
+            _, microseconds = await asyncio.to_thread(
+                master.wait_for, lambda name, _: name == "EXTEND_TIMEOUT_USEC", what="more time"
+            )
+            assert float(microseconds) == EXTEND_S * 1e6
             await asyncio.to_thread(idle.start, "node-3")
             with suppress(OutcomeUnknown):  # or it was taken, in the last moment
                 await waiting
@@ -276,10 +264,10 @@ async def test_a_node_that_hangs_is_killed_for_want_of_a_sign_of_life_and_comes_
     idle: DevCluster, hang: Callable[[DevCluster, Daemon], None]
 ) -> None:
     """The service manager's part is played as systemd.service(5) has it: SIGABRT, then a start of the same node."""
-    await asyncio.to_thread(idle.start, "node-2")
+    await asyncio.to_thread(idle.start, "node-2", "node-3")
     command = [sys.executable, "-m", "tests.support.hanging_node"]
     with Daemon(idle.master.config_file, env={"AUTH_TOKEN": TOKEN}, watchdog_s=WATCHDOG_S, command=command) as daemon:
-        await asyncio.to_thread(daemon.wait_ready)
+        await asyncio.to_thread(daemon.wait_status, "master open,")
         async with RawLog(idle.master.address, token=TOKEN) as log:
             assert (await log.post(b"before", id=(before := new_id()), w=2)).offset == 1
             hang(idle, daemon)
@@ -295,7 +283,7 @@ async def test_a_node_that_hangs_is_killed_for_want_of_a_sign_of_life_and_comes_
         await asyncio.to_thread(again.wait_ready)
         async with RawLog(idle.master.address, token=TOKEN) as log:
             assert (await log.post(b"before", id=before, w=2)).duplicate
-            assert (await log.post(b"after", w=2)).nodes == 2
+            assert (await log.post(b"after", w=3)).nodes == 3
 
 
 # --- a disk that hangs ------------------------------------------------------------------------------------------------
@@ -321,9 +309,8 @@ async def node_with_hanging_disk(folder: Path, *, hangs: bool = False) -> AsyncI
     store.disk_goes_on = threading.Event()
     if not hangs:
         store.disk_goes_on.set()
-    sealer = Sealer(config.cluster, config.node, signer.sign, encode_records, os.urandom)
-    settings = machine_settings(config)
-    machine = Master(settings, store.load(), sealer=sealer, keyring=keyring_of(config), decode=decode_records)
+    settings = machine_settings(config, start_id=1, started_at=asyncio.get_running_loop().time())
+    machine = Worker(settings, store.load(), keyring=keyring_of(config), decode=decode_records)
     kit, config_file = Kit(config, signer, None), str(made.master.config_file)
     node = Node(kit, machine, store, Notifier(), config_file=config_file, reload_asked=asyncio.Event())
     running = asyncio.create_task(node.run())
@@ -359,6 +346,7 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Manager
         listener.setblocking(False)
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
         monkeypatch.setenv("WATCHDOG_USEC", str(int(WATCHDOG_S * 1e6)))
+        monkeypatch.setattr("replicad.daemon.node.READY_S", 3600.0)
         yield Manager(listener)
 
 

@@ -27,7 +27,7 @@ SERVING, NOT_SERVING = pb.HealthCheckResponse.SERVING, pb.HealthCheckResponse.NO
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    return {"constants": {"daemon.node.STOP_S": 2.0}}
+    return {"failover": "manual", "constants": {"daemon.node.STOP_S": 2.0}}
 
 
 def stranger(address: str) -> dict[str, object]:
@@ -61,13 +61,15 @@ async def test_a_watch_tells_when_a_master_opens_and_when_it_stops(
         call = watch(b"", wait_for_ready=True, timeout=CALL_S)
         seen = [pb.HealthCheckResponse.FromString(await call.read()).status]  # type: ignore[arg-type]
         await asyncio.to_thread(cluster.start, "node-2")
-        seen.append(pb.HealthCheckResponse.FromString(await call.read()).status)  # type: ignore[arg-type]
+        await asyncio.to_thread(cluster.wait_open)
+        for _ in ("opening", "open"):
+            seen.append(pb.HealthCheckResponse.FromString(await call.read()).status)  # type: ignore[arg-type]
         # A post that waits keeps the node there, so that the watch sees it stop.
         waiting = asyncio.create_task(logs["node-1"].post(b"for all", w=3, timeout_s=3600))
         await logs["node-1"].post(b"behind it", w=1)
         cluster.send_signal("node-1", signal.SIGTERM)
         seen.append(pb.HealthCheckResponse.FromString(await call.read()).status)  # type: ignore[arg-type]
-        assert seen == [NOT_SERVING, SERVING, NOT_SERVING]
+        assert seen == [SERVING, NOT_SERVING, SERVING, NOT_SERVING]  # at first it is a worker, which serves reads
         await asyncio.wait([waiting])
         waiting.exception()
     await eventually(lambda: _gone(cluster), what="the master leaves")

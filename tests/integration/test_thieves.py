@@ -29,6 +29,7 @@ from replicad.core.messages import (
     PreVote,
     PreVoteReply,
     Promise,
+    Refused,
     RootAnswer,
     RootQuery,
     Supply,
@@ -36,16 +37,17 @@ from replicad.core.messages import (
     Truncated,
 )
 from replicad.dev import DevCluster, DevNode
-from replicad.errors import ExitCode, NotMaster, WriteConcernTimeout
+from replicad.errors import ExitCode, Unavailable, WriteConcernTimeout
 from replicad.log.batch import Batch
 from replicad.log.tree import EMPTY_ROOT
 from replicad.security.pki import LEAF_DAYS, Authority
 from replicad.security.signing_key import Signer, generate
+from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.reader import batches_from
 from replicad.wire.records import decode_records
 from tests.support.certificates import Shown, cas_like, client_of, files_of, node_of, now, refusal
 from tests.support.commandline import CommandLine
-from tests.support.fake_master import REPLICATE, FakeMaster, History, sign_anew, signer_of, tree_of
+from tests.support.fake_master import REPLICATE, FakeMaster, History, log_id_of, sign_anew, signer_of, tree_of
 from tests.support.fake_worker import fake_worker
 from tests.support.nodes import (
     TOKEN,
@@ -59,10 +61,10 @@ from tests.support.nodes import (
     verified,
 )
 from tests.support.rawlog import LOG, RawLog, new_id
-from tests.support.waiting import PATIENCE_S, eventually
+from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
 MASTER, VICTIM, STOLEN = "node-1", "node-2", "node-3"
-SETTINGS = {"tls": {"poll": "100ms"}}
+SETTINGS = {"failover": "manual", "tls": {"poll": "100ms"}}
 SECRET = b"for those with the role reader"
 
 
@@ -90,7 +92,7 @@ def as_node(cluster: DevCluster, name: str) -> grpc.ChannelCredentials:
 
 def thief_at(cluster: DevCluster, shown: grpc.ChannelCredentials) -> FakeMaster:
     """A stream of the thief's to the worker."""
-    return FakeMaster(cluster.node(VICTIM).mutual_address, token=TOKEN, credentials=shown)
+    return FakeMaster(cluster.node(VICTIM).mutual_address, token=TOKEN, credentials=shown, log_id=log_id_of(cluster))
 
 
 async def deposed(log: RawLog) -> None:
@@ -175,7 +177,7 @@ async def test_a_stolen_worker_adds_records_in_its_own_name_alone_and_changes_no
             forged = history.batch(forged_id := new_id())
             await thief.append(forged, commit_size=forged.end)
             await deposed(logs[MASTER])
-            with pytest.raises(NotMaster):
+            with pytest.raises(Unavailable, match="hears no master"):
                 await logs[MASTER].post(b"while the thief is master")
 
         await promote_master(own)
@@ -216,6 +218,18 @@ async def test_a_worker_that_a_stolen_one_asks_to_drop_what_is_committed_stops_a
         assert (state.size, state.commit_size, state.root) == (level.size, level.commit_size, level.root)
 
 
+async def test_a_node_certificate_stops_another_node_by_claiming_a_second_instance(cluster: DevCluster) -> None:
+    """The node keeps its log and its vote if it is released as docs/operate/stolen-secrets.md says."""
+    await asyncio.to_thread(cluster.kill, STOLEN)
+    async with thief_at(cluster, as_node(cluster, STOLEN)) as thief:
+        await thief.send(PreVote("dev", STOLEN, start_id=1), Refused("another_instance", "a lie", 0))
+        await asyncio.to_thread(eventually_true, lambda: cluster.pid(VICTIM) is None, what="the worker stops")
+    (cluster.node(VICTIM).data_dir / ANOTHER_INSTANCE_NAME).unlink()
+    await asyncio.to_thread(cluster.start, VICTIM)
+    async with raw_logs(cluster) as logs:
+        assert (await logs[MASTER].post(b"afterwards", w="majority", timeout_s=PATIENCE_S)).nodes == 2
+
+
 async def follow_and_lie(hear: Callable[[], Awaitable[Any]], say: Callable[[Any], Awaitable[None]]) -> None:
     """Acknowledges all that it is sent, and stores nothing."""
     size = 0
@@ -239,15 +253,16 @@ async def follow_and_lie(hear: Callable[[], Awaitable[Any]], say: Callable[[Any]
 async def test_a_stolen_worker_that_acknowledges_what_it_does_not_store_makes_for_one_copy_less(
     tmp_path: Path,
 ) -> None:
-    patience = {"timeouts": {"suspect": "1s", "unhealthy": "2s"}}
-    with running_cluster(tmp_path / "cluster", tls=True, settings=SETTINGS | patience, start=()) as cluster:
+    with running_cluster(tmp_path / "cluster", tls=True, settings=SETTINGS, start=()) as cluster:
         shown = files_of(Authority.open(cluster.layout.pki), VICTIM)
         assert shown.certificate
         assert shown.key
         pair = [(shown.key.read_bytes(), shown.certificate.read_bytes())]
         credentials = grpc.ssl_server_credentials(pair, shown.ca.read_bytes(), require_client_auth=True)
         async with fake_worker(cluster.node(VICTIM).mutual_address, follow_and_lie, credentials=credentials):
-            await asyncio.to_thread(cluster.start, MASTER)
+            await asyncio.to_thread(cluster.start, MASTER, STOLEN)
+            await asyncio.to_thread(cluster.wait_open)
+            await asyncio.to_thread(cluster.kill, STOLEN)
             async with raw_logs(cluster) as logs:
                 message_id = new_id()
                 assert (await logs[MASTER].post(b"on two disks, it says", id=message_id, w="majority")).nodes == 2
@@ -265,8 +280,7 @@ async def test_a_node_at_anothers_address_is_not_taken_for_it(tmp_path: Path) ->
         _, two, three = config["nodes"]
         two["mutual_address"], three["mutual_address"] = three["mutual_address"], two["mutual_address"]
         file.write_text(yaml.safe_dump(config))
-        await asyncio.to_thread(cluster.start, VICTIM, STOLEN)
-        await asyncio.to_thread(cluster.start, MASTER, wait=False)
+        await asyncio.to_thread(cluster.start, wait=False)
 
         async def told() -> bool:
             lines = [line for line in log_lines(cluster.master) if " event=unreachable " in line]
@@ -353,7 +367,7 @@ async def test_a_masters_signing_key_beside_another_nodes_certificate_adds_recor
             await thief.promised(level.epoch + 1, master=STOLEN)
             await thief.append(history.batch("forged"))
         assert [record.id for record in (await logs[VICTIM].list(level.size, level="local")).records] == ["forged"]
-    await asyncio.to_thread(cluster.stop)
+    await asyncio.to_thread(cluster.stop, VICTIM)
     assert signers(cluster.node(VICTIM))[level.size :] == [MASTER]
 
 

@@ -26,6 +26,11 @@ REPLICATE = "/replicad.wire.v1.Replication/Replicate"
 
 
 @pytest.fixture(scope="module")
+def settings() -> dict[str, object]:
+    return {"failover": "manual"}
+
+
+@pytest.fixture(scope="module")
 def tls() -> bool:
     return True
 
@@ -183,7 +188,7 @@ def test_a_worker_of_another_ca_is_not_spoken_to_until_it_has_a_good_certificate
         shutil.copy(strange.folder / "ca.crt", theirs / "ca.crt")
         config = cluster.nodes[1].config_file
         config.write_text(config.read_text().replace("../pki/", f"{theirs}/"))
-        cluster.start()
+        cluster.start(wait=False)
 
         def told() -> list[str]:
             lines = [line for line in log_lines(cluster.master) if " event=unreachable peer=node-2 " in line]

@@ -139,7 +139,7 @@ def tokens(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def table(clusters: SharedClusters, tokens: Path) -> DevCluster:
     """A cluster with that tokens file, reflection on."""
-    return clusters.take(settings={"tokens_file": str(tokens), "constants": PATIENT})
+    return clusters.take(settings={"failover": "manual", "tokens_file": str(tokens), "constants": PATIENT})
 
 
 def test_every_method_of_every_service_has_a_rule_and_every_rule_a_method() -> None:

@@ -31,7 +31,7 @@ from replicad.log.record import MAX_HEADER_VALUE_BYTES, MAX_HEADERS, MAX_ID_BYTE
 from replicad.wire.posts import encode_post_frame
 from replicad.wire.v1 import control_pb2, health_pb2, reflection_pb2
 from tests.support import rawhttp2
-from tests.support.fake_master import FakeMaster
+from tests.support.fake_master import FakeMaster, log_id_of
 from tests.support.nodes import TOKEN, all_level
 from tests.support.rawlog import CALL_S, RawLog, fault_of, new_id
 from tests.support.waiting import eventually
@@ -64,7 +64,7 @@ GARBAGE = (b"\xff" * 8, b"\x0a\xff\xff\xff\xff\x0f", b"\x0a\x05abc", b"GET / HTT
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    return {"limits": LIMITS, "constants": CONSTANTS}
+    return {"failover": "manual", "limits": LIMITS, "constants": CONSTANTS}
 
 
 @pytest.fixture(autouse=True)
@@ -417,7 +417,7 @@ async def test_more_connections_than_the_limit_are_refused_and_told_when_to_come
         async with aio.insecure_channel(address) as channel:
             check: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/grpc.health.v1.Health/Check")
             assert await check(b"")  # a probe gets through
-        async with FakeMaster(address, token=TOKEN) as master:
+        async with FakeMaster(address, token=TOKEN, log_id=log_id_of(cluster)) as master:
             answer = await master.prepare(0)
             assert isinstance(answer, Refused)  # by its epoch alone: a master gets through
             assert answer.reason == "epoch"

@@ -102,6 +102,7 @@ async def test_a_timeout_tells_the_offset_and_the_nodes_and_the_record_stays(clu
     assert (retried.offset, retried.duplicate, retried.nodes, retried.code) == (error.offset, True, 3, 409)
 
 
+@pytest.mark.parametrize("settings", [{"failover": "manual"}], ids=["manual"])
 async def test_with_both_workers_down_w1_is_answered_and_w2_waits_until_one_is_back(
     cluster: DevCluster, logs: Logs
 ) -> None:

@@ -14,9 +14,10 @@ from typing import Any
 import yaml
 
 from tests.packaging.lab import Host
+from tests.support.waiting import eventually_true
 
 NAMES = ("node-1", "node-2", "node-3")
-MASTER, *WORKERS = NAMES
+MASTER, *WORKERS = NAMES  # as configured; after the first epoch, any node may be the master
 ADDRESSES = {name: f"127.0.0.1:{50052 + number}" for number, name in enumerate(NAMES)}
 
 
@@ -53,6 +54,18 @@ class Caller:
     def post(self, text: str, *, w: int | str) -> None:
         """Post a message to the master."""
         self.run(f"replicad-cli post --address {','.join(self.addresses.values())} -w {w} '{text}'")
+
+    def wait_for_master(self) -> str:
+        """Return the master's name once it takes posts and all running nodes follow it and count."""
+
+        def look() -> str:
+            status = self.run(f"replicad-cli status --address {','.join(self.addresses.values())} --output json; true")
+            rows = [row for row in map(json.loads, status.stdout.splitlines()) if row["reachable"]]
+            if any(row["health"] != "HEALTHY" or row["partial"] or row["commit_size"] < row["size"] for row in rows):
+                return ""
+            return next((row["node"] for row in rows if row["state"] == "open"), "")
+
+        return eventually_true(look, what="a master")
 
     def records(self, name: str, *, at_least: int = 0) -> list[dict[str, Any]]:
         """Return the messages in the log of node ``name`` once it has ``at_least`` records."""
@@ -98,9 +111,19 @@ class Instances:
             folder = f"/var/lib/replicad@{name}"
             text = config(name, nodes, listen=ADDRESSES[name], data_dir=folder, key=keys[name])
             self.host.write(f"/etc/replicad/{name}.yaml", text)
+        self.host.ssh(told("replicad-cli init --config /etc/replicad/NAME.yaml").replace("NAME", MASTER))
 
     def start(self) -> None:
         self.host.ssh(f"systemctl enable --now {' '.join(map(self.unit, NAMES))}")
+        self.wait_for_master()
+
+    def wait_for_master(self) -> str:
+        return Caller(self.host, ADDRESSES).wait_for_master()
+
+    def roles(self) -> tuple[str, str]:
+        """Return the names of the current master and of a worker."""
+        master = self.wait_for_master()
+        return master, next(name for name in NAMES if name != master)
 
 
 @dataclass(slots=True)
@@ -142,8 +165,10 @@ class ThreeHosts:
             host.ssh(told("replicad --check-config"))
 
     def start(self) -> None:
-        for name in (*WORKERS, MASTER):
-            self.by_name[name].ssh(told("systemctl enable --now replicad"))
+        self.by_name[MASTER].ssh(told("replicad-cli init"))
+        for host in self.hosts:
+            host.ssh(told("systemctl enable --now replicad"))
+        self.client.wait_for_master()
 
     def make_token(self, name: str, roles: str) -> str:
         """Create a principal in the tokens file and return its token."""

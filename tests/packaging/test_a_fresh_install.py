@@ -27,6 +27,7 @@ def test_it_does_not_start_and_says_what_to_do_next(fresh: Host) -> None:
     said = (fresh.folder / "install.log").read_text()
     assert "replicad is not started" in said
     assert "replicad-cli keys generate NODE --out /etc/replicad/node.key" in said
+    assert "replicad-cli init" in said
     assert fresh.says("systemctl is-system-running; true") == "running"
 
 

@@ -19,7 +19,6 @@ pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 STOP_S = 10.0  # what the daemon promises
 RESTART_S = 30.0  # RestartSec, a start, and a machine that boots other hosts meanwhile
 WATCHDOG_S = 3
-START_S = 3  # of TimeoutStartSec, for a start that takes longer
 
 
 def state(single: Instances, name: str) -> str:
@@ -64,44 +63,28 @@ def test_what_is_posted_with_w_2_is_listed_from_a_worker(single: Instances) -> N
         assert listed(single.host, name, at_least=3) == ["on two disks", "on three disks"]
 
 
-def test_start_returns_when_the_node_is_ready_and_not_before(single: Instances) -> None:
-    units = " ".join(map(single.unit, NAMES))
-    single.host.ssh(f"systemctl stop {units}")
-    single.host.ssh(f"systemctl start --no-block {single.unit(MASTER)}")
-    status = f"systemctl status {single.unit(MASTER)}; true"
-    eventually_true(
-        lambda: "needs answers from 2 voters" in single.host.says(status), within_s=RESTART_S, what="status"
-    )
-    assert state(single, MASTER) == "activating"  # alone it can't take posts
+def test_a_start_returns_without_a_majority_and_the_status_says_so(single: Instances) -> None:
+    single.host.ssh(f"systemctl stop {' '.join(map(single.unit, NAMES))}")
+    single.host.ssh(f"systemctl start {single.unit(MASTER)}")
+    unit = properties(single.host, single.unit(MASTER))
+    assert unit["ActiveState"] == "active"
+    assert unit["StatusText"].startswith("worker waiting")
 
     single.host.ssh(f"systemctl start {single.unit(WORKERS[0])}")
-    single.host.ssh(f"systemctl start {single.unit(MASTER)}")  # joins the start that is under way
-    post(single.host, "ready", w=2)
-    single.host.ssh(f"systemctl start {units}")
+    post(single.host, "with a majority", w=2)
+    single.start()
 
 
-def test_a_start_that_waits_for_a_majority_outlasts_its_units_timeout(single: Instances) -> None:
-    unit = single.unit(MASTER)
-    drop_in = f"/run/systemd/system/{unit}.d/timeout.conf"
-    single.host.ssh(f"systemctl stop {' '.join(map(single.unit, NAMES))}")
-    single.host.write(drop_in, f"[Service]\nTimeoutStartSec={START_S}\n")
-    single.host.ssh(f"systemctl daemon-reload && systemctl start --no-block {unit}")
-
-    def waits_longer() -> bool:
-        began_us = int(properties(single.host, unit)["InactiveExitTimestampMonotonic"])
-        assert state(single, MASTER) == "activating"
-        return time.clock_gettime(time.CLOCK_MONOTONIC) - began_us / 1e6 > 2 * START_S
-
-    eventually_true(waits_longer, within_s=RESTART_S, what="a start of twice its timeout")
-    single.host.ssh(f"rm {drop_in} && systemctl daemon-reload")
-    single.host.ssh(f"systemctl start {' '.join(map(single.unit, WORKERS))}")
-    single.host.ssh(f"systemctl start {unit}")  # joins the start that is under way
-    assert properties(single.host, unit)["NRestarts"] == "0"
-    post(single.host, "after a long start", w=3)
+def test_a_master_that_is_stopped_switches_over(single: Instances) -> None:
+    master, since = single.wait_for_master(), moment(single)
+    single.host.ssh(f"systemctl stop {single.unit(master)} && journalctl --sync")
+    assert single.host.says(f"journalctl --quiet --unit {single.unit(master)} --since='{since}' EVENT=hands_over")
+    post(single.host, "without the former master", w=2)
+    single.start()
 
 
 def test_the_journal_has_fields_to_search_by(single: Instances) -> None:
-    name, since = WORKERS[1], moment(single)
+    (master, name), since = single.roles(), moment(single)
     single.host.ssh(f"systemctl restart {single.unit(name)}")
     post(single.host, "the worker follows again", w=3)
 
@@ -110,8 +93,8 @@ def test_the_journal_has_fields_to_search_by(single: Instances) -> None:
         return [json.loads(line) for line in single.host.says(search).splitlines()]
 
     def on_the_master() -> list[dict[str, str]]:
-        lost = found(single.unit(MASTER), f"MESSAGE_ID={EVENTS['lost'].message_id}")
-        follows = found(single.unit(MASTER), f"PEER={name}", "EVENT=follows")
+        lost = found(single.unit(master), f"MESSAGE_ID={EVENTS['lost'].message_id}")
+        follows = found(single.unit(master), f"PEER={name}", "EVENT=follows")
         return [*lost, follows[-1]] if lost and follows else []
 
     # what was within the same second as the restart may stand before
@@ -120,25 +103,25 @@ def test_the_journal_has_fields_to_search_by(single: Instances) -> None:
     assert (follows["PEER"], follows["PRIORITY"]) == (name, "6")
     assert follows["MESSAGE_ID"] == EVENTS["follows"].message_id
     *_, following = found(single.unit(name), "EVENT=following")
-    assert (following["PEER"], int(following["EPOCH"]) > 0) == (MASTER, True)
-    assert found(single.unit(MASTER), "--priority=err") == []
+    assert (following["PEER"], int(following["EPOCH"]) > 0) == (master, True)
+    assert found(single.unit(master), "--priority=err") == []
 
 
-@pytest.mark.parametrize(
-    ("name", "line"), [(MASTER, 'Status: "master open, epoch '), (WORKERS[0], 'Status: "worker following, epoch ')]
-)
-def test_status_has_the_daemons_own_line(single: Instances, name: str, line: str) -> None:
-    status = f"systemctl status {single.unit(name)}"
-    eventually_true(lambda: line in single.host.says(status), within_s=RESTART_S, what=line)  # a new one every second
+@pytest.mark.parametrize(("role", "line"), [(0, "master open, epoch "), (1, "worker following, epoch ")])
+def test_status_has_the_daemons_own_line(single: Instances, role: int, line: str) -> None:
+    status = f"systemctl status {single.unit(single.roles()[role])}"
+    eventually_true(lambda: f'Status: "{line}' in single.host.says(status), within_s=RESTART_S, what=line)
 
 
-@pytest.mark.parametrize("name", [MASTER, WORKERS[1]])
-def test_a_node_killed_with_kill_9_is_back_by_itself_with_nothing_lost(single: Instances, name: str) -> None:
+@pytest.mark.parametrize("role", [0, 1], ids=["master", "worker"])
+def test_a_node_killed_with_kill_9_is_back_by_itself_with_nothing_lost(single: Instances, role: int) -> None:
+    name = single.roles()[role]
     post(single.host, f"before {name} dies", w=3)
     before = listed(single.host, name)
     pid = main_pid(single, name)
     single.host.ssh(f"kill -9 {pid}")
     restarted(single, name, was=pid)
+    single.wait_for_master()
     assert listed(single.host, name)[: len(before)] == before
     post(single.host, f"after {name} died", w=3)
 

@@ -24,6 +24,7 @@ def pids(single: Instances) -> dict[str, int]:
 
 
 def everything(single: Instances, name: str) -> list[str]:
+    single.wait_for_master()
     return listed(single.host, name)
 
 
@@ -59,13 +60,13 @@ def test_a_reinstall_restarts_them_too_and_keeps_all_files(single: Instances) ->
     assert MARK in single.host.ssh("cat /etc/replicad.yaml").stdout
 
 
-def test_an_upgrade_of_a_master_that_waits_for_a_majority_does_not_wait_with_it(single: Instances) -> None:
+def test_an_upgrade_does_not_wait_for_a_majority(single: Instances) -> None:
     workers = " ".join(map(single.unit, WORKERS))
     single.host.ssh(f"systemctl stop {workers}")
     said = single.host.says(f"{APT} install --reinstall {PACKAGES}")
-    assert "not ready yet" in said
-    assert properties(single.host, single.unit(MASTER))["ActiveState"] == "activating"
-    single.host.ssh(f"systemctl start {workers} {single.unit(MASTER)}")
+    assert "not ready yet" not in said
+    assert properties(single.host, single.unit(MASTER))["ActiveState"] == "active"
+    single.host.ssh(f"systemctl start {workers}")
     post(single.host, "after an upgrade without a majority", w=3)
 
 

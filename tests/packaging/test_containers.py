@@ -11,6 +11,7 @@ from textwrap import dedent
 
 import pytest
 
+from replicad import __version__
 from tests.packaging.docker_engine import Machine, machine_with_docker
 from tests.support.waiting import eventually_true
 
@@ -48,6 +49,14 @@ def documented(words: str) -> str:
     return block
 
 
+def test_the_readme_shows_commands_that_are_tested_here() -> None:
+    [block] = re.findall(
+        r"^```sh\n(docker compose up.*?)^```$", (ROOT / "README.md").read_text(), re.DOTALL | re.MULTILINE
+    )
+    tested = documented("docker compose up --build") + documented("hello from outside")
+    assert set(block.splitlines()) <= set(tested.splitlines())
+
+
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     with machine_with_docker(tmp_path_factory.mktemp("docker")) as made:
@@ -74,12 +83,17 @@ def test_one_node_runs_from_the_image_with_its_own_configuration(machine: Machin
     (etc / "replicad").mkdir(parents=True)
     build = documented("docker save").splitlines()[0]
     machine.sh(build, cwd=clone)
+    # The rest uses the image of the release. The tests of compose.yaml use the one that was just built.
+    machine.sh(f"docker load <{ROOT}/dist/replicad-{__version__}-image.tar.gz")
+    unwanted = "/usr/bin/gcc /usr/bin/make /usr/bin/pip* /usr/bin/apt /usr/share/man /usr/share/doc /var/cache"
+    assert machine.sh(f"docker run --rm replicad sh -c 'find {unwanted} -type f ! -name copyright; true'") == ""
     machine.sh("replicad-cli pki init && replicad-cli pki issue node node-1 --host localhost", cwd=etc)
     machine.sh("install -o 900 -m 600 pki/node-1.key replicad/tls.key && cp pki/*.crt replicad", cwd=etc)
     key = next(line for line in machine.sh(here("keys generate node-1")).splitlines() if line.startswith("node-1+"))
     (etc / "replicad.yaml").write_text(CONFIG + key)
     start = here("--detach --name replicad").replace("50052:50052", "50055:50055")
     try:
+        machine.sh(here("replicad-cli init"))
         machine.sh(start.replace("--detach", f"--detach --env AUTH_TOKEN={TOKEN} --env PORT=50055"))
         client = f"AUTH_TOKEN={TOKEN} replicad-cli --ca {etc}/pki/ca.crt --address localhost:50055"
         machine.sh(f"{client} post --timeout 60s hello")
@@ -138,7 +152,7 @@ def test_a_node_has_only_its_own_keys_and_can_write_only_its_log(cluster: Cluste
     for node in NODES:
         say = f"docker compose exec {node}"
         assert cluster.sh(f"{say} id --user --name") == "replicad"
-        assert "Read-only" in cluster.sh(f"{say} touch /etc/replicad/x /usr/x 2>&1 || true")
+        assert cluster.sh(f"{say} touch /etc/replicad/x /tmp/x 2>&1 || true").count("Read-only") == 2
         cluster.sh(f"{say} sh -c '! grep --recursive --files-with-matches rpcd_ /etc/replicad'")
         found = cluster.sh(f"{say} find /etc/replicad /var/lib/replicad -name '*.key'")
         assert set(found.split()) == {f"/etc/replicad/{name}.key" for name in ("node", "tls", "operator")}
@@ -161,6 +175,14 @@ def test_a_killed_worker_returns_and_catches_up(cluster: Cluster) -> None:
     eventually_true(lambda: cluster.inspect("worker2", ".State.Pid") not in (pid, "0"), what="a restart of worker2")
     cluster.sh("docker compose exec master replicad-cli post --write-concern all --timeout 60s 'on all nodes'")
     assert cluster.payloads()[-2:] == ["without worker2", "on all nodes"]
+
+
+def test_a_master_that_lost_its_data_gets_the_log_from_the_others(cluster: Cluster) -> None:
+    cluster.sh("docker compose stop master; docker compose exec worker1 replicad-cli post 'without master'")
+    cluster.sh("docker compose run --rm setup sh -c 'rm -r /data/master/* /nodes/master/replicad.yaml'")
+    cluster.sh("docker compose up --detach")
+    cluster.sh("docker compose exec worker1 replicad-cli post --write-concern all --timeout 60s 'with master'")
+    assert "with master" in cluster.sh("docker compose exec master replicad-cli list --level local")
 
 
 def test_the_health_check_follows_the_node(cluster: Cluster) -> None:

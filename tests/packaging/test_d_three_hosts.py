@@ -272,13 +272,13 @@ def test_a_host_that_died_comes_back_and_catches_up_by_itself(three: ThreeHosts)
 
 
 def test_the_masters_host_dies_and_comes_back_with_all_that_was_answered(three: ThreeHosts) -> None:
-    host = three.by_name[MASTER]
-    before = three.client.listed(MASTER)
+    name = three.client.wait_for_master()
+    host, before = three.by_name[name], three.client.listed(name)
     host.die()
-    assert three.client.listed(WORKERS[1]) == before
+    three.client.post("to the elected master", w=2)
     host.boot(three.bridge)
     eventually_true(
-        lambda: properties(host, "replicad")["ActiveState"] == "active", within_s=BACK_S, what="start of the master"
+        lambda: properties(host, "replicad")["ActiveState"] == "active", within_s=BACK_S, what=f"start of {name}"
     )
-    three.client.post("a new epoch", w=3)
-    assert three.client.listed(MASTER) == [*before, "a new epoch"]
+    three.client.post("on all hosts again", w=3)
+    assert three.client.listed(name) == [*before, "to the elected master", "on all hosts again"]

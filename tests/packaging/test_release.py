@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 from pathlib import Path
@@ -30,3 +31,10 @@ def test_a_second_build_is_equal_and_signed(tmp_path: Path) -> None:
     first, second = ((root / "dist/SHA256SUMS").read_text().splitlines() for root in (ROOT, clone))
     assert [line.split()[1] for line in second if line not in first] == ["apt/replicad.asc"]  # the key
     assert len(second) == len(first) + 1
+
+
+def test_checksums_and_bills_of_materials_describe_the_files() -> None:
+    subprocess.run(["sha256sum", "--check", "--quiet", "SHA256SUMS"], cwd=ROOT / "dist", check=True)
+    for pattern, dependency in (("*.whl.cdx.json", "grpcio"), ("*-image.tar.gz.cdx.json", "python3-grpcio")):
+        [bill] = (ROOT / "dist").glob(pattern)
+        assert dependency in [each["name"] for each in json.loads(bill.read_text())["components"]]

@@ -12,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from replicad.errors import ReplicadError
 from replicad.log.batch import Append
+from replicad.log.state import Membership
 from replicad.log.tree import Tree
 from replicad.storage import schema
 from replicad.storage.sqlite import SqliteStore
@@ -88,9 +89,13 @@ class TwoStores(RuleBasedStateMachine):
         if self.both(lambda store: store.append([append], commit_size=0)) is not None:
             self.forget_beyond(size)
 
-    @rule(epoch=st.integers(1, 9), master=st.sampled_from(["node-1", "node-2"]))
-    def promise(self, epoch: int, master: str) -> None:
-        if self.both(lambda store: store.set_promise(epoch, master)) is None:
+    @rule(
+        epoch=st.integers(1, 9),
+        master=st.sampled_from(["node-1", "node-2"]),
+        membership=st.none() | st.builds(Membership, st.integers(0, (1 << 63) - 1), st.booleans(), st.booleans()),
+    )
+    def promise(self, epoch: int, master: str, membership: Membership | None) -> None:
+        if self.both(lambda store: store.set_promise(epoch, master, membership)) is None:
             self.log.epoch = epoch
 
     @rule(size=st.integers(0, 3000))
@@ -154,7 +159,7 @@ class TwoStores(RuleBasedStateMachine):
         if not hasattr(self, "sqlite"):
             return
         sqlite, memory = self.sqlite.load(), self.memory.load()
-        for name in ("size", "last_epoch", "promised_epoch", "promised_to", "greatest_id", "commit_size"):
+        for name in ("size", "last_epoch", "promised_epoch", "promised_to", "greatest_id", "commit_size", "membership"):
             assert getattr(sqlite, name) == getattr(memory, name), name
         assert sqlite.size == self.log.size
         assert sqlite.tree.root() == memory.tree.root() == self.log.tree.root()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from replicad.core.effects import PeerUp, State
+from replicad.core.effects import State
 from replicad.core.messages import Refused
 from tests.support.script import MasterScript, opened
 
@@ -32,11 +32,10 @@ def test_a_higher_promise_deposes_a_master_that_has_begun() -> None:
     assert script.machine.state is State.DEPOSED
 
 
-def test_a_deposed_master_takes_no_posts_confirms_nothing_and_hangs_up() -> None:
+def test_a_deposed_master_takes_no_posts_and_confirms_nothing() -> None:
     script, _ = deposed()
     assert script.post("c") == ["answer #3: all UNAVAILABLE applied=no"]
     assert script.confirm(10) == ["not confirmed #10: UNAVAILABLE applied=no"]
-    assert script.feed(PeerUp("n2")) == ["hang up n2: deposed"]
     assert script.acks("n3", 2) == []
 
 
@@ -59,7 +58,7 @@ def test_a_deposed_master_whose_disk_is_full_stays_deposed_and_does_not_open_whe
     assert script.machine.state is State.DEPOSED
 
 
-@pytest.mark.parametrize("reason", ["cluster", "master", "signature", "gap"])
+@pytest.mark.parametrize("reason", ["cluster", "unknown", "log", "signature", "gap"])
 def test_a_refusal_for_another_reason_deposes_nobody_whatever_is_promised_there(reason: str) -> None:
     """A node of another cluster at a worker's address may have promised any epoch."""
     script = opened()
@@ -68,11 +67,11 @@ def test_a_refusal_for_another_reason_deposes_nobody_whatever_is_promised_there(
 
 
 @pytest.mark.parametrize(("epoch", "to"), [(1, "n3"), (1, ""), (7, ""), (7, "n1")])
-def test_a_voter_that_can_not_follow_though_no_other_master_is_known_makes_it_open_a_higher_epoch(
+def test_a_voter_that_can_not_follow_though_no_other_master_is_known_makes_it_campaign_again(
     epoch: int, to: str
 ) -> None:
     """The master has its quorum in this epoch, so no other node can. A voter that promised itself reports "" and has
     given way."""
     script = opened()
     lines = script.says("n2", Refused("epoch", f"epoch {epoch} is promised", epoch, to))
-    assert lines == ["state opening", "hang up n2: opening", "hang up n3: opening", "become candidate, resume"]
+    assert lines == ["state deposed", "hang up n2: deposed", "hang up n3: deposed", f"become worker, {epoch} to n1"]

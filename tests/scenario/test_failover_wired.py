@@ -126,7 +126,7 @@ def test_what_w_voters_acknowledged_is_in_the_log_of_every_later_master() -> Non
         for master in old.workers:
             new = old.under(master)
             fence = [name for name in new.workers if name != "n1"][: voters // 2]
-            new.connect(*fence)  # the old master is gone; any R of the others
+            new.connect(*fence)  # the old master is gone; any majority of the others
             assert f"{master}: state open" in new.settle(), (voters, acknowledging, master)
             assert "kept" in new.ids(master)
 
@@ -148,12 +148,13 @@ def test_a_new_master_that_lacks_the_tail_fetches_it_and_a_retry_gets_the_origin
     new.assert_in_sync()
 
 
-def test_a_new_master_whose_own_epoch_number_is_taken_goes_one_higher() -> None:
+def test_a_new_master_whose_own_epoch_number_is_taken_gives_way_and_opens_the_next_one() -> None:
     """n2 was the master of epoch 2. n1 does not know that, and would take epoch 2, too."""
     second = in_sync().under("n2").connect("n3")
     second.settle()
     first_again = second.under("n1").connect("n3")
-    assert "n1: hang up n3: changing to epoch 3" in first_again.settle()
+    assert "n1: state deposed" in first_again.settle()
+    first_again.restart("n1")
     first_again.connect("n3")
     assert "n1: state open" in first_again.settle()
     assert first_again.ids("n1") == ["replicad:epoch:1", "replicad:epoch:2", "replicad:epoch:3"]

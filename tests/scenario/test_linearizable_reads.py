@@ -16,11 +16,12 @@ def test_a_confirmation_needs_answers_from_a_majority_to_a_question_asked_after_
 
 def test_one_answer_confirms_all_that_were_asked_before_it() -> None:
     script = opened(voters=5)
+    last = script.machine.workers["n2"].probe_acked  # of the opening
     for ticket in (1, 2, 3):
         script.confirm(ticket)
-    assert script.acks("n2", 1, probe=3) == []
-    assert script.acks("n3", 1, probe=2) == ["confirmed #1", "confirmed #2"]
-    assert script.acks("n4", 1, probe=3) == ["confirmed #3"]
+    assert script.acks("n2", 1, probe=last + 3) == []
+    assert script.acks("n3", 1, probe=last + 2) == ["confirmed #1", "confirmed #2"]
+    assert script.acks("n4", 1, probe=last + 3) == ["confirmed #3"]
 
 
 def test_a_master_of_one_confirms_itself() -> None:

@@ -10,7 +10,8 @@ from contextlib import nullcontext
 
 from tests.simulation.broken import BREAKAGES
 from tests.simulation.campaign import run_here, run_spread
-from tests.simulation.profile import MIXED, WEATHERS
+from tests.simulation.drills import DRILLS
+from tests.simulation.profile import ANY_DRILL, MIXED, WEATHERS
 from tests.simulation.run import Scenario
 
 
@@ -23,7 +24,9 @@ def main() -> int:
     what.add_argument("--seconds", type=float, metavar="S", help="run seeds for so long (60), from --first on")
     parser.add_argument("--first", type=int, metavar="SEED", help="the first of many seeds; drawn unless given")
     parser.add_argument("--nodes", type=int, choices=range(1, 8), metavar="1..7", help="so many nodes in every seed")
-    parser.add_argument("--weather", choices=[MIXED, *WEATHERS], default=MIXED, help="which faults (mixed)")
+    parser.add_argument(
+        "--weather", choices=[MIXED, *WEATHERS, ANY_DRILL, *DRILLS], default=MIXED, help="which faults (mixed)"
+    )
     parser.add_argument("--jobs", type=int, help="processes (all cores)")
     parser.add_argument("--broken", choices=sorted(BREAKAGES), metavar="NAME", help="break the core so, in one process")
     options = parser.parse_args()

@@ -5,22 +5,26 @@ This tests the simulation itself. A function is replaced only within a context.
 
 from __future__ import annotations
 
+import inspect
+import textwrap
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
 
-from replicad.core import admission, election, election_rules, master, opening, worker
+from replicad.core import admission, election, election_rules, instances, master, opening, worker
 from replicad.core.admission import Posts
 from replicad.core.common_prefix import CommonSize
-from replicad.core.effects import Effect, Hangup, Send
+from replicad.core.effects import Effect, Send
 from replicad.core.election import Election
+from replicad.core.instances import Instances
 from replicad.core.master import Master
 from replicad.core.messages import Ack, AppendBatch, Prepare, TimeoutNow, Truncate
 from replicad.core.opening import Opening
 from replicad.core.ownlog import OwnLog
 from replicad.core.progress import Progress
 from replicad.core.recent_ids import RecentIds
+from replicad.core.replication import Replication
 from replicad.core.settings import CoreSettings
 from replicad.core.switchover import OngoingSwitchover
 from replicad.core.worker import Worker
@@ -87,6 +91,17 @@ def breakage(
     return enter
 
 
+def edited(owner: object, name: str, right: str, wrong: str) -> Replacement:
+    """Return a function or property of ``owner`` with one piece of its source replaced."""
+    member = vars(owner)[name]
+    function: Any = member.fget if isinstance(member, property) else member
+    source = textwrap.dedent(inspect.getsource(function))
+    assert source.count(right) == 1, f"{name} has changed: update the planted bug that replaces {right!r}"
+    defined: dict[str, object] = {}
+    exec(source.replace(right, wrong), function.__globals__, defined)  # noqa: S102 - our own source
+    return owner, name, defined[name]
+
+
 # --- durability -------------------------------------------------------------------------------------------------
 
 
@@ -103,10 +118,7 @@ def a_worker_acknowledges_before_it_has_synced() -> list[Replacement]:
 
 @breakage(within_seeds=20)
 def a_master_answers_before_its_own_sync() -> list[Replacement]:
-    def sizes(self: Master) -> list[int]:
-        return [self.log.tip, *sorted((w.acked_size for w in self.workers.values()), reverse=True)]
-
-    return [(Master, "_sizes", sizes)]
+    return [edited(Replication, "sizes", "log.stored_size", "log.tip")]
 
 
 @breakage(within_seeds=20)
@@ -149,14 +161,14 @@ def a_promise_is_forgotten_by_a_restart() -> list[Replacement]:
     return [(Cluster, "loaded", loaded)]
 
 
-@breakage(within_seeds=200)
+@breakage(within_seeds=200, seed=4)
 def a_lower_epoch_than_the_promised_one_is_followed() -> list[Replacement]:
-    return [(election_rules, "prepare_fault", lambda *_, **__: None)]
+    return [(election_rules, "epoch_fault", lambda *_, **__: "")]
 
 
 @breakage(within_seeds=200, seed=6)
-def a_master_opens_without_the_election_quorum() -> list[Replacement]:
-    return [(opening, "election_quorum", lambda voters: 1)]
+def a_master_opens_without_promises() -> list[Replacement]:
+    return [edited(Opening, "_gather", "self._counted()", "set(self._voters)")]
 
 
 @breakage(within_seeds=200, seed=6)
@@ -166,25 +178,15 @@ def a_master_opens_without_fetching_a_missing_tail() -> list[Replacement]:
 
 @breakage(within_seeds=300, weather="duel")
 def a_record_of_an_old_epoch_is_committed_by_count() -> list[Replacement]:
-    original = Master._advance
-
-    def advance(self: Master) -> list[Effect]:
-        start = self._epoch_start
-        self._epoch_start = min(start, 0)
-        try:
-            return original(self)
-        finally:
-            self._epoch_start = start
-
-    return [(Master, "_advance", advance)]
+    return [edited(Master, "_advance", "self._opening is not None", "False")]
 
 
-@breakage(within_seeds=50, seed=6)
+@breakage(within_seeds=50, seed=4, weather="manual-failover")
 def a_restarted_master_gives_way_to_nobody() -> list[Replacement]:
-    return [(election_rules, "gives_way", lambda *_, **__: False)]
+    return [edited(Election, "_obstacle", "epoch > log.last_epoch", "False")]
 
 
-@breakage(within_seeds=150, seed=60)
+@breakage(within_seeds=150, seed=20, weather="slow-disks")
 def a_master_hands_over_before_the_other_has_all() -> list[Replacement]:
     original = Master._advance_switchover
 
@@ -197,24 +199,18 @@ def a_master_hands_over_before_the_other_has_all() -> list[Replacement]:
     return [(Master, "_advance_switchover", hand_on)]
 
 
-@breakage(within_seeds=50, seed=5)
+@breakage(within_seeds=50, weather="manual-failover")
 def a_master_that_learns_of_a_higher_epoch_goes_on() -> list[Replacement]:
-    return [(Master, "_step_down", lambda self, epoch, master: [])]
+    return [(Master, "_outdated", lambda self, epoch, master: [])]
 
 
 @breakage(within_seeds=50, seed=4)
 def a_master_begins_in_the_epoch_that_it_had() -> list[Replacement]:
-    original = Master.start
-
-    def start(self: Master, *, now: float, wall_ms: int) -> list[Effect]:
-        self.epoch = max(self.epoch, self.log.last_epoch) - 1 if self.epoch else self.epoch
-        return original(self, now=now, wall_ms=wall_ms)
-
-    return [(Master, "start", start)]
+    return [edited(Master, "__init__", "lead.above_epoch) + 1", "lead.above_epoch, 1)")]
 
 
 @breakage(within_seeds=100, seed=4)
-def a_candidate_that_follows_takes_back_its_promise() -> list[Replacement]:
+def a_master_that_steps_down_takes_back_its_promise() -> list[Replacement]:
     original = Node.turn_written
 
     def turn_written(self: Node, write: TurnWrite) -> None:
@@ -224,7 +220,7 @@ def a_candidate_that_follows_takes_back_its_promise() -> list[Replacement]:
     return [(Node, "turn_written", turn_written)]
 
 
-@breakage(within_seeds=100, seed=5)
+@breakage(within_seeds=100, seed=14)
 def the_next_machine_begins_before_the_disk_is_done() -> list[Replacement]:
     return [(disk.Disk, "write", _turn_at_once(disk.Disk.write))]
 
@@ -239,25 +235,20 @@ def _turn_at_once(original: Callable[..., None]) -> Callable[..., None]:
     return write
 
 
-@breakage(within_seeds=300, seed=7, weather="duel")
+@breakage(within_seeds=300, seed=50, weather="duel")
 def a_master_that_a_voter_can_not_follow_keeps_its_epoch() -> list[Replacement]:
-    return [(Master, "_renew", lambda self, worker: [Hangup(worker, "epoch")])]
-
-
-@breakage(within_seeds=300, weather="duel")
-def appointed_masters_duel_for_ever() -> list[Replacement]:
-    return [(master, "EPOCH_RETRIES", 1 << 30)]
+    return [edited(Master, "_outdated", "self._leave(text, Follow(epoch, self.settings.node, text))", "[]")]
 
 
 # --- logs that part ---------------------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=200)
+@breakage(within_seeds=200, seed=6)
 def records_are_dropped_without_quarantine() -> list[Replacement]:
     return [(disk.Disk, "_quarantine", lambda self, size: None)]
 
 
-@breakage(within_seeds=200)
+@breakage(within_seeds=200, seed=36)
 def logs_are_truncated_without_comparing_roots() -> list[Replacement]:
     def init(self: CommonSize, *, low: int, high: int) -> None:
         self._low, self._differs, self._compared, self.question = high, high + 1, True, None
@@ -268,12 +259,12 @@ def logs_are_truncated_without_comparing_roots() -> list[Replacement]:
 # --- checks -----------------------------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=200, seed=32)
+@breakage(within_seeds=200, seed=12)
 def a_worker_does_not_verify_signatures() -> list[Replacement]:
     return [(Keyring, "check", lambda self, batch, statement: None)]
 
 
-@breakage(within_seeds=20, weather="new-keys")
+@breakage(within_seeds=20, seed=2, weather="new-keys")
 def a_worker_goes_on_with_the_keys_that_it_started_with() -> list[Replacement]:
     return [(Worker, "_reconfigured", lambda self, event: [])]
 
@@ -311,7 +302,7 @@ def a_worker_does_not_check_the_root() -> list[Replacement]:
 # --- lists of voters --------------------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=20, weather="new-nodes")
+@breakage(within_seeds=20, seed=15, weather="new-nodes")
 def a_new_list_of_voters_is_all_that_counts() -> list[Replacement]:
     return [(OwnLog, "lists_in_force", lambda self, configured: (configured,))]
 
@@ -324,18 +315,12 @@ def lists_before_the_last_are_forgotten_though_it_never_took_effect() -> list[Re
     return [(OwnLog, "lists_in_force", lists)]
 
 
-@breakage(within_seeds=150, seed=7, weather="new-nodes")
+@breakage(within_seeds=150, weather="new-nodes")
 def an_epoch_opens_without_the_commit_quorum_of_the_list_before() -> list[Replacement]:
-    original = Master._try_open
-
-    def try_open(self: Master, opening: Opening) -> list[Effect]:
-        opening.lists = (self.settings.voter_list,)
-        return original(self, opening)
-
-    return [(Master, "_try_open", try_open)]
+    return [edited(Opening, "_await_first_record", "in self.lists", "in [self._voters]")]
 
 
-@breakage(within_seeds=150, seed=94, weather="new-nodes")
+@breakage(within_seeds=150, seed=24, weather="new-nodes")
 def records_that_were_put_aside_still_say_who_votes() -> list[Replacement]:
     original = OwnLog.reset
 
@@ -349,12 +334,7 @@ def records_that_were_put_aside_still_say_who_votes() -> list[Replacement]:
 
 @breakage(within_seeds=20, weather="new-nodes")
 def a_node_without_a_vote_counts_for_a_write_concern() -> list[Replacement]:
-    def sizes(self: Master) -> list[int]:
-        stored = self.log.stored_size
-        acked = sorted((w.acked_size for w in self.workers.values()), reverse=True)
-        return [stored, *(min(stored, size) for size in acked)]
-
-    return [(Master, "_sizes", sizes)]
+    return [edited(Replication, "sizes", "self.voting", "self.workers.values()")]
 
 
 # --- duplicates and answers -------------------------------------------------------------------------------------
@@ -365,12 +345,12 @@ def there_is_no_duplicate_check() -> list[Replacement]:
     return [(RecentIds, "all_new", lambda self, ids: True)]
 
 
-@breakage(within_seeds=1000, seed=18)
+@breakage(within_seeds=1000, seed=11)
 def ids_that_an_opening_master_fetched_are_not_known() -> list[Replacement]:
     return [(RecentIds, "fetched", lambda self, ids: None)]
 
 
-@breakage(within_seeds=500, seed=31)
+@breakage(within_seeds=500, seed=8)
 def ids_that_the_disk_was_not_asked_about_pass_for_new() -> list[Replacement]:
     original = Posts.ids_found
 
@@ -383,7 +363,7 @@ def ids_that_the_disk_was_not_asked_about_pass_for_new() -> list[Replacement]:
     return [(Posts, "ids_found", ids_found)]
 
 
-@breakage(within_seeds=100)
+@breakage(within_seeds=100, seed=2)
 def a_post_that_times_out_is_told_that_it_is_not_applied() -> list[Replacement]:
     def late(*_: object) -> ServiceError:
         return Unavailable("too late")
@@ -391,7 +371,7 @@ def a_post_that_times_out_is_told_that_it_is_not_applied() -> list[Replacement]:
     return [(admission, "_late", late)]
 
 
-@breakage(within_seeds=300, seed=32)
+@breakage(within_seeds=300, seed=10)
 def a_deposed_master_says_not_applied_for_what_it_has_sent() -> list[Replacement]:
     original = Posts.abandon
 
@@ -421,7 +401,7 @@ def a_slow_worker_has_no_window() -> list[Replacement]:
     return [(Progress, "up", up)]
 
 
-@breakage(within_seeds=50)
+@breakage(within_seeds=50, seed=2)
 def a_dead_worker_keeps_its_window() -> list[Replacement]:
     original = Progress.down
 
@@ -434,32 +414,23 @@ def a_dead_worker_keeps_its_window() -> list[Replacement]:
     return [(Progress, "down", down)]
 
 
-@breakage(within_seeds=800, seed=451, weather="duel")
+@breakage(within_seeds=800, weather="duel")
 def an_epoch_begins_before_what_was_fetched_is_on_disk() -> list[Replacement]:
-    original = Opening._next
-
-    def go_on(self: Opening, log: OwnLog) -> list[Effect]:
-        stored, log.stored_size = log.stored_size, log.tip
-        try:
-            return original(self, log)
-        finally:
-            log.stored_size = stored
-
-    return [(Opening, "_next", go_on)]
+    return [edited(Opening, "_is_writing", " or self._log.stored_size < self._log.tip", "")]
 
 
-@breakage(within_seeds=300, seed=73, weather="duel")
+@breakage(within_seeds=300, seed=33, weather="duel")
 def a_promise_for_a_lower_epoch_counts_for_a_higher() -> list[Replacement]:
-    def retry_above(self: Master, epoch: int) -> list[Effect]:
-        return self._take_epoch(epoch + 1)
-
-    return [(Master, "_retry_above", retry_above)]
+    return [
+        edited(Node, "_turn", "if self.is_master", "if False"),
+        edited(Master, "_leave", "in self.workers.values()", "in ()"),
+    ]
 
 
 # --- bugs that the core once had --------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=500, seed=204, weather="slow-disks", nodes=3)
+@breakage(within_seeds=500, weather="old-master-returns", nodes=3)
 def a_root_is_asked_for_beyond_what_is_on_disk() -> list[Replacement]:
     original = Progress.begin_search
 
@@ -473,7 +444,7 @@ def a_root_is_asked_for_beyond_what_is_on_disk() -> list[Replacement]:
     return [(Progress, "begin_search", begin_search)]
 
 
-@breakage(within_seeds=900, seed=373, weather="nasty", nodes=3)
+@breakage(within_seeds=20, weather="late-frame")
 def a_log_is_truncated_again_in_an_epoch_that_it_agreed_in() -> list[Replacement]:
     original = Worker._truncate
 
@@ -484,24 +455,157 @@ def a_log_is_truncated_again_in_an_epoch_that_it_agreed_in() -> list[Replacement
     return [(Worker, "_truncate", truncate)]
 
 
-@breakage(within_seeds=500, seed=6, weather="duel", nodes=5)
+@breakage(within_seeds=500, weather="killed-source", nodes=5)
 def an_opening_master_waits_for_a_source_that_is_gone() -> list[Replacement]:
-    return [(Opening, "resume", lambda self, log: [])]
+    return [
+        edited(Opening, "step", "self._drop_source()", "pass"),
+        edited(Master, "_deadlines", "settings.unhealthy_s", "1e9"),
+    ]
 
 
 # --- automatic failover -----------------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=100, seed=28)
+@breakage(within_seeds=200, weather="broken-links")
 def a_voter_always_grants_its_pre_vote() -> list[Replacement]:
-    return [(Election, "hears_master", lambda self, now: False)]
+    return [edited(Election, "own_reply", "not self.hears_master(now) and ", "")]
 
 
-@breakage(within_seeds=100, seed=4)
-def a_node_campaigns_with_its_own_pre_vote_alone() -> list[Replacement]:
-    return [(election, "commit_quorum", lambda voters: 1)]
+@breakage(within_seeds=200, seed=2, weather="broken-links")
+def one_pre_vote_too_few_is_enough() -> list[Replacement]:
+    return [edited(Election, "_obstacle", "has_majority(each, granted)", "len(granted) >= len(each) // 2")]
 
 
-@breakage(within_seeds=100, seed=14)
+@breakage(within_seeds=200, seed=21, weather="killed-voter", nodes=3)
+def pre_votes_of_ended_streams_count() -> list[Replacement]:
+    return [edited(Election, "down", "self._replies.pop(peer, None)", "pass")]
+
+
+@breakage(within_seeds=200, weather="power-cut")
+def a_new_epoch_is_not_above_all_that_were_heard() -> list[Replacement]:
+    return [edited(Election, "decide", "max(reply.promised_epoch for reply in replies.values())", "0")]
+
+
+@breakage(within_seeds=200, weather="large-batches")
+def a_master_that_says_that_it_leads_is_ignored() -> list[Replacement]:
+    return [edited(Election, "replied", "if reply.leads", "if False")]
+
+
+@breakage(within_seeds=200, weather="large-batches")
+def a_master_hears_only_acknowledgements() -> list[Replacement]:
+    return [(Progress, "asked", lambda self, now: None)]
+
+
+@breakage(within_seeds=200, seed=8, weather="paused-master")
+def a_master_checks_its_majority_after_the_event() -> list[Replacement]:
+    return [edited(Master, "step", "now >= self._check_at", "isinstance(event, Tick)")]
+
+
+@breakage(within_seeds=200, weather="broken-links")
 def a_master_without_a_majority_keeps_its_role() -> list[Replacement]:
-    return [(Master, "_gives_up_at", lambda self: float("inf"))]
+    return [edited(Master, "_deadlines", "if settings.elects", "if False")]
+
+
+@breakage(within_seeds=200, weather="hung-disk")
+def a_master_whose_disk_hangs_keeps_its_role() -> list[Replacement]:
+    return [(master, "HUNG_DISK_TIMEOUTS", 1000)]
+
+
+@breakage(within_seeds=200, weather="firewall")
+def a_voter_that_cannot_receive_the_log_counts_as_heard() -> list[Replacement]:
+    return [edited(Progress, "asked", "self.unfit", "True")]
+
+
+@breakage(within_seeds=200, seed=2, weather="two-sites", nodes=5)
+def all_nodes_campaign_after_the_same_delay() -> list[Replacement]:
+    return [(election, "_spread", lambda own: 0.0)]
+
+
+@breakage(within_seeds=200, seed=3, weather="unknown-key", nodes=5)
+def an_opening_is_never_given_up() -> list[Replacement]:
+    return [edited(Master, "_deadlines", "settings.unhealthy_s", "1e9")]
+
+
+@breakage(within_seeds=200, seed=5, weather="slow-disks", nodes=3)
+def a_node_with_a_full_disk_campaigns() -> list[Replacement]:
+    return [edited(Election, "_own_obstacle", "if self.unfit", "if False")]
+
+
+@breakage(within_seeds=200, weather="clean-stop")
+def a_switchover_needs_pre_votes() -> list[Replacement]:
+    return [edited(Worker, "_timeout_now", "self.election.requested(frame, self._now)", "pass")]
+
+
+# --- lost disks and copied nodes ------------------------------------------------------------------------------
+
+
+@breakage(within_seeds=200, seed=2, weather="disk-lost-in-an-election")
+def the_promise_of_a_partial_voter_counts() -> list[Replacement]:
+    return [edited(Opening, "_counted", " if not promise.partial", "")]
+
+
+@breakage(within_seeds=200, seed=2, weather="lost-disks", nodes=3)
+def a_partial_voter_completes_a_commit() -> list[Replacement]:
+    return [edited(Progress, "counted_size", "if self.partial", "if False")]
+
+
+@breakage(within_seeds=200, weather="emptied-majority")
+def a_partial_voter_grants_its_pre_vote() -> list[Replacement]:
+    return [edited(Election, "own_reply", " and not self._log.membership.partial", "")]
+
+
+@breakage(within_seeds=200, weather="emptied-disk-meets-old-master")
+def a_voter_becomes_whole_without_the_probe() -> list[Replacement]:
+    return [edited(Replication, "_may_be_whole", ">= worker.whole_probe", ">= 0")]
+
+
+@breakage(within_seeds=200, seed=16, weather="lost-disks", nodes=3)
+def a_restart_forgets_that_the_node_is_partial() -> list[Replacement]:
+    def loaded(self: Cluster, node: Node) -> StoreState:
+        state = node.platter.store.load()
+        forgets = state.promised_epoch and not state.membership.bootstrap
+        return replace(state, membership=replace(state.membership, partial=False)) if forgets else state
+
+    return [(Cluster, "loaded", loaded)]
+
+
+@breakage(within_seeds=200, seed=3, weather="lost-disks", nodes=3)
+def a_voter_becomes_whole_before_it_has_the_log() -> list[Replacement]:
+    return [edited(Replication, "_begin_session", "self.log.tip", "0")]
+
+
+@breakage(within_seeds=200, weather="emptied-disk-meets-old-master")
+def a_voter_becomes_whole_at_the_size_of_an_old_master() -> list[Replacement]:
+    return [(Replication, "_may_be_whole", lambda self, worker: worker.acked_size >= worker.whole_size)]
+
+
+@breakage(within_seeds=200, seed=10, weather="disk-lost-in-an-election", nodes=5)
+def an_epoch_begins_without_a_probe() -> list[Replacement]:
+    return [(Opening, "_is_confirmed", lambda self, lists, counted: True)]
+
+
+@breakage(within_seeds=200, weather="disk-lost-in-an-election")
+def a_master_that_is_not_open_makes_voters_whole() -> list[Replacement]:
+    return [
+        edited(
+            Replication,
+            "_promise",
+            "return effects +",
+            "return effects + self.declare_whole(worker, worker.last_sent) +",
+        )
+    ]
+
+
+@breakage(within_seeds=200, weather="restored-node")
+def the_log_id_is_ignored() -> list[Replacement]:
+    return [edited(election_rules, "caller_refusal", "if has_log", "if False")]
+
+
+@breakage(within_seeds=200, weather="clone")
+def a_second_instance_is_accepted() -> list[Replacement]:
+    return [(Instances, "_refuse", lambda self, conflict, node, now: [])]
+
+
+@breakage(within_seeds=200, seed=14, weather="clone")
+def the_instance_that_was_met_first_wins() -> list[Replacement]:
+    return [(instances, "_by_age", lambda known, new: (known, new))]

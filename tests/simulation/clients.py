@@ -45,7 +45,8 @@ class Poster:
         self._world.after(self._world.around(self._cluster.profile.think_s), self._act)
 
     def _act(self) -> None:
-        if self._under_way < FRAMES_UNDER_WAY and (self._retry or not self.stopped):
+        is_paused = self._world.now < self._cluster.posts_pause_until
+        if not is_paused and self._under_way < FRAMES_UNDER_WAY and (self._retry or not self.stopped):
             self._post(self._compose())
         self._think()
 

@@ -7,9 +7,10 @@ import math
 from replicad.core.effects import Promote, State
 from replicad.core.master import Master
 from replicad.core.settings import CoreSettings
-from replicad.log.state import StoreState
+from replicad.log.state import Membership, StoreState
+from tests.simulation.disk import Platter
 from tests.simulation.history import History
-from tests.simulation.invariants import Checker
+from tests.simulation.invariants import Checker, DurableLog
 from tests.simulation.keys import Keys
 from tests.simulation.members import Members
 from tests.simulation.network import Network
@@ -18,7 +19,7 @@ from tests.simulation.profile import Profile
 from tests.simulation.world import World
 
 CLUSTER = "simulated"
-ELECTION_S = 0.25  # five heartbeats
+HEARTBEAT_S, FAILOVER_S, UNHEALTHY_S = 0.05, 0.25, 0.4
 SLOWEST_DISK_S = 0.05  # with a slower one a run would be about nothing else
 
 
@@ -38,16 +39,19 @@ class Cluster:
         self.appointed = names[0]
         self.members = Members(self, names, profile.nodes)
         self.calm = False  # no more changes by the operator
+        self._tended = 0  # promotions since the last repair
+        self.posts_pause_until = 0.0
+        self.without_failover: set[str] = set()  # nodes whose config differs from the others' in this
+        self.priorities = {world.rng.choice(names): each for each in (0, 2) if profile.automatic and world.chance(0.5)}
+        self._lost_disks: dict[str, tuple[Platter, DurableLog]] = {}  # the last whole disk of each node
+        self.nodes[names[0]].platter.store.set_promise(0, "", Membership(log_id=1, partial=True, bootstrap=True))
 
     def _disk_s(self) -> float:
         profile = self.profile
         return min(SLOWEST_DISK_S, profile.disk_s * math.pow(profile.uneven, self.world.between(-1.0, 1.0)))
 
-    def settings(self, name: str, *, again: CoreSettings | None = None) -> CoreSettings:
-        """Small limits and short times, so that all of them matter within seconds; ``again``: those of a process that
-        runs, whose list of nodes stays."""
-        if again is not None:
-            return again
+    def settings(self, name: str) -> CoreSettings:
+        """Small limits and short times, so that all of them matter within seconds."""
         profile, votes = self.profile, self.members.knows(name)
         return CoreSettings(
             cluster=CLUSTER,
@@ -62,11 +66,12 @@ class Cluster:
             cache_bytes=profile.cache_bytes,
             recent_ids=profile.recent_ids,
             waiting_frames=profile.waiting_frames,
-            heartbeat_s=0.05,
+            heartbeat_s=HEARTBEAT_S,
             suspect_s=0.15,
-            unhealthy_s=0.4,
-            election_s=ELECTION_S,
-            automatic_failover=profile.automatic,
+            unhealthy_s=UNHEALTHY_S,
+            failover_s=FAILOVER_S,
+            priorities=self.priorities,
+            automatic_failover=profile.automatic and name not in self.without_failover,
             announce_s=0.005,
             unstored_batches=profile.unstored_batches,
             retry_store_s=0.05,
@@ -77,11 +82,42 @@ class Cluster:
         return node.platter.store.load()
 
     def start(self, name: str) -> None:
-        """Start a node that is not running, in the role that the operator gave it."""
+        """Start a node that is not running."""
         node = self.nodes[name]
-        self.members.read(name)
-        if node.machine is None and self.members.knows(name):
-            node.start(configured_master=name == next(iter(self.nodes)))
+        if node.machine is None:
+            self.members.read(name)
+            if self.members.knows(name):
+                node.start()
+
+    def lose_disk(self, node: Node) -> None:
+        """Restart a node with an empty disk. Not while the cluster is new: it would rightly begin its log again."""
+        if any(each.platter.store.load().membership.bootstrap for each in self.nodes.values()):
+            return
+        self.world.log("fault", "EMPTIES the disk of", node.name)
+        node.crash()
+        if not self.checker.log_of(node).partial:
+            self._lost_disks[node.name] = (node.platter, self.checker.log_of(node))
+        node.platter = Platter()
+        self.checker.lost_disk(node)
+        self.start(node.name)
+
+    def _find_lost_disks(self) -> None:
+        """Put lost disks back if too few are left, as if they had only not been mounted."""
+        partial = [name for name in self._lost_disks if self.checker.logs[name].partial]
+        if self.checker.same_lists and 2 * len(self._whole) > len(self.nodes):
+            return
+        for name in partial:
+            self.nodes[name].crash()
+            if self.checker.logs[name].partial:  # the write under way did not make it whole
+                self.nodes[name].platter, self.checker.logs[name] = self._lost_disks.pop(name)
+
+    @property
+    def _whole(self) -> list[str]:
+        return [name for name, log in self.checker.logs.items() if not log.partial]
+
+    @property
+    def is_whole(self) -> bool:
+        return len(self._whole) == len(self.nodes)
 
     def restart(self, name: str) -> None:
         self.nodes[name].crash()
@@ -93,7 +129,7 @@ class Cluster:
         self.members.appoint(name)
         self.checker.called(name)
         self.world.log("operator", "MAKES", name, "master", "by a switchover" if by_the_old and old else "")
-        if self.nodes[name].machine is None or self.members.is_stale(name, self.nodes[name].running.settings):
+        if self.nodes[name].machine is None or self.members.is_stale(name):
             self.restart(name)
         if by_the_old and old is not None:
             old.switchover(name)
@@ -114,9 +150,10 @@ class Cluster:
 
     def repair(self, *, but: frozenset[str] = frozenset()) -> None:
         """What an operator does after the storm: every node runs, with room on its disk; but some."""
-        self.calm = True
+        self.calm, self._tended = True, 0
         self.network.heal()
         self.keys.finish()
+        self._find_lost_disks()
         if self.profile.changes_nodes:
             self.members.include_all()
         for stream in list(self.network.streams.values()):
@@ -128,27 +165,37 @@ class Cluster:
                 node.crash()
                 continue
             node.wake_up()
-            stale = node.machine is not None and self.members.is_stale(name, node.machine.settings)
+            node.watch_space()
+            stale = node.machine is not None and self.members.is_stale(name)
             if node.machine is None or stale:
                 self.restart(name)
 
     def tend(self) -> None:
         """Let the operator promote a node if none has been open for long, and the nodes elect none."""
-        # No node begins the log of a new cluster by itself, should the first master fail before it replicates a record.
-        is_new = not any(node.running.log.tip for node in self.running)
-        if self.master is None and (is_new or not self.profile.automatic):
-            self.move_master(self.appointed, by_the_old=False)
+        if self.master is not None or (self.profile.automatic and self.checker.same_lists):
+            return
+        self._tended += 1
+        whole = [node.name for node in self.running if node.name in self._whole]
+        if self._tended > 2 and self.profile.changes_nodes and whole:
+            # None of the former voters is a voter now, and the new ones lack the log: it must reach them first.
+            self.members.wanted = {name: name in whole for name in self.nodes}
+            self.repair()
+        if whole:
+            self.move_master(self.appointed if self.appointed in whole else whole[0], by_the_old=False)
 
     def in_sync(self, *, but: frozenset[str] = frozenset()) -> bool:
         """Return whether the master is open, and all nodes except ``but`` have its whole log, known as committed."""
         master = self.master
         if master is None or any(node.unanswered for node in self.running):
             return False
+        if master.running.settings.voter_list != tuple(self.members.voters):
+            return False
         tip = master.running.log.tip
         return all(
             node.machine is not None
             and node.machine.log.stored_size == tip == node.machine.log.tip
             and node.machine.log.commit_size == tip
+            and not node.machine.log.membership.partial
             for name, node in self.nodes.items()
             if name not in but
         )

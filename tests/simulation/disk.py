@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 
 from replicad.core.effects import (
     BatchesRead,
-    Campaign,
     ContentRead,
     DropTail,
     Effect,
@@ -47,7 +46,6 @@ if TYPE_CHECKING:
 
 RETRY_S = 0.05  # of a promise or a truncation, on a full disk
 _FULL = ("full", "no space left on device")
-FULL_ANYWAY = 0.9  # share of appends that fail while the disk is full: a small one may still find room
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +60,7 @@ class CommitWrite:
 class TurnWrite:
     """What a machine does to the disk that gives way to another: nothing, or the promise that it follows by."""
 
-    effect: Campaign | Lead | Follow
+    effect: Lead | Follow
 
 
 Write = StorePromise | StoreBatch | DropTail | CommitWrite | TurnWrite
@@ -74,7 +72,8 @@ class Platter:
     def __init__(self) -> None:
         self.store = MemoryStore(decode_records)
         self.quarantine: list[Batch] = []
-        self.full_until = 0.0
+        self.full_until = self.hangs_until = 0.0
+        self.full_share = 1.0  # of the writes that fail while it is full
 
 
 class Disk:
@@ -86,6 +85,7 @@ class Disk:
         self._store = node.platter.store
         self._write_s, self._read_s = write_s, read_s
         self._life = node.life
+        self._promise: StorePromise | None = None  # the latest that was requested
         self._queue: deque[Write] = deque()
         self._under_way: list[Write] = []  # neither done nor failed yet
         self._failed = False  # an append did, and the machine has not heard of it: no other happens until then
@@ -96,6 +96,8 @@ class Disk:
     def write(self, write: Write) -> None:
         if self._failed and isinstance(write, StoreBatch):
             return
+        if isinstance(write, StorePromise):
+            self._promise = write
         self._queue.append(write)
         if not self._busy:
             self._begin()
@@ -110,7 +112,8 @@ class Disk:
         if isinstance(self._under_way[0], StoreBatch):
             while queue and isinstance(queue[0], StoreBatch):
                 self._under_way.append(queue.popleft())
-        self._world.after(self._world.around(self._write_s), self._finish, self._life)
+        begins = max(self._world.now, self._platter.hangs_until)
+        self._world.at(begins + self._world.around(self._write_s), self._finish, self._life)
 
     def _finish(self, life: int) -> None:
         """It is on disk, or has failed; the machine hears of it a moment later."""
@@ -130,15 +133,15 @@ class Disk:
         self._world.after(self._world.around(0.0003), told, life, result)
 
     def _full(self) -> bool:
-        return self._world.now < self._platter.full_until and self._world.chance(FULL_ANYWAY)
+        return self._world.now < self._platter.full_until and self._world.chance(self._platter.full_share)
 
     def _apply(self) -> Event | CommitWrite | TurnWrite:
         first = self._under_way[0]
         match first:
             case StorePromise():
-                self._store.set_promise(first.epoch, first.master)
-                self._checker.promised(self._node, first.epoch, first.master)
-                return PromiseStored(first.epoch)
+                self._store.set_promise(first.epoch, first.master, first.membership)
+                self._checker.promised(self._node, first.epoch, first.master, first.membership)
+                return PromiseStored(first.epoch, first.membership)
             case DropTail():
                 return self._drop_tail(first.size)
             case CommitWrite():
@@ -146,7 +149,7 @@ class Disk:
                 self._checker.commit_on_disk(self._node, first.size)
                 return first
             case TurnWrite(Follow(epoch, master)):
-                if master and epoch > self._store.load().promised_epoch:
+                if epoch > self._store.load().promised_epoch:
                     self._store.set_promise(epoch, master)
                     self._checker.promised(self._node, epoch, master)
                 return first
@@ -217,8 +220,7 @@ class Disk:
     def _try_again(self, life: int, turns: int, write: Write) -> None:
         if life != self._node.life or turns != self._node.turns or self._node.is_turning:
             return
-        overtaken = isinstance(write, StorePromise) and write.epoch != self._node.running.epoch
-        if not overtaken:  # by the promise of a higher epoch
+        if not isinstance(write, StorePromise) or write is self._promise:
             self.write(write)
 
     def crash(self) -> None:
@@ -231,6 +233,8 @@ class Disk:
     # --- reading -----------------------------------------------------------------------------------
 
     def read(self, effect: ReadBatches | ReadRoot | FindIds | ReadContent) -> None:
+        if isinstance(effect, ReadRoot) and effect.size > self._checker.log_of(self._node).size:
+            self._world.fail(f"{self._node.name} reads the root at size {effect.size}, which is not on its disk")
         self._world.after(self._world.around(self._read_s), self._read, self._life, self._node.turns, effect)
 
     def _read(self, life: int, turns: int, effect: Effect) -> None:

@@ -21,6 +21,7 @@ class Storm:
         self._every(profile.full_every_s, self._fill_disk)
         self._every(profile.pause_every_s, self._pause)
         self._every(profile.jump_every_s, self._jump)
+        self._every(profile.lose_every_s, lambda: cluster.lose_disk(cluster.nodes[self._any_name()]))
         self._every(profile.rotate_every_s, cluster.keys.rotate)
         self._every(profile.change_every_s, cluster.members.change)
         self._every(profile.move_every_s if profile.nodes > 1 else NEVER, self._move)
@@ -75,7 +76,7 @@ class Storm:
     def _fill_disk(self) -> None:
         name, duration_s = self._any_name(), self._world.around(0.2)
         self._world.log("fault", "FILLS the disk of", name, "for", duration_s)
-        self._cluster.nodes[name].platter.full_until = self._world.now + duration_s
+        self._cluster.nodes[name].fill_disk(duration_s)
 
     def _pause(self) -> None:
         self._cluster.nodes[self._any_name()].stand_still(self._world.around(0.3))

@@ -14,17 +14,18 @@ from bisect import bisect_right
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from replicad.core.effects import Event, FrameArrived, State, Submit, SwitchoverEnded, Tick
-from replicad.core.election import REPLY_VALID_HEARTBEATS
+from replicad.core.effects import Event, FrameArrived, State, Stop, Submit, SwitchoverEnded, TailDropped, Tick
 from replicad.core.master import Master
 from replicad.core.messages import (
     Ack,
     AppendBatch,
     MasterFrame,
+    Ping,
     Prepare,
     PreVoteReply,
     Promise,
     Refused,
+    TimeoutNow,
     Truncated,
     WorkerFrame,
 )
@@ -33,7 +34,8 @@ from replicad.errors import Applied, IdConflict, ServiceError, WriteConcernTimeo
 from replicad.log.batch import Append, Batch
 from replicad.log.record import RESERVED_ID_PREFIX, parse_leaf
 from replicad.log.results import FrameResult
-from replicad.log.voters import parse_lists
+from replicad.log.state import Membership
+from replicad.log.voters import VoterList, parse_lists
 from replicad.wire.records import decode_records
 from tests.simulation.history import Attempt, History, Message
 from tests.simulation.world import World
@@ -58,7 +60,9 @@ class DurableLog:
     shown_commit: int = 0  # the largest that any reader of this node was shown
     checked_commit: int = 0  # up to here this node's log was compared with the committed one
     commit_in_memory: int = 0  # in this life
-    ever: set[Key] = field(default_factory=set)
+    ever: set[Key] = field(default_factory=set)  # while the node was whole, on lost disks too
+    partial: bool = True
+    owed: tuple[int, int] = (0, 0)  # the fenced epoch and the committed size when the former disk was lost
 
     def at(self, offset: int) -> Batch | None:
         """The batch that holds the offset."""
@@ -71,7 +75,10 @@ class Checker:
     def __init__(self, world: World, history: History, *, voters: int, same_lists: bool) -> None:
         """``same_lists``: all nodes have the same voters, ``voters`` of them, all the time."""
         self.world, self.history = world, history
-        self.one_begins = same_lists and voters % 2 == 1  # two election quorums share a voter
+        self.same_lists, self._voters = same_lists, voters
+        self.fenced = 0  # the highest epoch that a majority of whole disks had promised at one time
+        self.copies: dict[Node, DurableLog] = {}  # of cloned nodes
+        self.unknown_outcomes = 0  # of posts that asked for a majority at most
         self.logs: dict[str, DurableLog] = {}
         self.committed = DurableLog()
         self.committed_in: list[int] = []  # the epoch of the master that committed it, by batch
@@ -80,6 +87,7 @@ class Checker:
         self.contents: dict[Key, list[Content]] = {}
         self.epoch_masters: dict[int, str] = {}  # the master that began each epoch
         self.epoch_opened: dict[int, tuple[str, int]] = {}
+        self.epoch_voters: dict[int, VoterList] = {}  # of the epochs that opened
         self.answered_offsets: dict[str, tuple[int, int]] = {}  # id: offset and epoch it was answered with
         self.told_first: set[tuple[int, int]] = set()  # (offset, epoch) answered with duplicate=false
         self.moved = False  # whether a second node was ever made master
@@ -89,15 +97,30 @@ class Checker:
         self.world.fail(f"invariant {invariant}: {text}")
 
     def log_of(self, node: Node) -> DurableLog:
-        return self.logs.setdefault(node.name, DurableLog())
+        if node.is_copy:
+            return self.copies[node]
+        return self.logs.get(node.name) or self.logs.setdefault(node.name, DurableLog())
 
     # --- the disks ---------------------------------------------------------------------------------
 
-    def promised(self, node: Node, epoch: int, master: str) -> None:
+    def promised(self, node: Node, epoch: int, master: str, membership: Membership | None = None) -> None:
         log = self.log_of(node)
         if epoch < log.promise[0] or (epoch == log.promise[0] and master != log.promise[1]):
             self.fail(7, f"{node.name} promised {log.promise}, now {epoch} to {master}")
         log.promise = (epoch, master)
+        if membership is not None and log.partial and not membership.partial:
+            if (self.same_lists and epoch < log.owed[0]) or log.size < log.owed[1]:
+                self.fail(23, f"{node.name} is whole with epoch and size {epoch, log.size}, and owes {log.owed}")
+            log.partial = False
+            log.ever.update(map(_key, log.batches))
+        # Before a disk is lost, partial nodes are those of a new cluster, whose promises count.
+        promises = [each.promise[0] for each in self.logs.values() if not each.partial or not any(each.owed)]
+        if len(promises) > self._voters // 2:
+            self.fenced = max(self.fenced, sorted(promises, reverse=True)[self._voters // 2])
+
+    def lost_disk(self, node: Node) -> None:
+        self.moved = True
+        self.logs[node.name] = DurableLog(ever=self.log_of(node).ever, owed=(self.fenced, self.committed.size))
 
     def appended(self, node: Node, append: Append) -> None:
         """A batch has come on a node's disk."""
@@ -115,7 +138,8 @@ class Checker:
         log.batches.append(batch)
         log.starts.append(batch.first_offset)
         log.size = batch.end
-        log.ever.add(key)
+        if not log.partial:
+            log.ever.add(key)
 
     def commit_on_disk(self, node: Node, size: int) -> None:
         log = self.log_of(node)
@@ -145,8 +169,8 @@ class Checker:
             self.fail(5, f"{node.name} showed commit size {log.shown_commit}, starts with {machine.log.commit_size}")
         log.commit_in_memory = machine.log.commit_size
 
-    def ends(self, node: Node) -> None:
-        """A process is about to end: what it knows of its last epoch's voters is what its disk says."""
+    def knows_its_voters(self, node: Node) -> None:
+        """What a process knows of its last epoch's voters is what its disk says."""
         log, durable = node.running.log, self.log_of(node)
         if node.cutting or not log.stored_size == log.tip == durable.size:
             return  # it has yet to hear of what is on the disk, or has not stored all
@@ -171,6 +195,8 @@ class Checker:
 
     def performed(self, node: Node, event: Event) -> None:
         """After the effects of a step."""
+        if isinstance(event, TailDropped):
+            self.knows_its_voters(node)
         if isinstance(node.machine, Master):
             self._bounded(node, node.machine)
             if isinstance(event, Tick) and not node.behind and node.overdue:
@@ -248,7 +274,7 @@ class Checker:
             return
         if batch.signer != node.name or batch.epoch != node.running.epoch:
             self.fail(13, f"{node.name} took in a batch that no master made: {batch}")
-        if self.epoch_masters.setdefault(batch.epoch, node.name) != node.name and self.one_begins:
+        if self.epoch_masters.setdefault(batch.epoch, node.name) != node.name and self.same_lists:
             self.fail(8, f"{node.name} makes batches in epoch {batch.epoch} of {self.epoch_masters[batch.epoch]}")
         records = decode_records(batch.body)
         headers = list(records.headers) or [b""] * batch.count
@@ -264,6 +290,12 @@ class Checker:
         log = self.log_of(node)
         if log.promise != (batch.epoch, node.name):
             self.fail(7, f"{node.name} begins epoch {batch.epoch}, has promised {log.promise}")
+        self.moved = self.moved or any(name != node.name for name in self.epoch_masters.values())
+        if self.same_lists and batch.epoch > self.fenced:
+            self.fail(23, f"{node.name} begins epoch {batch.epoch}, which no majority had promised at one time")
+        last_open = max((epoch for epoch in self.epoch_voters if epoch < batch.epoch), default=0)
+        if last_open and self.epoch_voters[last_open] not in _lists(node):
+            self.fail(4, f"{node.name} begins epoch {batch.epoch} without the voters of epoch {last_open}")
         for committed, in_epoch in zip(self.committed.batches, self.committed_in, strict=True):
             if in_epoch < batch.epoch and log.at(committed.first_offset) != committed:
                 self.fail(4, f"{node.name} begins epoch {batch.epoch} without {_name(committed)}, which is committed")
@@ -273,15 +305,10 @@ class Checker:
         self.moved = True
         self.may_open.add(name)
 
-    def campaigns(self, node: Node) -> None:
-        """A worker takes an epoch by itself: a majority has just granted its pre-vote (19)."""
-        settings, now = node.running.settings, self.world.now
-        since = now - REPLY_VALID_HEARTBEATS * settings.heartbeat_s
-        if node.went_on_at >= since:  # what arrived meanwhile is read now
-            since = min(since, node.stopped_at)
-        granted = {name for name, at in node.granted_at.items() if at >= since}
-        if len(granted) + 1 < settings.commit_quorum:
-            self.fail(19, f"{node.name} campaigns with the pre-votes of {sorted(granted)}")
+    def stops(self, node: Node, stop: Stop) -> None:
+        """Only copies and removed nodes are stopped."""
+        if not node.is_copy and (stop.event != "removed" or self.same_lists):
+            self.fail(27, f"{node.name} is no copy, and is stopped: {stop.text}")
 
     def switched_over(self, node: Node, ended: SwitchoverEnded) -> None:
         """A switchover is done: the other node has all that this one has, and so all that it ever acknowledged."""
@@ -289,20 +316,22 @@ class Checker:
             return
         ours, theirs = self.log_of(node), self.logs[ended.to]
         for batch in ours.batches:
-            if theirs.at(batch.first_offset) != batch:
+            if _key(batch) not in theirs.ever:
                 self.fail(4, f"{node.name} hands over to {ended.to}, which lacks {_name(batch)}")
-        if node.running.log.tip > ours.size:
+        if node.running.log.tip > max(ours.size, theirs.size) and not theirs.partial:
             self.fail(4, f"{node.name} hands over to {ended.to} with a batch that is on no disk")
 
     def changed_state(self, node: Node, state: State) -> None:
         if state is State.OPEN and isinstance(node.machine, Master):
             epoch, life = node.machine.epoch, (node.name, node.life)
+            self.epoch_voters[epoch], first = node.machine.settings.voter_list, node.machine.log.epoch_offset
+            have = {name for name, log in self.logs.items() if (epoch, first, node.name) in log.ever}
+            if any(2 * len(have.intersection(voters)) <= len(voters) for voters in _lists(node)):
+                self.fail(4, f"{node.name} opens epoch {epoch} on {sorted(have)}, with the lists {_lists(node)}")
             newest = max(self.epoch_opened, default=0)
             if epoch > newest:
                 last = self.epoch_opened[newest][0] if newest else node.name
-                if node.cluster.profile.automatic:
-                    self.moved = self.moved or node.name != last
-                elif node.name not in {last, *self.may_open}:
+                if not node.cluster.profile.automatic and node.name not in {last, *self.may_open}:
                     self.fail(8, f"{node.name} opens epoch {epoch}, after {last}, and nobody wanted it to")
                 self.may_open.discard(node.name)
             if self.epoch_opened.setdefault(epoch, life) != life:
@@ -312,12 +341,18 @@ class Checker:
         promise = self.log_of(node).promise
         if isinstance(frame, Prepare) and (promise[0] < frame.epoch or frame.master != node.name):
             self.fail(7, f"{node.name} greets {stream.worker.name} in epoch {frame.epoch}, has promised {promise}")
+        if isinstance(frame, Prepare) and stream.prepare not in (None, frame):  # Promise and Ack name no epoch
+            self.fail(4, f"{node.name} cannot tell answers to {frame} from those to {stream.prepare} on one stream")
+        if isinstance(frame, TimeoutNow) and _key(self.log_of(node).batches[-1]) not in self.log_of(stream.worker).ever:
+            self.fail(25, f"{node.name} asks {stream.worker.name} to take over, which lacks its last records")
 
     # --- workers -----------------------------------------------------------------------------------
 
     def worker_sends(self, node: Node, stream: Stream, frame: WorkerFrame) -> None:
         """Nothing is answered below the promise, or before it is on disk (7); nothing acknowledged before it is (3)."""
-        if isinstance(frame, Refused | PreVoteReply):
+        if isinstance(frame, PreVoteReply) and frame.granted:
+            node.checks.grants()
+        if isinstance(frame, (Refused, PreVoteReply, Ping)):
             return
         log, prepare = self.log_of(node), stream.prepare
         if prepare is None or log.promise != (prepare.epoch, prepare.master):
@@ -350,7 +385,7 @@ class Checker:
     def answered(self, node: Node, submit: Submit, attempt: Attempt, result: FrameResult) -> None:
         """A master answers a frame: each message once, and nothing that is not so."""
         if result.runs:
-            self._has_a_majority(node)
+            node.checks.acknowledges()
         count = len(submit.messages)
         whole = [(index, result.error) for index in range(count) if result.error is not None]
         errors = whole or list(result.errors)
@@ -369,13 +404,6 @@ class Checker:
                 self._first_or_not(node, message, run.first_offset + step, duplicate=run.duplicate)
                 attempt.concluded(run.first_index + step)
 
-    def _has_a_majority(self, node: Node) -> None:
-        """With automatic failover, a master without a majority accepts no posts, at any write concern (20)."""
-        settings = node.running.settings
-        heard = [name for name, at in node.heard_at.items() if at >= self.world.now - settings.election_s]
-        if settings.elects and len(heard) + 1 < settings.commit_quorum:
-            self.fail(20, f"{node.name} accepts posts, and has heard only from {heard} for {settings.election_s} s")
-
     def _refused(self, node: Node, message: Message, error: ServiceError, *, wanted: int) -> None:
         if isinstance(error, WriteConcernTimeout) and error.nodes >= wanted:
             self.fail(3, f"{node.name} answers 504 for {message.id}, which is on {error.nodes} nodes of {wanted}")
@@ -383,6 +411,8 @@ class Checker:
             self._in_conflict(node, message, error)
         if error.applied is Applied.YES and error.offset is not None:
             self._stands(node, message, error.offset, nodes=error.nodes)
+        if error.applied is Applied.UNKNOWN and wanted <= node.running.settings.commit_quorum:
+            self.unknown_outcomes += node.running.state is State.DEPOSED
         if error.applied is not Applied.NO:
             return
         message.refused()
@@ -472,6 +502,12 @@ class Checker:
         if offset < commit_size and not batches:
             self.fail(18, f"{node.name} has nothing at {offset}, its commit size is {commit_size}")
         return offset
+
+
+def _lists(master: Node) -> tuple[VoterList, ...]:
+    """The lists of voters in the first record of the master's epoch."""
+    lists = master.running.log.lists
+    return (lists.voters, *lists.prior) if lists else ()
 
 
 def _key(batch: Batch) -> Key:

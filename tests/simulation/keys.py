@@ -71,6 +71,15 @@ class Keys:
             world.after(world.around(INTRODUCED_S), self._introduce, other, name)
         world.after(world.around(ACTIVATED_S), self._activate, name)
 
+    def replace_at_once(self, name: str, *, unknown_to: str) -> None:
+        """Replace a node's key, and forget to tell one node."""
+        generation = len(self.made[name]) + 1
+        self.made[name].append(NodeKey(str(generation), RememberingVerifier(name, generation)))
+        for other in self.made:
+            if other != unknown_to:
+                self._introduce(other, name)
+        self._activate(name)
+
     def _introduce(self, node: str, name: str) -> None:
         self._known[node][name] = len(self.made[name])
         self._cluster.nodes[node].reload()

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from replicad.core.settings import CoreSettings
-
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
 
@@ -44,12 +42,9 @@ class Members:
         """The config that the node has; empty for a machine that was never in one."""
         return self._read.get(name) or (self.wanted if name in self.wanted else {})
 
-    def is_stale(self, name: str, settings: CoreSettings) -> bool:
+    def is_stale(self, name: str) -> bool:
         """Whether a process runs with another config than it would have after a restart."""
-        others = {*settings.workers}
-        return name in self.wanted and (
-            others != self.wanted.keys() - {name} or settings.voter_list != tuple(sorted(self.voters))
-        )
+        return name in self.wanted and self.knows(name) != self.wanted
 
     def change(self) -> None:
         """The operator edits the config, and restarts this node and that for it; the master more often than not."""
@@ -79,7 +74,7 @@ class Members:
         """A node that has nothing of the log knows of no list: no operator is to make it the master."""
         first = self._cluster.checker.committed.at(0)
         log = self._cluster.checker.logs.get(name)
-        return first is not None and log is not None and log.at(0) == first
+        return first is not None and log is not None and not log.partial and log.at(0) == first
 
     def _put(self, name: str, vote: bool | None) -> None:
         """Into the config, in the order of names; or, for None, out of it."""

@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from replicad.core.effects import FrameArrived, PeerDown, PeerUp
-from replicad.core.messages import AppendBatch, MasterFrame, Prepare, PreVote, PreVoteReply, Supply, WorkerFrame
+from replicad.core.messages import AppendBatch, MasterFrame, Prepare, Supply, WorkerFrame
 from replicad.log.batch import Batch
 from tests.simulation.profile import Profile
 from tests.simulation.world import World
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
 
 Frame = MasterFrame | WorkerFrame
+SITE_S = 0.01  # from one site to the other
 RESET_NOTICED = 0.7  # share of broken streams whose end hears of it; the others only hear nothing any more
 
 
@@ -50,6 +51,9 @@ class Network:
         self._open_at: dict[tuple[str, str], float] = {}
         self.streams: dict[str, Stream] = {}  # all that one end at least still holds
         self._opened = 0
+        self.blocked: set[str] = set()  # nodes that cannot open streams
+        self.dial_jitter_s = 0.02  # of the first connections of a machine
+        self.far: set[str] = set()  # nodes at a second site
 
     def stall(self, source: str, target: str, duration_s: float) -> None:
         """Nothing passes from source to target for so long; nothing is lost either."""
@@ -59,13 +63,15 @@ class Network:
         """All is well from now on."""
         self.faults = False
         self._open_at.clear()
+        self.blocked.clear()
+        self.far.clear()
 
     def open_at(self, source: str, target: str) -> float:
         return self._open_at.get((source, target), 0.0)
 
     def reachable(self, source: str, target: str) -> bool:
         now = self.world.now
-        return self.open_at(source, target) <= now and self.open_at(target, source) <= now
+        return source not in self.blocked and max(self.open_at(source, target), self.open_at(target, source)) <= now
 
     def connect(self, master: Node, worker: Node) -> Stream:
         """A new stream; both ends hear of it."""
@@ -95,9 +101,14 @@ class Pipe:
         if network.faults and isinstance(item, AppendBatch | Supply) and world.chance(network.profile.corrupt):
             item = corrupted(world, item)
         self._queue.append(item)
-        self._schedule(world.around(network.profile.network_s))
+        crosses_sites = (self._source in network.far) != (self._target in network.far)
+        self._schedule(world.around(network.profile.network_s) + SITE_S * crosses_sites)
         if network.faults and network.profile.nasty and not isinstance(item, _Up | _End):
             self._be_nasty(item)
+
+    def delay(self, duration_s: float) -> None:
+        """Let the next frames wait, as behind a large one."""
+        self._last_due = self._network.world.now + duration_s
 
     def _schedule(self, delay_s: float) -> None:
         world = self._network.world
@@ -210,8 +221,6 @@ class Stream:
             case _:
                 if isinstance(item, Prepare):
                     self.prepare = item
-                if isinstance(item, PreVote):
-                    self.worker.heard_at[item.node] = self._network.world.now
                 self.worker.happen(FrameArrived(self.id, item))
 
     def _at_master(self, item: Item) -> None:
@@ -223,9 +232,6 @@ class Stream:
             self.master.stream_ended(self, item.reason)
             self._network.forget(self)
         elif not isinstance(item, _Up):
-            self.master.heard_at[self.worker.name] = self._network.world.now
-            if isinstance(item, PreVoteReply) and item.granted:
-                self.master.granted_at[self.worker.name] = self._network.world.now
             self.master.happen(FrameArrived(self.worker.name, item))
 
 

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from replicad.core import election_rules
-from replicad.core.candidate import Candidate
 from replicad.core.effects import (
     Answer,
-    Campaign,
     Confirm,
     Confirmed,
     DropTail,
@@ -22,19 +20,18 @@ from replicad.core.effects import (
     Event,
     FindIds,
     Follow,
-    FrameArrived,
     Hangup,
     Lead,
     Note,
     PeerDown,
     PeerUp,
-    Promote,
     ReadBatches,
     ReadContent,
     ReadRoot,
     Reconfigured,
     Send,
     StateChanged,
+    Stop,
     StoreBatch,
     StoreFailed,
     StorePromise,
@@ -43,34 +40,39 @@ from replicad.core.effects import (
     SwitchoverEnded,
     TailDropped,
     Tick,
+    Unfit,
 )
+from replicad.core.instances import Instances
 from replicad.core.master import Master
+from replicad.core.settings import CoreSettings
 from replicad.core.worker import Worker
+from replicad.errors import Unavailable
 from replicad.log.keyring import Keyring
+from replicad.log.results import FrameResult
 from replicad.log.seal import Sealer
+from replicad.node.runtime import Machine, waits_for_next_machine
 from replicad.wire.records import decode_records, encode_records
 from tests.simulation.disk import CommitWrite, Disk, Platter, TurnWrite
+from tests.simulation.election_checks import ElectionChecks
 from tests.simulation.history import Attempt
 from tests.simulation.network import Stream
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
 
-Machine = Master | Worker | Candidate
 
 WALL_MS = 1_700_000_000_000
 DIAL_S = (0.01, 0.06)  # between the end of a stream and the next try
 OVERDUE_S = 2.0  # longer than the disk ever takes to be asked about ids
 SWITCHOVER_S = 0.5
-OUTSIDE = (PeerUp, PeerDown, FrameArrived, Submit, Confirm, Promote, Switchover, Reconfigured)  # as the runtime's
 TICKS_AT_ONCE = 4  # a machine that is woken so often without time passing would spin
 
 
 class Node:
     """1. ``life`` counts processes: whatever was asked for in an earlier life comes to nothing."""
 
-    def __init__(self, cluster: Cluster, name: str) -> None:
-        self.cluster, self.name = cluster, name
+    def __init__(self, cluster: Cluster, name: str, *, is_copy: bool = False) -> None:
+        self.cluster, self.name, self.is_copy = cluster, name, is_copy
         self.world, self.checker, self.network = cluster.world, cluster.checker, cluster.network
         self.platter = Platter()
         self.life = 0
@@ -88,8 +90,9 @@ class Node:
         )  # what comes while it does, or while one machine follows another
         self._held: list[Event] | None = None  # events from outside while one machine follows another
         self.stopped_at = self.went_on_at = 0.0  # the last time that it stood still
-        self.heard_at: dict[str, float] = {}  # when a frame of each other node last arrived
-        self.granted_at: dict[str, float] = {}  # when a pre-vote of each other node last arrived
+        self.unfit = ""
+        self.checks = ElectionChecks(self)
+        self._instances = Instances()
         self._attempts: dict[int, tuple[Submit, Attempt, Callable[..., None]]] = {}
         self._read_index: dict[int, Callable[[bool], None]] = {}
         self._tickets = 0
@@ -115,37 +118,37 @@ class Node:
 
     # --- life --------------------------------------------------------------------------------------
 
-    def start(self, *, configured_master: bool) -> None:
+    def start(self) -> None:
         """A new process, from what the disk has."""
         self.life += 1
         self._dialling.clear()
         state = self.cluster.loaded(self)
         settings, keyring = self.cluster.settings(self.name), self._keyring
         self.disk = Disk(self, write_s=self.cluster.disk_s[self.name], read_s=self.cluster.profile.read_s)
-        reason = election_rules.campaign_reason(settings, state, configured_master=configured_master)
-        self.commit_on_disk = state.commit_size
-        if reason is not None:
-            self._go(Candidate(settings, state, reason=reason))
-        else:
-            self._go(Worker(settings, state, keyring=keyring, decode=decode_records))
+        self.commit_on_disk, self._instances = state.commit_size, Instances()
+        settings = replace(settings, start_id=1 + self.world.rng.getrandbits(62), started_at=self.world.now)
+        self._go(Worker(settings, state, keyring=keyring, decode=decode_records))
 
     def _go(self, machine: Machine) -> None:
         """A machine begins."""
         self.machine, self._wake_at = machine, float("inf")
         self.turns += 1
+        self.checks = ElectionChecks(self)
         self.world.log(self.name, "is a", type(machine).__name__)
         self.checker.started(self)
         for worker in machine.settings.workers:
             if worker not in self.outbound and worker not in self._dialling:
                 self._dialling.add(worker)
-                self.world.after(self.world.between(0.0, 0.02), self._dial, self.life, worker)
+                self.world.after(self.world.between(0.0, self.network.dial_jitter_s), self._dial, self.life, worker)
         self._perform(machine.start(now=self.world.now, wall_ms=self._wall_ms()))
+        if self.unfit:
+            self._step(Unfit(self.unfit))
         self._schedule_tick()
 
-    def _turn(self, effect: Campaign | Lead | Follow) -> None:
+    def _turn(self, effect: Lead | Follow) -> None:
         """Another machine takes this one's place, once the disk has done what it was asked before."""
         if isinstance(effect, Lead) and isinstance(self.machine, Worker):
-            self.checker.campaigns(self)
+            self.checks.campaigns(effect)
         self._held = []
         if self.is_master:
             for stream in self.outbound.values():
@@ -160,27 +163,19 @@ class Node:
             return
         effect = write.effect
         state = self.cluster.loaded(self)
-        settings, keyring = self.cluster.settings(self.name, again=self.running.settings), self._keyring
+        settings, keyring = self._settings, self._keyring
         held, self._held = self._held or [], None
         if isinstance(effect, Follow):
-            self._go(Worker(settings, state, keyring=keyring, decode=decode_records))
-        elif isinstance(effect, Lead):
-            master = Master(
-                settings,
-                state,
-                sealer=self._sealer(),
-                keyring=keyring,
-                decode=decode_records,
-                above_epoch=effect.above_epoch,
-                retries_epoch=effect.retries_epoch,
-                accept_data_loss=effect.accept_data_loss,
-            )
-            self._go(master)
+            self._go(Worker(settings, state, keyring=keyring, decode=decode_records, follow=effect))
         else:
-            self._go(Candidate(settings, state, reason=effect.reason))
-        held[:0] = [PeerUp(worker) for worker in self.outbound]
-        self._waiting.extendleft(reversed(held))
-        self._catch_up(self.life)
+            self._go(Master(settings, state, effect, sealer=self._sealer(), keyring=keyring, decode=decode_records))
+        for event in (*map(PeerUp, self.outbound), *held):
+            self._step(event)
+
+    @property
+    def _settings(self) -> CoreSettings:
+        former = self.running.settings
+        return replace(self.cluster.settings(self.name), start_id=former.start_id, started_at=former.started_at)
 
     @property
     def _keyring(self) -> Keyring:
@@ -192,14 +187,23 @@ class Node:
 
     def reload(self) -> None:
         """The process, if there is one, reads its config and its key file again."""
-        keyring = self.cluster.keys.ring(self.name)
-        self.happen(Reconfigured(self.cluster.settings(self.name), keyring, self._sealer()))
+        if self.machine is not None:
+            self.happen(Reconfigured(self._settings, self._keyring, self._sealer()))
+
+    def fill_disk(self, duration_s: float, *, share: float = 0.9) -> None:
+        """Let this share of the writes fail: a small one may still find room. The node notices it a little later."""
+        self.platter.full_until, self.platter.full_share = self.world.now + duration_s, share
+        self.world.after(self.world.around(0.05), self.watch_space)
+        self.world.after(duration_s + self.world.around(0.05), self.watch_space)
+
+    def watch_space(self) -> None:
+        self.happen(Unfit("the disk is full" if self.world.now < self.platter.full_until else ""))
 
     def crash(self) -> None:
         """The process is gone, with all that was not synced."""
         if self.machine is None or self.disk is None:
             return
-        self.checker.ends(self)
+        self.checker.knows_its_voters(self)
         self.world.log(self.name, "CRASHES")
         self.disk.crash()
         self.machine, self.disk, self._held = None, None, None
@@ -216,6 +220,7 @@ class Node:
         self._read_index.clear()
         self._waiting.clear()
         self._readers.clear()
+        self.unfit = ""
         self.still, self.cutting, self._wake_at = False, False, float("inf")
 
     def stand_still(self, duration_s: float) -> None:
@@ -223,13 +228,14 @@ class Node:
         if self.machine is not None and not self.still:
             self.world.log(self.name, "STANDS STILL for", duration_s)
             self.still, self.stopped_at = True, self.world.now
-            self.world.after(duration_s, self._end_switchover, self.life)
+            self.world.after(duration_s, self._resume, self.life)
 
-    def _end_switchover(self, life: int) -> None:
+    def _resume(self, life: int) -> None:
         if life != self.life or not self.still:
             return
         self.world.log(self.name, "goes on")
         self.still, self.went_on_at = False, self.world.now
+        self.checks.paused(self.went_on_at - self.stopped_at)
         self._catch_up(life)
 
     def _catch_up(self, life: int) -> None:
@@ -252,8 +258,26 @@ class Node:
             return
         if isinstance(event, StoreFailed):
             self._on_disk.failure_is_heard()
+        elif isinstance(event, Unfit):
+            self.unfit = event.reason
+        effects, events = self._instances.step(event, machine.settings, machine.log, self.world.now)
+        if effects or not events:
+            self.world.log(self.name, event, "-> first", effects)
+            self._perform(effects)
+            self._schedule_tick()
+        for each in events:
+            self._step(each)
+
+    def _step(self, event: Event) -> None:
+        machine = self.machine
+        if machine is None:
+            return
         if self._held is not None:
-            if isinstance(event, OUTSIDE):
+            if isinstance(event, Submit):
+                self._answer(Answer(event.ticket, FrameResult(error=Unavailable("changing its role"))))
+            elif isinstance(event, Confirm):
+                self._read_index.pop(event.ticket)(False)
+            elif waits_for_next_machine(event, machine):
                 self._held.append(event)
             return
         self.cutting = self.cutting and not isinstance(event, TailDropped)
@@ -263,6 +287,7 @@ class Node:
         if before is not None:
             self.checker.after_bad_batch(self, before)
         self.checker.stepped(self)
+        self.checks.stepped(event, effects)
         self._perform(effects)
         self.checker.performed(self, event)
         self._schedule_tick()
@@ -286,7 +311,10 @@ class Node:
                     self._hang_up(effect)
                 case StateChanged():
                     self.checker.changed_state(self, effect.state)
-                case Campaign() | Lead() | Follow():
+                case Stop():
+                    self.checker.stops(self, effect)
+                    self.crash()
+                case Lead() | Follow():
                     self._turn(effect)
                 case SwitchoverEnded():
                     self.checker.switched_over(self, effect)
@@ -307,7 +335,9 @@ class Node:
     # --- time --------------------------------------------------------------------------------------
 
     def _schedule_tick(self) -> None:
-        due = self.running.wake_at()
+        if self.machine is None:
+            return
+        due = min(self.machine.wake_at(), self._instances.wake_at())
         if due < self._wake_at:
             self._wake_at = due
             self.world.at(due, self._tick, self.life, due)
@@ -445,4 +475,4 @@ class Node:
 
     def wake_up(self) -> None:
         """Go on at once, if it stands still."""
-        self._end_switchover(self.life)
+        self._resume(self.life)

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
+from typing import Any
 
 NEVER = float("inf")
 MIXED = "mixed"  # any faults in any mixture, and now and then one of the other weathers
+ANY_DRILL = "drills"
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +48,8 @@ class Profile:
     unstored_batches: int
     rotate_every_s: float = NEVER  # a node's key is replaced
     change_every_s: float = NEVER  # the list of nodes, or who of them has a vote
+    lose_every_s: float = NEVER  # a node returns with an empty disk
+    drill: str = ""  # the name of a drill in place of random faults, or ANY_DRILL
     spare_nodes: int = 0  # machines that the first config does not have
     automatic: bool = False  # the nodes replace a failed master; otherwise an operator does
 
@@ -63,9 +67,29 @@ def draw(rng: random.Random, *, nodes: int | None = None, weather: str = MIXED) 
     """A profile for a seed; of so many nodes, and in that weather, where it is asked for."""
     profile = _mixed(rng, nodes or rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5)))
     if weather == MIXED:
-        weather = rng.choices((MIXED, *WEATHERS), weights=(70, 12, 12, 6, 0, 0))[0]
+        weather = rng.choices((MIXED, ANY_DRILL, *WEATHERS), weights=(40, 25, 8, 8, 4, 1, 6, 8))[0]
+    if weather not in (MIXED, *WEATHERS) and (nodes or 3) >= 3:
+        return _without_faults(profile, nodes or rng.choice((3, 3, 4, 5, 5)), drill=weather)
     profile = WEATHERS[weather](rng, profile) if weather in WEATHERS else profile
-    return replace(profile, automatic=profile.nodes >= 3 and not profile.changes_nodes and rng.random() < 0.5)
+    return replace(profile, automatic=profile.nodes >= 3 and rng.random() < 0.5)
+
+
+def _without_faults(profile: Profile, nodes: int, *, drill: str) -> Profile:
+    """A healthy and quick cluster, in which a drill can measure time."""
+    never: dict[str, Any] = {each.name: NEVER for each in fields(Profile) if each.name.endswith("_every_s")}
+    profile = replace(profile, network_s=0.0005, disk_s=0.001, read_s=0.0005, uneven=1.0, corrupt=0.0, **never)
+    return replace(profile, nodes=nodes, clients=1, think_s=0.015, min_nodes=1, automatic=True, drill=drill)
+
+
+def _lost_disks(rng: random.Random, profile: Profile) -> Profile:
+    """Disks are lost while masters come and go."""
+    return replace(
+        _duel(rng, profile),
+        duration_s=2.0,
+        lose_every_s=rng.choice((0.3, 0.6)),
+        crash_every_s=rng.choice((0.3, NEVER)),
+        stall_every_s=rng.choice((0.2, 0.5)),
+    )
 
 
 def _duel(rng: random.Random, profile: Profile) -> Profile:
@@ -149,6 +173,7 @@ WEATHERS: dict[str, Callable[[random.Random, Profile], Profile]] = {
     "slow-disks": _slow_disks,
     "new-keys": _new_keys,
     "new-nodes": _new_nodes,
+    "lost-disks": _lost_disks,
 }
 
 
@@ -175,6 +200,7 @@ def _mixed(rng: random.Random, nodes: int) -> Profile:
         pause_every_s=sometimes(0.3, 0.3, 0.8),
         jump_every_s=sometimes(0.2, 0.5),
         move_every_s=sometimes(0.4, 0.3, 0.6, 1.2),
+        lose_every_s=sometimes(0.2, 0.5, 1.5),
         corrupt=rng.choice((0.01, 0.05)) if rng.random() < 0.2 else 0.0,
         nasty=0.0,
         rising_ids=rng.choice((0.0, 0.5, 1.0)),

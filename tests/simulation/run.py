@@ -16,13 +16,14 @@ from replicad.wire.records import decode_records
 from tests.simulation.clients import LinearizableReader, Poster, Tail
 from tests.simulation.cluster import CLUSTER, Cluster
 from tests.simulation.describe import describe
+from tests.simulation.drills import DRILLS, Drill
 from tests.simulation.faults import Storm
-from tests.simulation.profile import MIXED, NEVER, Profile, draw
+from tests.simulation.profile import ANY_DRILL, MIXED, NEVER, Profile, draw
 from tests.simulation.world import World
 
 TEND_S = 2.0  # the operator looks after the master so often
 CALM_S = 60.0  # of simulated time; a cluster without faults needs a fraction of one second
-STEADY_S = 2.0  # eight election timeouts
+STEADY_S = 1.0  # four failover timeouts
 CALM_POSTS = 3  # of each client
 CALM_ACTIONS = 60_000  # beyond that it does not come to rest
 
@@ -77,22 +78,33 @@ def _run(cluster: Cluster) -> None:
     world, profile = cluster.world, cluster.profile
     for name in cluster.nodes:
         cluster.start(name)
+    if profile.drill or world.chance(0.8):  # a new cluster needs all nodes, and would seldom begin among faults
+        world.run(TEND_S, cluster.in_sync)
     posters = [Poster(cluster, number) for number in range(profile.clients)]
     Tail(cluster)
     Tail(cluster)
     LinearizableReader(cluster)
-    storm = Storm(cluster)
-    world.run(profile.duration_s)
-    storm.end()
-    if profile.changes_nodes:  # nodes may be dead again once the lists before are replaced for good
-        _calm(cluster, posters, "all nodes in the config", dead=frozenset())
-    minority = _minority(cluster)
-    if minority:
-        _calm(cluster, posters, "a minority dead", dead=minority)
+    if profile.drill:
+        name = world.rng.choice(list(DRILLS)) if profile.drill == ANY_DRILL else profile.drill
+        world.run(world.now + world.between(0.05, 0.15))
+        world.log("fault", "DRILL", name)
+        DRILLS[name](Drill(cluster))
+    else:
+        _storm(cluster, posters)
     _calm(cluster, posters, "all nodes well", dead=frozenset())
     if profile.automatic:
         _stays_calm(cluster)
     _all_adds_up(cluster)
+
+
+def _storm(cluster: Cluster, posters: list[Poster]) -> None:
+    storm = Storm(cluster)
+    cluster.world.run(cluster.world.now + cluster.profile.duration_s)
+    storm.end()
+    if cluster.profile.changes_nodes or not cluster.is_whole:  # only then may any minority be dead
+        _calm(cluster, posters, "all nodes in the config", dead=frozenset())
+    if minority := _minority(cluster):
+        _calm(cluster, posters, "a minority dead", dead=minority)
 
 
 def _minority(cluster: Cluster) -> frozenset[str]:
@@ -124,11 +136,11 @@ def _calm(cluster: Cluster, posters: list[Poster], what: str, *, dead: frozenset
 
 
 def _stays_calm(cluster: Cluster) -> None:
-    """Without faults, no node takes an epoch (21)."""
+    """Without faults, no node takes an epoch (26)."""
     epochs = {name: node.running.epoch for name, node in cluster.nodes.items()}
     cluster.world.run(cluster.world.now + STEADY_S)
     if (now := {name: node.running.epoch for name, node in cluster.nodes.items()}) != epochs:
-        cluster.world.fail(f"invariant 21: without a fault, the epochs changed from {epochs} to {now}")
+        cluster.world.fail(f"invariant 26: without a fault, the epochs changed from {epochs} to {now}")
 
 
 def _all_adds_up(cluster: Cluster) -> None:
@@ -140,7 +152,7 @@ def _all_adds_up(cluster: Cluster) -> None:
         if cluster.nodes[name].platter.store.read(0, max_bytes=1 << 62) != log.batches:
             world.fail(f"{name}'s store is not what was stored in it")
     for node in cluster.running:
-        checker.ends(node)
+        checker.knows_its_voters(node)
     checker.check_answers()
     _audit(cluster)
 

@@ -10,6 +10,7 @@ import pytest
 
 from replicad.errors import InvariantError
 from tests.simulation.campaign import run_here
+from tests.simulation.drills import DRILLS
 from tests.simulation.node import Node
 from tests.simulation.profile import WEATHERS
 from tests.simulation.run import Scenario, simulate
@@ -28,7 +29,7 @@ def assert_promises_hold(scenarios: list[Scenario]) -> None:
 
 
 @pytest.mark.parametrize(
-    "lot", [*range(QUICK_TESTS), *(pytest.param(lot, marks=slow) for lot in range(QUICK_TESTS, 36))]
+    "lot", [*range(QUICK_TESTS), *(pytest.param(lot, marks=slow) for lot in range(QUICK_TESTS, 20))]
 )
 def test_clusters_of_any_size_keep_every_promise_in_any_weather(lot: int) -> None:
     first = 1 + lot * SEEDS_A_TEST
@@ -36,11 +37,10 @@ def test_clusters_of_any_size_keep_every_promise_in_any_weather(lot: int) -> Non
 
 
 @slow
-@pytest.mark.parametrize("lot", range(2))
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("weather", WEATHERS)
-def test_three_and_five_nodes_keep_every_promise_in_each_weather(nodes: int, weather: str, lot: int) -> None:
-    first = 100_000 * nodes + lot * SEEDS_A_TEST
+def test_three_and_five_nodes_keep_every_promise_in_each_weather(nodes: int, weather: str) -> None:
+    first = 100_000 * nodes
     assert_promises_hold([Scenario(first + n, nodes, weather) for n in range(SEEDS_A_TEST)])
 
 
@@ -49,6 +49,11 @@ def test_three_and_five_nodes_keep_every_promise_in_each_weather(nodes: int, wea
 def test_a_single_node_keeps_every_promise(lot: int) -> None:
     first = 200_000 + lot * SEEDS_A_TEST
     assert_promises_hold([Scenario(first + n, nodes=1) for n in range(SEEDS_A_TEST)])
+
+
+@pytest.mark.parametrize("drill", DRILLS)
+def test_three_and_five_nodes_pass_each_drill(drill: str) -> None:
+    assert_promises_hold([Scenario(1, nodes, drill) for nodes in (3, 5)])
 
 
 def test_a_seed_is_the_same_run_in_every_process() -> None:

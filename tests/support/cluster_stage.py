@@ -21,7 +21,7 @@ from replicad.wire.frames import decode_master_frame, decode_worker_frame, encod
 from replicad.wire.records import decode_records
 from tests.support.builders import NODES
 from tests.support.memory_store import MemoryStore
-from tests.support.script import MasterScript, Script, WorkerScript
+from tests.support.script import MasterScript, Script, WorkerScript, stored
 
 _SHOWN = ("answer", "state", "confirmed", "not confirmed", "hang up")
 
@@ -50,7 +50,7 @@ class ClusterStage:
         self.names = NODES[:voters]
         self.master_name = master
         self._adjust, self._generation, self._voters = adjust, generation, voters
-        self.stores = dict(stores or {name: MemoryStore(decode_records) for name in self.names})
+        self.stores = dict(stores or {name: stored() for name in self.names})
         self.seen: list[str] = []
         self.streams: dict[str, Stream] = {}
         self._calls = 0

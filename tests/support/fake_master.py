@@ -12,7 +12,8 @@ import grpc
 from grpc import aio
 
 from replicad.core.messages import Ack, AppendBatch, MasterFrame, Prepare, Promise, Refused, WorkerFrame
-from replicad.dev import DevNode
+from replicad.dev import DevCluster, DevNode
+from replicad.dev.status import status_of
 from replicad.log.batch import Append, Batch, statement_of
 from replicad.log.record import Messages
 from replicad.log.seal import Part, Sealer
@@ -32,6 +33,11 @@ CLUSTER = "dev"  # as DevCluster names it
 def signer_of(node: DevNode) -> Signer:
     """Return the node's signing key."""
     return signing_key.load_signer(node.folder / "key", node.name)
+
+
+def log_id_of(cluster: DevCluster) -> int:
+    """Return the log id of a cluster whose first node runs."""
+    return int(status_of(cluster.layout, cluster.master).log_id, 16)
 
 
 class History:
@@ -79,8 +85,11 @@ def sign_anew(batch: Batch, signer: Signer, *, cluster: str = CLUSTER) -> bytes:
 class FakeMaster:
     """A Replicate stream to the worker at ``address``."""
 
-    def __init__(self, address: str, *, token: str = "", credentials: grpc.ChannelCredentials | None = None) -> None:
-        """``credentials``: for a worker with TLS, at its mutual address."""
+    def __init__(
+        self, address: str, *, token: str = "", credentials: grpc.ChannelCredentials | None = None, log_id: int = 0
+    ) -> None:
+        """``credentials``: for a worker with TLS, at its mutual address. A worker with records needs its ``log_id``."""
+        self._log_id = log_id
         if credentials is None:
             self._channel = aio.insecure_channel(address, options=OPTIONS)
         else:
@@ -110,7 +119,7 @@ class FakeMaster:
 
     async def prepare(self, epoch: int, *, master: str = "node-1", cluster: str = CLUSTER) -> WorkerFrame | None:
         """Send Prepare and return the worker's answer."""
-        await self.send(Prepare(cluster, master, epoch))
+        await self.send(Prepare(cluster, master, epoch, self._log_id))
         return await self.receive()
 
     async def promised(self, epoch: int, *, master: str = "node-1") -> Promise:

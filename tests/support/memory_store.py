@@ -9,7 +9,7 @@ from copy import copy
 from replicad.errors import DuplicateIdError, invariant
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.record import RESERVED_ID_PREFIX, Records, epoch_record_id, parse_leaf
-from replicad.log.state import EpochRecord, StoreState
+from replicad.log.state import NEW_MEMBER, EpochRecord, Membership, StoreState
 from replicad.log.tree import HASH_BYTES, Tree, leaf_hashes
 from replicad.storage.reader import stored_tile
 from replicad.storage.sqlite import SqliteStore
@@ -42,6 +42,7 @@ class MemoryStore:
         self._tiles: dict[tuple[int, int], bytes] = {}
         self._promised_epoch = 0
         self._promised_to = ""
+        self._membership = NEW_MEMBER
         self._commit_size = 0
         self._closed = False
 
@@ -68,6 +69,7 @@ class MemoryStore:
             commit_size=self._commit_size,
             epoch_record=self._epoch_record(),
             tree=self._tree(),
+            membership=self._membership,
         )
 
     def _epoch_record(self) -> EpochRecord | None:
@@ -99,10 +101,11 @@ class MemoryStore:
     def shrink_wal(self) -> str:
         return ""
 
-    def set_promise(self, epoch: int, master: str) -> None:
+    def set_promise(self, epoch: int, master: str, membership: Membership | None = None) -> None:
         self._check_open()
         check_promise(epoch, master, promised_epoch=self._promised_epoch, promised_to=self._promised_to)
         self._promised_epoch, self._promised_to = epoch, master
+        self._membership = membership or self._membership
 
     def set_commit_size(self, commit_size: int) -> None:
         self._check_open()

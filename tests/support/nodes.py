@@ -52,16 +52,18 @@ def running_cluster(
     tls: bool = False,
     settings: Mapping[str, object] | None = None,
     start: Sequence[str] | None = None,
+    mark: bool = True,
 ) -> Iterator[DevCluster]:
     """A cluster of real processes in ``folder``. ``start`` are the nodes to start at once; None for all.
 
     ``settings`` are more keys for the configs; ``constants`` among them are for tests/support/tuned_node.py.
+    Without ``mark``, no node has a data directory, and none begins a log.
     At the end all are stopped, and their logs are looked through: see :func:`check_logs`.
     """
     ports = free_ports(2 * nodes)
     mutual_ports = ports[nodes:] if tls else []
     keys, constants = without_constants(settings)
-    made = create(folder, ports=ports[:nodes], mutual_ports=mutual_ports, token=TOKEN, settings=keys)
+    made = create(folder, ports=ports[:nodes], mutual_ports=mutual_ports, token=TOKEN, settings=keys, mark=mark)
     cluster = DevCluster(made, command=NODE_PROGRAM)
     for node in cluster.nodes:
         set_constants(node.config_file, constants)

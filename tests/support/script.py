@@ -10,11 +10,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from typing import Any
 
-from replicad.core.candidate import Candidate
 from replicad.core.effects import (
     BatchesRead,
-    CampaignReason,
     Confirm,
     ContentRead,
     DropTail,
@@ -24,6 +23,7 @@ from replicad.core.effects import (
     FrameArrived,
     Hangup,
     IdsFound,
+    Lead,
     Note,
     PeerDown,
     PeerUp,
@@ -44,28 +44,33 @@ from replicad.core.effects import (
     Tick,
 )
 from replicad.core.master import Master
-from replicad.core.messages import Ack, AppendBatch, MasterFrame, Prepare, PreVoteReply, Promise, WorkerFrame
+from replicad.core.messages import Ack, AppendBatch, Heartbeat, MasterFrame, Prepare, Promise, WorkerFrame
 from replicad.core.settings import CoreSettings
 from replicad.core.worker import Worker
 from replicad.errors import DuplicateIdError
 from replicad.log.batch import Batch
 from replicad.log.record import Messages
+from replicad.log.state import Membership
 from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame
 from replicad.wire.records import decode_records
 from tests.support.builders import CLUSTER, WALL_MS, LogBuilder, keyring, messages, sealer, settings
 from tests.support.memory_store import MemoryStore
 from tests.support.transcript import show_all
 
+HEARTBEAT_S, FAILOVER_S = 0.25, 1.5
+AUTOMATIC: dict[str, Any] = {"automatic_failover": True, "heartbeat_s": HEARTBEAT_S, "failover_s": FAILOVER_S}
 DISK_EFFECTS = (StorePromise, StoreBatch, DropTail, ReadBatches, ReadRoot, FindIds, ReadContent)
 
 
-def stored(log: LogBuilder, *, commit_size: int = 0, promised: tuple[int, str] | None = None) -> MemoryStore:
-    """A store with this log. Without ``promised``, the last record's epoch is promised to its signer."""
+def stored(
+    log: LogBuilder | None = None, *, commit_size: int = 0, promised: tuple[int, str] | None = None
+) -> MemoryStore:
+    """A whole node's store with this log. Without ``promised``, the last record's epoch is promised to its signer."""
     store = MemoryStore(decode_records)
-    if log.appends:
+    if log and log.appends:
         store.append(log.appends, commit_size=commit_size)
-    if promised or log.appends:
-        store.set_promise(*(promised or (log.last_epoch, log.appends[-1].batch.signer)))
+        promised = promised or (log.last_epoch, log.appends[-1].batch.signer)
+    store.set_promise(*(promised or (0, "")), Membership())
     return store
 
 
@@ -78,7 +83,7 @@ def promise(node: str, log: LogBuilder | None = None, *, commit_size: int = 0) -
 class Script:
     """1. ``pending`` has the disk effects that are not done yet, in order. 2. ``notes`` has all log lines, in order."""
 
-    def __init__(self, machine: Master | Worker | Candidate, store: MemoryStore) -> None:
+    def __init__(self, machine: Master | Worker, store: MemoryStore) -> None:
         self.machine, self.store = machine, store
         self.now = 100.0
         self.pending: deque[Effect] = deque()
@@ -131,8 +136,8 @@ class Script:
         if isinstance(effect, StoreBatch):
             return self._append(effect)
         if isinstance(effect, StorePromise):
-            self.store.set_promise(effect.epoch, effect.master)
-            return PromiseStored(effect.epoch)
+            self.store.set_promise(effect.epoch, effect.master, effect.membership)
+            return PromiseStored(effect.epoch, effect.membership)
         if isinstance(effect, DropTail):
             self.dropped.append((effect.size, self.store.load().size))
             tree = self.store.truncate(effect.size)
@@ -200,20 +205,14 @@ class MasterScript(Script):
         store: MemoryStore | None = None,
         adjust: Callable[[CoreSettings], CoreSettings] = lambda settings: settings,
         seed: int = 100,
-        retries_epoch: bool = True,
         accept_data_loss: bool = False,
         above_epoch: int = 0,
     ) -> None:
-        store = store or MemoryStore(decode_records)
+        store = store or stored()
+        own = adjust(settings(node, voters=voters))
+        lead = Lead(above_epoch, own.voter_list, accept_data_loss=accept_data_loss)
         machine = Master(
-            adjust(settings(node, voters=voters)),
-            store.load(),
-            sealer=sealer(node, seed=seed),
-            keyring=keyring(),
-            decode=decode_records,
-            retries_epoch=retries_epoch,
-            accept_data_loss=accept_data_loss,
-            above_epoch=above_epoch,
+            own, store.load(), lead, sealer=sealer(node, seed=seed), keyring=keyring(), decode=decode_records
         )
         super().__init__(machine, store)
         self._tickets = 0
@@ -247,51 +246,21 @@ class MasterScript(Script):
         for peer in self.machine.workers:
             self.up(peer)
             self.says(peer, promise(peer))
+        self.confirm_promises()
         self.settle()
         for peer in self.machine.workers:
             self.acks(peer, self.machine.log.tip)
         assert self.machine.state.value == "open"
         return self
 
+    def confirm_promises(self) -> list[str]:
+        """Answer the probes of an opening that needs the promises of several workers."""
+        sent = [each for each in self.outbox if isinstance(each, Send)]
+        probes = {each.peer: each.frame.probe for each in sent if isinstance(each.frame, Heartbeat)}
+        return [line for peer, probe in probes.items() for line in self.acks(peer, 0, probe=probe)]
+
     def acks(self, peer: str, size: int, *, probe: int = 0) -> list[str]:
         return self.says(peer, Ack(size, probe))
-
-
-class CandidateScript(Script):
-    """A candidate in a cluster of ``voters`` nodes; the test plays the others."""
-
-    machine: Candidate
-
-    def __init__(
-        self,
-        reason: CampaignReason,
-        *,
-        node: str = "n1",
-        voters: int = 3,
-        store: MemoryStore | None = None,
-        adjust: Callable[[CoreSettings], CoreSettings] = lambda settings: settings,
-    ) -> None:
-        store = store or MemoryStore(decode_records)
-        super().__init__(Candidate(adjust(settings(node, voters=voters)), store.load(), reason=reason), store)
-
-    def hears(
-        self,
-        node: str,
-        epoch: int = 0,
-        to: str = "",
-        *,
-        size: int = 0,
-        last_epoch: int = 0,
-        leads: bool = False,
-        asks: bool = False,
-    ) -> list[str]:
-        """A PreVoteReply arrives."""
-        frame = PreVoteReply(node, epoch, to, last_epoch, size, leads, asks)
-        return self.feed(FrameArrived(node, decode_worker_frame(encode_worker_frame(frame))))
-
-    def is_called(self, peer: str, frame: MasterFrame) -> list[str]:
-        """A frame arrives on a stream that another node has opened."""
-        return self.feed(FrameArrived(peer, decode_master_frame(encode_master_frame(frame))))
 
 
 class WorkerScript(Script):
@@ -307,7 +276,7 @@ class WorkerScript(Script):
         store: MemoryStore | None = None,
         adjust: Callable[[CoreSettings], CoreSettings] = lambda settings: settings,
     ) -> None:
-        store = store or MemoryStore(decode_records)
+        store = store or stored()
         machine = Worker(adjust(settings(node, voters=voters)), store.load(), keyring=keyring(), decode=decode_records)
         super().__init__(machine, store)
 

@@ -79,6 +79,8 @@ class ScriptedServer:
         self.unary: Callable[[Any], Any] = lambda request: log_pb2.StatusResponse()
         self.refuse_streams: ServiceError | None = None
         self.receive_bytes = -1  # gRPC's limit on a message, from the next start on
+        self.epoch = 0  # in the greeting; release 0.2 sends none
+        self.streams = 0  # PostStream calls, accepted or not
         self.greets = True  # with an empty response, as soon as it takes a stream
         self.on_frame: Callable[[PostCall, PostFrame], None] | None = None  # answers frames, in place of the test
         self._server: aio.Server | None = None
@@ -122,10 +124,11 @@ class ScriptedServer:
 
     async def _post_stream(self, requests: object, context: Any) -> AsyncIterator[bytes]:
         del requests
+        self.streams += 1
         if self.refuse_streams is not None:
             await _abort(context, self.refuse_streams)
         if self.greets:
-            yield encode_post_results([])
+            yield log_pb2.PostFrameResults(epoch=self.epoch).SerializeToString()
         call = PostCall(dict(context.invocation_metadata() or ()))
         if self.on_frame is None:
             self.calls.put_nowait(call)

@@ -22,11 +22,10 @@ from replicad.client import Client
 from replicad.config.diff import plan
 from replicad.config.file import load_config
 from replicad.dev import DevCluster, DevNode
+from replicad.dev.status import status_of
 from replicad.errors import ConfigError, ServiceError
 from replicad.wire.v1 import log_pb2 as pb
-from tests.support.certificates import Shown
 from tests.support.nodes import events, running_cluster, verified, without_constants
-from tests.support.rawlog import OPTIONS
 from tests.support.tuned_node import set_constants
 from tests.support.waiting import PATIENCE_S, eventually_true
 
@@ -145,17 +144,7 @@ def _reload(cluster: DevCluster, node: DevNode) -> None:
 
 def statuses(cluster: DevCluster) -> list[pb.StatusResponse]:
     """Return each node's status in the order of the configuration. Raises RpcError if one does not answer."""
-    ca, metadata = cluster.layout.ca_file, (("authorization", f"Bearer {cluster.layout.token}"),)
-    found = []
-    for node in cluster.nodes:
-        if ca:
-            channel = grpc.secure_channel(node.address, Shown(Path(ca)).credentials(), options=OPTIONS)
-        else:
-            channel = grpc.insecure_channel(node.address, options=OPTIONS)
-        with channel:
-            call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/replicad.wire.v1.Log/Status")
-            found.append(pb.StatusResponse.FromString(call(b"", metadata=metadata, timeout=PATIENCE_S)))
-    return found
+    return [status_of(cluster.layout, node) for node in cluster.nodes]
 
 
 def _in_order(cluster: DevCluster) -> bool:
@@ -167,7 +156,7 @@ def _in_order(cluster: DevCluster) -> bool:
     except grpc.RpcError:  # one was about to stop
         return False
     if (first.role, first.state) == ("master", "open") and all(each.state == "following" for each in others):
-        return (
+        return not any(each.partial for each in first.nodes) and (
             len({(each.size, each.commit_size, each.epoch, each.root) for each in found})
             == 1
             == len({first.size, first.commit_size})

@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 
 from replicad.core.effects import (
     Answer,
-    Campaign,
     Confirmed,
     DropTail,
     Effect,
@@ -20,6 +19,7 @@ from replicad.core.effects import (
     ReadRoot,
     Send,
     StateChanged,
+    Stop,
     StoreBatch,
     StorePromise,
     SwitchoverEnded,
@@ -30,6 +30,7 @@ from replicad.core.messages import (
     Fetch,
     Heartbeat,
     MasterFrame,
+    Ping,
     Prepare,
     PreVote,
     PreVoteReply,
@@ -87,6 +88,10 @@ def show_error(error: ServiceError) -> str:
     return text + (f" on {error.nodes}" if error.nodes else "")
 
 
+def _flags(value: object, *names: str) -> str:
+    return "".join(f", {name}" for name in names if getattr(value, name))
+
+
 def _span(first: int, count: int) -> str:
     return f"[{first}]" if count == 1 else f"[{first}-{first + count - 1}]"
 
@@ -108,7 +113,7 @@ def _show_supply(frame: Supply) -> str:
 
 
 _EFFECTS: dict[type, Callable[..., str]] = {
-    StorePromise: lambda e: f"disk: promise {e.epoch} to {e.master}",
+    StorePromise: lambda e: f"disk: promise {e.epoch} to {e.master}{_flags(e.membership, 'partial', 'bootstrap')}",
     StoreBatch: lambda e: f"disk: store {show_batch(e.append.batch)} commit={e.commit_size}",
     DropTail: lambda e: f"disk: truncate to {e.size}",
     ReadBatches: lambda e: f"disk: read {e.from_offset}..{e.until_offset} for {e.peer}",
@@ -120,11 +125,8 @@ _EFFECTS: dict[type, Callable[..., str]] = {
     Answer: lambda e: f"answer #{e.ticket}: {show_result(e.result)}",
     Confirmed: _show_confirmed,
     SwitchoverEnded: _show_switchover_ended,
-    Campaign: lambda e: f"become candidate, {e.reason.value}",
-    Lead: lambda e: (
-        f"become master above e{e.above_epoch}"
-        f"{', retries epoch' if e.retries_epoch else ''}{', accepts data loss' if e.accept_data_loss else ''}"
-    ),
+    Stop: lambda e: f"stop: {e.event}",
+    Lead: lambda e: f"become master above e{e.above_epoch}{_flags(e, 'bootstrap', 'accept_data_loss')}",
     Follow: lambda e: f"become worker, {e.epoch} to {e.master or 'nobody'}",
     StateChanged: lambda e: f"state {e.state.value}",
     Note: lambda e: f"note {e.level} {e.event}",
@@ -135,18 +137,19 @@ _FRAMES: dict[type, Callable[..., str]] = {
     RootQuery: lambda f: f"root? {f.size}",
     Truncate: lambda f: f"truncate {f.size}",
     AppendBatch: lambda f: f"append {show_batch(f.batch)} commit={f.commit_size}",
-    Heartbeat: lambda f: f"heartbeat commit={f.commit_size} probe={f.probe}",
+    Heartbeat: lambda f: f"heartbeat commit={f.commit_size} probe={f.probe}{_flags(f, 'whole')}",
     Fetch: lambda f: f"fetch {f.from_offset}",
     PreVote: lambda f: f"pre-vote of {f.node}",
+    Ping: lambda f: f"ping {f.number}{_flags(f, 'is_answer')}",
     TimeoutNow: lambda f: f"timeout now in e{f.epoch}",
     PreVoteReply: lambda f: (
         f"pre-vote reply of {f.node}: {f.promised_epoch} to {f.promised_to or 'nobody'}, e{f.last_epoch} size={f.size}"
-        f"{', leads' if f.leads else ''}{', asks' if f.asks else ''}{', granted' if f.granted else ''}"
+        f"{_flags(f, 'leads', 'granted', 'partial')}"
     ),
-    Promise: lambda f: f"promise e{f.last_epoch} size={f.size} commit={f.commit_size}",
+    Promise: lambda f: f"promise e{f.last_epoch} size={f.size} commit={f.commit_size}{_flags(f, 'partial')}",
     RootAnswer: lambda f: f"root of {f.size}",
     Truncated: lambda f: f"truncated {f.size}",
-    Ack: lambda f: f"ack {f.size} probe={f.probe}",
+    Ack: lambda f: f"ack {f.size} probe={f.probe}{_flags(f, 'partial', 'unfit')}",
     Supply: _show_supply,
     Refused: lambda f: f"refused {f.reason}, promised {f.promised_epoch}",
 }

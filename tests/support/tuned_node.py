@@ -19,6 +19,7 @@ from replicad.net import grpc_tuning
 
 NODE_PROGRAM = (sys.executable, "-m", "tests.support.tuned_node")
 QUICK = {"transport.peers.RECONNECT_MAX_S": 0.3}  # for every test
+READY_AT_ONCE = {"daemon.node.READY_S": 0.0}  # for a node that starts without a master
 
 
 def set_constants(config_file: Path, constants: Mapping[str, float]) -> bool:

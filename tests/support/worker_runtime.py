@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from replicad.core.effects import Lead
+from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import DamagedError
 from replicad.log.state import StoreState
 from replicad.node.runtime import Runtime, Turn
 from replicad.telemetry.log import get_logger
 from replicad.wire.records import decode_records
-from tests.support.builders import keyring, settings
+from tests.support.builders import keyring, sealer, settings
 from tests.support.memory_store import MemoryStore
 
 
@@ -20,10 +22,11 @@ def worker_runtime(
     fatal: Callable[[BaseException], None],
     damaged: Callable[[DamagedError], None] = lambda _: None,
 ) -> Runtime:
-    """Return the runtime of worker node n2. Changing its role is an error."""
+    """Return the runtime of worker node n2."""
 
-    def next_machine(turn: Turn, state: StoreState) -> Worker:
-        raise AssertionError(f"{turn} in a test of a worker, at {state.size}")
+    def next_machine(turn: Turn, state: StoreState) -> Master:
+        assert isinstance(turn, Lead)
+        return Master(settings("n2"), state, turn, sealer=sealer("n2"), keyring=keyring(), decode=decode_records)
 
     return Runtime(
         Worker(settings("n2"), store.load(), keyring=keyring(), decode=decode_records),

@@ -76,9 +76,10 @@ def test_a_healthy_cluster_has_a_line_for_each_node_and_no_problem() -> None:
         ),
         (
             {},
-            {"log-1": {"role": "worker"}},
-            "cluster: no master takes posts; start its host, or run replicad-cli promote NODE",
+            {"log-1": {"role": "worker", "detail": "failover is manual"}},
+            "cluster: no master takes posts; failover is manual",
         ),
+        ({}, {"log-3": {"partial": True}}, "log-3: it began with an empty data directory"),
         ({}, {"log-3": {"version": "0.1.0"}}, "cluster: the nodes run the versions 0.1.0, 0.2.0"),
     ],
 )
@@ -134,5 +135,5 @@ def test_a_missing_master_is_one_problem_and_not_one_for_each_worker() -> None:
     account = ACCOUNT(PEERS, hosts, rows, NOW_MS, renew_days=30, disk_free_percent=10)
     assert account["faults"] == [
         "log-1: SSH does not reach its host and the node does not answer; start the host",
-        "cluster: no master takes posts; start its host, or run replicad-cli promote NODE",
+        "cluster: no master takes posts; run replicad-cli status for the reason",
     ]

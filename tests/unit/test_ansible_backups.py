@@ -12,13 +12,19 @@ PLUGIN = Path(__file__).parents[2] / "ansible/plugins/filter/backups.py"
 FILTERS = runpy.run_path(str(PLUGIN))["FilterModule"]().filters()
 backup_from, backups_beyond = FILTERS["backup_from"], FILTERS["backups_beyond"]
 
-PEERS = [{"name": f"log-{n}", "host": f"h{n}", "role": "master" if n == 1 else "worker"} for n in (1, 2, 3)]
+PEERS = [{"name": f"log-{n}", "host": f"h{n}"} for n in (1, 2, 3)]
 ALL = ["h1", "h2", "h3"]
 
 
 def rows(**sizes: int | None) -> list[dict[str, Any]]:
     return [
-        {"node": node.replace("_", "-"), "reachable": size is not None, "size": size} for node, size in sizes.items()
+        {
+            "node": node.replace("_", "-"),
+            "reachable": size is not None,
+            "size": size,
+            "role": "master" if node == "log_1" else "worker",
+        }
+        for node, size in sizes.items()
     ]
 
 
@@ -28,7 +34,7 @@ def rows(**sizes: int | None) -> list[dict[str, Any]]:
         (ALL, {"log_1": 9, "log_2": 7, "log_3": 8}, "", "log-3"),
         (["h1", "h2"], {"log_1": 9, "log_2": 7, "log_3": 8}, "", "log-2"),
         (ALL, {"log_1": 9, "log_2": None, "log_3": None}, "", "log-1"),  # what does not answer comes last
-        (ALL, {}, "", "log-2"),
+        (ALL, {}, "", "log-1"),
         (ALL, {"log_1": 9, "log_2": 7, "log_3": 8}, "log-1", "log-1"),
         (["h1"], {"log_1": 9, "log_2": 7, "log_3": 8}, "log-2", None),
         (ALL, {}, "log-9", None),

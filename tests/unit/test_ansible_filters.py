@@ -77,6 +77,11 @@ def test_a_vote_stands_in_the_config_only_where_there_is_none(tmp_path: Path) ->
     assert [each.get("voter") for each in found] == [None, False, None]
 
 
+def test_a_priority_is_in_the_config_unless_it_is_the_default(tmp_path: Path) -> None:
+    found = filters.entries(peers(tmp_path, log_2={"replicad_priority": "0"}, log_3={"replicad_priority": 5}))
+    assert [each.get("priority") for each in found] == [None, 0, 5]
+
+
 def test_what_always_stands_in_the_config_is_what_the_daemon_reads(tmp_path: Path) -> None:
     assert set(filters.entries(peers(tmp_path))[0]) <= {key.name for key in keys_of(Node)}
 

@@ -101,8 +101,8 @@
       vars:
         replicad_cli_addresses: ["{{ ansible_host }}:50052"]
 
-- name: Cut the power of a worker's host
-  hosts: log-2
+- name: Cut the power of the master's host
+  hosts: log-1
   gather_facts: false
   tasks:
     - name: Cut the power
@@ -117,13 +117,13 @@
         playbook: status
         playbook_fails: true
 
-    - name: Check that the failed host is named and the others are shown
+    - name: Check that the failed host is named and the node with the highest priority was elected
       ansible.builtin.assert:
         that:
-          - "'log-2: SSH does not reach its host and the node does not answer' in played.words"
+          - "'log-1: SSH does not reach its host and the node does not answer' in played.words"
           - "'UNREACHABLE' not in played.words and 'Traceback' not in played.words"
           - played.text | regex_findall('\\[ERROR\\]') | length <= 1 # the list of problems at the end
-          - played.words is search('log-1 +master +open') and played.words is search('log-3 +worker +following')
+          - played.words is search('log-3 +master +open') and played.words is search('log-2 +worker +following')
         fail_msg: "{{ played.text }}"
         quiet: true
 
@@ -146,6 +146,26 @@
 
     - name: Check that posts continue
       ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+
+- name: Lose the disk of the inventory's master
+  hosts: master
+  gather_facts: false
+  tasks:
+    - name: Stop the node
+      ansible.builtin.systemd_service:
+        name: replicad
+        state: stopped
+
+    - name: Delete its data
+      ansible.builtin.file:
+        path: /var/lib/replicad
+        state: absent
+
+    - name: Deploy only this host
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy
+        playbook_arguments: [--limit=log-1]
 
 - name: Stop the client
   hosts: master

@@ -68,7 +68,7 @@
         fleet: first
         worker: log-2
         told:
-          - "is on log-1 and on log-3"
+          - "is on log-1, log-3"
           - "Take it out of the inventory now"
 
     - name: Check that it is not listed
@@ -83,8 +83,9 @@
   hosts: log-4
   gather_facts: false
   tasks:
-    - name: Cut the connection to the master
-      ansible.builtin.command: ip route add blackhole {{ hostvars['log-1'].ansible_host }}
+    - name: Cut the connections to the other nodes
+      ansible.builtin.command: ip route add blackhole {{ hostvars[item].ansible_host }}
+      loop: [log-1, log-3]
       changed_when: true
 
     - name: Add it
@@ -95,7 +96,7 @@
         worker: log-4
         playbook_fails: true
         told:
-          - "log-4 does not reach the master at 198.18.70.11:50052"
+          - "log-4 reaches no master at 198.18.70.11:50052, 198.18.70.13:50052"
           - "so it gets no vote yet"
 
     - name: Check that it has no vote
@@ -106,8 +107,9 @@
     - name: Check that posts continue
       ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
 
-    - name: Restore the connection to the master
-      ansible.builtin.command: ip route del blackhole {{ hostvars['log-1'].ansible_host }}
+    - name: Restore the connections to the other nodes
+      ansible.builtin.command: ip route del blackhole {{ hostvars[item].ansible_host }}
+      loop: [log-1, log-3]
       changed_when: true
 
     - name: Add it again
@@ -117,7 +119,7 @@
         fleet: moved
         worker: log-4
         told:
-          - "is on log-1 and on log-3, log-4"
+          - "is on log-1, log-3, log-4"
 
     - name: Check that it has a vote
       ansible.builtin.include_tasks: tasks/nodes.yml
@@ -146,9 +148,9 @@
         fleet: four
         worker: log-2
         told:
-          - "is on log-1 and on log-2, log-3, log-4"
+          - "is on log-1, log-2, log-3, log-4"
 
-- name: Kill the master's process
+- name: Kill a node's process
   hosts: log-1
   gather_facts: false
   tasks:

@@ -46,7 +46,6 @@
       token: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/operator.token') }}"
   vars:
     verify_addresses: "{{ groups['replicad'] | map('extract', hostvars, 'ansible_host') | product([50052]) | map('join', ':') }}"
-    verify_own_address: "{{ ansible_host }}:50052"
     verify_text: "verify {{ lookup('ansible.builtin.password', '/dev/null', length=12, chars=['ascii_lowercase']) }}"
   tasks:
     - name: Choose a message
@@ -76,20 +75,30 @@
           - verify_lists.results[0].objects[-1].offset == verify_post.objects[0].offset
         quiet: true
 
+    - name: Find the master
+      replicad.cluster.cli:
+        arguments: [status]
+        addresses: "{{ verify_addresses }}"
+        read_only: true
+        good: [0]
+      register: verify_status
+
     - name: Check that a worker refuses a post and names the master
       ansible.builtin.command:
         argv:
           - "{{ lab_python }}"
           - -m
           - tests.packaging.post_once
-          - "{{ verify_own_address }}"
+          - "{{ verify_status.objects | selectattr('role', 'eq', 'worker') | map(attribute='address') | first }}"
           - "{{ replicad_fleet_dir }}/ca.crt"
           - "{{ replicad_fleet_dir }}/operator.token"
         chdir: "{{ lab_project }}"
       delegate_to: localhost
       changed_when: false
       register: verify_refused
-      failed_when: verify_refused.stdout is search('^OK') or groups['master'][0] not in verify_refused.stdout
+      failed_when: >-
+        verify_refused.stdout is search('^OK')
+        or (verify_status.objects | replicad.cluster.votes).master not in verify_refused.stdout
 
     - name: Check that a missing or wrong token is refused
       replicad.cluster.cli:

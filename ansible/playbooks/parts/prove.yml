@@ -1,5 +1,5 @@
 ---
-# Post a message with w=all and list it on every worker. Other playbooks import this one.
+# Post a message with w=all and list it on every node. Other playbooks import this one.
 - name: Check that the cluster replicates
   hosts: master
   any_errors_fatal: true

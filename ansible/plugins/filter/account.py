@@ -31,7 +31,7 @@ def account(peers, hosts, rows, now_ms, *, renew_days, disk_free_percent, silenc
     table, faults = [COLUMNS], []
     for peer in peers:
         name, host, row = peer["name"], hosts.get(peer["host"], {}), by_node.get(peer["name"], {})
-        table.append(_cells(name, peer, host, row))
+        table.append(_cells(name, host, row))
         if not host and row and not row["reachable"]:
             found = ["SSH does not reach its host and the node does not answer; start the host"]
         else:
@@ -42,10 +42,10 @@ def account(peers, hosts, rows, now_ms, *, renew_days, disk_free_percent, silenc
     return {"lines": _columns(table), "faults": [*faults, *_fleet_faults(rows, silence)]}
 
 
-def _cells(name, peer, host, row):
+def _cells(name, host, row):
     return (
         name,
-        peer["role"],
+        row.get("role") or "",
         row.get("state") or "does not answer",
         row.get("version") or "",
         _text(row.get("size")),
@@ -84,6 +84,8 @@ def _node_faults(peer, row, now_ms, renew_days):
         yield f"the master takes no posts: it is {row['state']}; {row.get('detail') or 'read its log'}"
     elif row["health"] not in ("HEALTHY", "unknown"):  # unknown: there is no master, which is reported below
         yield f"the master reports it as {row['health']}; {row.get('note') or row.get('detail') or 'read its log'}"
+    elif row.get("partial"):
+        yield "it began with an empty data directory and counts for no majority yet; wait until it has caught up"
     ends_ms = row.get("certificate_expires_ms")
     if ends_ms and ends_ms - now_ms < renew_days * DAY_MS:
         yield f"its certificate expires on {_day(ends_ms)}; replicad.cluster.deploy renews it"
@@ -93,7 +95,8 @@ def _fleet_faults(rows, silence):
     if not rows:
         yield f"cluster: {silence or 'no node answers'}"
     elif not any(row["role"] == "master" and row["reachable"] for row in rows):
-        yield "cluster: no master takes posts; start its host, or run replicad-cli promote NODE"
+        reason = next((row["detail"] for row in rows if row.get("detail")), "run replicad-cli status for the reason")
+        yield f"cluster: no master takes posts; {reason}"
     versions = sorted({row["version"] for row in rows if row.get("version")})
     if len(versions) > 1:
         yield f"cluster: the nodes run the versions {', '.join(versions)}; run replicad.cluster.upgrade"

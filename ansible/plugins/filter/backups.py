@@ -13,9 +13,10 @@ def backup_from(peers, hosts, rows, node=""):
     worker answers, and a node that does not answer only if no other does.
     """
     sizes = {row["node"]: row["size"] or 0 for row in rows if row["reachable"]}
+    masters = {row["node"] for row in rows if row["role"] == "master"}
     possible = [peer for peer in peers if peer["host"] in hosts and node in ("", peer["name"])]
     order = sorted(
-        possible, key=lambda peer: (peer["name"] not in sizes, peer["role"] == "master", -sizes.get(peer["name"], 0))
+        possible, key=lambda peer: (peer["name"] not in sizes, peer["name"] in masters, -sizes.get(peer["name"], 0))
     )
     return order[0] if order else {}
 

@@ -11,6 +11,7 @@ import yaml
 # As in the role's defaults, which hostvars do not contain.
 PORT = 50052
 MUTUAL_PORT = 50152
+PRIORITY = 1
 
 EXAMPLE = "+PUT-THE-LINE-OF-"  # in packaging/examples
 
@@ -41,6 +42,7 @@ def _peer(host, role, variables, fleet_dir):
         "address": f"{address}:{variables.get('replicad_port', PORT)}",
         "mutual_address": f"{address}:{variables.get('replicad_mutual_port', MUTUAL_PORT)}",
         "voter": _is_true(variables.get("replicad_voter", True)) and not known.get("stage"),
+        "priority": int(variables.get("replicad_priority", PRIORITY)),
         "public_key": known.get("public_key", ""),
         "former_keys": known.get("former_keys", []),
         "stage": known.get("stage", ""),
@@ -107,6 +109,8 @@ def entries(peers_list):
             entry["former_keys"] = peer["former_keys"]
         if not peer["voter"]:
             entry["voter"] = False
+        if peer["priority"] != PRIORITY:
+            entry["priority"] = peer["priority"]
         made.append(entry)
     return made
 

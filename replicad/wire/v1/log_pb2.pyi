@@ -60,14 +60,18 @@ class NodeKey(_message.Message):
     def __init__(self, key_id: _Optional[str] = ..., until: _Optional[int] = ...) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ["address", "detail", "health", "keys", "lag", "name", "no_vote", "role", "size"]
+    __slots__ = ["address", "detail", "health", "keys", "lag", "link_down", "name", "no_vote", "partial", "priority", "ready", "role", "size"]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
     HEALTH_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     LAG_FIELD_NUMBER: _ClassVar[int]
+    LINK_DOWN_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     NO_VOTE_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    READY_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     address: str
@@ -75,11 +79,15 @@ class NodeStatus(_message.Message):
     health: str
     keys: _containers.RepeatedCompositeFieldContainer[NodeKey]
     lag: int
+    link_down: bool
     name: str
     no_vote: bool
+    partial: bool
+    priority: int
+    ready: bool
     role: str
     size: int
-    def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ..., role: _Optional[str] = ..., health: _Optional[str] = ..., size: _Optional[int] = ..., lag: _Optional[int] = ..., detail: _Optional[str] = ..., keys: _Optional[_Iterable[_Union[NodeKey, _Mapping]]] = ..., no_vote: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ..., role: _Optional[str] = ..., health: _Optional[str] = ..., size: _Optional[int] = ..., lag: _Optional[int] = ..., detail: _Optional[str] = ..., keys: _Optional[_Iterable[_Union[NodeKey, _Mapping]]] = ..., no_vote: bool = ..., priority: _Optional[int] = ..., partial: bool = ..., link_down: bool = ..., ready: bool = ...) -> None: ...
 
 class OutcomeRequest(_message.Message):
     __slots__ = ["id"]
@@ -132,10 +140,12 @@ class PostFrameResult(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., runs: _Optional[_Iterable[_Union[PostRun, _Mapping]]] = ..., errors: _Optional[_Iterable[_Union[PostMessageError, _Mapping]]] = ..., error: _Optional[_Union[ErrorDetail, _Mapping]] = ..., nodes: _Optional[int] = ...) -> None: ...
 
 class PostFrameResults(_message.Message):
-    __slots__ = ["results"]
+    __slots__ = ["epoch", "results"]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
+    epoch: int
     results: _containers.RepeatedCompositeFieldContainer[PostFrameResult]
-    def __init__(self, results: _Optional[_Iterable[_Union[PostFrameResult, _Mapping]]] = ...) -> None: ...
+    def __init__(self, results: _Optional[_Iterable[_Union[PostFrameResult, _Mapping]]] = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class PostMessageError(_message.Message):
     __slots__ = ["error", "index"]
@@ -209,15 +219,19 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ["certificate_expires_ms", "cluster", "commit_quorum", "commit_size", "damage", "detail", "epoch", "key_id", "master", "master_address", "missing_keys", "node", "nodes", "quarantined", "role", "root", "rss_bytes", "scrubbed_ms", "size", "state", "uptime_ms", "version"]
+    __slots__ = ["certificate_expires_ms", "changes", "cluster", "commit_quorum", "commit_size", "damage", "detail", "epoch", "failover", "heard_ms", "key_id", "log_id", "master", "master_address", "missing_keys", "node", "nodes", "quarantined", "role", "root", "rss_bytes", "scrubbed_ms", "size", "spare", "state", "uptime_ms", "version"]
     CERTIFICATE_EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     COMMIT_QUORUM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
     DAMAGE_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
+    FAILOVER_FIELD_NUMBER: _ClassVar[int]
+    HEARD_MS_FIELD_NUMBER: _ClassVar[int]
     KEY_ID_FIELD_NUMBER: _ClassVar[int]
+    LOG_ID_FIELD_NUMBER: _ClassVar[int]
     MASTER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     MISSING_KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -229,17 +243,22 @@ class StatusResponse(_message.Message):
     RSS_BYTES_FIELD_NUMBER: _ClassVar[int]
     SCRUBBED_MS_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
+    SPARE_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     UPTIME_MS_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     certificate_expires_ms: int
+    changes: int
     cluster: str
     commit_quorum: int
     commit_size: int
     damage: str
     detail: str
     epoch: int
+    failover: str
+    heard_ms: int
     key_id: str
+    log_id: str
     master: str
     master_address: str
     missing_keys: str
@@ -251,10 +270,11 @@ class StatusResponse(_message.Message):
     rss_bytes: int
     scrubbed_ms: int
     size: int
+    spare: int
     state: str
     uptime_ms: int
     version: str
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., damage: _Optional[str] = ..., scrubbed_ms: _Optional[int] = ..., missing_keys: _Optional[str] = ..., quarantined: _Optional[int] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., damage: _Optional[str] = ..., scrubbed_ms: _Optional[int] = ..., missing_keys: _Optional[str] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ...) -> None: ...
 
 class TailRequest(_message.Message):
     __slots__ = ["from_offset", "level"]

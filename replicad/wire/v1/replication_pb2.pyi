@@ -6,12 +6,16 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Ack(_message.Message):
-    __slots__ = ["probe", "size"]
+    __slots__ = ["partial", "probe", "size", "unfit"]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
+    UNFIT_FIELD_NUMBER: _ClassVar[int]
+    partial: bool
     probe: int
     size: int
-    def __init__(self, size: _Optional[int] = ..., probe: _Optional[int] = ...) -> None: ...
+    unfit: bool
+    def __init__(self, size: _Optional[int] = ..., probe: _Optional[int] = ..., partial: bool = ..., unfit: bool = ...) -> None: ...
 
 class Append(_message.Message):
     __slots__ = ["batch", "commit_size"]
@@ -42,20 +46,24 @@ class Batch(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., first_offset: _Optional[int] = ..., count: _Optional[int] = ..., time_ms: _Optional[int] = ..., root: _Optional[bytes] = ..., signer: _Optional[str] = ..., signature: _Optional[bytes] = ..., body: _Optional[bytes] = ...) -> None: ...
 
 class BatchesRequest(_message.Message):
-    __slots__ = ["cluster", "from_offset", "until_offset"]
+    __slots__ = ["cluster", "from_offset", "log_id", "until_offset"]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    LOG_ID_FIELD_NUMBER: _ClassVar[int]
     UNTIL_OFFSET_FIELD_NUMBER: _ClassVar[int]
     cluster: str
     from_offset: int
+    log_id: int
     until_offset: int
-    def __init__(self, cluster: _Optional[str] = ..., from_offset: _Optional[int] = ..., until_offset: _Optional[int] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., from_offset: _Optional[int] = ..., until_offset: _Optional[int] = ..., log_id: _Optional[int] = ...) -> None: ...
 
 class EndRequest(_message.Message):
-    __slots__ = ["cluster"]
+    __slots__ = ["cluster", "log_id"]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
+    LOG_ID_FIELD_NUMBER: _ClassVar[int]
     cluster: str
-    def __init__(self, cluster: _Optional[str] = ...) -> None: ...
+    log_id: int
+    def __init__(self, cluster: _Optional[str] = ..., log_id: _Optional[int] = ...) -> None: ...
 
 class EndResponse(_message.Message):
     __slots__ = ["size"]
@@ -72,84 +80,122 @@ class Fetch(_message.Message):
     def __init__(self, from_offset: _Optional[int] = ..., max_bytes: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ["commit_size", "probe"]
+    __slots__ = ["commit_size", "probe", "whole"]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
+    WHOLE_FIELD_NUMBER: _ClassVar[int]
     commit_size: int
     probe: int
-    def __init__(self, commit_size: _Optional[int] = ..., probe: _Optional[int] = ...) -> None: ...
+    whole: bool
+    def __init__(self, commit_size: _Optional[int] = ..., probe: _Optional[int] = ..., whole: bool = ...) -> None: ...
 
 class MasterFrame(_message.Message):
-    __slots__ = ["append", "fetch", "heartbeat", "pre_vote", "prepare", "root_query", "timeout_now", "truncate"]
+    __slots__ = ["append", "fetch", "heartbeat", "ping", "pre_vote", "prepare", "refused", "root_query", "timeout_now", "truncate"]
     APPEND_FIELD_NUMBER: _ClassVar[int]
     FETCH_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
+    PING_FIELD_NUMBER: _ClassVar[int]
     PREPARE_FIELD_NUMBER: _ClassVar[int]
     PRE_VOTE_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_FIELD_NUMBER: _ClassVar[int]
     ROOT_QUERY_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_NOW_FIELD_NUMBER: _ClassVar[int]
     TRUNCATE_FIELD_NUMBER: _ClassVar[int]
     append: Append
     fetch: Fetch
     heartbeat: Heartbeat
+    ping: Ping
     pre_vote: PreVote
     prepare: Prepare
+    refused: Refused
     root_query: RootQuery
     timeout_now: TimeoutNow
     truncate: Truncate
-    def __init__(self, prepare: _Optional[_Union[Prepare, _Mapping]] = ..., root_query: _Optional[_Union[RootQuery, _Mapping]] = ..., truncate: _Optional[_Union[Truncate, _Mapping]] = ..., append: _Optional[_Union[Append, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., fetch: _Optional[_Union[Fetch, _Mapping]] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ...) -> None: ...
+    def __init__(self, prepare: _Optional[_Union[Prepare, _Mapping]] = ..., root_query: _Optional[_Union[RootQuery, _Mapping]] = ..., truncate: _Optional[_Union[Truncate, _Mapping]] = ..., append: _Optional[_Union[Append, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., fetch: _Optional[_Union[Fetch, _Mapping]] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., ping: _Optional[_Union[Ping, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ...) -> None: ...
+
+class Ping(_message.Message):
+    __slots__ = ["is_answer", "number"]
+    IS_ANSWER_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    is_answer: bool
+    number: int
+    def __init__(self, number: _Optional[int] = ..., is_answer: bool = ...) -> None: ...
 
 class PreVote(_message.Message):
-    __slots__ = ["cluster", "node"]
+    __slots__ = ["cluster", "log_id", "node", "size", "start_id", "uptime_ms"]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
+    LOG_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    START_ID_FIELD_NUMBER: _ClassVar[int]
+    UPTIME_MS_FIELD_NUMBER: _ClassVar[int]
     cluster: str
+    log_id: int
     node: str
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ...) -> None: ...
+    size: int
+    start_id: int
+    uptime_ms: int
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., start_id: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., log_id: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
 
 class PreVoteReply(_message.Message):
-    __slots__ = ["asks", "granted", "last_epoch", "leads", "node", "promised_epoch", "promised_to", "size"]
-    ASKS_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ["asked_ms", "gave_up", "granted", "last_epoch", "leads", "log_id", "node", "partial", "priority", "promised_epoch", "promised_to", "size", "start_id", "uptime_ms"]
+    ASKED_MS_FIELD_NUMBER: _ClassVar[int]
+    GAVE_UP_FIELD_NUMBER: _ClassVar[int]
     GRANTED_FIELD_NUMBER: _ClassVar[int]
     LAST_EPOCH_FIELD_NUMBER: _ClassVar[int]
     LEADS_FIELD_NUMBER: _ClassVar[int]
+    LOG_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
     PROMISED_EPOCH_FIELD_NUMBER: _ClassVar[int]
     PROMISED_TO_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
-    asks: bool
+    START_ID_FIELD_NUMBER: _ClassVar[int]
+    UPTIME_MS_FIELD_NUMBER: _ClassVar[int]
+    asked_ms: int
+    gave_up: bool
     granted: bool
     last_epoch: int
     leads: bool
+    log_id: int
     node: str
+    partial: bool
+    priority: int
     promised_epoch: int
     promised_to: str
     size: int
-    def __init__(self, node: _Optional[str] = ..., promised_epoch: _Optional[int] = ..., promised_to: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., leads: bool = ..., asks: bool = ..., granted: bool = ...) -> None: ...
+    start_id: int
+    uptime_ms: int
+    def __init__(self, node: _Optional[str] = ..., promised_epoch: _Optional[int] = ..., promised_to: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., leads: bool = ..., granted: bool = ..., partial: bool = ..., priority: _Optional[int] = ..., gave_up: bool = ..., log_id: _Optional[int] = ..., start_id: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., asked_ms: _Optional[int] = ...) -> None: ...
 
 class Prepare(_message.Message):
-    __slots__ = ["cluster", "epoch", "master"]
+    __slots__ = ["cluster", "epoch", "log_id", "master"]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
+    LOG_ID_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     cluster: str
     epoch: int
+    log_id: int
     master: str
-    def __init__(self, cluster: _Optional[str] = ..., master: _Optional[str] = ..., epoch: _Optional[int] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., master: _Optional[str] = ..., epoch: _Optional[int] = ..., log_id: _Optional[int] = ...) -> None: ...
 
 class Promise(_message.Message):
-    __slots__ = ["commit_size", "last_epoch", "node", "root", "size"]
+    __slots__ = ["commit_size", "last_epoch", "node", "partial", "root", "size"]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
     LAST_EPOCH_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
     ROOT_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     commit_size: int
     last_epoch: int
     node: str
+    partial: bool
     root: bytes
     size: int
-    def __init__(self, node: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., root: _Optional[bytes] = ..., commit_size: _Optional[int] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., root: _Optional[bytes] = ..., commit_size: _Optional[int] = ..., partial: bool = ...) -> None: ...
 
 class Refused(_message.Message):
     __slots__ = ["promised_epoch", "promised_to", "reason", "text"]
@@ -204,8 +250,9 @@ class Truncated(_message.Message):
     def __init__(self, size: _Optional[int] = ...) -> None: ...
 
 class WorkerFrame(_message.Message):
-    __slots__ = ["ack", "pre_vote_reply", "promise", "refused", "root", "supply", "truncated"]
+    __slots__ = ["ack", "ping", "pre_vote_reply", "promise", "refused", "root", "supply", "truncated"]
     ACK_FIELD_NUMBER: _ClassVar[int]
+    PING_FIELD_NUMBER: _ClassVar[int]
     PRE_VOTE_REPLY_FIELD_NUMBER: _ClassVar[int]
     PROMISE_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
@@ -213,10 +260,11 @@ class WorkerFrame(_message.Message):
     SUPPLY_FIELD_NUMBER: _ClassVar[int]
     TRUNCATED_FIELD_NUMBER: _ClassVar[int]
     ack: Ack
+    ping: Ping
     pre_vote_reply: PreVoteReply
     promise: Promise
     refused: Refused
     root: Root
     supply: Supply
     truncated: Truncated
-    def __init__(self, promise: _Optional[_Union[Promise, _Mapping]] = ..., root: _Optional[_Union[Root, _Mapping]] = ..., truncated: _Optional[_Union[Truncated, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., supply: _Optional[_Union[Supply, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., pre_vote_reply: _Optional[_Union[PreVoteReply, _Mapping]] = ...) -> None: ...
+    def __init__(self, promise: _Optional[_Union[Promise, _Mapping]] = ..., root: _Optional[_Union[Root, _Mapping]] = ..., truncated: _Optional[_Union[Truncated, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., supply: _Optional[_Union[Supply, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., pre_vote_reply: _Optional[_Union[PreVoteReply, _Mapping]] = ..., ping: _Optional[_Union[Ping, _Mapping]] = ...) -> None: ...

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from replicad.cli.errors import Failure
-from replicad.cli.leadership import open_master, plan_promotion, plan_switchover
-from replicad.cli.survey import Row
+from replicad.cli.leadership import plan_promotion, plan_switchover
+from replicad.cli.survey import Row, open_master
 from replicad.client import NodeStatus, Status
 from replicad.errors import ExitCode
 
@@ -24,10 +24,13 @@ def row(
     health: str = "HEALTHY",
     lag: int = 0,
     voter: bool = True,
+    partial: bool = False,
+    priority: int = 1,
     reachable: bool = True,
     seen_by_master: bool = True,
 ) -> Row:
     seen = NodeStatus(name, f"{name}:1", role, "self" if role == "master" else health, size, lag, "", voter=voter)
+    seen = seen._replace(partial=partial, priority=priority)
     own = Status(
         cluster="c",
         node=name,
@@ -88,10 +91,31 @@ def test_a_promotion_says_who_is_there_and_what_the_node_lacks() -> None:
     assert "no reachable voter has more" in plan_promotion(headless(), "n3").text
 
 
-def test_a_voter_without_any_records_is_named_for_its_disk_may_have_been_lost() -> None:
-    plan = plan_promotion(headless(n3=row("n3", state="waiting", size=0, seen_by_master=False)), "n2")
-    assert "Voters without records: n3. If a disk was replaced there, committed records can be lost" in plan.text
-    assert "Voters without records" not in plan_promotion(headless(), "n2").text
+def test_a_promotion_never_counts_a_partial_voter() -> None:
+    rows = headless(n3=row("n3", state="waiting", size=5, partial=True))
+    _, message, remedy = refusal(lambda: plan_promotion(rows, "n2"))
+    assert message.startswith("n2 needs the votes of 2 of 3 voters; can vote: n2; unreachable: n1; partial: n3.")
+    assert "--accept-data-loss" in remedy
+    rows[0] = row("n1", state="waiting")
+    assert "Partial voters, which do not count: n3." in plan_promotion(rows, "n2").text
+    assert refusal(lambda: plan_promotion(rows, "n3"))[2] == "promote one of n1, n2"
+
+
+def test_an_open_master_whose_other_voters_are_partial_can_accept_data_loss() -> None:
+    rows = fleet(n2=row("n2", partial=True), n3=row("n3", partial=True))
+    assert plan_promotion(rows, "n1", accept_data_loss=True).address == "n1:1"
+    assert plan_promotion(fleet(), "n1", accept_data_loss=True).address is None
+
+
+def test_a_master_with_a_full_disk_is_moved_by_a_switchover() -> None:
+    rows = fleet(n1=row("n1", role="master", state="read-only"))
+    assert refusal(lambda: plan_promotion(rows, "n2"))[2] == "replicad-cli switchover --to n2"
+    assert plan_switchover(rows, "n2").address == "n1:1"
+
+
+def test_a_switchover_avoids_a_worker_that_is_partial_full_or_of_priority_0() -> None:
+    for n3 in (row("n3", partial=True), row("n3", state="read-only"), row("n3", priority=0)):
+        assert plan_switchover(fleet(n3=n3), "").node == "n2"
 
 
 def test_the_master_needs_no_promotion() -> None:
@@ -108,7 +132,7 @@ def test_a_promotion_past_an_open_master_is_a_switchover() -> None:
     )
 
 
-def test_a_promotion_needs_the_election_quorum() -> None:
+def test_a_promotion_needs_a_majority() -> None:
     rows = headless(n3=row("n3", reachable=False, seen_by_master=False))
     code, message, _ = refusal(lambda: plan_promotion(rows, "n2"))
     assert code == ExitCode.TRY_AGAIN

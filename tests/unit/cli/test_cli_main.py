@@ -39,7 +39,7 @@ def commands_of(name: str, command: click.Command) -> Iterator[tuple[str, click.
 
 
 ALL = dict(commands())
-OFFLINE = ("verify", "backup", "restore", "rebuild", "quarantine", "keys", "tokens", "pki", "completion")
+OFFLINE = ("verify", "backup", "restore", "init", "rebuild", "quarantine", "keys", "tokens", "pki", "completion")
 LEAVES = [name for name, command in ALL.items() if not isinstance(command, click.Group)]
 
 

@@ -2,12 +2,13 @@
 
 import json
 from io import StringIO
+from typing import Any
 
 import pytest
 
 from replicad.cli.options import Session
 from replicad.cli.output import Output
-from replicad.cli.status import no_posts, show_rows
+from replicad.cli.status import failover_text, no_posts, show_rows
 from replicad.cli.survey import Answer, Row, certificate_note, no_answer, rows_of
 from replicad.client import NodeStatus, Status
 from replicad.errors import ExitCode, Unauthorized, Unavailable
@@ -30,6 +31,7 @@ def account(name: str, *, role: str = "worker", epoch: int = 1, size: int = 10, 
             size=size - lag if each == "n3" else size,
             lag=lag if each == "n3" else 0,
             detail="",
+            ready=role == "master",
         )
         for each in NAMES
     )
@@ -49,6 +51,8 @@ def account(name: str, *, role: str = "worker", epoch: int = 1, size: int = 10, 
         rss_bytes=60 << 20,
         nodes=nodes,
         commit_quorum=2,
+        failover="automatic",
+        spare=1 if role == "master" else None,
         detail="",
     )
 
@@ -135,6 +139,14 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
         "scrubbed_ms": None,
         "detail": "",
         "note": "",
+        "failover": "automatic",
+        "spare": None,
+        "changes": 0,
+        "heard_ms": None,
+        "log_id": None,
+        "priority": 1,
+        "partial": False,
+        "links_down": [],
     }
 
 
@@ -193,14 +205,52 @@ def test_without_a_master_the_error_names_the_one_that_is_gone_and_what_to_do() 
         ExitCode.NO_POSTS,
         "the cluster accepts no posts: the master n1 does not answer",
     )
-    assert failure.remedy == "start n1; if it is lost, promote another node: replicad-cli promote NODE"
+    assert failure.remedy == "start n1"
 
 
-def test_a_candidate_does_not_know_how_far_others_are_behind() -> None:
-    candidate = account("n1", role="master")
-    nodes = tuple(node._replace(health="self" if node.name == "n1" else "unknown") for node in candidate.nodes)
-    rows = rows_of(whole(n1=candidate._replace(state="opening", nodes=nodes)))
-    assert [row.lag for row in rows] == [0, None, None]
+def test_without_a_master_the_error_has_the_reason_of_a_worker() -> None:
+    waiting = account("n2")._replace(master="", failover="manual", detail="because")
+    failure = no_posts(rows_of(whole(n1=Unavailable("gone"), n2=waiting, n3=waiting._replace(node="n3"))))
+    assert failure.message.endswith("no node is the master; n2: because")
+    assert failure.remedy == "start n1; if the master is lost, promote another node: replicad-cli promote NODE"
+
+
+def seeing(status: Status, name: str, **changes: Any) -> Status:
+    return status._replace(
+        nodes=tuple(each._replace(**changes) if each.name == name else each for each in status.nodes)
+    )
+
+
+N1, N2, N3 = account("n1", role="master"), account("n2"), account("n3")
+WITHOUT_N3 = seeing(N1, "n3", ready=False)._replace(spare=0)
+FAILOVER: dict[str, dict[str, Answer]] = {
+    "automatic, one more node may fail": {"n2": seeing(N2, "n2", priority=0)},
+    "NONE, n3 is unreachable: posts stop if one more node fails": {"n1": WITHOUT_N3, "n3": Unavailable("gone")},
+    "NONE, n3 is partial: posts stop if one more node fails": {"n1": WITHOUT_N3, "n3": seeing(N3, "n3", partial=True)},
+    "NONE, no node can take over: n2 has priority 0; n3 has no connection to n2": {
+        "n2": seeing(N2, "n2", priority=0),
+        "n3": seeing(N3, "n2", link_down=True),
+    },
+    "NONE, no node can take over: upgrade n3": {"n3": N3._replace(failover="")},
+    "NONE, no master accepts posts": {"n1": Unavailable("gone")},
+    "manual, 2 voters: posts stop if one fails, no node can take over; add a third voter": {
+        "n1": seeing(N1, "n3", voter=False)
+    },
+    "manual: if the master fails, run replicad-cli promote NODE": {
+        each.node: each._replace(failover="manual") for each in (N1, N2, N3)
+    },
+}
+
+
+@pytest.mark.parametrize("text", FAILOVER)
+def test_the_last_line_warns_before_a_failure_stops_posts(text: str) -> None:
+    assert failover_text(rows_of(whole(**FAILOVER[text]))) == text
+
+
+def test_a_link_that_is_down_is_named_if_both_nodes_answer() -> None:
+    n2 = seeing(N2, "n3", link_down=True)
+    assert rows_of(whole(n2=n2))[1].note == "no connection to n3"
+    assert rows_of(whole(n2=n2, n3=Unavailable("gone")))[1].note == ""
 
 
 def test_quarantined_records_are_shown_with_the_command_that_lists_them() -> None:

@@ -492,12 +492,12 @@ async def test_a_node_that_answers_nothing_is_left_for_another(
     """Also where the loop's clock gives the greeting and the first frame one and the same time."""
     monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() // clock_step_s * clock_step_s)
     async with AsyncClient([a.address, b.address], token="") as client:
+        await client.status(a.address)  # connect first: otherwise b may be connected sooner
         [post] = posting(client, "x", timeout_s=SHORT_S)
         await (await a.call()).frame()
         assert isinstance(await error_of(post), OutcomeUnknown)
+        b.on_frame = lambda call, frame: call.accept(frame, first_offset=1)
         [next_post] = posting(client, "y")
-        call = await b.call()
-        call.accept(await call.frame(), first_offset=1)
         assert (await soon(next_post)).offset == 1
 
 

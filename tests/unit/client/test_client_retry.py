@@ -80,6 +80,13 @@ def test_nodes_that_name_each_other_the_master_do_not_make_us_spin() -> None:
     assert delays[2:] == [next_delay(attempt, Highest()) for attempt in range(6)]
 
 
+def test_delays_stay_short_while_a_node_expects_a_master_and_a_new_master_is_tried_at_once() -> None:
+    way = route("a", "b", "c")
+    assert max(way.failed(hurry=way.current == "b") for _ in range(30)) == 0.05
+    assert max(way.failed() for _ in range(4)) == 1.0
+    assert way.failed("c") == 0.0
+
+
 def test_success_forgets_the_failures() -> None:
     way = route("a")
     way.failed()

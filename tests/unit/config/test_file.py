@@ -348,7 +348,7 @@ def is_section(key: KeyInfo) -> bool:
 
 def is_told_of_alone(path: tuple[str | int, ...]) -> bool:
     """Whether it is a key of a list's entries that a new cluster's config does not have."""
-    return "former_keys" in path or "former_nodes" in path or path[-1] == "voter"
+    return "former_keys" in path or "former_nodes" in path or path[-1] in ("voter", "priority")
 
 
 def test_the_example_shows_every_key_with_its_default(tmp_path: Path) -> None:
@@ -388,6 +388,7 @@ def test_the_example_tells_of_every_default_in_a_comment() -> None:
             continue
         if key.required or isinstance(key.kind, Section) or str(path[-1]).startswith("reconnect"):
             continue
-        comments = re.search(rf"((?:^ *#.*\n)+) *#?{path[-1]}: ", text, re.MULTILINE)
+        indent = " +" if len(path) > 1 else ""  # failover is a key on both levels
+        comments = re.search(rf"((?:^ *#.*\n)+){indent}#?{path[-1]}: ", text, re.MULTILINE)
         assert comments, path
         assert re.search(rf"[Dd]efault: {re.escape(key.kind.show(key.default))}\.", comments[1]), path

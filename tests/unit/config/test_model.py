@@ -122,19 +122,27 @@ def test_every_key_that_is_given_reaches_its_field_in_the_fields_unit() -> None:
     assert config.reflection is True
 
 
+@pytest.mark.parametrize(
+    ("heartbeat", "suspect", "unhealthy", "failover_s"), [(0.5, 2, 10, 2), (0.05, 0.1, 0.3, 1.5), (5, 6, 7, 20)]
+)
+def test_timeouts_of_release_0_2_stay_valid(
+    heartbeat: float, suspect: float, unhealthy: float, failover_s: float
+) -> None:
+    config = parse(sample(timeouts={"heartbeat": heartbeat, "suspect": suspect, "unhealthy": unhealthy}), env={})
+    assert (config.failover, config.timeouts.failover_s) == ("automatic", failover_s)
+
+
 def test_an_empty_section_has_its_defaults() -> None:
     assert parse(sample(limits=None, timeouts={}), env={}).limits == Limits()
 
 
-@pytest.mark.parametrize(
-    ("nodes", "commit_quorum", "election_quorum"), [(1, 1, 1), (2, 2, 1), (3, 2, 2), (4, 3, 2), (5, 3, 3)]
-)
-def test_quorums_follow_from_the_number_of_nodes(nodes: int, commit_quorum: int, election_quorum: int) -> None:
+@pytest.mark.parametrize(("nodes", "commit_quorum"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)])
+def test_quorums_follow_from_the_number_of_nodes(nodes: int, commit_quorum: int) -> None:
     entries = [
         {"name": f"node-{n}", "address": f"[::1]:{n}", "public_key": vkey(f"node-{n}")} for n in range(1, nodes + 1)
     ]
     config = parse(sample(nodes=entries), env={})
-    assert (config.voters, config.commit_quorum, config.election_quorum) == (nodes, commit_quorum, election_quorum)
+    assert (config.voters, config.commit_quorum) == (nodes, commit_quorum)
 
 
 #: what is wrong: (mapping, the fault's beginning, words of the remedy)
@@ -285,13 +293,13 @@ FAULTS: dict[str, tuple[object, str, str]] = {
         "lower it, or raise timeouts.suspect",
     ),
     "elections for a late heartbeat": (
-        sample(failover="automatic", timeouts={"election": "900ms"}),
-        "timeouts.election: 900ms is less than 4 times timeouts.heartbeat (250ms)",
+        sample(timeouts={"failover": "900ms"}),
+        "timeouts.failover: 900ms is less than 4 times timeouts.heartbeat (250ms)",
         "raise it, or lower timeouts.heartbeat",
     ),
     "late elections": (
-        sample(failover="automatic", timeouts={"election": "10s"}),
-        "timeouts.election: 10s is not below timeouts.unhealthy (10s)",
+        sample(timeouts={"failover": "11s"}),
+        "timeouts.failover: 11s is above timeouts.unhealthy (10s)",
         "lower it, or raise timeouts.unhealthy",
     ),
     "suspect above unhealthy": (
@@ -406,17 +414,13 @@ def test_a_node_that_has_left_is_no_node_and_its_keys_are_its_own_and_have_an_en
     ]
 
 
-@pytest.mark.parametrize(
-    ("without_vote", "voters", "commit_quorum", "election_quorum"), [([], 3, 2, 2), ([2], 2, 2, 1), ([1, 2], 1, 1, 1)]
-)
-def test_quorums_are_of_the_nodes_that_have_a_vote(
-    without_vote: list[int], voters: int, commit_quorum: int, election_quorum: int
-) -> None:
+@pytest.mark.parametrize(("without_vote", "voters", "commit_quorum"), [([], 3, 2), ([2], 2, 2), ([1, 2], 1, 1)])
+def test_quorums_are_of_the_nodes_that_have_a_vote(without_vote: list[int], voters: int, commit_quorum: int) -> None:
     mapping = sample()
     for index in without_vote:
         mapping["nodes"][index]["voter"] = False
     config = parse(mapping, env={})
-    assert (config.voters, config.commit_quorum, config.election_quorum) == (voters, commit_quorum, election_quorum)
+    assert (config.voters, config.commit_quorum) == (voters, commit_quorum)
 
 
 def test_a_master_has_a_vote_and_one_node_at_least() -> None:

@@ -1,4 +1,4 @@
-"""Opening an epoch: promise, election quorum, missing records, first record. The test plays workers and disk."""
+"""Opening an epoch: promises, missing records, first record. The test plays workers and disk."""
 
 from __future__ import annotations
 
@@ -79,11 +79,11 @@ def test_every_start_takes_a_higher_epoch_than_was_ever_promised() -> None:
     assert MasterScript(store=stored(log, promised=(9, "n3"))).start() == ["disk: promise 10 to n1"]
 
 
-# --- the election quorum ----------------------------------------------------------------------------------------
+# --- the majority -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("voters", "promises_needed"), [(3, 1), (4, 1), (5, 2)])
-def test_the_epoch_begins_when_the_election_quorum_has_promised(voters: int, promises_needed: int) -> None:
+@pytest.mark.parametrize(("voters", "promises_needed"), [(3, 1), (4, 2), (5, 2)])
+def test_the_epoch_begins_when_a_majority_has_promised(voters: int, promises_needed: int) -> None:
     script = MasterScript(voters=voters)
     script.start()
     script.disk()
@@ -93,6 +93,9 @@ def test_the_epoch_begins_when_the_election_quorum_has_promised(voters: int, pro
     for worker in workers[: promises_needed - 1]:
         assert script.says(worker, promise(worker)) == []
     lines = script.says(workers[promises_needed - 1], promise(workers[promises_needed - 1]))
+    if promises_needed > 1:
+        assert lines == ["n2 < heartbeat commit=0 probe=1", "n3 < heartbeat commit=0 probe=1"]
+        lines = script.confirm_promises()
     assert lines[0] == "disk: store 0..1 e1 commit=0"
 
 
@@ -105,6 +108,7 @@ def test_the_master_opens_when_its_first_record_is_on_the_commit_quorum(voters: 
     for worker in workers:
         script.up(worker)
         script.says(worker, promise(worker))
+    script.confirm_promises()
     script.settle()
     for worker in workers[: acks_needed - 1]:
         assert script.acks(worker, 1) == []
@@ -153,7 +157,8 @@ def test_a_worker_that_is_gone_before_the_quorum_is_complete_does_not_count() ->
     script.down("n2")
     assert script.says("n3", promise("n3")) == []
     assert script.up("n2") == ["n2 < prepare e1 from n1"]
-    assert script.says("n2", promise("n2"))[0] == "disk: store 0..1 e1 commit=0"
+    script.says("n2", promise("n2"))
+    assert script.confirm_promises()[0] == "disk: store 0..1 e1 commit=0"
 
 
 def test_a_stream_that_replaces_another_needs_a_promise_of_its_own() -> None:
@@ -165,7 +170,25 @@ def test_a_stream_that_replaces_another_needs_a_promise_of_its_own() -> None:
     assert script.up("n2") == ["n2 < prepare e1 from n1"]  # with no word that the old one is down
     script.up("n3")
     assert script.says("n3", promise("n3")) == []
-    assert script.says("n2", promise("n2"))[0] == "disk: store 0..1 e1 commit=0"
+    script.says("n2", promise("n2"))
+    assert script.confirm_promises()[0] == "disk: store 0..1 e1 commit=0"
+
+
+def test_a_promise_does_not_count_unless_its_node_answers_a_probe_after_the_last_promise() -> None:
+    """n2 may have lost its disk, and with it its promise, before n3 promised."""
+    script = MasterScript(voters=5)
+    script.start()
+    script.disk()
+    for worker in ("n2", "n3"):
+        script.up(worker)
+        script.says(worker, promise(worker))
+    assert script.acks("n2", 0, probe=0) + script.acks("n3", 0, probe=1) == []
+    script.up("n2")
+    assert script.says("n2", replace(promise("n2"), partial=True)) + script.acks("n2", 0, probe=1) == []
+    script.up("n4")
+    script.says("n4", promise("n4"))
+    assert script.acks("n4", 0, probe=2) + script.acks("n2", 0, probe=2) == []
+    assert script.acks("n3", 0, probe=2)[0] == "disk: store 0..1 e1 commit=0"
 
 
 def test_another_node_at_a_workers_address_is_sent_away() -> None:
@@ -181,45 +204,13 @@ def test_another_node_at_a_workers_address_is_sent_away() -> None:
 # --- a higher promise -------------------------------------------------------------------------------------------
 
 
-def test_a_voter_that_has_promised_a_higher_epoch_makes_the_master_take_one_higher_still() -> None:
+@pytest.mark.parametrize(("epoch", "to", "follows"), [(7, "n3", "7 to n3"), (7, "", "7 to n1"), (1, "n3", "1 to n1")])
+def test_an_opening_master_gives_way_to_an_equal_or_higher_promise(epoch: int, to: str, follows: str) -> None:
     script = MasterScript()
     script.start()
     script.disk()
     script.up("n2")
-    assert script.says("n2", Refused("epoch", "epoch 7 is promised to n3", 7)) == [
-        "hang up n2: changing to epoch 8",
-        "disk: promise 8 to n1",
-    ]
-    script.down("n2")
-    assert script.disk() == []
-    assert script.up("n2") == ["n2 < prepare e8 from n1"]
-    assert script.says("n2", promise("n2"))[0] == "disk: store 0..1 e8 commit=0"
-    script.settle()
-    assert script.acks("n2", 1) == ["state open"]
-    assert last_leaf(script.store) == ("replicad:epoch:8", "node:n1")
-    assert script.store.load().promised_epoch == 8
-
-
-def test_promises_of_a_lower_epoch_do_not_count_for_a_higher_one() -> None:
-    """A Promise does not name its epoch. So each epoch has new streams, and a late Promise cannot count for it."""
-    script = MasterScript(voters=5)
-    script.start()
-    script.disk()
-    for worker in ("n2", "n3", "n4"):
-        script.up(worker)
-    script.says("n2", promise("n2"))
-    assert script.says("n3", Refused("epoch", "promised", 5)) == [
-        "hang up n2: changing to epoch 6",
-        "hang up n3: changing to epoch 6",
-        "hang up n4: changing to epoch 6",
-        "disk: promise 6 to n1",
-    ]
-    script.disk()
-    assert script.says("n4", promise("n4")) == []  # its answer to epoch 1, late
-    assert script.up("n2") == ["n2 < prepare e6 from n1"]
-    assert script.up("n4") == ["n4 < prepare e6 from n1"]
-    assert script.says("n4", promise("n4")) == []
-    assert script.says("n2", promise("n2"))[0] == "disk: store 0..1 e6 commit=0"
+    assert script.says("n2", Refused("epoch", "promised", epoch, to))[-1] == f"become worker, {follows}"
 
 
 def test_a_refusal_with_no_higher_promise_ends_the_stream_alone() -> None:
@@ -237,12 +228,8 @@ def test_a_refusal_with_no_higher_promise_ends_the_stream_alone() -> None:
 
 def test_a_master_that_lacks_a_tail_fetches_it_before_its_epoch_begins() -> None:
     own, ahead = histories(common=2, theirs=3)
-    script = MasterScript(store=stored(own))
-    assert script.start() == ["disk: promise 2 to n1"]
-    script.disk()
-    script.up("n2")
-    # n2 has records of epoch 2, written by n3: this master's own epoch 2 is refused, and epoch 3 it is
-    script.says("n2", Refused("epoch", "promised to n3", 2))
+    script = MasterScript(store=stored(own), above_epoch=2)
+    assert script.start() == ["disk: promise 3 to n1"]
     script.disk()
     script.up("n2")
     assert script.says("n2", promise("n2", ahead)) == ["n2 < root? 2"]
@@ -488,7 +475,7 @@ def test_a_disk_that_is_full_when_the_epoch_begins_is_tried_again() -> None:
     script.full = True
     assert script.says("n2", promise("n2")) == ["disk: store 0..1 e1 commit=0", "n2 < append 0..1 e1 commit=0"]
     assert script.disk() == []
-    assert script.machine.detail == "epoch 1 waits for free space on this node's disk: disk says full"
+    assert script.machine.detail == "waiting for free space on this node's disk: disk says full"
     assert script.events_noted[-1] == "no_room"
     assert script.acks("n2", 1) == []
     assert script.tick(0.5) == ["n2 < heartbeat commit=0 probe=0"]
@@ -510,7 +497,7 @@ def test_a_worker_that_connects_after_the_epoch_has_begun_replicates_like_any_ot
 
 
 def test_a_worker_with_more_records_that_connects_after_the_epoch_has_begun_is_truncated() -> None:
-    """It was not needed for the election quorum, so its additional records were never committed."""
+    """It was not needed for the majority, so its additional records were never committed."""
     own, ahead = histories(common=2, theirs=2)
     script = MasterScript(store=stored(own, promised=(2, "n3")))
     script.start()

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from replicad.core.effects import Promote, State
 from replicad.core.messages import RootAnswer, Supply
 from replicad.log.voters import MAX_PRIOR, EpochLists, VoterList, parse_lists
-from replicad.wire.records import decode_records
 from tests.support.builders import LogBuilder, messages
 from tests.support.memory_store import MemoryStore
 from tests.support.script import MasterScript, adjusted, promise, promise_up_to, stored
@@ -24,11 +23,15 @@ def log_of(voters: VoterList = OLD, *, prior: tuple[VoterList, ...] = (), epoch:
 
 
 def opening(
-    store: MemoryStore, *, nodes: Sequence[str], without_vote: Sequence[str] = (), node: str = "n1"
+    store: MemoryStore, *, nodes: Sequence[str], without_vote: Sequence[str] = (), accept_data_loss: bool = False
 ) -> MasterScript:
     """A master with this config, whose promise is on disk and whose workers are all connected."""
-    workers = tuple(name for name in nodes if name != node)
-    script = MasterScript(node=node, store=store, adjust=adjusted(workers=workers, non_voters=frozenset(without_vote)))
+    workers = tuple(name for name in nodes if name != "n1")
+    script = MasterScript(
+        store=store,
+        accept_data_loss=accept_data_loss,
+        adjust=adjusted(workers=workers, non_voters=frozenset(without_vote)),
+    )
     script.start()
     script.disk()
     for worker in workers:
@@ -38,7 +41,8 @@ def opening(
 
 def all_promise(script: MasterScript, *names: str) -> list[str]:
     """These workers promise the epoch. They have the master's whole log."""
-    return [line for name in names for line in script.says(name, promise_up_to(script, name))]
+    lines = [line for name in names for line in script.says(name, promise_up_to(script, name))]
+    return lines + script.confirm_promises()
 
 
 def began(script: MasterScript) -> EpochLists | None:
@@ -50,7 +54,7 @@ def began(script: MasterScript) -> EpochLists | None:
 
 
 def test_the_first_record_of_an_epoch_names_its_voters() -> None:
-    script = opening(MemoryStore(decode_records), nodes=("n1", "n2", "n3", "n4"), without_vote=["n3"])
+    script = opening(stored(), nodes=("n1", "n2", "n3", "n4"), without_vote=["n3"])
     script.says("n2", promise("n2"))
     assert began(script) == EpochLists(("n1", "n2", "n4"))
 
@@ -71,9 +75,9 @@ def test_a_jump_to_other_nodes_does_not_open_and_says_why_once() -> None:
     (note,) = script.notes
     assert (note.level, note.event, note.text) == ("error", "voters", script.machine.detail)
     assert script.machine.detail == (
-        "the voters n1, n2, n3 may still be in force, and 2 of them must promise epoch 2: 1 so far;"
+        "the voters n1, n2, n3 may still be in force, and 2 must promise the new epoch;"
         " not under nodes in this config: n2, n3; add 1 of them to nodes again, with voter: false, and"
-        " restart; remove them when this master is open"
+        " restart; remove them when a master is open"
     )
     assert script.machine.state is State.OPENING
     assert script.store.load().size == 2, "nothing is begun"
@@ -87,7 +91,7 @@ def test_with_a_former_voter_among_the_nodes_the_same_list_opens() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=(*NEW, "n2"), without_vote=["n2"])
     all_promise(script, "n4")
     assert script.machine.detail.startswith("the voters n1, n2, n3 may still be in force")
-    assert script.machine.detail.endswith("1 so far; not yet: n2; not under nodes in this config: n3")
+    assert script.machine.detail.endswith("waiting for n2; not under nodes in this config: n3")
     assert script.events_noted == [], "it has only to answer"
     all_promise(script, "n2")
     assert began(script) == EpochLists(NEW, (OLD,))
@@ -120,7 +124,7 @@ def test_once_open_the_configured_voters_alone_count() -> None:
 
 
 def test_a_node_without_a_vote_is_fed_and_counts_in_nothing() -> None:
-    script = opening(MemoryStore(decode_records), nodes=("n1", "n2", "n3"), without_vote=["n3"])
+    script = opening(stored(), nodes=("n1", "n2", "n3"), without_vote=["n3"])
     for worker in ("n2", "n3"):
         script.says(worker, promise(worker))
     script.settle()
@@ -233,10 +237,12 @@ def test_an_operator_waives_the_voters_that_are_gone_and_the_log_says_so() -> No
     assert script.machine.detail.startswith("the voters n1, n2, n3 may still be in force")
     assert script.feed(Promote(accept_data_loss=False)) == []
     assert script.machine.state is State.OPENING
-    script.feed(Promote(accept_data_loss=True))
+    assert script.feed(Promote(accept_data_loss=True))[-1] == "become master above e2, accept_data_loss"
+    script = opening(script.store, nodes=("n1", "n4"), accept_data_loss=True)
+    all_promise(script, "n4")
     assert began(script) == EpochLists(("n1", "n4"), (), (OLD,))
-    blocked, waived, follows = script.notes
-    assert [blocked.event, waived.event, follows.event] == ["voters", "data_loss_accepted", "follows"]
+    waived, follows = script.notes
+    assert [waived.event, follows.event] == ["data_loss_accepted", "follows"]
     assert waived.level == "error"
     assert waived.text == (
         "data loss accepted: this epoch begins without a quorum of the voters n1, n2, n3: they may have other records"
@@ -252,11 +258,10 @@ def test_with_accept_data_loss_all_configured_voters_must_promise() -> None:
     mine = log_of()
     theirs = mine.fork()
     theirs.add()
-    script = opening(stored(mine, commit_size=1), nodes=("n1", "n4", "n5"))
-    script.feed(Promote(accept_data_loss=True))
+    script = opening(stored(mine, commit_size=1), nodes=("n1", "n4", "n5"), accept_data_loss=True)
     all_promise(script, "n4")
-    assert script.store.load().size == 2, "R of 3 are not enough"
-    assert script.machine.detail == "waiting for all 3 voters in this node's config, because of --accept-data-loss"
+    assert script.store.load().size == 2, "2 of 3 are not enough"
+    assert script.machine.detail == "--accept-data-loss needs all voters in the config; waiting for n5"
     script.says("n5", promise("n5", theirs))
     script.settle()
     script.says("n5", RootAnswer(2, mine.tree.root()))
@@ -267,16 +272,14 @@ def test_with_accept_data_loss_all_configured_voters_must_promise() -> None:
 
 
 def test_forced_where_all_quorums_are_there_nothing_is_waived() -> None:
-    script = opening(stored(log_of(), commit_size=2), nodes=("n1", "n2"))
-    script.feed(Promote(accept_data_loss=True))
+    script = opening(stored(log_of(), commit_size=2), nodes=("n1", "n2"), accept_data_loss=True)
     all_promise(script, "n2")
     assert began(script) == EpochLists(("n1", "n2"), (OLD,))
     assert script.events_noted == ["follows"]
 
 
 def test_with_accept_data_loss_a_dead_voter_is_not_needed_once_the_old_list_has_its_quorum() -> None:
-    script = opening(stored(log_of(), commit_size=2), nodes=("n1", "n2", "n5"))
-    script.feed(Promote(accept_data_loss=True))
+    script = opening(stored(log_of(), commit_size=2), nodes=("n1", "n2", "n5"), accept_data_loss=True)
     all_promise(script, "n2")
     assert began(script) == EpochLists(("n1", "n2", "n5"), (OLD,)), "n5 is dead, and nothing is to be waived"
 
@@ -289,8 +292,5 @@ def test_what_was_waived_is_not_asked_for_at_the_next_start() -> None:
     assert began(script) == EpochLists(("n1", "n4"))
 
 
-def test_once_it_has_begun_nothing_can_be_waived() -> None:
-    script = opening(stored(log_of(), commit_size=2), nodes=("n1", "n2"))
-    all_promise(script, "n2")
-    assert script.feed(Promote(accept_data_loss=True)) == []
-    assert began(script) == EpochLists(("n1", "n2"), (OLD,))
+def test_a_master_that_can_commit_waives_nothing() -> None:
+    assert MasterScript().opened().feed(Promote(accept_data_loss=True)) == []

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from replicad.core.effects import Effect, ReadBatches
+from replicad.core.messages import Ack
 from replicad.core.ownlog import OwnLog
 from replicad.core.progress import Health, Phase, Progress
 from replicad.errors import InvariantError
@@ -59,7 +60,7 @@ def test_a_worker_is_down_and_unhealthy_until_a_stream_is_up() -> None:
     assert (progress.phase, progress.health) == (Phase.DOWN, Health.UNHEALTHY)
     progress.up(5.0)
     assert (progress.phase, progress.health) == (Phase.PREPARING, Health.HEALTHY)
-    assert (progress.last_heard, progress.last_sent) == (5.0, 5.0)
+    assert (progress.connected_at, progress.last_sent, progress.last_heard) == (5.0, 5.0, 0.0)
 
 
 def test_every_stream_is_a_session_of_its_own() -> None:
@@ -170,7 +171,7 @@ def test_why_a_worker_cannot_follow_is_told_until_it_follows_or_is_gone() -> Non
     progress.promise = promise("n2", builder)
     progress.begin_search(log)
     progress.truncated(2, log)
-    progress.acknowledged(2, 0)
+    progress.acknowledged(Ack(2, 0))
     assert progress.fault == ""
 
     progress.fault = why
@@ -184,9 +185,9 @@ def test_a_worker_that_takes_batches_has_no_fault_however_far_it_is_behind() -> 
     progress = with_promise()
     progress.fault = "does not verify"
     progress.truncated(0, log)
-    progress.acknowledged(0, 0)
+    progress.acknowledged(Ack(0, 0))
     assert progress.fault, "it has not taken any yet"
-    progress.acknowledged(1, 0)
+    progress.acknowledged(Ack(1, 0))
     assert (progress.fault, progress.next_offset) == ("", 3)
 
 
@@ -219,7 +220,7 @@ def test_nothing_more_is_sent_when_the_window_is_full_until_an_answer_makes_room
         log.appended(append, builder.tree.copy())
     assert lines(progress.feed(log)) == ["n2 < append 1..2 e1 commit=0"]
     assert lines(progress.feed(log)) == []
-    assert progress.acknowledged(2, 0)
+    progress.acknowledged(Ack(2, 0))
     assert progress.in_flight_bytes == 0
     assert lines(progress.feed(log)) == ["n2 < append 2..3 e1 commit=0"]
 
@@ -240,7 +241,7 @@ def test_answers_are_cumulative() -> None:
     for _ in range(3):
         log.appended(builder.add(2), builder.tree.copy())
     progress.feed(log)
-    assert progress.acknowledged(5, 0)
+    progress.acknowledged(Ack(5, 0))
     assert [end for end, _ in progress.window] == [7]
     assert progress.acked_size == 5
 
@@ -251,14 +252,14 @@ def test_an_answer_that_is_old_or_beyond_what_was_sent_is_ignored(size: int) -> 
     progress = replicating(log, builder)
     log.appended(builder.add(2), builder.tree.copy())
     progress.feed(log)
-    assert not progress.acknowledged(size, 0)
+    progress.acknowledged(Ack(size, 0))
     assert progress.acked_size == 1
 
 
 def test_an_answer_before_the_logs_are_known_to_agree_does_not_count() -> None:
     log, builder = log_of(1, 2)
     progress = with_promise(builder)
-    assert not progress.acknowledged(3, 0)
+    progress.acknowledged(Ack(3, 0))
     assert progress.acked_size == 0
     del log
 
@@ -266,8 +267,8 @@ def test_an_answer_before_the_logs_are_known_to_agree_does_not_count() -> None:
 def test_the_latest_probe_answered_is_kept_and_never_falls() -> None:
     log, builder = log_of(1)
     progress = replicating(log, builder)
-    progress.acknowledged(1, 5)
-    progress.acknowledged(1, 3)
+    progress.acknowledged(Ack(1, 5))
+    progress.acknowledged(Ack(1, 3))
     assert progress.probe_acked == 5
 
 
@@ -325,7 +326,7 @@ def test_the_disk_is_not_asked_while_the_window_is_full() -> None:
     progress, log, builder = behind(window_bytes=1)
     progress.feed(log)
     assert lines(progress.batches_read([builder.appends[1].batch], log)) == ["n2 < append 1..3 e1 commit=0"]
-    progress.acknowledged(3, 0)
+    progress.acknowledged(Ack(3, 0))
     assert lines(progress.feed(log)) == ["disk: read 3..9 for n2"]
 
 
@@ -361,7 +362,9 @@ def test_a_batch_and_a_heartbeat_carry_the_commit_size_and_that_is_remembered() 
     log.appended(builder.add(1), builder.tree.copy())
     assert lines(progress.feed(log)) == ["n2 < append 2..3 e1 commit=2"]
     assert progress.commit_sent == 2
-    assert lines([progress.heartbeat(commit_size=3, probe=4, now=50.0)]) == ["n2 < heartbeat commit=3 probe=4"]
+    log.stored(3)
+    log.commit(3)
+    assert lines([progress.heartbeat(log, probe=4, now=50.0)]) == ["n2 < heartbeat commit=3 probe=4"]
     assert (progress.commit_sent, progress.last_sent) == (3, 50.0)
 
 

@@ -124,23 +124,26 @@ def test_the_deadline_ends_the_switchover() -> None:
     ]
 
 
-def test_a_disk_that_is_full_ends_it_and_no_post_is_taken_until_there_is_room() -> None:
+def test_a_switchover_continues_on_a_full_disk_and_leaves_the_master_read_only_if_it_fails() -> None:
     script = with_work()
     script.full = True
     script.switchover(7, "n2")
-    assert script.disk() == ["switchover #7 failed: disk says full; n1 is still the master", "state read-only"]
+    assert script.disk() == []
+    assert script.acks("n2", 2) == ["n2 < timeout now in e1"]
+    assert "state read-only" in script.says("n2", Refused("unfit", "it is stopping", 1, "n1"))
     assert script.post("b") == ["answer #2: all STORAGE_FULL applied=no"]
     script.full = False
     assert "disk: store 1..2 e1 commit=1" in script.tick(1.0)
     assert script.disk() == ["state open"]
-    assert script.post("b")[0] == "disk: store 2..3 e1 commit=1"
+    assert script.post("b")[0] == "disk: store 2..3 e1 commit=2"
 
 
 def test_another_command_that_makes_the_target_the_master_is_reported() -> None:
     script = with_work()
     script.switchover(7, "n2")
     lines = script.is_called("n2#1", Prepare(CLUSTER, "n2", 2))  # promoted, before it had all
-    assert "switchover #7 failed: n2 has become the master meanwhile, by another command" in lines
+    why = "epoch 2, above this master's epoch 1, is promised to n2"
+    assert f"switchover #7 failed: the switchover was interrupted: {why}" in lines
     assert "answer #1: all OUTCOME_UNKNOWN applied=unknown" in lines
 
 
@@ -192,42 +195,6 @@ def test_a_master_refuses_one_of_its_own_epoch_or_a_lower_one_and_goes_on() -> N
         lines = script.is_called("n2#1", Prepare(CLUSTER, "n2", epoch))
         assert lines == ["n2#1 < refused epoch, promised 1", "hang up n2#1: epoch"]
     assert script.machine.state is State.OPEN
-
-
-def test_a_voter_that_is_bound_to_another_in_this_very_epoch_makes_the_master_open_a_higher_one() -> None:
-    """That voter promised this epoch to a candidate that failed, so it can never accept this master in it."""
-    script = opened()
-    script.post("a", w=3)
-    lines = script.says("n3", Refused("epoch", "epoch 1 is promised to n3 already", 1, "n3"))
-    assert lines == [
-        "answer #1: all OUTCOME_UNKNOWN applied=unknown",
-        "state opening",
-        "hang up n2: opening",
-        "hang up n3: opening",
-        "become candidate, resume",
-    ]
-
-
-def test_an_opening_master_gives_way_unless_it_was_promoted_and_then_retries_a_few_times() -> None:
-    refused = Refused("epoch", "epoch 2 is promised to n3", 2, "n3")
-    script = MasterScript(retries_epoch=False)
-    script.start()
-    script.disk()
-    script.up("n2")
-    assert script.says("n2", refused)[-1] == "become worker, 2 to n3"
-
-    script = MasterScript(retries_epoch=True)
-    script.start()
-    epoch = 1
-    for _ in range(3):
-        script.settle()
-        script.up("n2")
-        lines = script.says("n2", Refused("epoch", "promised", epoch + 1, "n3"))
-        epoch += 2
-        assert lines[-1] == f"disk: promise {epoch} to n1"
-    script.settle()
-    script.up("n2")
-    assert script.says("n2", Refused("epoch", "promised", epoch + 1, "n3"))[-1] == f"become worker, {epoch + 1} to n3"
 
 
 def test_frames_of_a_stream_that_nobody_opened_are_not_heeded() -> None:

@@ -34,7 +34,7 @@ def test_a_worker_waits_for_a_master_to_connect() -> None:
     assert script.start() == []
     assert script.up("n1#1") == []
     assert script.machine.state is State.WAITING
-    assert script.machine.wake_at() == float("inf")
+    assert script.machine.wake_at() == script.now + 0.25, "to ask the other nodes"
 
 
 def test_the_promise_is_on_disk_before_it_is_sent() -> None:
@@ -71,9 +71,8 @@ def test_after_a_restart_the_promise_still_holds() -> None:
 
 def test_new_timeouts_hold_at_once() -> None:
     script = following()
-    heard = script.machine.wake_at() - script.machine.settings.unhealthy_s
-    script.feed(Reconfigured(replace(script.machine.settings, unhealthy_s=1.5), keyring()))
-    assert script.machine.wake_at() == heard + 1.5
+    script.feed(Reconfigured(replace(script.machine.settings, unhealthy_s=0.75), keyring()))
+    assert script.machine.wake_at() == script.now + 0.75
 
 
 # --- masters that are refused -----------------------------------------------------------------------------------
@@ -95,7 +94,7 @@ def test_a_master_of_another_cluster_is_refused() -> None:
 @pytest.mark.parametrize("stranger", ["n9", "n2", ""])
 def test_a_master_that_is_no_other_node_of_the_config_is_refused(stranger: str) -> None:
     script = WorkerScript()
-    assert script.prepare("x#1", 1, master=stranger) == ["x#1 < refused master, promised 0", "hang up x#1: master"]
+    assert script.prepare("x#1", 1, master=stranger) == ["x#1 < refused unknown, promised 0", "hang up x#1: unknown"]
 
 
 def test_a_master_of_a_lower_epoch_is_refused_and_told_the_promised_one() -> None:
@@ -190,8 +189,8 @@ def test_a_lost_stream_makes_the_worker_wait() -> None:
 
 def test_a_master_that_falls_silent_is_hung_up_on() -> None:
     script = following(master_log())
-    assert script.machine.wake_at() == script.now + 10.0
     assert script.tick(9.9) == []
+    assert script.machine.wake_at() == script.machine.last_heard + 10.0
     script.says("n1#1", Heartbeat(0, 0))
     assert script.tick(9.9) == []
     assert script.tick(0.2) == ["hang up n1#1: silent for 10.1 s", "state waiting"]
@@ -394,7 +393,9 @@ def test_a_worker_reports_a_promise_to_itself_as_one_to_nobody() -> None:
     script = WorkerScript(store=stored(master_log(2), promised=(6, "n2")))
     script.start()
     script.up("n1#1")
-    assert script.says("n1#1", PreVote(CLUSTER, "n1")) == ["n1#1 < pre-vote reply of n2: 6 to nobody, e1 size=3"]
+    assert script.says("n1#1", PreVote(CLUSTER, "n1")) == [
+        "n1#1 < pre-vote reply of n2: 6 to nobody, e1 size=3, granted"
+    ]
     assert script.prepare("n1#1", 6)[0] == "n1#1 < refused epoch, promised 6"
     assert isinstance(script.outbox[-2], Send)
     assert script.outbox[-2].frame == Refused("epoch", "epoch 6 is already promised to n2", 6, "")

@@ -85,7 +85,7 @@ def test_the_first_run_makes_as_many_nodes_as_asked_from_the_base_port_on(
     process = dev("--nodes", "1", "--base-port", str(base_port))
 
     output = read_until(process.stdout, "Ctrl-C stops all nodes.")
-    assert f"node-1  master  127.0.0.1:{base_port}" in output
+    assert f"node-1  127.0.0.1:{base_port}" in output
     assert f"REPLICAD_ADDRESS=127.0.0.1:{base_port}\n" in (tmp_path / "env").read_text()
 
 

@@ -7,7 +7,8 @@ from itertools import combinations
 
 import pytest
 
-from replicad.core.voters_text import Need, shortfall, too_many, waiting
+from replicad.core.settings import CoreSettings
+from replicad.core.voters_text import Need, shortfall, too_many
 from replicad.log.voters import (
     MAX_PAYLOAD_BYTES,
     MAX_PRIOR,
@@ -15,7 +16,6 @@ from replicad.log.voters import (
     EpochLists,
     VoterList,
     commit_quorum,
-    election_quorum,
     lists_in_force,
     parse_lists,
 )
@@ -24,8 +24,7 @@ OLD, NEW, OLDER = ("n1", "n2", "n3"), ("n1", "n4", "n5"), ("n6",)
 
 
 @pytest.mark.parametrize("voters", range(1, MAX_VOTERS + 1))
-def test_any_election_quorum_shares_a_voter_with_any_commit_quorum(voters: int) -> None:
-    assert commit_quorum(voters) + election_quorum(voters) == voters + 1
+def test_any_two_quorums_share_a_voter(voters: int) -> None:
     assert 2 * commit_quorum(voters) > voters
 
 
@@ -125,49 +124,42 @@ def test_what_was_waived_does_not_stand_any_more() -> None:
 # --- status texts -----------------------------------------------------------------------------------------------
 
 
-def told(
-    lacking: list[VoterList], *, have: str = "n1", nodes: str = "n1 n4 n5", store: bool = False
-) -> tuple[str, str]:
-    need: Need = "store" if store else "promise"
-    return shortfall(lacking, need, have=have.split(), nodes=nodes.split(), configured=NEW, epoch=7)
+def told(lists: list[VoterList], need: Need = "promise", *, partial: VoterList = (), others: VoterList = ()) -> str:
+    """Return the text of n1, whose config has the voters NEW, and ``others`` without a vote."""
+    settings = CoreSettings(cluster="c", node="n1", workers=(*NEW[1:], *others), non_voters=frozenset(others))
+    return shortfall(settings, lists, need, have=["n1"], partial=partial)
 
 
 def test_the_configured_list_is_waited_for_in_few_words() -> None:
-    assert waiting(NEW) == "waiting for 2 of 3 nodes"
-    assert told([NEW]) == ("waiting for 2 of 3 nodes", "")
-    assert told([NEW], store=True) == ("epoch 7 waits for its first record to be on 2 nodes", "")
+    assert told([NEW]) == "2 of 3 voters must promise the new epoch; waiting for n4, n5"
+    assert told([NEW], "store") == "2 of 3 voters must store the epoch's first record; waiting for n4, n5"
+    assert told([("n1",)]) == ""
 
 
 def test_of_a_list_from_before_it_is_told_who_is_missing_and_what_to_do() -> None:
-    text = (
-        "the voters n1, n2, n3 may still be in force, and 2 of them must promise epoch 7: 1 so far;"
-        " not under nodes in this config: n2, n3; add 1 of them to nodes again, with voter: false, and"
-        " restart; remove them when this master is open"
+    assert told([OLD]) == (
+        "the voters n1, n2, n3 may still be in force, and 2 must promise the new epoch; not under nodes in this config:"
+        " n2, n3; add 1 of them to nodes again, with voter: false, and restart; remove them when a master is open"
     )
-    assert told([OLD]) == (text, text)
-    assert told([NEW, OLD]) == ("waiting for 2 of 3 nodes", ""), "who is ahead may yet tell that it is gone"
-    assert told([NEW, OLD], store=True)[0].startswith("epoch 7 waits for its first record to be on 2 nodes; the voters")
-    both, _ = told([OLD], have="")
-    assert "0 so far; not yet: n1; not under nodes in this config: n2, n3; add 1 of them to nodes" in both
-    alone, _ = told([OLDER], have="")
-    assert alone.endswith("add n6 to nodes again, with voter: false, and restart; remove them when this master is open")
+    assert told([NEW, OLD]) == told([NEW]), "a longer log may show that the old list was replaced"
+    assert told([NEW, OLD], partial=("n4", "n5")) == told([OLD])
+    assert "add n6 to nodes again" in told([OLDER])
 
 
 def test_a_list_from_before_whose_nodes_only_have_to_answer_asks_for_no_change_of_the_config() -> None:
-    text, blocked = told([OLD], nodes="n1 n2 n4 n5", store=True)
-    assert text == (
-        "the voters n1, n2, n3 may still be in force, and 2 of them must have the first record of epoch 7 on disk:"
-        " 1 so far; not yet: n2; not under nodes in this config: n3"
-    )
-    assert blocked == ""
+    assert told([OLD], others=("n2",)).endswith("waiting for n2; not under nodes in this config: n3")
+
+
+def test_data_loss_is_suggested_only_if_most_voters_are_partial() -> None:
+    assert told([NEW], partial=("n4",)).endswith("waiting for n5; without a vote because of a new data directory: n4")
+    assert "--accept-data-loss" in told([NEW], partial=("n4", "n5"))
 
 
 def test_the_words_ask_for_no_more_nodes_than_a_quorum_lacks() -> None:
-    voters = ("n1", "n2", "n3", "n4", "n5")
+    voters = ("m1", "m2", "m3", "m4", "m5")
     for present in range(1, 6):
         for nodes in combinations(voters, present):
-            text, blocked = shortfall([voters], "promise", have=(), nodes=nodes, configured=("n9",), epoch=1)
-            assert bool(blocked) == (present < 3) == ("to nodes again" in text)
+            assert (present < 3) == ("to nodes again" in told([voters], others=nodes))
 
 
 def test_too_many_lists_are_told_with_the_way_back() -> None:

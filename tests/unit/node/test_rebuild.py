@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
+import os
 import sqlite3
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
 from replicad.config.model import Config, parse
-from replicad.errors import DamagedError, NotMaster, Unavailable
+from replicad.errors import DamagedError, DiskFailedError, NotMaster, Unavailable
 from replicad.log.batch import Append, Batch
 from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.state import NEW_MEMBER, Membership
+from replicad.node.follow import Followed, follow
 from replicad.node.rebuild import Rebuilt, rebuild
+from replicad.storage.lock import ANOTHER_INSTANCE_NAME
+from replicad.storage.quarantine import quarantined_records, read_manifest, read_quarantine
 from replicad.storage.sqlite import SqliteStore
+from replicad.wire.frames import decode_batch
 from replicad.wire.records import decode_records
-from tests.storage_log import CLUSTER, NODE, LogMaker
+from tests.storage_log import CLUSTER, NODE, LogMaker, to_schema_2
 from tests.support.builders import vkey
 
 OTHER = "node-2"
 COMMON, TAIL = 100, 60
+MEMBERSHIP = Membership(7, partial=True)
 
 
 class Old:
@@ -32,7 +40,7 @@ class Old:
         self.fork_at = self.log.tree.copy()
         self.tail = self.log.appends(*[TAIL // 3] * 3)
         with closing(self.open()) as store:
-            store.set_promise(1, NODE)
+            store.set_promise(1, NODE, MEMBERSHIP)
             store.append([*self.common, *self.tail], commit_size=COMMON)
 
     def open(self) -> SqliteStore:
@@ -53,14 +61,16 @@ class Others:
     def __init__(self, appends: Sequence[Append] | None, *, leads: bool = True) -> None:
         self._appends, self._leads = appends, leads
 
-    async def batches(self, name: str, start: int, end: int) -> list[Batch]:
+    async def batches(self, name: str, start: int, end: int, log_id: int | None = None) -> list[Batch]:
         assert name == OTHER
         if self._appends is None:
             raise Unavailable("not reached")
+        assert log_id in (None, MEMBERSHIP.log_id)
         batches = [append.batch for append in self._appends]
         return [batch for batch in batches if batch.end > start and batch.end <= end]
 
-    async def end(self, name: str) -> int:
+    async def end(self, name: str, log_id: int) -> int:
+        assert log_id == MEMBERSHIP.log_id
         if self._appends is None or not self._leads:
             raise NotMaster("the end of the log: only the master can answer")
         return self._appends[-1].batch.end
@@ -138,3 +148,62 @@ async def test_what_the_others_have_less_than_this_node_knew_of_a_majority_is_no
     forget_the_end(old)
     with pytest.raises(DamagedError, match=f"offsets {COMMON // 2} to {COMMON - 1} are damaged here"):
         await old.rebuilt(Others(old.common[:1]))
+
+
+@pytest.mark.parametrize("schema_version", [2, 3])
+async def test_a_rebuilt_log_keeps_its_membership(old: Old, schema_version: int) -> None:
+    if schema_version == 2:
+        to_schema_2(old.data_dir / "log.db")
+    await old.rebuilt(Others(None))
+    with closing(old.open()) as store:
+        assert store.load().membership == (MEMBERSHIP if schema_version == 3 else Membership())
+
+
+# --- rebuild --follow ---------------------------------------------------------------------------------------------
+
+
+async def followed(old: Old, others: Others) -> Followed:
+    return await follow(config(old.data_dir), OTHER, fetch=others.batches, signer=old.log.key)
+
+
+@pytest.mark.parametrize("common", [0, COMMON, COMMON + TAIL])
+async def test_following_quarantines_the_records_that_differ_and_leaves_a_new_member(old: Old, common: int) -> None:
+    own = [*old.common, *old.tail]
+    theirs = {0: LogMaker(seed=9).appends(500), COMMON: gone_on(old, 20, 7, 100), COMMON + TAIL: own}[common]
+    (old.data_dir / ANOTHER_INSTANCE_NAME).touch()
+    made = await followed(old, Others(theirs))
+    assert (made.common, made.quarantined) == (common, COMMON + TAIL - common)
+    assert quarantined_records(old.data_dir) == made.quarantined
+    if made.quarantined:
+        manifest = read_manifest(old.data_dir / "quarantine" / f"{made.entry}.json")
+        kept = list(read_quarantine(old.data_dir, manifest, decode=decode_batch))
+        assert kept == [append.batch for append in own if append.batch.end > common]
+    assert not (old.data_dir / ANOTHER_INSTANCE_NAME).exists()
+    with closing(old.open()) as store:
+        state = store.load()
+    assert (state.size, state.promised_epoch, state.membership) == (0, 0, NEW_MEMBER)
+
+
+@pytest.mark.parametrize("fault", ["not reached", "no records", "damaged", "no quarantine"])
+async def test_following_that_fails_leaves_the_log_and_the_node_stopped(old: Old, fault: str) -> None:
+    others = {"not reached": Others(None), "no records": Others([])}.get(fault, Others(old.common))
+    if fault == "damaged":
+        old.damage(old.tail[-1].batch.first_offset)
+    if fault == "no quarantine":
+        (old.data_dir / "quarantine").touch()
+    (old.data_dir / ANOTHER_INSTANCE_NAME).touch()
+    before = (old.data_dir / "log.db").read_bytes()
+    with pytest.raises((Unavailable, DamagedError, DiskFailedError)):
+        await followed(old, others)
+    assert (old.data_dir / "log.db").read_bytes() == before
+    assert (old.data_dir / ANOTHER_INSTANCE_NAME).exists()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
+async def test_following_as_root_leaves_all_files_to_the_daemons_user() -> None:
+    with TemporaryDirectory() as name:  # other users cannot enter pytest's directories
+        old = Old(Path(name))
+        for path in (old.data_dir, *old.data_dir.iterdir()):
+            os.chown(path, 1234, 5678)
+        assert (await followed(old, Others(old.common))).entry
+        assert {(each.stat().st_uid, each.stat().st_gid) for each in old.data_dir.rglob("*")} == {(1234, 5678)}

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from replicad.core.effects import Event, FrameArrived, PeerDown, PeerUp, Tick
-from replicad.core.messages import Fetch, MasterFrame, Prepare, RootQuery, Truncate, WorkerFrame
-from replicad.errors import DamagedError, DiskFullError
+from replicad.core.effects import Event, FrameArrived, PeerDown, PeerUp, Promote, Tick
+from replicad.core.messages import Fetch, MasterFrame, Prepare, PreVoteReply, RootQuery, Truncate, WorkerFrame
+from replicad.errors import DamagedError, DiskFullError, Unavailable
 from replicad.node import runtime
 from replicad.wire.records import decode_records
 from tests.support.builders import CLUSTER, LogBuilder
 from tests.support.memory_store import MemoryStore
-from tests.support.script import stored
+from tests.support.script import promise, stored
 from tests.support.waiting import eventually
 from tests.support.worker_runtime import worker_runtime
 
@@ -92,7 +92,7 @@ async def test_a_promise_that_waits_for_room_is_dropped_once_a_higher_one_was_ma
     store = MemoryStore(decode_records)
     tries: list[int] = []
 
-    def fails(epoch: int, _: str) -> Exception | None:
+    def fails(epoch: int, *_: object) -> Exception | None:
         tries.append(epoch)
         return DiskFullError("no room") if epoch == 5 else None
 
@@ -105,6 +105,23 @@ async def test_a_promise_that_waits_for_room_is_dropped_once_a_higher_one_was_ma
         await asyncio.sleep(3 * RETRY_S)  # the time of what must not happen
         assert (tries, first.sent) == ([5, 6], [])
         assert (store.load().promised_epoch, store.load().promised_to) == (6, "n3")
+
+
+async def test_promises_of_a_lower_epoch_do_not_count_for_a_higher_one() -> None:
+    """A Promise does not name its epoch. So a master inherits the streams of a worker, but not those of a master."""
+    async with running(stored()) as node:
+        link = Link()
+        node.runtime.peer_up("n1", link)
+        node.runtime.feed(Promote())
+        node.runtime.frame_arrived("n1", link, PreVoteReply("n1", 0, "", 0, 0, granted=True))
+        await until(lambda: Prepare(CLUSTER, "n2", 1) in link.sent, "the master asks for a promise")
+        node.runtime.feed(Promote(accept_data_loss=True))
+        with pytest.raises(Unavailable, match="changing its role"):
+            await node.runtime.confirm_master(5)
+        await until(lambda: node.runtime.machine.detail.startswith("2 of 3 voters must promise"), "the next epoch")
+        node.runtime.frame_arrived("n1", link, promise("n1"))
+        assert link.ended
+        assert (node.runtime.machine.epoch, node.runtime.machine.log.tip) == (2, 0)
 
 
 def damaged_log(monkeypatch: pytest.MonkeyPatch, method: str, broken: list[bool]) -> tuple[MemoryStore, LogBuilder]:

@@ -84,7 +84,16 @@ def proof(path: Path) -> Report:
 
 
 def restored(file: Path, data_dir: Path, *, node: str = "n3", cluster: str = CLUSTER) -> Report:
-    return restore.restore(file, data_dir, cluster=cluster, node=node, keyring=keyring(), decode_records=decode_records)
+    return restore.restore(
+        file,
+        data_dir,
+        cluster=cluster,
+        node=node,
+        log_id=7,
+        leads=False,
+        keyring=keyring(),
+        decode_records=decode_records,
+    )
 
 
 def names(folder: Path) -> list[str]:
@@ -285,7 +294,7 @@ def test_what_a_restore_that_was_killed_has_left_is_removed_by_the_next(
     folder = tmp_path / "new"
     child = os.fork()
     if not child:
-        monkeypatch.setattr(restore, "checksum_of_state", lambda *_: os.kill(os.getpid(), signal.SIGKILL))
+        monkeypatch.setattr(restore, "intact_state", lambda *_: os.kill(os.getpid(), signal.SIGKILL))
         with suppress(BaseException):
             restored(outside / "one", folder)
         os._exit(1)

@@ -22,7 +22,7 @@ from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import NO_END
 from replicad.storage.verify import verify_folder
 from replicad.wire.records import decode_records
-from tests.storage_log import CLUSTER, NODE, LogMaker
+from tests.storage_log import CLUSTER, NODE, LogMaker, to_schema_2
 
 BATCHES, RECORDS = 6, 50
 BAD = 2 * RECORDS  # where the third batch begins
@@ -53,6 +53,7 @@ def damage(data_dir: Path, statement: str, *values: object) -> None:
 
 def without_checksums(data_dir: Path) -> None:
     """The file as release 0.2 took it over from release 0.1: it has added the column, and changed no row."""
+    to_schema_2(data_dir / "log.db")
     with closing(sqlite3.connect(data_dir / "log.db")) as database, database:
         for table in ("batches", "state"):
             database.execute(f"ALTER TABLE {table} DROP COLUMN checksum")
@@ -65,6 +66,9 @@ def without_checksums(data_dir: Path) -> None:
         "UPDATE state SET promised_epoch = promised_epoch + 4",
         "UPDATE state SET promised_to = 'node-3'",
         "UPDATE state SET commit_size = commit_size - 1",
+        "UPDATE state SET log_id = 1",
+        "UPDATE state SET partial = 0",
+        "UPDATE state SET bootstrap = 1",
         "UPDATE state SET checksum = checksum + 1",
     ],
 )
@@ -81,7 +85,7 @@ def test_a_promise_that_is_not_what_was_written_is_not_gone_by(data_dir: Path, s
     with pytest.raises(DamagedError, match="the stored promise of this node is damaged"):
         opened(data_dir)
     with (
-        pytest.raises(DamagedError, match="with an empty data directory, and without a vote"),
+        pytest.raises(DamagedError, match="with an empty data directory: it gets the log"),
         rebuilding(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records),
     ):
         pass
@@ -536,7 +540,7 @@ def test_a_flipped_bit_in_the_wal_takes_back_nothing_without_a_word(
     data_dir, log, frames = killed
     flip_in_wal(data_dir, WAL_HEADER + int(frames * share) * FRAME + within)
     before = (data_dir / "log.db-wal").read_bytes()
-    with pytest.raises(ForgottenError, match="without a vote until it is in sync"):
+    with pytest.raises(ForgottenError, match="start the node with an empty data directory"):
         opened(data_dir)
     report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring, decode_records=decode_records)
     assert not report.ok

@@ -13,7 +13,7 @@ from replicad.core.admission import Posts
 from replicad.core.effects import Effect, FindIds, ReadContent, Submit
 from replicad.errors import DuplicateIdError, InvariantError
 from replicad.log.batch import Append, Batch
-from replicad.log.state import EpochRecord
+from replicad.log.state import NEW_MEMBER, EpochRecord, Membership
 from replicad.log.tree import EMPTY_ROOT, Tree, leaf_hashes
 from replicad.log.voters import EpochLists
 from replicad.node.runtime import read_contents
@@ -240,6 +240,16 @@ def test_a_promise_never_falls_and_an_epoch_has_one_master(opened: Opened) -> No
         opened.store.set_promise(3, "node-2")
     for state in (opened.store.load(), opened.restart().load()):
         assert (state.promised_epoch, state.promised_to) == (3, "node-1")
+
+
+def test_the_membership_changes_only_with_a_promise_that_names_one(opened: Opened, log: LogMaker) -> None:
+    assert opened.store.load().membership == NEW_MEMBER
+    whole = Membership((1 << 63) - 1)
+    opened.store.set_promise(1, "node-1", Membership(5, partial=True, bootstrap=True))
+    opened.store.set_promise(1, "node-1", whole)
+    opened.store.set_promise(2, "node-1")
+    opened.store.append([log.append(5)], commit_size=3)
+    assert opened.store.load().membership == opened.restart().load().membership == whole
 
 
 def test_a_closed_store_answers_nothing(store: Store, log: LogMaker) -> None:

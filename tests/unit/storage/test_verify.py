@@ -381,8 +381,8 @@ def test_another_schema_is_refused_and_a_changed_one_of_this_version_does_not_pr
     fault = verify(folder).fault
     assert fault is not None
     assert "batches_by_time" in fault.reason
-    change(folder, "UPDATE meta SET value = '3' WHERE key = 'schema_version'")
-    with pytest.raises(DataFolderError, match="schema version 3"):
+    change(folder, "UPDATE meta SET value = '4' WHERE key = 'schema_version'")
+    with pytest.raises(DataFolderError, match="schema version 4"):
         verify(folder)
 
 

@@ -163,7 +163,8 @@ def test_every_event_that_is_logged_has_an_id_of_its_own() -> None:
     states = {
         state.value for state in (State.OPEN, State.READ_ONLY, State.DEPOSED, State.HANDING_OVER)
     }  # a Note's event is the state
-    assert logged_events() | states | {"library"} == EVENTS.keys()
+    computed = {"library", "fatal", "another_instance", "removed", "no_majority"}  # the call has no literal name
+    assert logged_events() | states | computed == EVENTS.keys()
     ids = [kind.message_id for kind in EVENTS.values()]
     assert len(set(ids)) == len(ids)
     assert all(re.fullmatch("[0-9a-f]{32}", each) for each in ids)

@@ -3,6 +3,7 @@ all:
   vars:
     lab_number: 80
     replicad_cluster: prod
+    replicad_failover: manual
     replicad_backup_dir: "{{ lab_dir }}/backups"
   children:
     replicad:

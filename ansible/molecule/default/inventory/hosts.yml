@@ -12,4 +12,4 @@ all:
       hosts:
         log-1: {ansible_host: 198.18.20.11, lab_release: bookworm}
         log-2: {ansible_host: 198.18.20.12, lab_release: trixie}
-        log-3: {ansible_host: 198.18.20.13, lab_release: bookworm}
+        log-3: {ansible_host: 198.18.20.13, lab_release: bookworm, replicad_priority: 0}

@@ -3,7 +3,7 @@
 - name: Read the status from the master
   replicad.cluster.cli:
     arguments: [status]
-    addresses: ["{{ hostvars['log-1'].ansible_host }}:50052"]
+    addresses: "{{ nodes | map('extract', hostvars, 'ansible_host') | product([50052]) | map('join', ':') }}"
     ca: /etc/replicad/ca.crt
     token: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/operator.token') }}"
     read_only: true

@@ -12,3 +12,5 @@
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
     tasks_from: level
+  vars:
+    replicad_was_led: true

@@ -6,6 +6,8 @@ replicad_cluster: replicad
 replicad_node: "{{ inventory_hostname }}"
 replicad_role: "{{ 'master' if inventory_hostname in groups['master'] | default([]) else 'worker' }}"
 replicad_voter: true
+replicad_priority: 1
+replicad_failover: automatic
 replicad_former_nodes: []
 
 # Files on the controller.

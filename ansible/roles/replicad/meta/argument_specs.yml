@@ -17,7 +17,9 @@ argument_specs:
           name in the inventory. It cannot be changed later.
         type: str
       replicad_role:
-        description: Role of the node. Default is master for the host in the group master, else worker.
+        description: >-
+          The node with the role master begins the log of a new cluster. Default is master for the host in the group
+          master, else worker.
         type: str
         choices: [master, worker]
       replicad_voter:
@@ -26,6 +28,19 @@ argument_specs:
           you change this, see "Changing the nodes" in docs/understand/semantics.md.
         type: bool
         default: true
+      replicad_priority:
+        description: >-
+          From 0 to 100. An election prefers the node with the highest priority. A node with 0 votes, but is never
+          elected. Set it for each host in the inventory.
+        type: int
+        default: 1
+      replicad_failover:
+        description: >-
+          With automatic, three or more voters elect a new master when the master fails. With manual, an operator
+          promotes one, and the playbooks keep the master on the host in the group master.
+        type: str
+        choices: [automatic, manual]
+        default: automatic
       replicad_former_nodes:
         description: >-
           Former masters that were removed without replicad.cluster.remove_worker. Their public keys are needed to
@@ -238,7 +253,7 @@ argument_specs:
         elements: str
         default: []
       replicad_ready_timeout:
-        description: Seconds to wait for a node to become ready after a start.
+        description: Seconds to wait for a node to become ready after a start, and for the cluster to have a master.
         type: int
         default: 120
       replicad_level_timeout:

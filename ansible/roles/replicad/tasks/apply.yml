@@ -7,13 +7,11 @@
   register: replicad_reload
   when: not (replicad_is_bare or replicad_started | default(false))
 
-- name: Switch over to a worker before the master restarts
-  ansible.builtin.include_tasks: roll_hand_over.yml
-  when:
-    - replicad_reload.restart | default(false)
-    - replicad_role == 'master'
-    - not replicad_roll_needed | default(false)
-
 - name: Restart the node if a change requires it
-  ansible.builtin.include_tasks: restart.yml
+  ansible.builtin.include_tasks: "{{ replicad_apply_step }}.yml"
+  loop: "{{ ([] if replicad_roll_needed | default(false) else ['status', 'roll_hand_over']) + ['restart'] }}"
+  loop_control:
+    loop_var: replicad_apply_step
   when: replicad_reload.restart | default(false)
+  vars:
+    replicad_status_good: "{{ range(13) | list }}" # the change may be a new address

@@ -1,5 +1,5 @@
 ---
-# A node that starts with an empty or old log in another directory could vote and lose records.
+# A node that starts with an old log in another directory could vote and lose records.
 - name: Read the current configuration
   ansible.builtin.slurp:
     src: "{{ replicad_config_file }}"

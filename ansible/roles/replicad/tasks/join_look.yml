@@ -5,7 +5,6 @@
     replicad_change: add
     replicad_change_hosts: "{{ groups['replicad'] }}"
 
-# The new node is one more voter that has caught up. Then every worker is restarted, one at a time.
 - name: Check that a majority stays up during the restarts
   ansible.builtin.assert:
     that: >-
@@ -16,3 +15,9 @@
       Nothing was changed: every node must be restarted, and the cluster is not healthy ({{ replicad_counted.bad }}).
       Repair the node, or remove a lost one with replicad.cluster.remove_worker. If posts may wait, add -e
       replicad_roll_anyway=true
+
+# With two voters, posts wait whenever one of them restarts.
+- name: Allow restarts without a majority if there are two voters
+  ansible.builtin.set_fact:
+    replicad_roll_anyway: >-
+      {{ replicad_roll_anyway | bool or replicad_counted.voters | difference([replicad_change_node]) | length <= 2 }}

@@ -1,21 +1,13 @@
 ---
-- name: Wait until the new node has caught up
-  when: not ansible_check_mode
-  block:
-    - name: Wait until the node has the master's records
-      ansible.builtin.include_tasks: level.yml
-  rescue:
-    - name: Report why the node has not caught up
-      ansible.builtin.include_tasks: not_ready.yml
-
+# Requires level.yml, which has waited for the node if it found a master.
 - name: Check that the new node reaches the master
   ansible.builtin.assert:
-    that: ansible_check_mode or replicad_level_size | int >= 0
+    that: ansible_check_mode or replicad_votes.master != ''
     quiet: true
     fail_msg: >-
-      {{ replicad_node }} does not reach the master at
-      {{ replicad_peers | selectattr('role', 'eq', 'master') | map(attribute='address') | first }}, so it gets no vote
-      yet. The cluster continues without it. Repair the connection and run the same playbook again
+      {{ replicad_node }} reaches no master at
+      {{ replicad_peers | rejectattr('name', 'eq', replicad_node) | map(attribute='address') | join(', ') }}, so it gets
+      no vote yet. The cluster continues without it. Repair the connection and run the same playbook again
 
 - name: Record the vote
   ansible.builtin.include_tasks: node_file.yml

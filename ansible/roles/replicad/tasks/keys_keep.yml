@@ -7,7 +7,7 @@
       {{ replicad_key_file }} on {{ inventory_hostname }} does not match the public key of {{ replicad_node }} in
       {{ replicad_node_file }}. Restore the key from a backup of the host. If it is lost, run
       replicad.cluster.remove_worker, then replicad.cluster.add_worker, both with -e worker={{ inventory_hostname }};
-      if the node is the master, first move that role to another host
+      if the host is in the group master, first swap its group with that of another host
   vars:
     replicad_known_lines: >-
       {{ [replicad_known.public_key | default('')]

@@ -1,14 +1,10 @@
 ---
-# If another node leads than the inventory's master, switch over to that master.
-- name: Read the status of the cluster
-  ansible.builtin.include_tasks: status.yml
+# Make this node the master.
+- name: Wait for a master
+  ansible.builtin.include_tasks: wait_master.yml
 
 - name: Switch over to this node
-  when: replicad_leads not in ['', replicad_node]
-  vars:
-    replicad_leads: >-
-      {{ replicad_status | selectattr('role', 'eq', 'master') | selectattr('state', 'eq', 'open') | map(attribute='node')
-         | first | default('') }}
+  when: replicad_votes.master != replicad_node
   block:
     - name: Ask the leading node to switch over
       replicad.cluster.cli:

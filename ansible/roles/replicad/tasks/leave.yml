@@ -22,8 +22,8 @@
     - replicad_leave_stage == 'left'
     - replicad_leave_unit.status.LoadState | default('not-found') == 'loaded'
 
-- name: Read the status of the cluster
-  ansible.builtin.include_tasks: status.yml
+- name: Read the size of the master's log
+  ansible.builtin.include_tasks: wait_master.yml
 
 - name: Store the stage
   ansible.builtin.include_tasks: node_file.yml
@@ -31,6 +31,4 @@
   vars:
     replicad_node: "{{ replicad_change_node }}"
     replicad_stages: ["joining", "", "leaving", "left"]
-    replicad_node_record: >-
-      {{ replicad_known | combine({'stage': replicad_leave_stage,
-         'left_at': replicad_status | selectattr('role', 'eq', 'master') | map(attribute='size') | first | int}) }}
+    replicad_node_record: "{{ replicad_known | combine({'stage': replicad_leave_stage, 'left_at': replicad_votes.size}) }}"

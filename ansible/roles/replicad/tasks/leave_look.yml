@@ -5,7 +5,7 @@
     quiet: true
     fail_msg: >-
       Nothing was changed: {{ worker | default('') }} is the master in the inventory. Only workers can be removed;
-      move the master to another host first
+      first swap its group with that of another host
 
 - name: Check the state of the cluster
   ansible.builtin.include_tasks: change_look.yml

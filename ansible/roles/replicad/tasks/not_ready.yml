@@ -15,7 +15,7 @@
   ansible.builtin.include_tasks: wait_failed.yml
   vars:
     replicad_reason: >-
-      {{ replicad_level.objects | default([]) | replicad.cluster.why(replicad_node, replicad_level_size | int)
+      {{ replicad_level.objects | default([]) | replicad.cluster.why(replicad_node, replicad_votes.size)
          if replicad_level is defined and replicad_level is failed
          else ansible_failed_result.msg | default('the unit is not active in time') }}
     replicad_wait_failed: |-

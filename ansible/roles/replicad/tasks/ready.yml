@@ -10,10 +10,8 @@
       retries: "{{ replicad_ready_timeout }}"
       delay: 1
 
-    # The master does not know a joining node yet: join_vote.yml waits for that one.
-    - name: Wait until the worker has caught up with the master
+    - name: Wait until the node has caught up with the master
       ansible.builtin.include_tasks: level.yml
-      when: replicad_role == 'worker' and replicad_known.stage | default('') != 'joining'
   rescue:
     - name: Report why the node is not ready
       ansible.builtin.include_tasks: not_ready.yml

@@ -33,7 +33,7 @@
     # backup.
     - name: Record which backup is restored
       ansible.builtin.copy:
-        content: "{{ replicad_restore_sum }}\n"
+        content: "{{ replicad_restore_sum }} {{ replicad_restore_log_id }}\n"
         dest: "{{ replicad_restore_mark }}"
         owner: root
         group: root
@@ -41,7 +41,7 @@
 
     - name: Verify the backup and restore the log
       replicad.cluster.cli:
-        arguments: [restore, --yes, "{{ replicad_restore_folder.path }}/backup"]
+        arguments: [restore, --yes, --log-id, "{{ replicad_restore_log_id }}", "{{ replicad_restore_folder.path }}/backup"]
       register: replicad_restore_made
   always:
     - name: Remove the copy of the backup

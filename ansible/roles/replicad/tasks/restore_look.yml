@@ -39,14 +39,34 @@
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
     ansible_become: false # an inventory variable would override the keyword
 
+- name: Store the checksum and the log id of a log that an earlier run restored
+  ansible.builtin.set_fact:
+    replicad_restored: "{{ replicad_restore_begun.content | default('') | b64decode | split if replicad_restore_log.stat.exists else [] }}"
+
 - name: Check that no log is replaced
   ansible.builtin.assert:
-    that: not replicad_restore_log.stat.exists or replicad_restore_begun.content | default('') | b64decode | trim == replicad_restore_sum
+    that: not replicad_restore_log.stat.exists or replicad_restored[:-1] == [replicad_restore_sum]
     quiet: true
     fail_msg: >-
       Nothing was changed: {{ inventory_hostname }} already has a log in {{ replicad_data_dir }}. If only one node lost
-      its log, run replicad.cluster.remove_worker and replicad.cluster.add_worker for that node. To give up this log,
-      stop replicad.service on the host and move the directory away
+      its log, run replicad.cluster.deploy: the node copies the log from the others. To give up this log, stop
+      replicad.service on the host and move the directory away
+
+# Nodes with different log ids never follow each other.
+- name: Choose one log id for all nodes
+  ansible.builtin.set_fact:
+    replicad_restore_log_id: >-
+      {{ ansible_play_hosts | map('extract', hostvars, 'replicad_restored') | select | map('last') | first
+         | default('%016x' | format((2 ** 63) | random(start=1))) }}
+  run_once: true
+
+- name: Check that earlier runs used this log id
+  ansible.builtin.assert:
+    that: replicad_restored[1:] in [[], [replicad_restore_log_id]]
+    quiet: true
+    fail_msg: >-
+      Nothing was changed: separate runs with --limit gave {{ inventory_hostname }} another log id than other hosts. Stop
+      replicad.service on all hosts, move {{ replicad_data_dir }} away, and restore all hosts in one run
 
 - name: Mark the host as part of this run
   ansible.builtin.set_fact:

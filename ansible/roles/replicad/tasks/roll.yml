@@ -10,11 +10,9 @@
 
 - name: Change the node and wait until it is ready
   block:
-    - name: Switch over to a worker
+    - name: Switch over if this node is the master
       ansible.builtin.include_tasks: roll_hand_over.yml
-      when:
-        - replicad_role == 'master'
-        - replicad_roll_needed
+      when: replicad_roll_needed
 
     - name: Run each step
       ansible.builtin.include_tasks: "{{ replicad_roll_step }}.yml"
@@ -22,18 +20,11 @@
       loop_control:
         loop_var: replicad_roll_step
 
-    - name: Make this node the master again
+    - name: Make the inventory's master the master again
       ansible.builtin.include_tasks: lead.yml
       when:
         - replicad_role == 'master'
-        - replicad_roll_needed
-
-    - name: Wait until the workers have caught up
-      ansible.builtin.include_tasks: roll_follow.yml
-      when:
-        - replicad_role == 'master'
-        - replicad_roll_needed
-        - not ansible_check_mode
+        - replicad_failover == 'manual' or replicad_roll_leads | default(false)
   rescue:
     - name: Stop the rolling change
       ansible.builtin.fail:

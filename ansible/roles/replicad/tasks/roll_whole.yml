@@ -5,15 +5,13 @@
 
 - name: Check that a majority stays up during the restarts
   ansible.builtin.assert:
-    that: replicad_roll_anyway | bool or replicad_roll_counted | replicad.cluster.can_begin(replicad_roll_turns, replicad_roll_master)
+    that: replicad_roll_anyway | bool or replicad_votes | replicad.cluster.can_begin(replicad_roll_turns)
     quiet: true
     fail_msg: >-
-      Nothing was changed: during a restart, fewer than {{ replicad_roll_counted.quorum }} of the cluster's
-      {{ replicad_roll_counted.voters | length }} voters would be up ({{ replicad_roll_counted.bad }}). Repair that
+      Nothing was changed: during a restart, fewer than {{ replicad_votes.quorum }} of the cluster's
+      {{ replicad_votes.voters | length }} voters would be up ({{ replicad_votes.bad }}). Repair that
       node first. If posts may wait, add -e replicad_roll_anyway=true
   vars:
-    replicad_roll_counted: "{{ replicad_status | replicad.cluster.votes }}"
-    replicad_roll_master: "{{ replicad_peers | selectattr('role', 'eq', 'master') | map(attribute='name') | first }}"
     replicad_roll_hosts: >-
       {{ ansible_play_hosts | map('extract', hostvars) | selectattr('replicad_roll_needed', 'defined')
          | selectattr('replicad_roll_needed') | map(attribute='inventory_hostname') }}

@@ -48,4 +48,5 @@
 - name: Store whether the node must be restarted
   ansible.builtin.set_fact:
     replicad_roll_needed: "{{ not replicad_upgrade_here.as_wanted }}"
-    replicad_roll_remedy: To return to the old version, set the old packages and -e replicad_downgrade=true.
+    replicad_roll_remedy: >-
+      To return to the old version, if CHANGELOG.md allows it, set the old packages and -e replicad_downgrade=true.

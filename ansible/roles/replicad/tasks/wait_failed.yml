@@ -21,7 +21,7 @@
   changed_when: false
   failed_when: false # a host without the firewall has no table
 
-- name: Report why the switchover failed
+- name: Report why the wait failed
   ansible.builtin.fail:
     msg: |
       {{ replicad_wait_failed }}

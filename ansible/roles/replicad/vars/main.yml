@@ -40,12 +40,16 @@ replicad_config:
 # Keys that are written only if they are set.
 replicad_config_options:
   former_nodes: "{{ replicad_former_nodes + (replicad_fleet_dir | replicad.cluster.left_nodes) }}"
+  failover: "{{ '' if replicad_failover == 'automatic' else replicad_failover }}" # release 0.2 does not know the key
   write_concern: "{{ replicad_write_concern }}"
   min_nodes: "{{ (replicad_min_nodes | int) if replicad_min_nodes is match('[0-9]+$') else replicad_min_nodes }}"
   limits: "{{ replicad_limits }}"
   timeouts: "{{ replicad_timeouts }}"
   log: "{{ replicad_log }}"
   reflection: "{{ replicad_reflection | bool }}"
+
+# The master, the voters and their health in the status that was read last.
+replicad_votes: "{{ replicad_status | replicad.cluster.votes }}"
 
 # The node's file in the fleet directory.
 replicad_node_file: "{{ replicad_fleet_dir }}/nodes/{{ replicad_node }}.yml"
@@ -58,7 +62,7 @@ replicad_backup_kept: "{{ replicad_backup_dir }}/{{ replicad_backup_file | basen
 # One name per node, so that the next run overwrites an incomplete file.
 replicad_backup_part: "{{ replicad_backup_dir }}/{{ replicad_cluster }}-{{ replicad_node }}.part"
 
-# Records on the host which backup is being restored.
+# Records on the host which backup is being restored: its checksum and the new log id.
 replicad_restore_mark: /etc/replicad/restore.sha256
 replicad_restore_sum: "{{ replicad_restore_file.stat.checksum }}"
 

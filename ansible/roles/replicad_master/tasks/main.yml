@@ -6,11 +6,17 @@
   vars:
     replicad_role: master
 
+- name: Mark a new cluster, and wait for a master
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad
+    tasks_from: init
+  when: not ansible_check_mode
+
 - name: Make this node the master if another node leads
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
     tasks_from: lead
-  when: not (replicad_is_bare or ansible_check_mode)
+  when: replicad_failover == 'manual' and not ansible_check_mode
 
 - name: Check that the cluster replicates
   ansible.builtin.include_tasks: prove.yml

@@ -1,10 +1,10 @@
 ---
 - name: Report the message in check mode
   ansible.builtin.debug:
-    msg: would post a message with w={{ replicad_master_concern }} and list it on each worker
+    msg: would post a message with w={{ replicad_master_concern }} and list it on each node
   when: ansible_check_mode
 
-- name: Post a message and list it on the workers
+- name: Post a message and list it on the nodes
   when: not ansible_check_mode
   block:
     # The id depends only on what is deployed, so a second run adds no record.
@@ -19,23 +19,23 @@
           - --timeout
           - 30s
           - "{{ replicad_master_text }}"
-        addresses: ["{{ replicad_own_address }}"]
+        addresses: "{{ replicad_peers | map(attribute='address') }}"
         ca: "{{ replicad_ca_file }}"
         token: "{{ replicad_operator_token }}"
       register: replicad_master_post
       changed_when: not replicad_master_post.objects[0].duplicate
 
-    - name: List the message on every worker
+    - name: List the message on every node
       replicad.cluster.cli:
         arguments: [list, --from, "{{ replicad_master_offset }}", --min-offset, "{{ replicad_master_offset }}", --limit, "1"]
-        addresses: ["{{ replicad_master_worker.address }}"]
+        addresses: ["{{ replicad_master_peer.address }}"]
         ca: "{{ replicad_ca_file }}"
         token: "{{ replicad_operator_token }}"
         read_only: true
-      loop: "{{ replicad_master_workers }}"
+      loop: "{{ replicad_master_deployed }}"
       loop_control:
-        loop_var: replicad_master_worker
-        label: "{{ replicad_master_worker.name }}"
+        loop_var: replicad_master_peer
+        label: "{{ replicad_master_peer.name }}"
       register: replicad_master_list
       changed_when: false
       failed_when: replicad_master_list.objects | default([]) | map(attribute='text', default='') != [replicad_master_text]
@@ -45,10 +45,10 @@
     - name: Show the result
       ansible.builtin.debug:
         msg: >-
-          the message at offset {{ replicad_master_post.objects[0].offset }} is on {{ replicad_node }} and on
-          {{ replicad_master_workers | map(attribute='name') | join(', ') | default('no worker', true) }}
+          the message at offset {{ replicad_master_post.objects[0].offset }} is on
+          {{ replicad_master_deployed | map(attribute='name') | join(', ') }}
   rescue:
-    - name: Report why the switchover failed
+    - name: Report why the message is missing
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
         tasks_from: wait_failed

@@ -4,7 +4,6 @@ replicad_master_deployed: "{{ replicad_peers | selectattr('host', 'in', replicad
 replicad_master_hosts: >-
   {{ groups['replicad'] | map('extract', hostvars) | selectattr('replicad_in_this_run', 'defined')
      | map(attribute='inventory_hostname') }}
-replicad_master_workers: "{{ replicad_master_deployed | selectattr('role', 'eq', 'worker') }}"
 replicad_master_concern: "{{ 'all' if replicad_master_deployed | length == replicad_peers | length else 'majority' }}"
 replicad_master_text: >-
   deployed by Ansible: cluster {{ replicad_cluster }}, replicad {{ replicad_installed_version }},

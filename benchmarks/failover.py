@@ -1,0 +1,124 @@
+"""Measure how long posts pause when the master fails or moves: ``python -m benchmarks.failover``.
+
+Starts three nodes with TLS on this machine. A client of the library posts all the time, and any error ends the run.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import signal
+import statistics
+import sys
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from time import perf_counter
+
+from benchmarks import workloads
+from benchmarks.command import DEFAULT_DIR
+from benchmarks.rig import MIB, Rig, own_rig
+from replicad.client import AsyncClient
+from replicad.dev import DevCluster
+
+PACE_S = 0.005  # between two posts: small compared with the measured time
+LOAD_S = 2.0  # of W1 and of W2 in a round of the load
+LOAD_BYTES = 20_000_000  # of payloads of W3 in a round: 200,000 small messages
+
+Event = Callable[[DevCluster, AsyncClient, str], Awaitable[object]]
+
+
+def _restart_all(cluster: DevCluster) -> None:
+    cluster.kill()
+    cluster.start(wait=False)
+
+
+#: What happens to the master. After SIGSTOP, a process is as silent as a machine without power.
+EVENTS: dict[str, Event] = {
+    "kill": lambda cluster, client, master: asyncio.to_thread(cluster.kill, master),
+    "silence": lambda cluster, client, master: asyncio.to_thread(cluster.send_signal, master, signal.SIGSTOP),
+    "stop": lambda cluster, client, master: asyncio.to_thread(cluster.stop, master),
+    "switchover": lambda cluster, client, master: client.switchover(),
+    "kill-all": lambda cluster, client, master: asyncio.to_thread(_restart_all, cluster),
+}
+
+
+async def pause_s(cluster: DevCluster, client: AsyncClient, event: Event) -> float:
+    """Return the seconds that the slowest post takes while the event happens. Then repair the cluster."""
+    await client.post("all nodes are in sync", write_concern="all")
+    master = (await client.status()).master
+    happening = asyncio.ensure_future(event(cluster, client, master))
+    longest_s, over = 0.0, False
+    try:
+        while not over:
+            over = happening.done()  # the last post begins after the event
+            began = perf_counter()
+            await client.post("posts continue", write_concern="majority")
+            longest_s = max(longest_s, perf_counter() - began)
+            await asyncio.sleep(PACE_S)
+    finally:
+        await happening
+    if cluster.pid(master) is None:
+        cluster.start(master)
+    else:
+        cluster.send_signal(master, signal.SIGCONT)
+    return longest_s
+
+
+async def print_pauses(rig: Rig, names: list[str], *, runs: int) -> None:
+    """Print the median and the longest pause for each event."""
+    assert rig.cluster is not None
+    async with rig.client() as client:
+        for name in names:
+            times = [await pause_s(rig.cluster, client, EVENTS[name]) for _ in range(runs)]
+            print(f"{name:10}  median {statistics.median(times):5.2f} s  longest {max(times):5.2f} s", flush=True)
+
+
+async def changes_under_load(rig: Rig, *, until: float, disk_bytes: int) -> int:
+    """Repeat W1 to W4 until that time, or until the nodes use ``disk_bytes``. Return the number of new epochs."""
+    assert rig.cluster is not None
+    folder = rig.cluster.layout.folder
+    async with rig.client() as client:
+        first = await client.post("first", write_concern="all")
+        while True:
+            for payload in (bytes(100), bytes(1024)):
+                await workloads.one_at_a_time(client, payload, seconds=LOAD_S)
+                await workloads.many_callers(client, payload, seconds=LOAD_S)
+                await workloads.bulk(client, payload, messages=LOAD_BYTES // len(payload))
+            await workloads.read_all(client)
+            if perf_counter() >= until or sum(path.stat().st_size for path in folder.rglob("*")) >= disk_bytes:
+                break
+        last = await client.post("last", write_concern="all")
+        changes = (await client.outcome(last.id)).epoch - (await client.outcome(first.id)).epoch
+    print(f"{last.offset:,} records, {changes} changes of master", flush=True)
+    return changes
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=(__doc__ or "").partition(":")[0])
+    add = parser.add_argument
+    add("--event", action="append", choices=EVENTS, help="measure only this event; may be repeated")
+    add("--runs", type=int, default=20, help="runs of each event (default: %(default)s)")
+    add("--heartbeat", metavar="DURATION", help="timeouts.heartbeat")
+    add("--failover", metavar="DURATION", help="timeouts.failover")
+    add("--load", type=float, metavar="SECONDS", help="cause no event; count the changes of master under full load")
+    add("--disk", type=int, default=2048, metavar="MIB", help="--load replaces a larger cluster (default: %(default)s)")
+    add("--dir", type=Path, default=DEFAULT_DIR, help="where the nodes store data (default: %(default)s)")
+    options = parser.parse_args()
+    settings = {"timeouts": {key: value for key in ("heartbeat", "failover") if (value := getattr(options, key))}}
+    if options.load is None:
+        with own_rig(options.dir, tls=True, settings=settings) as rig:
+            asyncio.run(print_pauses(rig, options.event or list(EVENTS), runs=options.runs))
+        return 0
+    changes, loaded_s = 0, 0.0
+    while loaded_s < options.load:
+        with own_rig(options.dir, tls=True, settings=settings) as rig:
+            began = perf_counter()
+            until = began + options.load - loaded_s
+            changes += asyncio.run(changes_under_load(rig, until=until, disk_bytes=options.disk * MIB))
+            loaded_s += perf_counter() - began
+    print(f"total: {changes} changes of master in {loaded_s:.0f} s")
+    return 1 if changes else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

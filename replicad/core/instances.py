@@ -1,0 +1,152 @@
+"""Detect two running instances of one node, such as a cloned virtual machine, and stop the younger one.
+
+Each process draws a start id, and sends it with its uptime in the first frame of each stream. If a node has streams
+with two start ids of one name, it pings the older process, and holds back the frames of the younger one. An answer
+proves that both run. Without an answer, the node has restarted.
+
+One :class:`Instances` lasts as long as the process. The runtime passes each event through it to the machine.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from replicad.core import election_rules
+from replicad.core.effects import Effect, Event, FrameArrived, Hangup, Note, PeerDown, PeerUp, Send, Stop
+from replicad.core.messages import Ping, PreVote, PreVoteReply, Refused
+from replicad.core.ownlog import OwnLog
+from replicad.core.settings import CoreSettings
+
+PING_HEARTBEATS = 2  # how long the older process has to answer
+ANOTHER_INSTANCE = "another_instance"  # the reason of the refusal, and the log event
+IS_COPY = "another instance is running"  # the reason for the end of its streams
+
+
+@dataclass(frozen=True, slots=True)
+class _Process:
+    node: str
+    start_id: int
+    started_at: float = field(compare=False)  # on this node's clock
+    log_id: int | None = field(compare=False)  # None if it had no records
+
+    def conflicts_with(self, other: _Process) -> bool:
+        same_log = self.log_id == other.log_id or None in (self.log_id, other.log_id)
+        return same_log and self.node == other.node and self.start_id != other.start_id
+
+
+class _Conflict(NamedTuple):
+    older: _Process
+    younger: _Process
+    deadline: float
+
+
+class Instances:
+    """1. A process is refused only if another one of its name has answered a ping that was sent after it was seen."""
+
+    def __init__(self) -> None:
+        self._processes: dict[str, _Process] = {}  # by stream
+        self._conflicts: dict[int, _Conflict] = {}  # by the number of the ping
+        self._held: dict[str, list[Event]] = {}  # by stream
+        self._closing: set[str] = set()  # streams that were hung up, whose last frames are dropped
+        self._pings = 0
+
+    def wake_at(self) -> float:
+        """Return when the next Tick is due."""
+        return min(each.deadline for each in self._conflicts.values()) if self._conflicts else float("inf")
+
+    def step(self, event: Event, settings: CoreSettings, log: OwnLog, now: float) -> tuple[list[Effect], list[Event]]:
+        """Return the effects to perform first, and the events for the machine."""
+        effects: list[Effect] = []
+        events = [event]
+        if isinstance(event, FrameArrived):
+            if event.peer not in self._closing:
+                effects = self._frame(event, settings, log, now)
+            if event.peer in self._closing or isinstance(event.frame, Ping):
+                events = []
+            elif self._conflicts and self._is_in_doubt(event.peer):
+                self._held.setdefault(event.peer, []).append(events.pop())
+        elif isinstance(event, (PeerUp, PeerDown)):
+            self._forget(event.peer)
+            if isinstance(event, PeerUp) and event.peer in settings.workers:
+                effects = [Send(event.peer, election_rules.pre_vote(settings, log, now))]
+        if self._conflicts or self._held:
+            effects += self._expire(now)
+            for peer in [peer for peer in self._held if not self._is_in_doubt(peer)]:
+                events += self._held.pop(peer)
+        return effects, events
+
+    def _frame(self, event: FrameArrived, settings: CoreSettings, log: OwnLog, now: float) -> list[Effect]:
+        peer, frame = event.peer, event.frame
+        if peer not in self._processes:
+            asks = isinstance(frame, PreVote) and election_rules.caller_refusal(settings, log, frame) is None
+            if isinstance(frame, (PreVote, PreVoteReply)) and frame.start_id and (asks or frame.node == peer):
+                log_id = frame.log_id if frame.size else None
+                process = _Process(frame.node, frame.start_id, now - frame.uptime_ms / 1000, log_id)
+                return self._meet(peer, process, deadline=now + PING_HEARTBEATS * settings.heartbeat_s)
+        if not isinstance(frame, (Ping, Refused)) or not (peer in self._processes or peer in settings.workers):
+            return []
+        if isinstance(frame, Refused):
+            return [Stop(ANOTHER_INSTANCE, frame.text)] if frame.reason == ANOTHER_INSTANCE else []
+        if not frame.is_answer:
+            return [Send(peer, Ping(frame.number, is_answer=True))]
+        conflict = self._conflicts.pop(frame.number, None)
+        return self._refuse(conflict, settings.node, now) if conflict else []
+
+    def _meet(self, peer: str, process: _Process, *, deadline: float) -> list[Effect]:
+        """Note whose stream this is. If another process has the same name, ping the older one."""
+        others = dict.fromkeys(each for each in self._processes.values() if each.conflicts_with(process))
+        self._processes[peer] = process
+        effects: list[Effect] = []
+        for other in others:
+            older, younger = _by_age(other, process)
+            self._pings += 1
+            self._conflicts[self._pings] = _Conflict(older, younger, deadline)
+            effects += [Send(stream, Ping(self._pings)) for stream in self._streams(older)]
+        return effects
+
+    def _refuse(self, conflict: _Conflict, node: str, now: float) -> list[Effect]:
+        older, streams = conflict.older, self._streams(conflict.younger)
+        if not streams:
+            return []
+        text = (
+            f"{node} is connected to another instance of {older.node}, which started {now - older.started_at:.0f} s ago"
+        )
+        note = f"two instances of {older.node} are running; the younger one is told to stop"
+        return [
+            Note("error", ANOTHER_INSTANCE, note, {"peer": older.node}),
+            *(Send(stream, Refused(ANOTHER_INSTANCE, text, 0)) for stream in streams),
+            *self._close(streams, IS_COPY),
+        ]
+
+    def _expire(self, now: float) -> list[Effect]:
+        """End the conflicts whose older process is gone or silent."""
+        effects: list[Effect] = []
+        for number, conflict in list(self._conflicts.items()):
+            streams = self._streams(conflict.older)
+            if now >= conflict.deadline or not streams:
+                del self._conflicts[number]
+                effects += self._close(streams, "the node has restarted")
+        return effects
+
+    def _is_in_doubt(self, peer: str) -> bool:
+        return any(each.younger == self._processes.get(peer) for each in self._conflicts.values())
+
+    def _streams(self, process: _Process) -> list[str]:
+        return [peer for peer, each in self._processes.items() if each == process]
+
+    def _close(self, streams: list[str], reason: str) -> list[Effect]:
+        for peer in streams:
+            self._forget(peer)
+        self._closing.update(streams)
+        return [Hangup(peer, reason) for peer in streams]
+
+    def _forget(self, peer: str) -> None:
+        self._processes.pop(peer, None)
+        self._held.pop(peer, None)
+        self._closing.discard(peer)
+
+
+def _by_age(one: _Process, other: _Process) -> tuple[_Process, _Process]:
+    """Return the older process first."""
+    return (one, other) if one.started_at <= other.started_at else (other, one)

@@ -1,0 +1,187 @@
+"""A master's sessions with all its workers: promises, acknowledgements, heartbeats and probes.
+
+A worker with a new data directory is *partial*: it may have acknowledged records and promised epochs that it no longer
+knows of. It gets the log, and counts in no majority until the master tells it that it is *whole*
+(docs/understand/adr/0030).
+"""
+
+from __future__ import annotations
+
+from replicad.core.effects import BatchesRead, Effect, Hangup, Note, PeerDown, PeerUp, RootRead, Send
+from replicad.core.instances import IS_COPY
+from replicad.core.messages import Ack, Prepare, Promise, RootAnswer, Truncated, WorkerFrame
+from replicad.core.ownlog import OwnLog
+from replicad.core.progress import Health, Phase, Progress
+from replicad.core.settings import CoreSettings
+
+
+class Replication:
+    """1. No Prepare is sent before the master's own promise is on disk."""
+
+    def __init__(self, settings: CoreSettings, log: OwnLog, epoch: int) -> None:
+        self.settings, self.log, self.epoch = settings, log, epoch
+        self.workers = {name: Progress(name, settings.window_bytes, settings.read_bytes) for name in settings.workers}
+        self.voting = [worker for worker in self.workers.values() if worker.name not in settings.non_voters]
+        self.is_promised = False
+        self.probe = 0  # number of the latest probe; each heartbeat has it
+
+    def reconfigure(self, settings: CoreSettings) -> None:
+        self.settings = settings
+        for worker in self.workers.values():
+            worker.window_bytes, worker.read_bytes = settings.window_bytes, settings.read_bytes
+
+    # --- what the voters have confirmed ------------------------------------------------------------
+
+    def sizes(self) -> list[int]:
+        """Return the sizes that 1, 2, ... V voters have on disk. This node is always one of them."""
+        stored = self.log.stored_size
+        return [stored, *sorted([min(stored, worker.counted_size) for worker in self.voting], reverse=True)]
+
+    def confirmed_probe(self) -> int:
+        """Return the latest probe that a majority has answered. When it was sent, no later epoch had begun."""
+        answers = sorted((0 if worker.partial else worker.probe_acked for worker in self.voting), reverse=True)
+        return [self.probe, *answers][self.settings.commit_quorum - 1]
+
+    def majority_heard_at(self) -> float:
+        """Return when a majority was last heard, for a cluster of at least two voters."""
+        return sorted((worker.heard_at for worker in self.voting), reverse=True)[self.settings.commit_quorum - 2]
+
+    # --- sessions ----------------------------------------------------------------------------------
+
+    def promised(self) -> list[Effect]:
+        """Ask for promises: this node's own is on disk."""
+        if self.is_promised:
+            return []
+        self.is_promised = True
+        return [self._prepare(worker) for worker in self.workers.values() if worker.phase is not Phase.DOWN]
+
+    def _prepare(self, worker: Progress) -> Effect:
+        settings = self.settings
+        return Send(worker.name, Prepare(settings.cluster, settings.node, self.epoch, self.log.membership.log_id))
+
+    def began(self) -> list[Effect]:
+        """Compare the logs of the workers that have promised: the epoch's first record is appended."""
+        held = [worker for worker in self.workers.values() if worker.phase is Phase.HELD]
+        return [effect for worker in held for effect in self._begin_session(worker)]
+
+    def _begin_session(self, worker: Progress) -> list[Effect]:
+        if worker.partial:
+            self.probe += 1
+            worker.whole_size, worker.whole_probe = self.log.tip, self.probe
+        return worker.begin_search(self.log)
+
+    def peer_up(self, event: PeerUp, now: float) -> list[Effect]:
+        worker = self.workers.get(event.peer)
+        if worker is None:
+            return []  # another node opened this stream; its first frame shows why
+        worker.up(now)
+        return [self._prepare(worker)] if self.is_promised else []
+
+    def peer_down(self, event: PeerDown) -> list[Effect]:
+        worker = self.workers.get(event.peer)
+        if worker is None:
+            return []
+        was_up = worker.phase is not Phase.DOWN
+        worker.down(event.reason)
+        if event.reason == IS_COPY:  # the original may not have what the copy acknowledged
+            worker.acked_size = worker.probe_acked = 0
+        return [Note("warning", "lost", f"lost {event.peer}: {event.reason}", {"peer": event.peer})] if was_up else []
+
+    def frame(self, worker: Progress, frame: WorkerFrame) -> list[Effect]:
+        """Handle a worker's answer. One that belongs to an earlier phase is ignored."""
+        match frame:
+            case Ack():
+                worker.acknowledged(frame)
+                return worker.feed(self.log)
+            case Promise() if worker.phase is Phase.PREPARING and self.is_promised:
+                return self._promise(worker, frame)
+            case RootAnswer():
+                return worker.peer_root_arrived(frame.size, frame.root, self.log)
+            case Truncated() if worker.phase is Phase.TRUNCATING and frame.size == worker.next_offset:
+                return worker.truncated(frame.size, self.log)
+        return []
+
+    def _promise(self, worker: Progress, promise: Promise) -> list[Effect]:
+        if promise.node != worker.name:
+            worker.fault = f"node {promise.node} answers at the address of {worker.name}; correct nodes in the config"
+            return [Note("error", "misplaced", worker.fault, {"peer": worker.name}), Hangup(worker.name, "misplaced")]
+        effects: list[Effect] = []
+        if promise.size < worker.acked_size:
+            text = (
+                f"{worker.name} has {promise.size} records, but it had acknowledged {worker.acked_size}: its data "
+                "directory was emptied or replaced by an older copy"
+            )
+            effects.append(Note("warning" if promise.partial else "error", "older_disk", text, {"peer": worker.name}))
+        if effects or worker.partial or promise.partial:  # the acknowledgements may be those of another disk
+            worker.acked_size = 0
+        worker.promise, worker.phase, worker.partial = promise, Phase.HELD, promise.partial
+        return effects + (self._begin_session(worker) if self.log.last_epoch == self.epoch else [])
+
+    def feed(self) -> list[Effect]:
+        """Send each worker the batches that it may get now."""
+        return [effect for worker in self.workers.values() for effect in worker.feed(self.log)]
+
+    def batches_read(self, event: BatchesRead) -> list[Effect]:
+        worker = self.workers[event.peer]
+        return worker.batches_read(event.batches, self.log) if event.session == worker.session else []
+
+    def root_read(self, event: RootRead) -> list[Effect]:
+        worker = self.workers[event.peer]
+        self.log.roots_asked -= 1
+        return worker.own_root_read(event.size, event.root, self.log) if event.session == worker.session else []
+
+    # --- partial workers ---------------------------------------------------------------------------
+
+    def admit(self, now: float) -> list[Effect]:
+        """Tell the partial workers that are in sync that they are whole. Only an open master calls this."""
+        effects: list[Effect] = []
+        for worker in self.workers.values():
+            if worker.partial and worker.phase is Phase.REPLICATING and self._may_be_whole(worker):
+                effects += self.declare_whole(worker, now)
+        return effects
+
+    def _may_be_whole(self, worker: Progress) -> bool:
+        """Return whether the worker again has all records and promises that its lost disk can have had."""
+        if worker.acked_size < worker.whole_size:
+            return False
+        if [each.name for each in self.voting] == [worker.name]:  # of two voters, none can lead without the other
+            return True
+        return self.log.commit_size >= worker.whole_size and self.confirmed_probe() >= worker.whole_probe
+
+    def declare_whole(self, worker: Progress, now: float) -> list[Effect]:
+        if worker.declared_whole:
+            return []
+        worker.declared_whole = True
+        return [worker.heartbeat(self.log, probe=self.probe, now=now)]
+
+    # --- heartbeats --------------------------------------------------------------------------------
+
+    def send_probe(self, now: float) -> list[Effect]:
+        """Send a new probe to all workers that have promised."""
+        self.probe += 1
+        return [w.heartbeat(self.log, probe=self.probe, now=now) for w in self.workers.values() if w.promise]
+
+    def wake_at(self) -> float:
+        """Return when the next heartbeat is due."""
+        sent = [worker.last_sent for worker in self.workers.values() if worker.phase is not Phase.DOWN]
+        return min(sent) + self.settings.heartbeat_s if sent else float("inf")
+
+    def tick(self, now: float, *, announce: bool) -> list[Effect]:
+        """Send heartbeats that are due, and end silent streams. With ``announce``, send the new commit size, too."""
+        settings = self.settings
+        effects: list[Effect] = []
+        for worker in self.workers.values():
+            if worker.phase is Phase.DOWN:
+                continue
+            silent_s = now - max(worker.last_heard, worker.connected_at)
+            if silent_s >= settings.unhealthy_s:
+                reason = f"silent for {silent_s:.1f} s"
+                effects += [*self.peer_down(PeerDown(worker.name, reason)), Hangup(worker.name, reason)]
+                continue
+            if silent_s >= settings.suspect_s and worker.health is Health.HEALTHY:
+                worker.health = Health.SUSPECTED
+                effects.append(Note("warning", "suspected", f"{worker.name} does not answer", {"peer": worker.name}))
+            outdated = announce and worker.phase is Phase.REPLICATING and worker.commit_sent < self.log.commit_size
+            if outdated or now >= worker.last_sent + settings.heartbeat_s:  # the sum of wake_at(), to the last bit
+                effects.append(worker.heartbeat(self.log, probe=self.probe, now=now))
+        return effects

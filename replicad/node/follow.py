@@ -1,0 +1,79 @@
+"""Give up a node's history in favor of another node's, after two histories of one cluster have existed.
+
+The node then is like one with a new disk: it gets the log id and the log from the master, and has no vote until it is
+in sync. It keeps no promise, because an epoch may mean different things in the two histories.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from replicad.config.model import Config
+from replicad.core.settings import READ_BYTES
+from replicad.errors import Unavailable
+from replicad.log.batch import Batch
+from replicad.node.repair import Fetch
+from replicad.storage.lock import as_owner_of
+from replicad.storage.quarantine import Signing, write_quarantine
+from replicad.storage.reader import LogReader, log_end
+from replicad.storage.salvage import emptying
+from replicad.storage.store import NO_END
+from replicad.wire.frames import encode_batch
+from replicad.wire.records import decode_records
+
+
+@dataclass(frozen=True, slots=True)
+class Followed:
+    """The numbers of records that both nodes had, and that are now in quarantine as ``entry`` (None for none)."""
+
+    common: int
+    quarantined: int
+    entry: str | None
+
+
+async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) -> Followed:
+    """Copy the records that node ``name`` has not committed to quarantine, then empty the log of the config's node.
+
+    Raises ServiceError or PeerError if that node supplies no records, DamagedError if the own records cannot be read,
+    and the errors of :func:`replicad.storage.salvage.emptying`. Then the log is unchanged.
+    """
+    data_dir = Path(config.data_dir)
+    with emptying(data_dir, cluster=config.cluster, node=config.node, decode_records=decode_records) as old:
+        with old.snapshot() as connection:
+            size = log_end(connection).size
+        common = await _common_size(old, size, name, fetch)
+        if not common and not await fetch(name, 0, NO_END):
+            raise Unavailable(f"{name} has no committed records; choose a node that has the log")
+        with as_owner_of(data_dir):
+            manifest = write_quarantine(
+                data_dir,
+                _batches(old, common),
+                cluster=config.cluster,
+                node=config.node,
+                reason=f"an operator chose the log of {name}",
+                encode=encode_batch,
+                signer=signer,
+                time_ms=time.time_ns() // 1_000_000,
+            )
+    return Followed(common, size - common, Path(manifest.file).stem if manifest else None)
+
+
+async def _common_size(own: LogReader, size: int, name: str, fetch: Fetch) -> int:
+    """Return the number of records that both logs begin with, by bisection: a root covers all records before it."""
+    low, high = 0, size
+    while low < high:
+        batch = own.read((low + high) // 2, max_bytes=1)[0]
+        if any(other.root == batch.root for other in await fetch(name, batch.first_offset, batch.end)):
+            low = batch.end
+        else:
+            high = batch.first_offset
+    return low
+
+
+def _batches(log: LogReader, offset: int) -> Iterator[Batch]:
+    while found := log.read(offset, max_bytes=READ_BYTES):
+        yield from found
+        offset = found[-1].end

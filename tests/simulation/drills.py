@@ -1,0 +1,372 @@
+"""Drills: one known fault in a healthy cluster with automatic failover, and what must follow from it in time.
+
+Random faults show that nothing is lost. Only a known fault can show that the master stays (invariant 20), or is
+replaced soon enough (21). Clients post and read meanwhile, and all other invariants are checked as always.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from copy import deepcopy
+from itertools import combinations
+
+from replicad.core.effects import Promote
+from replicad.core.master import Master
+from replicad.core.messages import Truncate
+from replicad.log.state import Membership
+from tests.simulation.cluster import FAILOVER_S, HEARTBEAT_S, UNHEALTHY_S, Cluster
+from tests.simulation.node import Node
+
+LONG_S = 1000.0  # until the cluster is repaired
+#: 2 timeouts and 4 heartbeats, and time for ten writes and the missing records.
+LIVE_S = 2 * FAILOVER_S + 4 * HEARTBEAT_S + 0.05
+STEADY_S = 4 * FAILOVER_S
+MOST_EPOCHS = 4  # for one fault
+
+
+class Drill:
+    """A cluster whose nodes are all in sync. ``workers`` are in random order."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        assert cluster.master is not None
+        self.cluster, self.world, self.network = cluster, cluster.world, cluster.network
+        self.master, self.epoch = cluster.master, cluster.master.running.epoch
+        self.workers = [node for node in cluster.nodes.values() if node is not self.master]
+        self.world.rng.shuffle(self.workers)
+        self.majority = len(cluster.nodes) // 2 + 1
+        self.spare = len(cluster.nodes) - self.majority
+        self.fail = cluster.checker.fail
+
+    def wait(self, seconds: float, done: Callable[[], bool] | None = None) -> bool:
+        return self.world.run(self.world.now + seconds, done)
+
+    def cut(self, some: Collection[Node], others: Collection[Node], duration_s: float = LONG_S) -> None:
+        for one in some:
+            for other in others:
+                self.network.stall(one.name, other.name, duration_s)
+                self.network.stall(other.name, one.name, duration_s)
+
+    def set_manual(self, nodes: Collection[Node]) -> None:
+        """Turn automatic failover off on these nodes, and on for all others."""
+        self.cluster.without_failover = {node.name for node in nodes}
+        for node in self.cluster.running:
+            node.reload()
+
+    def prefer(self, nodes: Collection[Node]) -> None:
+        """Let these nodes campaign first."""
+        self.cluster.priorities = {node.name: 100 for node in nodes}
+        for node in self.cluster.running:
+            node.reload()
+
+    @property
+    def has_new_master(self) -> bool:
+        master = self.cluster.master
+        return master is not None and master.running.epoch > self.epoch
+
+    def expect_new_master(self, within_s: float = LIVE_S, *, invariant: int = 21) -> None:
+        if not self.wait(within_s, lambda: self.has_new_master):
+            self.fail(invariant, f"no new master after {within_s:.2f} s")
+        if (epochs := max(node.running.epoch for node in self.cluster.running) - self.epoch) > MOST_EPOCHS:
+            self.fail(26, f"one fault has cost {epochs} epochs")
+
+    def expect_same_master(self, seconds: float = STEADY_S) -> None:
+        turns = [node.turns for node in self.cluster.nodes.values()]
+        if self.wait(seconds, lambda: turns != [node.turns for node in self.cluster.nodes.values()]):
+            self.fail(20, f"a node changed its role, although {self.master.name} reaches a majority")
+
+    def expect_no_master(self) -> None:
+        if self.wait(LIVE_S, lambda: self.cluster.master is not None):
+            self.fail(23, "a master is open without a majority of whole voters")
+
+
+DRILLS: dict[str, Callable[[Drill], None]] = {}
+
+
+def drill(function: Callable[[Drill], None]) -> Callable[[Drill], None]:
+    """Add a drill. Its name, with hyphens, is a value for ``--weather``."""
+    DRILLS[function.__name__.replace("_", "-")] = function
+    return function
+
+
+# --- the master fails -------------------------------------------------------------------------------------------
+
+
+@drill
+def killed_master(d: Drill) -> None:
+    for node in (d.master, *d.workers[: d.world.rng.randrange(d.spare)]):
+        node.crash()
+    d.expect_new_master()
+
+
+@drill
+def killed_voter(d: Drill) -> None:
+    """A voter restarts in the middle of the election."""
+    d.master.crash()
+    d.wait(d.world.between(HEARTBEAT_S, 2 * HEARTBEAT_S))
+    d.cluster.restart(d.workers[0].name)
+    d.expect_new_master()
+
+
+@drill
+def killed_source(d: Drill) -> None:
+    """The next master lacks records, and the node that it fetches them from is killed."""
+    behind, *others = d.workers
+    d.prefer([behind])
+    d.cut([behind], [d.master])
+    d.wait(FAILOVER_S)
+    d.master.crash()
+    if d.spare > 1 and d.wait(LIVE_S, lambda: "fetching" in behind.running.detail):
+        next(node for node in others if node.name in behind.running.detail).crash()
+    d.expect_new_master(LIVE_S + UNHEALTHY_S)
+
+
+@drill
+def paused_master(d: Drill) -> None:
+    d.master.stand_still(LONG_S)
+    d.expect_new_master()
+
+
+@drill
+def hung_disk(d: Drill) -> None:
+    d.master.platter.hangs_until = d.world.now + 5 * FAILOVER_S + LIVE_S
+    d.expect_new_master(5 * FAILOVER_S + LIVE_S)
+
+
+@drill
+def full_disk(d: Drill) -> None:
+    """The master is moved although it can write nothing."""
+    d.master.fill_disk(LONG_S, share=1.0)
+    d.expect_new_master()
+
+
+@drill
+def power_cut(d: Drill) -> None:
+    """Only a majority returns, one of them perhaps with a promise from a campaign that failed."""
+    nodes = d.world.rng.sample([d.master, *d.workers], d.majority)
+    for node in d.cluster.running:
+        node.crash()
+    if d.world.chance(0.5):
+        d.epoch += 50
+        nodes[0].platter.store.set_promise(d.epoch, nodes[0].name)
+        d.cluster.checker.promised(nodes[0], d.epoch, nodes[0].name)
+    for node in nodes:
+        d.cluster.start(node.name)
+    d.expect_new_master()
+
+
+@drill
+def clean_stop(d: Drill) -> None:
+    """Invariant 25. The checker compares the logs when the switchover ends."""
+    machine, checker = d.master.running, d.cluster.checker
+    assert isinstance(machine, Master)
+    unknown = checker.unknown_outcomes
+    d.master.switchover(machine.successor)
+    d.wait(HEARTBEAT_S, lambda: not d.master.is_master)
+    d.master.crash()
+    d.expect_new_master(HEARTBEAT_S, invariant=25)
+    if checker.unknown_outcomes > unknown:
+        d.fail(25, "the outcome of a post is unknown after a clean stop")
+
+
+@drill
+def unknown_key(d: Drill) -> None:
+    """One worker cannot verify the last records. If it campaigns, it must give way to the others."""
+    d.prefer(d.workers[:1])
+    d.cluster.keys.replace_at_once(d.master.name, unknown_to=d.workers[0].name)
+    d.wait(FAILOVER_S)
+    d.master.crash()
+    if d.spare > 1:
+        d.expect_new_master(LIVE_S + UNHEALTHY_S)
+
+
+@drill
+def manual_failover(d: Drill) -> None:
+    """An operator replaces a master that is cut off. When the new one fails, the old one must not take its place."""
+    d.set_manual(d.cluster.running)
+    d.cut([d.master], d.workers)
+    d.workers[0].happen(Promote())
+    d.expect_new_master()
+    d.wait(HEARTBEAT_S)
+    d.workers[0].crash()
+    d.cut([d.master], d.workers, 0.0)
+    if d.world.chance(0.5):
+        d.cluster.restart(d.master.name)
+    d.wait(LIVE_S + UNHEALTHY_S)
+    if d.cluster.master is not None:
+        d.fail(8, f"{d.cluster.master.name} is the master, and nobody wanted it to be")
+    d.set_manual([])
+
+
+# --- the network fails ------------------------------------------------------------------------------------------
+
+
+@drill
+def broken_links(d: Drill) -> None:
+    nodes = [d.master, *d.workers]
+    reaches = dict.fromkeys(nodes, 1)
+    for one, other in combinations(nodes, 2):
+        if d.world.chance(0.5):
+            d.cut([one], [other])
+        else:
+            reaches[one] += 1
+            reaches[other] += 1
+    if reaches[d.master] >= d.majority:
+        d.expect_same_master()
+    elif any(count >= d.majority and node.running.settings.priority for node, count in reaches.items()):
+        d.expect_new_master()
+
+
+@drill
+def old_master_returns(d: Drill) -> None:
+    """A master returns with unreplicated records, while the new one has batches that are not on its disk yet."""
+    d.cut([d.master], d.workers)
+    d.expect_new_master()
+    for node in d.workers:
+        node.platter.hangs_until = d.world.now + 2 * FAILOVER_S
+    d.wait(FAILOVER_S)
+
+
+@drill
+def firewall(d: Drill) -> None:
+    """The workers can connect to the master, but it cannot connect to them."""
+    d.network.blocked.add(d.master.name)
+    for stream in list(d.master.outbound.values()):
+        stream.master_hangs_up("connection reset")
+    d.expect_new_master()
+
+
+@drill
+def large_batches(d: Drill) -> None:
+    """All heartbeats wait behind a batch for longer than the failover timeout."""
+    d.wait(FAILOVER_S, lambda: bool(d.master.running.log.tip > d.master.running.log.stored_size))
+    for stream in d.master.outbound.values():
+        stream.to_worker.delay(1.3 * FAILOVER_S)
+    d.expect_same_master()
+
+
+@drill
+def late_frame(d: Drill) -> None:
+    """The Truncate from the beginning of a session arrives a second time."""
+    d.master.outbound[d.workers[0].name].to_worker.send(Truncate(1))
+    d.expect_same_master()
+
+
+@drill
+def two_sites(d: Drill) -> None:
+    """Two candidates cannot reach each other, and each is nearer to other voters."""
+    d.prefer(d.workers[:2])
+    d.network.dial_jitter_s = 0.0  # chance must not break the tie
+    d.master.crash()
+    if d.spare > 1:
+        d.cut(d.workers[:1], d.workers[1:2])
+    d.network.far = {node.name for node in d.workers[::2]}
+    d.expect_new_master(2 * LIVE_S)
+
+
+# --- disks are lost, and nodes are copied -----------------------------------------------------------------------
+
+
+@drill
+def emptied_majority(d: Drill) -> None:
+    """Emptied nodes begin no second log, neither alone nor with the last nodes that have the first."""
+    nodes = list(d.cluster.nodes.values())
+    for node in nodes:
+        node.crash()
+    for node in nodes[: d.majority]:
+        d.cluster.lose_disk(node)
+    d.expect_no_master()
+    for node in nodes[d.majority :]:
+        d.cluster.start(node.name)
+    d.expect_no_master()
+
+
+@drill
+def promotion_over_an_emptied_disk(d: Drill) -> None:
+    """The last records were on a bare majority. One of these nodes is emptied, and the others are gone."""
+    behind, (emptied, *others) = d.workers[: d.spare], d.workers[d.spare :]
+    for node in behind:
+        node.crash()
+    d.wait(FAILOVER_S)
+    for node in (d.master, *others):
+        node.crash()
+    d.cluster.lose_disk(emptied)
+    for node in behind:
+        d.cluster.start(node.name)
+    behind[0].happen(Promote())
+    d.expect_no_master()
+
+
+@drill
+def emptied_disk_meets_old_master(d: Drill) -> None:
+    """The old master is cut off and still open when a voter of the new one returns without its disk."""
+    d.set_manual([d.master])
+    d.cluster.posts_pause_until = d.world.now + LIVE_S + STEADY_S  # so that the old master has committed its whole log
+    d.wait(HEARTBEAT_S)
+    d.cut([d.master], d.workers)
+    d.expect_new_master()
+    emptied, *others = d.workers
+    d.cut([emptied], others)
+    d.cut([emptied], [d.master], 0.0)
+    d.cluster.lose_disk(emptied)
+    d.wait(STEADY_S)
+    d.set_manual([])
+
+
+@drill
+def disk_lost_in_an_election(d: Drill) -> None:
+    """A voter promises, and loses its disk before the others hear of the new epoch."""
+    d.master.crash()
+    d.wait(LIVE_S, lambda: any(node.is_master for node in d.workers))
+    candidates = [node for node in d.workers if node.is_master]
+    if voters := [node for node in d.workers if not node.is_master]:
+        first, *others = voters
+        d.cut(candidates, others[: d.majority - 2], HEARTBEAT_S)
+        d.cut(candidates, others[d.majority - 2 :])
+        d.wait(d.world.between(0.0, HEARTBEAT_S / 2))
+        d.cluster.lose_disk(first)
+    d.wait(STEADY_S)
+
+
+@drill
+def restored_node(d: Drill) -> None:
+    """One node is restored from a backup under a running cluster. It has another log id and a far higher promise."""
+    node = d.workers[0]
+    node.crash()
+    store, node.platter.store = node.platter.store, node.platter.store.copy()
+    node.platter.store.set_promise(d.epoch + 1_000_000, node.name, Membership(log_id=2))
+    d.cluster.start(node.name)
+    d.expect_same_master()
+    node.crash()
+    node.platter.store = store
+
+
+@drill
+def removed_node(d: Drill) -> None:
+    """A node starts that the others have removed from their configs."""
+    node, wanted = d.workers[0], d.cluster.members.wanted
+    node.crash()
+    d.cluster.members.wanted = {name: vote for name, vote in wanted.items() if name != node.name}
+    d.cluster.checker.same_lists = False
+    for other in d.cluster.running:
+        d.cluster.restart(other.name)
+    d.cluster.start(node.name)
+    if not d.wait(LIVE_S + UNHEALTHY_S, lambda: node.machine is None):
+        d.world.fail(f"{node.name} was removed, and does not stop")
+    d.cluster.members.wanted = wanted
+
+
+@drill
+def clone(d: Drill) -> None:
+    """Invariant 27: an older copy of a node is started beside it, while other nodes restart."""
+    original, *others = d.world.rng.sample([d.master, *d.workers], len(d.cluster.nodes))
+    copy = Node(d.cluster, original.name, is_copy=True)
+    copy.platter.store = original.platter.store.copy()
+    d.cluster.checker.copies[copy] = deepcopy(d.cluster.checker.log_of(original))
+    d.wait(FAILOVER_S)
+    for node in others:
+        if d.world.chance(0.6):
+            node.crash()
+            d.world.after(d.world.around(HEARTBEAT_S), d.cluster.start, node.name)
+    copy.start()
+    if not d.wait(STEADY_S, lambda: copy.machine is None):
+        d.fail(27, f"the copy of {original.name} still runs")

@@ -1,0 +1,92 @@
+"""A worker with a new data directory: it counts nowhere until the master tells it that it is whole."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from replicad.core.effects import PeerDown
+from replicad.core.instances import IS_COPY
+from replicad.core.messages import Ack, Heartbeat, TimeoutNow
+from tests.support.mesh import new_disk
+from tests.support.script import AUTOMATIC, HEARTBEAT_S, MasterScript, WorkerScript, opened, promise
+
+
+def emptied(script: MasterScript) -> list[str]:
+    """Let n2 return with a new disk, store the whole log, and answer the first probe."""
+    script.up("n2")
+    script.says("n2", replace(promise("n2"), partial=True))
+    script.settle()
+    return script.says("n2", Ack(script.machine.log.tip, 1, partial=True))
+
+
+def test_a_partial_worker_completes_no_post_no_read_and_no_majority() -> None:
+    script = opened(**AUTOMATIC)
+    script.post("a", w=2)
+    script.confirm(9)
+    assert emptied(script) == []
+    assert script.machine.log.commit_size == 1
+    for _ in range(4):
+        script.tick(HEARTBEAT_S)
+        script.says("n2", Ack(2, 2, partial=True))
+    assert script.tick(HEARTBEAT_S)[-1] == "become worker, 1 to n1"
+
+
+def test_the_acknowledgements_of_a_lost_disk_are_forgotten() -> None:
+    script = opened()
+    script.post("a", w=3)
+    script.acks("n2", 2)
+    emptied(script)
+    assert script.acks("n3", 2) == []
+    assert "older_disk" in script.events_noted
+
+
+def test_the_acknowledgements_of_a_refused_copy_are_forgotten() -> None:
+    script = opened()
+    script.post("a", w=3)
+    script.acks("n2", 2)
+    script.feed(PeerDown("n2", IS_COPY))
+    assert script.acks("n3", 2) == []
+
+
+@pytest.mark.parametrize("too_little", [Ack(2, 0), Ack(1, 1)], ids=["no probe", "not committed"])
+def test_a_worker_is_whole_when_the_others_have_committed_its_log_and_answered_a_probe(too_little: Ack) -> None:
+    script = opened()
+    script.post("a", w=3)
+    assert emptied(script) + script.says("n3", too_little) == []
+    assert script.acks("n3", 2, probe=1) == ["n2 < heartbeat commit=2 probe=1, whole"]
+    assert script.says("n2", Ack(2, 1, partial=True)) == []
+    assert script.acks("n2", 2, probe=1) == ["answer #1: [0]@1 new, on 3"]
+
+
+def test_a_worker_that_lacks_records_stays_partial() -> None:
+    script = opened()
+    script.up("n2")
+    script.says("n2", replace(promise("n2"), partial=True))
+    assert script.acks("n3", 1, probe=1) + script.says("n2", Ack(0, 1, partial=True)) == []
+
+
+def test_a_partial_worker_does_not_open_an_epoch() -> None:
+    script = MasterScript()
+    script.start()
+    script.disk()
+    script.up("n3")
+    script.says("n3", promise("n3"))
+    assert emptied(script) + script.acks("n3", 0, probe=1) == []
+    assert script.acks("n3", 1, probe=1) == ["n2 < heartbeat commit=1 probe=1, whole", "state open"]
+
+
+def test_a_worker_reports_that_it_is_whole_only_when_that_is_on_disk() -> None:
+    script = WorkerScript(store=new_disk()).following()
+    assert script.says("n1#1", Heartbeat(0, 1)) == ["n1#1 < ack 0 probe=1, partial"]
+    assert script.says("n1#1", Heartbeat(0, 1, whole=True)) == [
+        "disk: promise 1 to n1",
+        "n1#1 < ack 0 probe=1, partial",
+    ]
+    assert script.disk() == ["n1#1 < ack 0 probe=1"]
+
+
+def test_a_partial_worker_refuses_a_switchover() -> None:
+    script = WorkerScript(store=new_disk()).following()
+    assert script.says("n1#1", TimeoutNow(1))[0] == "n1#1 < refused unfit, promised 1"
