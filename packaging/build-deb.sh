@@ -22,6 +22,10 @@ if [ "${1-}" = --previous ]; then
     check=true
 fi
 
+# As in build-release.sh, which reuses these packages.
+SOURCE_DATE_EPOCH=$(git log -1 --format=%ct "$commit")
+export SOURCE_DATE_EPOCH
+
 # stage DIRECTORY: create a source tree of the commit for dpkg-buildpackage.
 stage() {
     mkdir -p "$1"
