@@ -8,6 +8,7 @@ import signal
 import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import dropwhile
 from pathlib import Path
 
 import pytest
@@ -94,14 +95,14 @@ async def test_the_log_level_and_format_change_with_the_next_line(idle: DevClust
     async with master_of(idle) as (daemon, _):
         edit(idle.master, log={"level": "debug", "format": "json"})
         await asyncio.to_thread(daemon.reload)
-        lines = daemon.log.splitlines()
-        assert lines[-1].startswith('{"time":')
-        assert '"msg":"log.level info -> debug, log.format text -> json"' in lines[-1]
-        assert all(line.startswith("time=") for line in lines[:-1])
-
         edit(idle.master, log={"level": "warning", "format": "text"})
         await asyncio.to_thread(daemon.reload)
-        assert daemon.log.splitlines() == lines
+
+        lines = daemon.log.splitlines()  # lines about the dead node-3 can come at any time
+        first, *later = dropwhile(lambda line: line.startswith("time="), lines)
+        assert first.startswith('{"time":')
+        assert '"msg":"log.level info -> debug, log.format text -> json"' in first
+        assert all(line.startswith('{"time":') and "reloaded" not in line for line in later)
 
 
 async def test_what_needs_a_restart_is_told_key_by_key_and_the_rest_is_taken(idle: DevCluster) -> None:

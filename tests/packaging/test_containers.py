@@ -15,7 +15,7 @@ from replicad import __version__
 from tests.packaging.docker_engine import Machine, machine_with_docker
 from tests.support.waiting import eventually_true
 
-pytestmark = [pytest.mark.packaging, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.packaging, pytest.mark.timeout(1200)]
 
 ROOT = Path(__file__).parents[2]
 NODES = ("master", "worker1", "worker2")

@@ -12,7 +12,7 @@ import pytest
 from tests.packaging.lab import run
 from tests.packaging.repository import ROOT, signing_key
 
-pytestmark = [pytest.mark.packaging, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.packaging, pytest.mark.timeout(1800)]  # a build beside other tests can take ten minutes
 
 
 def test_a_second_build_is_equal_and_signed(tmp_path: Path) -> None:
