@@ -48,7 +48,7 @@ def command(session: Session, *, node: str, dry_run: bool, accept_data_loss: boo
     NODE asks the other voters for their votes and copies the records that it lacks from them. Committed records are not
     lost. When the old master returns, it becomes a worker. While the master still runs, use replicad-cli switchover.
 
-    Use --accept-data-loss only if most voters are lost for good or have lost their disks. First remove the lost voters
+    Use --accept-data-loss only if most voters will not return or have lost their disks. First remove the lost voters
     from the config of every remaining node. The command shows which offsets are at risk and asks for confirmation. The
     log records the decision.
     """

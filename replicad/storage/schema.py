@@ -132,7 +132,7 @@ def state_row(promised_epoch: int, promised_to: str, commit_size: int, membershi
 
 
 def replace_state(connection: sqlite3.Connection, row: StateRow) -> None:
-    """Create the table ``state`` anew, in one transaction. This converts version 2. Raises sqlite3.Error."""
+    """Replace the table ``state`` in one transaction. This converts version 2. Raises sqlite3.Error."""
     connection.execute("BEGIN IMMEDIATE")
     connection.execute("DROP TABLE state")
     connection.execute(_STATE)

@@ -1,5 +1,5 @@
 ---
-# Wait until a master takes posts, and set replicad_status. A started unit does not prove that: it is active without a
+# Wait until a master takes posts, and set replicad_status. A started unit is not enough: it is active without a
 # master, too. With replicad_wait_or_new, a new cluster also ends the wait.
 - name: Wait for a master and report a failure
   block:
