@@ -2,7 +2,7 @@
 # Build the Ansible collection of the last commit: packaging/build-collection.sh OUTPUT-DIRECTORY
 #
 # Two builds of a commit are equal byte by byte. SOURCE_DATE_EPOCH is the time of all files (default: the commit's). Needs
-# ansible-galaxy and distlib on PATH, as in .venv-ansible and .venv-release.
+# ansible-galaxy and distlib on PATH, as in .venv-release.
 set -euo pipefail
 export LC_ALL=C.UTF-8 # for the order of files
 mkdir -p "$1"

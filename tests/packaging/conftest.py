@@ -34,9 +34,9 @@ def lab(release: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rele
 
 @pytest.fixture(scope="session")
 def repository(lab: ReleaseLab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Repository]:
-    """An apt repository with the packages of this commit."""
+    """The apt repository in dist/."""
     with serve(tmp_path_factory.mktemp("apt"), f"{lab.subnet}.1") as made:
-        made.publish(BUILD / "deb")
+        made.publish_release()
         yield made
 
 

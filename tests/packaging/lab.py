@@ -143,7 +143,7 @@ class Host:
         if not (self.root / "etc").is_dir():
             raise Failed(
                 f"{self.machine} has no root in {self.root}: it was removed, or this machine has booted since;"
-                " make the lab anew: molecule create"
+                " create the lab again: molecule create"
             )
         # Its own control groups: in those of another host its systemd would kill and remove that host's.
         groups = [group / self.machine for group in control_groups()]

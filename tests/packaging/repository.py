@@ -1,9 +1,10 @@
-"""An apt repository for the test hosts, made by packaging/build-apt-repository.sh and served over HTTP."""
+"""An apt repository for the test hosts, served over HTTP."""
 
 from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import tempfile
 import threading
@@ -15,8 +16,8 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from tests.packaging.lab import run
+from tests.packaging.user import DIST, ROOT
 
-ROOT = Path(__file__).parents[2]
 README_URL = "https://deb.example.org"
 
 
@@ -28,9 +29,22 @@ class Repository:
     url: str
     key: str  # fingerprint
 
-    def publish(self, debs: Path) -> None:
-        """Replace the contents by the packages in ``debs``."""
-        run(str(ROOT / "packaging/build-apt-repository.sh"), str(self.folder), str(debs), "--key", self.key)
+    def publish(self, debs: Path, *, is_older: bool = False) -> None:
+        """Replace the contents by the packages in ``debs``.
+
+        With ``is_older``, the date is before that of dist/apt: apt ignores an update to an earlier date.
+        """
+        date = "1" if is_older else ""
+        build = str(ROOT / "packaging/build-apt-repository.sh")
+        run("env", f"SOURCE_DATE_EPOCH={date}", build, str(self.folder), str(debs), "--key", self.key)
+
+    def publish_release(self) -> None:
+        """Replace the contents by dist/apt, and add the signature that a build without a key lacks."""
+        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.copytree(DIST / "apt", self.folder)
+        gpg, suite = ("gpg", "--batch", "--yes", "--output"), self.folder / "dists/stable"
+        run(*gpg, str(suite / "InRelease"), "--local-user", self.key, "--clearsign", str(suite / "Release"))
+        run(*gpg, str(self.folder / "replicad.asc"), "--export", "--armor", self.key)
 
     def install_commands(self) -> str:
         """Return the README's commands that install replicad from this repository."""

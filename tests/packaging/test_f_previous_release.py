@@ -21,7 +21,7 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     previous = BUILD / "deb-previous"
     if not previous.exists():
         pytest.skip("build/deb-previous does not exist; run: packaging/build-deb.sh --previous")
-    repository.publish(previous)
+    repository.publish(previous, is_older=True)
     host = lab.boot("old")
     host.ssh(f"set -e; export DEBIAN_FRONTEND=noninteractive; {repository.install_commands()}")
     public_key = host.says(f"replicad-cli keys generate {MASTER} --out {KEY}")
@@ -31,7 +31,7 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     host.ssh("systemctl enable --now replicad && seq 1000 | replicad-cli post --lines")
     before = host.says("replicad-cli list"), host.says("replicad --version")
 
-    repository.publish(BUILD / "deb")
+    repository.publish_release()
     host.ssh("apt-get update && apt-get upgrade --yes </dev/null")  # no question about the changed configuration
 
     assert properties(host, "replicad")["ActiveState"] == "active"

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.packaging.lab import run
-from tests.packaging.repository import ROOT, signing_key
+from tests.packaging.repository import signing_key
+from tests.packaging.user import ROOT
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(1800)]  # a build beside other tests can take ten minutes
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -13,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from replicad import __version__
+from tests.packaging.user import DIST, readme_command, run, start
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually_true
 
-pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.packaging, pytest.mark.timeout(600)]
 
-ROOT = Path(__file__).parents[2]
 WHEEL = f"replicad-{__version__}-py3-none-any.whl"
 SDIST = f"replicad-{__version__}.tar.gz"
 PYTHONS = ("3.11", "3.12", "3.13", "3.14")
@@ -27,33 +26,6 @@ from replicad.client import Client
 with Client() as client:
     client.post("text", write_concern=2.5)
 """
-
-
-def readme_command(beginning: str) -> str:
-    """Return the README's command with this beginning."""
-    (line,) = re.findall(rf"^({re.escape(beginning)}.*?)(?:  +#.*)?$", (ROOT / "README.md").read_text(), re.MULTILINE)
-    return str(line)
-
-
-def start(command: str, folder: Path) -> subprocess.Popen[str]:
-    """Start a shell command in ``folder``. It sees neither the checkout nor a compiler."""
-    hide = 'mount -t tmpfs tmpfs "$1" && exec sh -ec "$2"'
-    env = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "VIRTUAL_ENV")}
-    return subprocess.Popen(
-        ["unshare", "--mount", "sh", "-ec", hide, "sh", str(ROOT), command],
-        cwd=folder,
-        env=env | {"CC": "false", "CXX": "false"},
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-    )
-
-
-def run(command: str, folder: Path, *, status: int = 0) -> str:
-    started = start(command, folder)
-    said, _ = started.communicate()
-    assert started.returncode == status, said
-    return said
 
 
 def interpreter(version: str, folder: Path) -> Path:
@@ -74,8 +46,8 @@ def interpreter(version: str, folder: Path) -> Path:
 def folder(tmp_path: Path) -> Path:
     """A directory with nothing but the two files."""
     for name in (WHEEL, SDIST):
-        assert (ROOT / "dist" / name).exists(), f"dist/{name} is missing: run make dist"
-        shutil.copy(ROOT / "dist" / name, tmp_path)
+        assert (DIST / name).exists(), f"dist/{name} is missing: run make dist"
+        shutil.copy(DIST / name, tmp_path)
     return tmp_path
 
 
@@ -93,13 +65,17 @@ def try_cluster(dev: str, folder: Path) -> None:
 
 
 @pytest.mark.parametrize("version", PYTHONS)
-def test_the_wheel_runs_on(version: str, folder: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_the_wheel_and_the_sdist_install_on(
+    version: str, folder: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     python = interpreter(version, tmp_path_factory.mktemp("python"))
     run(readme_command("python3 -m venv").replace("python3", str(python)), folder)
     run(readme_command("replicad/bin/pip install"), folder)
     for program in ("replicad", "replicad-cli"):
         assert run(f"replicad/bin/{program} --version", folder) == f"{program} {__version__}\n"
     try_cluster("replicad/bin/replicad dev", folder)
+    run(f"replicad/bin/pip install --force-reinstall --no-deps ./{SDIST}", folder)
+    assert run("replicad/bin/replicad-cli --version", folder) == f"replicad-cli {__version__}\n"
 
 
 def test_pipx_runs_it_without_an_installation(folder: Path) -> None:

@@ -45,7 +45,8 @@ def test_a_command_that_does_not_end_is_told(host: Host) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "told"), [("n1", "rl1-n1 has no root in .*: .*make the lab anew"), ("n9", "no host n9 in .*; it has n1")]
+    ("name", "told"),
+    [("n1", "rl1-n1 has no root in .*: .*create the lab again"), ("n9", "no host n9 in .*; it has n1")],
 )
 def test_of_a_host_that_is_not_there_labctl_says_so(
     name: str, told: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -1,0 +1,40 @@
+"""Run the README's commands as a user who has the files of dist/, but neither the checkout nor a compiler."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+DIST = ROOT / "dist"
+
+
+def readme_command(beginning: str) -> str:
+    """Return the README's command with this beginning."""
+    (line,) = re.findall(rf"^({re.escape(beginning)}.*?)(?:  +#.*)?$", (ROOT / "README.md").read_text(), re.MULTILINE)
+    return str(line)
+
+
+def start(command: str, folder: Path) -> subprocess.Popen[str]:
+    """Start a shell command in ``folder``. An empty directory hides the checkout from it."""
+    hide = 'mount -t tmpfs tmpfs "$1" && exec sh -ec "$2"'
+    env = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "VIRTUAL_ENV")}
+    return subprocess.Popen(
+        ["unshare", "--mount", "sh", "-ec", hide, "sh", str(ROOT), command],
+        cwd=folder,
+        env=env | {"CC": "false", "CXX": "false", "PIP_COMPILE": "false"},  # bytecode for all of Ansible takes minutes
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
+
+
+def run(command: str, folder: Path) -> str:
+    """Run a shell command like :func:`start`, and return its output. Raises AssertionError if it fails."""
+    started = start(command, folder)
+    said, _ = started.communicate()
+    assert started.returncode == 0, said
+    return said
