@@ -123,7 +123,7 @@
 
     - name: Check that verification failed
       ansible.builtin.assert:
-        that: "'rc: 10' in played.words # verification failed"
+        that: "'rc: 10' in played.words" # verification failed
         fail_msg: "{{ played.text }}"
         quiet: true
 

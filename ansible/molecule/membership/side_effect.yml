@@ -166,6 +166,9 @@
     - name: Check that posts continue
       ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
 
+    - name: Wait until the node has caught up
+      ansible.builtin.include_tasks: ../shared/tasks/back.yml
+
     - name: Check that all four have a vote
       ansible.builtin.include_tasks: tasks/nodes.yml
       vars:

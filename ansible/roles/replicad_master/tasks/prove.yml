@@ -8,12 +8,13 @@
   when: not ansible_check_mode
   block:
     # The id depends only on what is deployed, so a second run adds no record.
+    # It sorts before generated ids, which therefore need no duplicate check on disk (replicad/core/recent_ids.py).
     - name: Post the message
       replicad.cluster.cli:
         arguments:
           - post
           - --id
-          - deploy-{{ replicad_master_text | hash('sha256') | truncate(16, true, '') }}
+          - 0-deploy-{{ replicad_master_text | hash('sha256') | truncate(16, true, '') }}
           - --write-concern
           - "{{ replicad_master_concern }}"
           - --timeout
