@@ -159,13 +159,14 @@ def plan_switchover(rows: Sequence[Row], to: str) -> Plan:
         able = [each for each in rows if each is not master and _can_take_over(each)]
         if not able:
             raise _failure(f"{master.name} has no healthy worker that is a voter", "see replicad-cli status")
+        able = [each for each in able if each.seen and each.seen.ready] or able  # release 0.2 does not report it
         chosen = min(able, key=lambda each: (not each.priority, each.lag or 0, -(each.priority or 0)))
     lag = f"{chosen.lag} records behind" if chosen.lag else "in sync"
     return Plan(chosen.name, master.address, f"switchover from {master.name} to {chosen.name}, which is {lag}")
 
 
 def _can_take_over(row: Row) -> bool:
-    unfit = row.own is not None and (bool(row.own.damage) or row.own.state == "read-only")
+    unfit = row.own is not None and bool(row.own.damage)
     return row.voter and row.health == "HEALTHY" and not row.partial and not unfit
 
 

@@ -37,7 +37,7 @@ Examples:
     "--accept-data-loss", is_flag=True, help="Promote NODE without a quorum; acknowledged records can be lost."
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation of --accept-data-loss.")
-@timeout_option(DEFAULT_TIMEOUT, "How long to wait until NODE accepts posts; it continues to try after that.")
+@timeout_option(DEFAULT_TIMEOUT, "How long to wait until NODE accepts posts; it may still succeed after that.")
 @common_options
 @click.pass_obj
 def command(session: Session, *, node: str, dry_run: bool, accept_data_loss: bool, yes: bool, timeout_s: float) -> None:

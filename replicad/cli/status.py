@@ -110,7 +110,8 @@ def _unready(row: Row) -> str:
         return "partial"
     if row.own.damage:
         return "damaged"
-    return "read-only" if row.own.state == "read-only" else "not following the master"
+    is_connected = row.own.state == "following" and row.health == "HEALTHY"
+    return "out of disk space, starting or stopping" if is_connected else "not following the master"
 
 
 def _obstacle(row: Row, ready: Sequence[Row], quorum: int) -> str:

@@ -417,7 +417,7 @@ class AsyncClient:
         * **accept_data_loss** - Do without the quorums of voters that only the log names. All voters in the node's
           config must answer. Records that only other nodes have are lost.
 
-        Raises Unavailable if the node stays a worker or does not accept posts in time, in which case it keeps trying;
+        Raises Unavailable if the node stays a worker or does not accept posts in time (it may still succeed);
         BadRequest if it is not a voter; Forbidden without the role admin.
         """
         return await control.promote(

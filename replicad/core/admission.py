@@ -4,7 +4,7 @@ A *post* is one request of a client with one or more messages. It passes these s
 
 1. Admission. Each message is new, a duplicate (its id is in the log with equal content) or a conflict (with other
    content). Almost always memory shows that all ids are new (:mod:`replicad.core.recent_ids`). Otherwise the post is
-   held until the disk has answered; later posts do not wait for it.
+   held until the disk has answered; posts of other streams do not wait for it.
 2. Queue. The new messages have their offsets, and wait for the next batch.
 3. Write concern. The post waits until as many voters as it asks for have all its records on disk.
 4. Answer. Each post gets exactly one.

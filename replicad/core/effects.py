@@ -169,7 +169,7 @@ class State(StrEnum):
     OPENING = "opening"  # master: the epoch's first record is not on a commit quorum yet
     OPEN = "open"  # master: takes posts
     HANDING_OVER = "handing-over"  # master: refuses posts during a switchover
-    DEPOSED = "deposed"  # master: another node has a higher epoch; refuses posts
+    DEPOSED = "deposed"  # master: it has stepped down; refuses posts
     READ_ONLY = "read-only"  # master: its disk is full; refuses posts
     WAITING = "waiting"  # worker: no master is connected
     FOLLOWING = "following"  # worker: a master is connected

@@ -60,6 +60,8 @@ class Instances:
         effects: list[Effect] = []
         events = [event]
         if isinstance(event, FrameArrived):
+            if not self._conflicts and event.peer in self._processes and not isinstance(event.frame, (Ping, Refused)):
+                return effects, events  # almost all frames
             if event.peer not in self._closing:
                 effects = self._frame(event, settings, log, now)
             if event.peer in self._closing or isinstance(event.frame, Ping):

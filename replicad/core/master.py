@@ -83,7 +83,6 @@ from replicad.log.voters import EpochLists, has_majority
 
 _FROM_OUTSIDE = (Submit, Confirm, Switchover)  # each needs an answer
 HUNG_DISK_TIMEOUTS = 4  # a write that takes so many times `failover_s` is taken for a disk that hangs
-_FULL = "the master's disk is full; it accepts posts again when there is free space"
 
 
 class Master:
@@ -170,7 +169,7 @@ class Master:
         if self.posts.queued:
             self._build(effects)
         if self.posts.queued and self.state is State.READ_ONLY:  # admitted before the disk was full
-            effects += self.posts.refuse_queued(StorageFull(_FULL), tip=self.log.tip)
+            effects += self.posts.refuse_queued(self._full_error(), tip=self.log.tip)
         if self._switchover is not None:
             effects += self._advance_switchover(self._switchover)
         elif self._next_voters:
@@ -238,7 +237,7 @@ class Master:
             error = Unavailable(f"only {self.settings.voters} nodes have a vote until the new voters are in sync")
         if error is not None:
             return [Answer(event.ticket, FrameResult(error=error))]
-        return self.posts.submit(event, stored_size=self.log.stored_size) + self._reached()
+        return self.posts.submit(event, stored_size=self.log.stored_size)
 
     def _ids_found(self, event: IdsFound) -> list[Effect]:
         found = self.posts.ids_found(event.ticket, event.offsets, stored_size=self.log.stored_size)
@@ -257,12 +256,17 @@ class Master:
                 f"only {self.reachable} voters are reachable, and min_nodes is {self.settings.min_nodes}"
             )
         if self.state is State.READ_ONLY:
-            return StorageFull(_FULL)
+            return self._full_error()
         if self.state is State.HANDING_OVER:
             return Unavailable(self.detail, retry_after_s=0.02)
         if self.state is State.OPENING:
             return Unavailable(f"the master is opening epoch {self.epoch}: {self.detail}", retry_after_s=0.2)
         return Unavailable(f"this master is deposed: {self.detail}")
+
+    def _full_error(self) -> ServiceError:
+        if self.successor:  # clients repeat the post, so they see only a pause
+            return Unavailable("the master's disk is full; another node takes over", retry_after_s=0.2)
+        return StorageFull("the master's disk is full; it accepts posts again when there is free space")
 
     @property
     def reachable(self) -> int:
@@ -334,7 +338,7 @@ class Master:
         if self.state is State.OPENING:
             text = f"epoch {self.epoch} waits for free space on this node's disk: {event.text}"
             return [Note("error", "no_room", text, {"epoch": self.epoch})]
-        effects = self.posts.refuse_queued(StorageFull(_FULL), tip=self.log.tip)
+        effects = self.posts.refuse_queued(self._full_error(), tip=self.log.tip)
         if self.state is State.OPEN:
             effects += self._change(State.READ_ONLY, event.text)
         return effects + self._reached()

@@ -54,6 +54,9 @@ class RecentIds:
         """Keep the ids from offset ``stored_size`` on: the answer from disk for this ticket may not include them."""
         self._held[ticket] = stored_size
 
+    def is_held(self, ticket: int) -> bool:
+        return ticket in self._held
+
     def release(self, ticket: int) -> None:
         self._held.pop(ticket, None)
 

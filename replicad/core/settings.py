@@ -52,11 +52,11 @@ class CoreSettings:
         """Whether the nodes replace a failed master themselves. Of two voters, neither can open an epoch alone."""
         return self.automatic_failover and self.voters >= 3 and self.node not in self.non_voters
 
-    @property
+    @cached_property
     def voters(self) -> int:
         return len(self.workers) + 1 - len(self.non_voters)
 
-    @property
+    @cached_property
     def commit_quorum(self) -> int:
         return commit_quorum(self.voters)
 

@@ -19,7 +19,7 @@ from replicad.core.effects import Follow, Reconfigured, State
 from replicad.core.instances import ANOTHER_INSTANCE
 from replicad.core.master import Master
 from replicad.core.progress import Phase
-from replicad.core.settings import CoreSettings
+from replicad.core.settings import READ_BYTES, CoreSettings
 from replicad.core.worker import Worker
 from replicad.core.write_concern import resolve
 from replicad.daemon.hangup import Hangup
@@ -43,7 +43,7 @@ from replicad.log.seal import Sealer
 from replicad.net import event_loop
 from replicad.node import missing_keys
 from replicad.node.damage import Damage
-from replicad.node.repair import repair_and_load, with_remedy
+from replicad.node.repair import Fetch, repair_and_load, with_remedy
 from replicad.node.runtime import Machine, Runtime, Turn, role_of
 from replicad.node.scrub import Scrubbing
 from replicad.security import signing_key
@@ -67,7 +67,6 @@ HAND_OVER_S = 2.0  # for the switchover of a master that stops
 STOP_S = 8.0  # for that and for open calls; the node stops within 10 s, and closing the store takes some time
 SWITCH_S = 0.0002  # longest wait of the writing thread for the interpreter lock; Python's default is 5 ms
 GOOD_TOKEN_CHARS = 32
-READ_BYTES = 1 << 20  # read at a time while records are copied to quarantine
 
 _ONE_INSTANCE = (
     "if this host is a copy, remove it; to use it instead of the other instance, stop that one and run `replicad-cli "
@@ -99,7 +98,7 @@ async def run_node(kit: Kit, config_file: str, hangup: Hangup) -> int:
             lambda: in_time(store.load, notifier, status=f"loading {config.data_dir}"),
             config=config,
             keyring=keyring,
-            fetch=repair_client.batches,
+            fetch=_same_log(repair_client, store),
             journal=_log,
         )
         start_id = 1 + secrets.randbits(62)
@@ -192,7 +191,7 @@ class Node:
             self._runtime,
             store,
             self._damage,
-            fetch=RepairClient(config, tls=self._tls).batches,
+            fetch=_same_log(RepairClient(config, tls=self._tls), store),
             log=_log,
         )
         self._server = Server(
@@ -418,7 +417,8 @@ class Node:
         deadline = time.monotonic() + STOP_S
         if fault is None:
             self._update_fitness()
-            await self._hand_over()
+            if not await self._hand_over():  # the election begins only when this node's heartbeats end
+                deadline = time.monotonic() + self._live.config.timeouts.heartbeat_s
         for task in self._readers:  # they read the disk, which is closed next
             task.cancel()
         await asyncio.gather(*self._readers, return_exceptions=True)
@@ -431,13 +431,16 @@ class Node:
         own_log = self._runtime.machine.log
         _log.info("stopped", "", size=own_log.stored_size, commit_size=own_log.commit_size)
 
-    async def _hand_over(self) -> None:
-        """Make another node the master, if this one leads and the others can continue without it."""
+    async def _hand_over(self) -> bool:
+        """Make another node the master, if this one leads and the others can continue. Return False if that fails."""
         machine = self._runtime.machine
         if isinstance(machine, Master) and (to := machine.successor):
             _log.info("hands_over", f"switchover to {to}, because this node stops", peer=to)
-            with contextlib.suppress(ServiceError, TimeoutError):  # then the others elect a master
+            try:
                 await asyncio.wait_for(self._runtime.switchover(to, HAND_OVER_S), HAND_OVER_S)
+            except (ServiceError, TimeoutError):
+                return False
+        return True
 
     def _status_line(self) -> str:
         machine = self._runtime.machine
@@ -478,6 +481,11 @@ def machine_settings(config: Config, *, start_id: int, started_at: float) -> Cor
         started_at=started_at,
         automatic_failover=config.failover == "automatic",
     )
+
+
+def _same_log(client: RepairClient, store: SqliteStore) -> Fetch:
+    """Return a function that fetches batches only from nodes with this node's log id."""
+    return lambda name, start, end: client.batches(name, start, end, store.log_id)
 
 
 def _quarantine(store: Store, config: Config, signer: signing_key.Signer, size: int, reason: str) -> None:

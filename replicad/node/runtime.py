@@ -253,7 +253,6 @@ class Runtime:
             self.machine = self._next_machine(effect, state)
             held, self._held = self._held or (), None
             self._unread_since.clear()
-            self._room.set()
             self._turned()
             self.start()
             for event in (Unfit(self.unfit), *map(PeerUp, self.links), *held):
@@ -311,15 +310,20 @@ class Runtime:
         nodes: int,
         deadline: float,
         answered: Callable[[FrameResult], None],
-    ) -> None:
-        """Give a frame to the master; ``answered`` is called once with the result."""
+    ) -> int:
+        """Give a frame to the master and return its ticket; ``answered`` is called once with the result."""
         ticket = next(self._tickets)
         self._answers[ticket] = answered
         self.feed(Submit(ticket, messages, author, nodes, deadline))
+        return ticket
 
-    async def wait_for_queue(self, queue_bytes: int) -> None:
-        """Wait while more than ``queue_bytes`` are accepted and not yet part of a batch."""
-        while isinstance(self.machine, Master) and self.machine.posts.queue_bytes > queue_bytes:
+    async def wait_for_admission(self, ticket: int, *, queue_bytes: int) -> None:
+        """Wait until the frame has its offsets or its answer, and at most ``queue_bytes`` are not yet in a batch."""
+        while isinstance(master := self.machine, Master) and not self.is_turning:
+            if master.state is State.READ_ONLY:  # it refuses further frames at once
+                return
+            if master.posts.queue_bytes <= queue_bytes and not master.posts.ids.is_held(ticket):
+                return
             self._room.clear()
             await self._room.wait()
 
@@ -660,8 +664,8 @@ class SizeWatch:
             self.wake()
 
     def wake(self) -> None:
-        self._changed.set()
-        self._changed = asyncio.Event()
+        self._changed.set()  # all current waiters continue, although the event is cleared again
+        self._changed.clear()
 
     async def wait_until(self, reached: Callable[[], bool], timeout_s: float) -> bool:
         """Wait until ``reached()`` is true, and return whether it was within ``timeout_s``.

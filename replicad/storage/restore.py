@@ -127,6 +127,11 @@ def _rewrite(draft: Path, *, node: str, log_id: int, leads: bool) -> None:
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("UPDATE meta SET value = ? WHERE key = 'node'", (node,))
         state = intact_state(connection)
+        if log_id == state.membership.log_id:  # the node would vote in the original cluster, with an outdated log
+            raise DataFolderError(
+                f"{log_id:016x} is the log id of the backup itself; restore the first node without --log-id, and give "
+                "the id that it prints to the other nodes"
+            )
         epoch = state.promised_epoch + EPOCHS_SKIPPED
         row = schema.state_row(epoch, node if leads else "", state.commit_size, Membership(log_id))
         schema.replace_state(connection, row)

@@ -144,6 +144,11 @@ class SqliteStore(LogReader):
         self._writer.execute(_APPEND_TRIGGER)
         self.prepare(READ_THREADS)
 
+    @property
+    def log_id(self) -> int:
+        """The id of the log, which is known even if :meth:`load` finds damage."""
+        return self._membership.log_id
+
     def _state_row(self, commit_size: int) -> schema.StateRow:
         return state_row(self._promised_epoch, self._promised_to, commit_size, self._membership)
 

@@ -1,4 +1,4 @@
-"""Promote and Switchover: an operator chooses the master (docs/understand/adr/0025)."""
+"""Promote and Switchover: an operator chooses the master (docs/understand/adr/0029)."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class ControlMethods:
 
             if not await runtime.sizes.wait_until(ended, timeout_s):
                 raise Unavailable(
-                    f"{config.node} is not open after {timeout_s:g} s and keeps trying: {runtime.machine.detail}"
+                    f"{config.node} is not open after {timeout_s:g} s, but may still succeed: {runtime.machine.detail}"
                 )
         machine = runtime.machine
         if isinstance(machine, Worker):

@@ -45,6 +45,7 @@ from replicad.wire.frames import decode_master_frame, decode_worker_frame, encod
 
 REPLICATE = "/replicad.wire.v1.Replication/Replicate"
 RECONNECT_MIN_S, RECONNECT_MAX_S = 0.1, 5.0  # between two tries to reach a worker; the wait doubles
+ELECTION_RECONNECT_S = 1.0  # the longest such wait of a node without a master
 REFUSED_S = 60.0  # until a worker that was refused tries again: other nodes may not list it yet, or not any more
 REDIAL_EVERY_S = 2.0  # between two workers; a worker on the same machine is in sync again after a tenth of it
 HANG_UP_S = 1.0  # to send the last frames; a peer that hangs would otherwise keep the stream open
@@ -179,7 +180,9 @@ class Dialer:
                 address = self._node.mutual_address if self._tls else self._node.address
                 self._log.info("unreachable", f"{self._node.name}: {reason}", peer=self._node.name, address=address)
             logged = reason if attempt else ""
-            wait_s = backoff_s(attempt, low_s=RECONNECT_MIN_S, high_s=RECONNECT_MAX_S, rng=self._rng)
+            is_waiting = self._runtime.machine.state is State.WAITING
+            high_s = min(ELECTION_RECONNECT_S, RECONNECT_MAX_S) if is_waiting else RECONNECT_MAX_S
+            wait_s = backoff_s(attempt, low_s=RECONNECT_MIN_S, high_s=high_s, rng=self._rng)
             if reason.startswith(_REFUSALS) and self._runtime.machine.state is State.FOLLOWING:
                 wait_s = REFUSED_S
             await asyncio.sleep(min(wait_s, RECONNECT_MIN_S))

@@ -1,5 +1,7 @@
-"""Post and PostStream: a stream carries many frames at a time, and they are answered in the order in which they are
-done.
+"""Post and PostStream.
+
+A stream carries many frames at a time. They get their offsets in the order of arrival, and are answered in the order in
+which they are done.
 """
 
 from __future__ import annotations
@@ -38,20 +40,22 @@ class PostMethods:
         self.stopping = False
         self._rates = Rates()
 
-    def submit(self, frame: PostFrame, author: str, results: PostResults) -> None:
-        """Check and submit a frame; its result goes to ``results``."""
+    def submit(self, frame: PostFrame, author: str, results: PostResults) -> int:
+        """Check and submit a frame; its result goes to ``results``. Return its ticket, or 0 if it is refused."""
         try:
             self._check(frame, author)
             concern = self._live.config.write_concern
-            # Not the config's voters: the master keeps the former ones while new voters are partial.
-            nodes = resolve(frame.write_concern or concern.default, voters=self._runtime.machine.settings.voters)
+            wanted = frame.write_concern or concern.default
+            # The master keeps the former voters while new ones are partial. A larger number is valid, and is retried.
+            voters = self._live.config.voters if wanted.isdigit() else self._runtime.machine.settings.voters
+            nodes = resolve(wanted, voters=voters)
             timeout_s = frame.timeout_ms / 1000 or concern.timeout_s
             deadline = asyncio.get_running_loop().time() + min(timeout_s, MAX_TIMEOUT_S)
         except ServiceError as exc:
             results.refused(frame.sequence, exc)
-            return
+            return 0
         answered = results.expect(frame.sequence)
-        self._runtime.submit(frame.messages, author=author, nodes=nodes, deadline=deadline, answered=answered)
+        return self._runtime.submit(frame.messages, author=author, nodes=nodes, deadline=deadline, answered=answered)
 
     def _check_master(self) -> None:
         """Raise NotMaster or Unavailable unless this node is the master and has opened its epoch."""
@@ -60,6 +64,8 @@ class PostMethods:
             raise redirect(machine, config, f"{config.node} is a worker")
         if self.stopping:
             raise Unavailable(f"{config.node} is stopping", retry_after_s=0.5)
+        if machine.state is State.DEPOSED:
+            raise Unavailable(f"{config.node} is no longer the master: {machine.detail}", retry_after_s=0.02)
         if machine.state is State.OPENING:
             raise Unavailable(f"the master is opening epoch {machine.epoch}: {machine.detail}", retry_after_s=0.2)
 
@@ -114,8 +120,8 @@ class PostMethods:
                     text = f"this stream has {STREAM_FRAMES} unanswered frames, the maximum"
                     results.refused(frame.sequence, RateLimited(text, retry_after_s=0.1))
                     continue
-                self.submit(frame, author, results)
-                await self._runtime.wait_for_queue(QUEUE_BYTES)
+                # The next frame must not overtake this one while its ids are looked up on disk.
+                await self._runtime.wait_for_admission(self.submit(frame, author, results), queue_bytes=QUEUE_BYTES)
         except ServiceError as exc:
             results.fault = exc
         finally:
@@ -140,7 +146,6 @@ class PostMethods:
         results = PostResults(1)
         # The frame gets no name, so that its payload can be freed while the post waits.
         self.submit(decode_post_request(request, payload_bytes=self._live.config.limits.payload_bytes), author, results)
-        await self._runtime.wait_for_queue(QUEUE_BYTES)
         [result] = await results.next()
         return result
 

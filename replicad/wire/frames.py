@@ -79,6 +79,11 @@ def decode_master_frame(data: bytes) -> MasterFrame:
 
 def encode_worker_frame(frame: WorkerFrame) -> bytes:
     """Encode a frame from a worker as a WorkerFrame message."""
+    if isinstance(frame, Ack):  # the most frequent one; this is faster than arguments of the constructor
+        message = pb.WorkerFrame()
+        ack = message.ack
+        ack.size, ack.probe, ack.partial, ack.unfit = frame.size, frame.probe, frame.partial, frame.unfit
+        return message.SerializeToString()
     if isinstance(frame, Supply):
         supply = pb.Supply(batches=[_batch_message(each, each.body) for each in frame.batches], size=frame.size)
         return pb.WorkerFrame(supply=supply).SerializeToString()

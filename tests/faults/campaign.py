@@ -168,7 +168,7 @@ class Campaign:
                 node.data_dir, cluster=config.cluster, keyring=keyring_of(config), decode_records=decode_records
             )
             if not report.ok:
-                raise Violation(f"the log of {name} does not prove: {report.fault}")
+                raise Violation(f"the log of {name} fails the verification: {report.fault}")
             logs[name] = ids_of(node.data_dir, name)
         self.result.lost = len(self._history.lost(logs))
         self._history.judge(logs)

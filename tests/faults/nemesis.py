@@ -364,6 +364,7 @@ async def clone(nemesis: Nemesis) -> str:
 async def restored_backup(nemesis: Nemesis) -> str:
     """Start a node from a backup, beside the original or instead of a worker. The cluster must keep its epoch."""
     cluster, backup = nemesis.cluster, nemesis.cluster.folder / "backup"
+    stalls = cluster.stalls()  # early: the election after a stall takes some time
     if not backup.exists():
         await nemesis.cli(nemesis.master, "backup", "--out", str(backup))
     worker = nemesis.workers()[0]
@@ -374,7 +375,7 @@ async def restored_backup(nemesis: Nemesis) -> str:
         await nemesis.call(cluster.kill, name)
         await nemesis.call(cluster.empty, name)
     await nemesis.cli(host, "restore", "--yes", str(backup), offline=True)  # it refuses if a node answers
-    stalls, before = cluster.stalls(), await nemesis.status(nemesis.master)
+    before = await nemesis.status(nemesis.master)
     cluster.start(host)
     await nemesis.status(host)
     await asyncio.sleep(LONG_S[0])

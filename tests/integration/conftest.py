@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 import pytest
 
 from replicad.dev import DevCluster
-from tests.support.nodes import raw_logs
+from tests.support.nodes import PATIENT, raw_logs
 from tests.support.rawlog import RawLog
 from tests.support.shared_clusters import SharedClusters
 
@@ -27,7 +27,7 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
     """More keys for every node's config; a module that wants others overrides this."""
-    return {}
+    return PATIENT
 
 
 @pytest.fixture(scope="module")

@@ -127,7 +127,9 @@ async def test_one_node_grows_to_three_voters_in_one_change_while_a_client_posts
             async with posting(cluster) as posted:
                 configure(cluster, *three, on=three)
                 await asyncio.to_thread(cluster.start, "node-2", "node-3", wait=False)
-                await restart(cluster, "node-1")
+                await asyncio.to_thread(cluster.stop, "node-1")
+                async with AsyncClient(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
+                    await asyncio.gather(restart(cluster, "node-1"), client.post(b"waits for voters", write_concern=3))
                 await in_force(logs["node-1"], EpochLists(three, (("node-1",),)))
             await all_level(logs)
             records = (await logs["node-3"].list()).records

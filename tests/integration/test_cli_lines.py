@@ -183,8 +183,8 @@ def test_lines_go_on_over_a_restart_of_the_master(cli: CommandLine, cluster: Dev
         lines_from(process.stdout, 1)
         process.stdin.close()
         assert process.wait(PATIENCE_S) == 0
-    texts = [each["text"] for each in cli.objects("list", "--from", str(start)) if each["author"] == "token"]
-    assert texts == ["before", "meanwhile"]
+    listed = cli.objects("list", "--from", str(start), "--level", "linearizable")
+    assert [each["text"] for each in listed if each["author"] == "token"] == ["before", "meanwhile"]
 
 
 def test_a_first_id_that_cannot_count_up_is_bad_usage(cli: CommandLine) -> None:

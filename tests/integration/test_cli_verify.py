@@ -22,7 +22,7 @@ LINES = 1000
 @pytest.fixture(scope="module")
 def stopped(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     """A cluster whose log has a few batches, all of its nodes stopped."""
-    with running_cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+    with running_cluster(tmp_path_factory.mktemp("cluster"), settings={"failover": "manual"}) as cluster:
         cli = CommandLine.of(cluster)
         for run in range(3):
             cli.good("post", "-w", "all", "--lines", stdin=b"".join(b"%d %d\n" % (run, n) for n in range(LINES)))

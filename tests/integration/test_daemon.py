@@ -24,7 +24,7 @@ from replicad.errors import Applied, OutcomeUnknown, ServiceError, Unauthorized,
 from tests.support.commandline import ROOT
 from tests.support.daemon import Daemon, run
 from tests.support.ledger import Ledger
-from tests.support.nodes import TOKEN, all_level, log_lines, raw_logs, running_cluster
+from tests.support.nodes import PATIENT, TOKEN, all_level, log_lines, raw_logs, running_cluster
 from tests.support.ports import free_ports
 from tests.support.rawlog import RawLog, new_id
 from tests.support.shared_clusters import SharedClusters
@@ -307,8 +307,9 @@ def test_variables_that_can_not_be_taken_are_told(worker: DevNode) -> None:
 async def test_posts_and_reads_leave_no_line_in_any_log(clusters: SharedClusters) -> None:
     secret = "a payload that is nobody's business"
     for level in ("info", "debug"):
-        cluster = clusters.take(settings={"failover": "manual", "log": {"level": level}})
+        cluster = clusters.take(settings={**PATIENT, "limits": {"scrub_rate": 0}, "log": {"level": level}})
         async with raw_logs(cluster) as logs:
+            await logs["node-1"].post(b"all workers follow", w=3)
             await all_level(logs)
             before = {node.name: log_lines(node) for node in cluster.nodes}
             for _ in range(50):
@@ -338,7 +339,7 @@ def test_a_worker_leaves_at_a_signal_with_exit_0(worker: DevNode, number: signal
         daemon.wait_ready()
         daemon.terminate(number)
         assert daemon.process.returncode == EXIT_OK
-        assert daemon.names()[-1] == "STOPPING"
+        assert [name for name in daemon.names() if name not in ("STATUS", "EXTEND_TIMEOUT_USEC")][-1] == "STOPPING"
 
 
 def test_a_node_that_is_not_ready_leaves_at_a_signal_with_exit_0(idle: DevCluster) -> None:

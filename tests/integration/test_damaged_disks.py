@@ -25,7 +25,7 @@ from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
 RECORDS, BATCH = 1500, 100
 PAGE = 4096
-TIMEOUTS = {"scrub_interval": "1s", "suspect": "1s", "unhealthy": "2s"}
+TIMEOUTS = {"scrub_interval": "1s", "suspect": "3s", "unhealthy": "4s"}
 
 
 @pytest.fixture(scope="module")

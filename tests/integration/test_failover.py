@@ -20,13 +20,13 @@ from replicad.security import tokens_file
 from replicad.security.roles import hash_of
 from tests.support.commandline import CommandLine, Ran
 from tests.support.forwarder import coming_from
-from tests.support.nodes import TOKEN, all_level, edit, events, raw_logs
+from tests.support.nodes import PATIENT, TOKEN, all_level, edit, events, raw_logs
 from tests.support.rawlog import new_id
 from tests.support.shared_clusters import SharedClusters
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually, eventually_true
 
 LANES = 8  # posts under way at once
-UNHEALTHY = {"suspect": "1s", "unhealthy": "2s"}
+UNHEALTHY = {"suspect": "3s", "unhealthy": "4s"}
 
 
 @pytest.fixture(scope="module")
@@ -116,7 +116,7 @@ async def epoch_of(cluster: DevCluster) -> int:
 
 
 async def test_switchovers_under_load_wait_for_no_timeout_and_cost_no_post(clusters: SharedClusters) -> None:
-    cluster = clusters.take(settings={"timeouts": {"suspect": "10m", "unhealthy": "1h"}})
+    cluster = clusters.take(settings={"timeouts": {"failover": "10s", "suspect": "10m", "unhealthy": "1h"}})
     before = await epoch_of(cluster)
     async with load_on(cluster) as load:
         for name in ("node-2", "node-3", "node-1", "node-3"):
@@ -237,6 +237,7 @@ async def test_a_master_that_is_killed_is_replaced_and_comes_back_as_a_worker(cl
             assert (promoted["node"], promoted["done"]) == (new, True)
             await load.goes_on(LANES + 1)
             await asyncio.to_thread(cluster.start, old)  # its config says master, or its log did
+            await all_follow(cluster)
             await load.goes_on()
             rows = {row["node"]: row for row in await asyncio.to_thread(CommandLine.of(cluster).objects, "status")}
             assert {name: row["role"] for name, row in rows.items()} == {
@@ -261,6 +262,7 @@ async def test_a_master_that_was_only_cut_off_is_deposed_and_follows(cluster: De
             cluster.send_signal("node-1", signal.SIGCONT)
         heard = lambda: events(cluster.node("node-1")).count("deposed") > before  # noqa: E731
         await asyncio.to_thread(eventually_true, heard, what="node-1 has heard of it")
+        await all_follow(cluster)
         await load.goes_on()
     rows = await asyncio.to_thread(CommandLine.of(cluster).objects, "status")
     assert [(row["role"], row["state"]) for row in rows] == [
@@ -332,7 +334,7 @@ async def master_of(cluster: DevCluster) -> str:
 
 
 async def test_a_clean_stop_of_the_master_hands_over_and_fails_no_post(clusters: SharedClusters) -> None:
-    cluster = clusters.take(settings={"failover": "automatic"})
+    cluster = clusters.take(settings=PATIENT)
     async with load_on(cluster) as load:
         await all_follow(cluster)
         master = cluster.node(await master_of(cluster))

@@ -87,8 +87,9 @@ async def test_an_ack_beyond_what_was_sent_counts_for_nothing(cluster: DevCluste
             assert caught.value.nodes == 2
 
             await asyncio.to_thread(cluster.kill, "node-3")
+            await log.post(b"for a majority", id=(stored := new_id()), w=1)
             with pytest.raises(WriteConcernTimeout) as caught:
-                await log.post(b"for a majority", w=2, timeout_s=0.5)
+                await log.post(b"for a majority", id=stored, w=2, timeout_s=0.5)
             assert caught.value.nodes == 1
             state = await log.status()
             assert state.commit_size < state.size

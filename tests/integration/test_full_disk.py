@@ -80,6 +80,7 @@ def cluster(tmp_path: Path, reserve: str | int, failover: str) -> Iterator[DevCl
             "constants": {"transport.reading.READ_WAIT_S": 2.0, "transport.status.READ_WAIT_S": 2.0},
             "limits": {"disk_reserve": reserve},
             "failover": failover,
+            "timeouts": {"failover": "3s", "suspect": "1m", "unhealthy": "2m"},
         }
         made = stack.enter_context(running_cluster(tmp_path, start=(), settings=settings, mark=False))
         for name in ("node-1", "node-2"):
@@ -177,15 +178,14 @@ async def test_a_master_whose_disk_is_full_hands_over_by_command_or_automaticall
 ) -> None:
     ledger = Ledger()
     fill(cluster.master, left=RESERVE_BYTES + LEFT_BYTES)
-    await post_until_full(logs["node-1"], ledger)
-
-    async def replaced() -> bool:
-        return (await logs["node-3"].status()).master in ("node-2", "node-3")
-
-    async with AsyncClient([node.address for node in cluster.nodes], token=TOKEN, timeout_s=PATIENCE_S) as client:
+    # With the default timeout, the client does not repeat a post that is refused with STORAGE_FULL.
+    async with AsyncClient([node.address for node in cluster.nodes], token=TOKEN) as client:
         if failover == "manual":
+            await post_until_full(logs["node-1"], ledger)
             await client.switchover()
-        await eventually(replaced, what="another node is the master")
+        while (await logs["node-3"].status()).master not in ("node-2", "node-3"):
+            for posted in await asyncio.gather(client.post(PAYLOAD), client.post(PAYLOAD, write_concern=2)):
+                ledger.acknowledged(posted.id, posted.offset)
         posted = await client.post(b"to the new master")
     ledger.acknowledged(posted.id, posted.offset)
     make_room(cluster.master)

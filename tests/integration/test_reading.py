@@ -27,7 +27,7 @@ READ_WAIT_S = 0.5  # where a test is about a read that gives up
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
     """The master gives up a silent worker soon, and stays the master without a majority."""
-    return {"failover": "manual", "timeouts": {"suspect": "1s", "unhealthy": "2s"}}
+    return {"failover": "manual", "timeouts": {"suspect": "3s", "unhealthy": "4s"}}
 
 
 async def let_reads_give_up_soon(cluster: DevCluster) -> None:

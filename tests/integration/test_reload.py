@@ -68,8 +68,9 @@ async def test_what_is_live_holds_for_calls_that_are_open_already(idle: DevClust
 
         edit(idle.master, min_nodes=1, write_concern={"default": "all", "timeout": "50ms"})
         await asyncio.to_thread(daemon.reload)
+        await log.post(b"all is the default now", id="all", w=2, timeout_s=60)  # the disk may need more than 50 ms
         with pytest.raises(WriteConcernTimeout):
-            await log.post(b"all is the default now")
+            await log.post(b"all is the default now", id="all")
 
         edit(idle.master, write_concern={"timeout": "60s"})
         await asyncio.to_thread(daemon.reload)
@@ -102,7 +103,7 @@ async def test_the_log_level_and_format_change_with_the_next_line(idle: DevClust
         first, *later = dropwhile(lambda line: line.startswith("time="), lines)
         assert first.startswith('{"time":')
         assert '"msg":"log.level info -> debug, log.format text -> json"' in first
-        assert all(line.startswith('{"time":') and "reloaded" not in line for line in later)
+        assert not any(" level=info " in line or " level=debug " in line or "reloaded" in line for line in later)
 
 
 async def test_what_needs_a_restart_is_told_key_by_key_and_the_rest_is_taken(idle: DevCluster) -> None:

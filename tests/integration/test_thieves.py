@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import signal
 import sqlite3
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import closing, suppress
@@ -386,6 +387,7 @@ async def test_a_node_certificate_without_the_signing_key_adds_no_record_but_rea
         history = History(Signer(MASTER, Ed25519PrivateKey.generate()), epoch=before.epoch + 1)
         history.tree = await tree_of(logs[VICTIM])
         async with thief_at(cluster, shown.credentials()) as thief:
+            cluster.send_signal(MASTER, signal.SIGSTOP)  # or it takes the worker back at once
             await thief.promised(history.epoch)
             await thief.send(Fetch(0, 1 << 20))
             supply = await thief.receive()
@@ -393,9 +395,10 @@ async def test_a_node_certificate_without_the_signing_key_adds_no_record_but_rea
             assert SECRET in [each for batch in supply.batches for each in decode_records(batch.body).payloads]
             await thief.send(AppendBatch(history.batch(new_id()), 0))
             assert (await thief.refused()).reason == "signature"
-        assert (await refusal(cluster.master.mutual_address, shown)).startswith("PERMISSION_DENIED: ")  # no client
         state = await logs[VICTIM].status()
+        cluster.send_signal(MASTER, signal.SIGCONT)
         assert (state.size, state.root) == (before.size, before.root)
+        assert (await refusal(cluster.master.mutual_address, shown)).startswith("PERMISSION_DENIED: ")  # no client
         await all_level(logs, size=before.size + 1)  # in its own name: it opens a higher epoch by itself
         assert (await logs[MASTER].post(b"it goes on", w="all", timeout_s=PATIENCE_S)).nodes == 3
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 
-from replicad.client import AsyncClient, Posted
+from replicad.client import AsyncClient, NewMessage, Posted
+from replicad.client.framing import FIRST_READ
 from replicad.dev import DevCluster
 from replicad.wire.records import Record
 from tests.support.nodes import all_level, same_records
@@ -58,3 +59,12 @@ async def test_all_nodes_have_the_same_order_gapless_and_each_clients_own_order_
         assert not any(each.duplicate for each in posted)
     offsets = {name: [offset for _, offset in numbered] for name, numbered in records.items()}
     assert all(each == sorted(each) for each in offsets.values())
+
+
+async def test_new_messages_do_not_overtake_those_that_wait_for_the_duplicate_check(cluster: DevCluster) -> None:
+    async with AsyncClient(cluster.master.address, token=cluster.layout.token, timeout_s=PATIENCE_S) as client:
+        # The second frame repeats an id of the first one, so it waits until that record is on disk.
+        repeated = NewMessage("repeated", "total-order")
+        messages: list[NewMessage | str] = [repeated, *["early"] * FIRST_READ, repeated, *["late"] * 10 * FIRST_READ]
+        offsets = [each.offset async for some in client.post_many(messages) for each in some if not each.duplicate]
+    assert offsets == list(range(offsets[0], offsets[0] + len(messages) - 1))

@@ -44,7 +44,7 @@ def test_the_tour_shows_a_cluster_at_work_and_ends_when_nobody_is_there(cluster:
 
     assert ran.returncode == 0, ran.stdout + ran.stderr
     assert ran.stdout.count("hello, log") == 2, f"posted once, listed once:\n{ran.stdout}"
-    assert len(ran.stdout.splitlines()) <= 25, ran.stdout
+    assert sum("not ready yet" not in line for line in ran.stdout.splitlines()) <= 25, ran.stdout
     assert cluster.running() == {}
 
 

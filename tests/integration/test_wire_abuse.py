@@ -427,7 +427,10 @@ async def test_a_client_that_reads_no_answers_is_slowed_down_and_costs_no_memory
     cluster: DevCluster, logs: Logs
 ) -> None:
     before = await logs["node-1"].status()
-    async with RawLog(cluster.master.address, token=TOKEN) as greedy, greedy.post_stream() as stream:
+    # By default, gRPC in the client buffers megabytes of answers before the node notices that nobody reads them.
+    small_window = [("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 1 << 14)]
+    greedy = RawLog(cluster.master.address, token=TOKEN, options=small_window)
+    async with greedy, greedy.post_stream() as stream:
         bad = one("x" * 1000)
         sent = 0
 

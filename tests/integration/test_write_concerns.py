@@ -112,8 +112,9 @@ async def test_with_both_workers_down_w1_is_answered_and_w2_waits_until_one_is_b
     alone = await master.post(b"alone", w=1)
     assert alone.nodes == 1
     waiting = asyncio.create_task(master.post(b"for two", w=2, timeout_s=LONG_S))
+    await master.post(b"for a majority", id=(stored := new_id()), w=1)
     with pytest.raises(WriteConcernTimeout) as caught:
-        await master.post(b"for a majority", w="majority", timeout_s=0.3)
+        await master.post(b"for a majority", id=stored, w="majority", timeout_s=0.3)
     assert caught.value.nodes == 1
     assert not waiting.done()
 

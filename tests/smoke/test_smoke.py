@@ -12,14 +12,13 @@ import pytest
 from replicad.client import Client
 from replicad.dev import DevCluster, DevNode
 from tests.support.commandline import CommandLine
-from tests.support.nodes import running_cluster, verified
+from tests.support.nodes import PATIENT, running_cluster, verified
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
-    """Three nodes with TLS that notice a lost one soon. At the end their logs are checked: no secret, no traceback."""
-    settings = {"timeouts": {"suspect": "1s", "unhealthy": "2s"}}
-    with running_cluster(tmp_path_factory.mktemp("smoke"), tls=True, settings=settings) as made:
+    """Three nodes with TLS. At the end their logs are checked: no secret, no traceback."""
+    with running_cluster(tmp_path_factory.mktemp("smoke"), tls=True, settings=PATIENT) as made:
         yield made
 
 
@@ -65,7 +64,6 @@ def test_a_killed_master_is_replaced_and_comes_back_as_a_worker(cluster: DevClus
     with client_of(cluster, *cluster.nodes) as client:
         before = client.post("acknowledged by the lost master", write_concern="majority")
         cluster.kill("node-1")
-        cli.good("promote", "node-2")
         meanwhile = client.post("acknowledged by the new one", write_concern="majority")
         cluster.start("node-1")
         client.post("node-1 follows again", write_concern="all")

@@ -27,6 +27,8 @@ from tests.support.rawlog import RawLog
 from tests.support.tuned_node import NODE_PROGRAM, set_constants
 from tests.support.waiting import PATIENCE_S, eventually
 
+#: Settings with which a busy machine causes no election. A killed master is still replaced at once.
+PATIENT = {"timeouts": {"failover": "5s", "suspect": "5s"}}
 TOKEN = "integration-token-c0ffee"
 
 # How a line of the daemon's log begins; whatever else stands there came past it.

@@ -69,13 +69,20 @@ def fault_of(error: aio.AioRpcError) -> ServiceError | None:
 class RawLog:
     """The Log service of one node. Raises the ServiceError of the trailer, else the AioRpcError."""
 
-    def __init__(self, address: str, *, token: str = "", credentials: grpc.ChannelCredentials | None = None) -> None:
-        """``credentials``: for a node with TLS."""
+    def __init__(
+        self,
+        address: str,
+        *,
+        token: str = "",
+        credentials: grpc.ChannelCredentials | None = None,
+        options: Sequence[tuple[str, int]] = (),
+    ) -> None:
+        """``credentials``: for a node with TLS. ``options``: further options of the gRPC channel."""
         self.address = address
         if credentials is None:
-            self.channel = aio.insecure_channel(address, options=OPTIONS)
+            self.channel = aio.insecure_channel(address, options=[*OPTIONS, *options])
         else:
-            self.channel = aio.secure_channel(address, credentials, options=OPTIONS)
+            self.channel = aio.secure_channel(address, credentials, options=[*OPTIONS, *options])
         self.metadata = (("authorization", f"Bearer {token}"),) if token else ()
 
     async def __aenter__(self) -> Self:

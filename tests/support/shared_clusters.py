@@ -156,7 +156,7 @@ def _in_order(cluster: DevCluster) -> bool:
     except grpc.RpcError:  # one was about to stop
         return False
     if (first.role, first.state) == ("master", "open") and all(each.state == "following" for each in others):
-        return not any(each.partial for each in first.nodes) and (
+        return all(each.ready for each in first.nodes) and (
             len({(each.size, each.commit_size, each.epoch, each.root) for each in found})
             == 1
             == len({first.size, first.commit_size})

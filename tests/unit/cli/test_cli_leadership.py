@@ -25,12 +25,13 @@ def row(
     lag: int = 0,
     voter: bool = True,
     partial: bool = False,
+    ready: bool = True,
     priority: int = 1,
     reachable: bool = True,
     seen_by_master: bool = True,
 ) -> Row:
     seen = NodeStatus(name, f"{name}:1", role, "self" if role == "master" else health, size, lag, "", voter=voter)
-    seen = seen._replace(partial=partial, priority=priority)
+    seen = seen._replace(partial=partial, ready=ready, priority=priority)
     own = Status(
         cluster="c",
         node=name,
@@ -114,7 +115,7 @@ def test_a_master_with_a_full_disk_is_moved_by_a_switchover() -> None:
 
 
 def test_a_switchover_avoids_a_worker_that_is_partial_full_or_of_priority_0() -> None:
-    for n3 in (row("n3", partial=True), row("n3", state="read-only"), row("n3", priority=0)):
+    for n3 in (row("n3", partial=True), row("n3", ready=False), row("n3", priority=0)):
         assert plan_switchover(fleet(n3=n3), "").node == "n2"
 
 

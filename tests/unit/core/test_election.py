@@ -436,5 +436,7 @@ def test_a_full_master_hands_over_if_the_others_can_continue(
         script.acks("n2", 2)
         script.says("n3", Ack(2, 0, unfit=n3_is_unfit))
         assert (script.machine.state.value, script.machine.successor) == ("read-only", successor)
+        lines += (answer := script.post("b"))
+        assert ("UNAVAILABLE" if successor else "STORAGE_FULL") in answer[0]
         lines += script.tick(HEARTBEAT_S)
     assert [line for line in lines if "timeout now" in line] == [f"{successor} < timeout now in e1"] * bool(successor)

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import DamagedError, DataFolderError, DiskFullError
+from replicad.log.state import Membership
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
 from replicad.storage.lock import FolderLock
@@ -401,3 +402,11 @@ def test_a_disk_that_fills_during_a_restore_leaves_the_folder_as_it_was(
     with pytest.raises(DiskFullError):
         restored(outside / "one", small_disk / "new")
     assert names(small_disk) == ["ballast"]
+
+
+def test_a_restore_refuses_the_log_id_of_the_original_cluster(node: Node, outside: Path) -> None:
+    node.store.set_promise(4, "n1", Membership(log_id=7))
+    made_of(node, outside / "one")
+    with pytest.raises(DataFolderError, match="log id of the backup itself"):
+        restored(outside / "one", outside / "data")
+    assert names(outside) == ["one"]

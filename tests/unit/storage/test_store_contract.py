@@ -439,8 +439,14 @@ def test_a_log_whose_last_epoch_has_no_first_record_says_so(store: Store) -> Non
 # --- truncating -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("counts", [(1,), (3, 2), (256,), (255, 1), (300, 300), (65530, 6, 20), (65536, 70000)])
-@pytest.mark.parametrize("dropped", [(1,), (255, 1, 1), (300, 66000)])
+@pytest.mark.parametrize(
+    ("counts", "dropped"),
+    [
+        pytest.param(counts, dropped, marks=[pytest.mark.slow] if sum(counts + dropped) > 65557 else [])
+        for counts in [(1,), (3, 2), (256,), (255, 1), (300, 300), (65530, 6, 20), (65536, 70000)]
+        for dropped in [(1,), (255, 1, 1), (300, 66000)]
+    ],
+)
 def test_a_truncated_log_is_as_if_the_rest_had_never_been(
     opened: Opened, counts: tuple[int, ...], dropped: tuple[int, ...]
 ) -> None:

@@ -13,6 +13,7 @@ import pytest
 from replicad.config.limits import Timeouts
 from replicad.config.live import LiveConfig
 from replicad.config.model import Node
+from replicad.core.effects import State
 from replicad.telemetry.log import get_logger
 from replicad.transport.peers import Dialer
 from tests.support.ending_call import EndingCall, broken, well
@@ -41,6 +42,7 @@ class Peers:
 
     def __init__(self) -> None:
         self.told: list[str] = []
+        self.machine = SimpleNamespace(state=State.OPEN)
 
     def peer_up(self, peer: str, link: object) -> None:
         del link
