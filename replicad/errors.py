@@ -234,6 +234,13 @@ class OffsetExpired(ServiceError):
     exit_code = ExitCode.NOT_FOUND
 
 
+class SizeMismatch(ServiceError):
+    """The log does not have the ``expected_size`` of a conditional post."""
+
+    code, name, grpc_status, applied = 412, "SIZE_MISMATCH", "OUT_OF_RANGE", Applied.NO
+    exit_code = ExitCode.CONFLICT
+
+
 class TooLarge(ServiceError):
     code, name, grpc_status, applied = 413, "TOO_LARGE", "INVALID_ARGUMENT", Applied.NO
     exit_code = ExitCode.USAGE

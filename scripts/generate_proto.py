@@ -1,4 +1,4 @@
-"""Generate replicad/wire/v1/*_pb2.py and .pyi from proto/, or check that the committed files are up to date.
+"""Generate the *_pb2.py and .pyi from proto/, or check that the committed files are up to date.
 
 Generated code does not run on a protobuf older than its protoc. So this uses protoc 3.21, the version of Debian 12
 (docs/understand/adr/0003).
@@ -19,7 +19,6 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PROTO = ROOT / "proto"
-PACKAGE = Path("replicad/wire/v1")
 
 GRPCIO_TOOLS = "grpcio-tools==1.51.1"
 NEWEST_PYTHON_WITH_WHEEL = (3, 11)
@@ -69,19 +68,19 @@ def find_protoc(folder: Path) -> list[str]:
 
 def generate(protoc: list[str], out: Path) -> None:
     """Write the generated modules below ``out``. Raises CalledProcessError if protoc reports an error."""
-    protos = sorted(str(path) for path in (PROTO / PACKAGE).glob("*.proto"))
+    protos = sorted(str(path) for path in PROTO.rglob("*.proto"))
     subprocess.run([*protoc, f"-I{PROTO}", f"--python_out={out}", f"--pyi_out={out}", *protos], check=True)
 
 
 def generated(top: Path) -> dict[str, str]:
-    """Return the generated modules below ``top`` by file name."""
-    return {path.name: path.read_text() for path in (top / PACKAGE).glob("*_pb2.py*")}
+    """Return the generated modules below ``top`` by relative path."""
+    return {str(path.relative_to(top)): path.read_text() for path in top.glob("replicad/**/v1/*_pb2.py*")}
 
 
 def differences(committed: dict[str, str], fresh: dict[str, str]) -> list[str]:
     """Return a line for each file that differs from protoc's output."""
     return [
-        f"{PACKAGE / name}: {'missing' if name not in committed else 'stale' if name in fresh else 'has no .proto'}"
+        f"{name}: {'missing' if name not in committed else 'stale' if name in fresh else 'has no .proto'}"
         for name in sorted(committed.keys() | fresh.keys())
         if committed.get(name) != fresh.get(name)
     ]
@@ -90,16 +89,16 @@ def differences(committed: dict[str, str], fresh: dict[str, str]) -> list[str]:
 def write(committed: dict[str, str], fresh: dict[str, str]) -> None:
     """Replace the committed modules with the new ones, each file atomically."""
     for name in committed.keys() - fresh.keys():
-        (ROOT / PACKAGE / name).unlink()
+        (ROOT / name).unlink()
     for name, text in fresh.items():
         if committed.get(name) != text:
-            temporary = ROOT / PACKAGE / f".{name}"
+            temporary = (ROOT / name).with_suffix(".new")
             temporary.write_text(text)
-            temporary.replace(ROOT / PACKAGE / name)
+            temporary.replace(ROOT / name)
 
 
 def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description="Generate replicad/wire/v1 from proto/.")
+    parser = argparse.ArgumentParser(description="Generate Python modules from proto/.")
     parser.add_argument("--check", action="store_true", help="change nothing; fail unless the code is up to date")
     parser.add_argument(
         "--tools",

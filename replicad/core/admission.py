@@ -20,7 +20,15 @@ from hashlib import sha256
 from replicad.core.effects import Answer, Effect, FindIds, ReadContent, SaltedLeaf, Submit
 from replicad.core.recent_ids import RecentIds
 from replicad.core.write_concern import Waiting
-from replicad.errors import IdConflict, OutcomeUnknown, RateLimited, ServiceError, WriteConcernTimeout
+from replicad.errors import (
+    IdConflict,
+    OutcomeUnknown,
+    RateLimited,
+    ServiceError,
+    SizeMismatch,
+    Unavailable,
+    WriteConcernTimeout,
+)
 from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, says_encrypted
 from replicad.log.results import FrameResult, Run
 from replicad.log.seal import Part
@@ -41,6 +49,7 @@ class Post:
     author: str
     nodes: int
     deadline: float
+    expected_size: int | None
     asked: Sequence[str] = ()  # ids that are being looked up on disk
     looked_up: dict[str, int | None] = field(default_factory=dict)  # offsets found on disk; None: not in the log
     contents: dict[int, SaltedLeaf] = field(default_factory=dict)  # records to compare with, by offset
@@ -72,8 +81,8 @@ class Posts:
         if len(self._admitted) + len(self._held) + len(self._unstored) >= self.waiting_frames:
             text = f"{self.waiting_frames} posts are already waiting for their write concern; try again later"
             return [Answer(submit.ticket, FrameResult(error=RateLimited(text, retry_after_s=0.1)))]
-        post = Post(submit.ticket, submit.messages, submit.author, submit.nodes, submit.deadline)
-        if self.ids.all_new(submit.messages.ids):
+        post = Post(submit.ticket, submit.messages, submit.author, submit.nodes, submit.deadline, submit.expected_size)
+        if post.expected_size is None and self.ids.all_new(submit.messages.ids):
             self._admit_all(post)
             return []
         self.ids.hold(submit.ticket, stored_size=stored_size)
@@ -155,12 +164,24 @@ class Posts:
             else:
                 text = _CONFLICT.format(id=message_id, offset=offset)
                 post.errors.append((index, IdConflict(text, offset=offset)))
+        if fresh and post.expected_size is not None and post.expected_size != self.next_offset:
+            return [Answer(post.ticket, FrameResult(error=self._mismatch(post.expected_size)))]
         if fresh:
             self._enqueue(_pick(messages, fresh), post.author)
         if post.runs:
             self._await_concern(post)
             return []
         return [Answer(post.ticket, FrameResult(errors=post.errors))]
+
+    def _mismatch(self, expected_size: int) -> ServiceError:
+        """Return the error of a conditional post. It is not final if a queued message has the offset: that message may
+        still be refused, and a delayed attempt of this post would then succeed.
+        """
+        if 0 < self.next_offset - expected_size <= sum(len(part.messages) for part, _ in self._queue):
+            return Unavailable(f"another post is about to take offset {expected_size}; try again", retry_after_s=0.02)
+        return SizeMismatch(
+            f"expected_size is {expected_size}, but the log has {self.next_offset} records; read it again"
+        )
 
     def ids_found(self, ticket: int, offsets: dict[str, int], *, stored_size: int) -> list[Effect]:
         post = self._held.pop(ticket, None)

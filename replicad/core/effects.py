@@ -223,6 +223,7 @@ class Submit:
     author: str
     nodes: int  # the write concern
     deadline: float  # on the clock of `now`
+    expected_size: int | None = None  # for a post of one message: if it is new, it must get this offset
 
 
 @dataclass(frozen=True, slots=True)

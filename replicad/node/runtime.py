@@ -310,11 +310,12 @@ class Runtime:
         nodes: int,
         deadline: float,
         answered: Callable[[FrameResult], None],
+        expected_size: int | None = None,
     ) -> int:
         """Give a frame to the master and return its ticket; ``answered`` is called once with the result."""
         ticket = next(self._tickets)
         self._answers[ticket] = answered
-        self.feed(Submit(ticket, messages, author, nodes, deadline))
+        self.feed(Submit(ticket, messages, author, nodes, deadline, expected_size))
         return ticket
 
     async def wait_for_admission(self, ticket: int, *, queue_bytes: int) -> None:

@@ -22,6 +22,12 @@ NODES = (Role.NODE,)
 
 #: The rule of each method. The server refuses to serve a method without one.
 RULES: Mapping[str, Rule] = {
+    "/replicad.v1.Log/Post": (Role.WRITER,),
+    "/replicad.v1.Log/PostStream": (Role.WRITER,),
+    "/replicad.v1.Log/List": (Role.READER,),
+    "/replicad.v1.Log/Tail": (Role.READER,),
+    "/replicad.v1.Log/Outcome": (Role.READER,),
+    "/replicad.v1.Log/Status": (Role.READER, Role.ADMIN),
     "/replicad.wire.v1.Log/Post": (Role.WRITER,),
     "/replicad.wire.v1.Log/PostStream": (Role.WRITER,),
     "/replicad.wire.v1.Log/List": (Role.READER,),

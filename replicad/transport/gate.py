@@ -12,9 +12,9 @@ import functools
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, suppress
+from contextvars import ContextVar
 from typing import Any
 
-import grpc
 from grpc import aio
 
 from replicad.config.live import LiveConfig
@@ -26,11 +26,15 @@ from replicad.transport.access import Access, Caller, peer_pem
 from replicad.transport.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
 from replicad.transport.open_streams import OpenStream, OpenStreams
 from replicad.transport.ports import max_connections
-from replicad.wire.errors import status_text, status_trailer
+from replicad.wire.errors import Failure, failure
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
 UnaryMethod = Callable[[bytes, str], Awaitable[bytes]]
 StreamingMethod = Callable[[Any, Context, str], AsyncGenerator[bytes, None]]
+ErrorEncoder = Callable[[ServiceError], Failure]
+
+#: The metadata of the call that this task handles.
+call_metadata: ContextVar[Any] = ContextVar("call_metadata")
 
 STATUS_TRAILER = "grpc-status-details-bin"
 CALLS = 1024  # open at a time on one connection
@@ -45,7 +49,6 @@ PING_STRIKES = 5  # the connection is closed after one more
 FAIL_S = 1.0  # for a client that reads nothing to receive an error; then its call is dropped
 OPEN_REQUEST_S = 2.0  # the request of an unauthenticated caller is small, and such calls are few
 OPEN_SHARE = 2  # one address gets at most half of the unauthenticated calls, so that health checks from others succeed
-_CODES = {code.name: code for code in grpc.StatusCode}
 
 
 class Gate:
@@ -96,6 +99,7 @@ class Gate:
             await self._guard.failed(peer, exc)
             raise
         self._guard.succeeded(peer)
+        call_metadata.set(context.invocation_metadata() or ())
         return caller
 
     @contextmanager
@@ -145,7 +149,9 @@ class Gate:
 
     # --- handlers ---------------------------------------------------------------------------------------------
 
-    def unary(self, method: UnaryMethod, rule: Rule) -> Callable[[Any, Context], Awaitable[bytes | None]]:
+    def unary(
+        self, method: UnaryMethod, rule: Rule, *, failed: ErrorEncoder = failure
+    ) -> Callable[[Any, Context], Awaitable[bytes | None]]:
         """Return the handler of a method with one request and one response.
 
         ``method(request, author)`` is only awaited for callers that ``rule`` accepts.
@@ -159,18 +165,25 @@ class Gate:
                 with self._counted(context, caller, rule, method.__qualname__):
                     return await method(await self._request(context, caller, rule), caller.principal.name)
             except Exception as exc:  # the text of an unexpected error is for the log, not for the caller
-                await self.fail(context, exc)
+                await self.fail(context, exc, failed)
             return None
 
         return handler
 
     def streaming(
-        self, method: StreamingMethod, rule: Rule, *, many: bool = False
+        self,
+        method: StreamingMethod,
+        rule: Rule,
+        *,
+        many: bool = False,
+        failed: ErrorEncoder = failure,
+        interrupted: ErrorEncoder | None = None,
     ) -> Callable[[Any, Context], Awaitable[None]]:
         """Return the handler of a method that responds with a stream.
 
         ``method(request, context, author)`` only runs for callers that ``rule`` accepts. With ``many`` the client sends
-        many requests, and ``method`` gets the stream of them.
+        many requests, and ``method`` gets the stream of them. ``failed`` encodes errors; ``interrupted`` does so
+        instead if the node cancels ``method``, for example because the token has expired.
         """
 
         @functools.wraps(method)
@@ -190,9 +203,9 @@ class Gate:
             except asyncio.CancelledError:
                 if stream is None or stream.fault is None:
                     raise
-                await self._end(context, stream, stream.fault)
+                await self._end(context, stream, stream.fault, interrupted or failed)
             except Exception as exc:
-                await self.fail(context, exc)
+                await self.fail(context, exc, failed)
 
         return handler
 
@@ -229,7 +242,7 @@ class Gate:
                 self._admit(context)
         return bytes(data)
 
-    async def _end(self, context: Context, stream: OpenStream, fault: ServiceError) -> None:
+    async def _end(self, context: Context, stream: OpenStream, fault: ServiceError, failed: ErrorEncoder) -> None:
         """End a stream from our side. If the client does not read the error within FAIL_S, drop the call."""
         if (task := asyncio.current_task()) is not None:
             task.uncancel()
@@ -241,18 +254,19 @@ class Gate:
             self._log.warning("call_ended", text, peer=peer, principal=name)
         with suppress(TimeoutError):
             async with asyncio.timeout(FAIL_S):
-                await self.fail(context, fault)
+                await self.fail(context, fault, failed)
         raise asyncio.CancelledError
 
-    async def fail(self, context: Context, exc: BaseException) -> None:
+    async def fail(self, context: Context, exc: BaseException, failed: ErrorEncoder) -> None:
         """End the call with an error that clients can parse. An unexpected error is logged, and the caller gets
         InternalError.
         """
         if not isinstance(exc, ServiceError):
             self._log.error("call_failed", f"{type(exc).__name__} while handling a call", exc=exc)
             exc = InternalError("internal error of the node; see its log")
-        context.set_trailing_metadata(((STATUS_TRAILER, status_trailer(exc)),))
-        await context.abort(_CODES[exc.grpc_status], status_text(exc))
+        code, text, trailer = failed(exc)
+        context.set_trailing_metadata(((STATUS_TRAILER, trailer),))
+        await context.abort(code, text)
 
 
 def options(config: Config, *, message_bytes: int) -> list[tuple[str, Any]]:

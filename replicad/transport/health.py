@@ -13,7 +13,7 @@ from replicad.transport.gate import Context
 from replicad.wire.parsing import parse_request
 from replicad.wire.v1 import health_pb2 as pb
 
-SERVICES = ("", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
+SERVICES = ("", "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
 _STATUS = pb.HealthCheckResponse
 
 

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
 from dataclasses import replace
+from functools import partial
 
 from grpc import aio
 
@@ -17,13 +19,20 @@ from replicad.core.effects import State
 from replicad.core.settings import BATCH_RECORDS
 from replicad.core.worker import Worker
 from replicad.core.write_concern import resolve
-from replicad.errors import OutcomeUnknown, RateLimited, ServiceError, TooLarge, Unavailable
+from replicad.errors import OutcomeUnknown, RateLimited, ServiceError, Unavailable
 from replicad.log.results import FrameResult
 from replicad.node.rate_limit import BURST_S, Rate, Rates
 from replicad.node.runtime import Runtime
 from replicad.transport.addresses import redirect
 from replicad.transport.gate import Context
-from replicad.wire.posts import FrameError, PostFrame, decode_post_frame, decode_post_request, encode_post_results
+from replicad.wire.posts import (
+    FrameError,
+    PostFrame,
+    check_count,
+    decode_post_frame,
+    decode_post_request,
+    encode_post_results,
+)
 from replicad.wire.v1 import log_pb2 as pb
 
 FRAME_BYTES = 4 << 20  # of payloads in a client's frame, beyond one largest payload
@@ -55,9 +64,16 @@ class PostMethods:
             results.refused(frame.sequence, exc)
             return 0
         answered = results.expect(frame.sequence)
-        return self._runtime.submit(frame.messages, author=author, nodes=nodes, deadline=deadline, answered=answered)
+        return self._runtime.submit(
+            frame.messages,
+            author=author,
+            nodes=nodes,
+            deadline=deadline,
+            answered=answered,
+            expected_size=frame.expected_size,
+        )
 
-    def _check_master(self) -> None:
+    def check_master(self) -> None:
         """Raise NotMaster or Unavailable unless this node is the master and has opened its epoch."""
         machine, config = self._runtime.machine, self._live.config
         if isinstance(machine, Worker):
@@ -70,10 +86,9 @@ class PostMethods:
             raise Unavailable(f"the master is opening epoch {machine.epoch}: {machine.detail}", retry_after_s=0.2)
 
     def _check(self, frame: PostFrame, author: str) -> None:
-        self._check_master()
+        self.check_master()
         limits = self._live.config.limits
-        if len(frame.messages) > BATCH_RECORDS:
-            raise TooLarge(f"the frame has {len(frame.messages)} messages; send at most {BATCH_RECORDS} in a frame")
+        check_count(len(frame.messages), BATCH_RECORDS)
         now, messages = asyncio.get_running_loop().time(), frame.messages
         wait_s, limit = self._rates.admit(
             author,
@@ -90,29 +105,43 @@ class PostMethods:
     async def post_stream(self, requests: object, context: Context, author: str) -> AsyncGenerator[bytes, None]:
         """Handle PostStream."""
         del requests  # context.read() is faster than the iterator
-        results = PostResults(STREAM_FRAMES)
-        self._check_master()
+        self.check_master()
         # Tells the client that it was accepted, before it sends: see log.proto.
         yield pb.PostFrameResults(epoch=self._runtime.machine.epoch).SerializeToString()
-        reader = asyncio.create_task(self._read(context, author, results))
+        payload_bytes = self._live.config.limits.payload_bytes
+        decode = partial(decode_post_frame, payload_bytes=payload_bytes, frame_bytes=FRAME_BYTES)
+        async with aclosing(self.results_of(context, author, decode)) as results:
+            async for ready in results:
+                yield encode_post_results(ready)
+
+    async def results_of(
+        self, context: Context, author: str, decode: Callable[[bytes], PostFrame]
+    ) -> AsyncGenerator[list[FrameResult], None]:
+        """Submit the frames of a stream, and yield their results.
+
+        A FrameError of ``decode`` refuses one frame. Its ServiceError is raised once all earlier frames have results.
+        """
+        results = PostResults(STREAM_FRAMES)
+        reader = asyncio.create_task(self._read(context, author, results, decode))
         self._watch_idle(results, reader)
         try:
             while ready := await results.next():
-                yield encode_post_results(ready)
+                yield ready
             if results.fault is not None:
                 raise results.fault
             await reader
         finally:
             reader.cancel()
 
-    async def _read(self, context: Context, author: str, results: PostResults) -> None:
-        limits = self._live.config.limits
+    async def _read(
+        self, context: Context, author: str, results: PostResults, decode: Callable[[bytes], PostFrame]
+    ) -> None:
         try:
             while (data := await context.read()) is not aio.EOF:
                 results.heard = True
                 await results.wait_until_read()
                 try:
-                    frame = decode_post_frame(data, payload_bytes=limits.payload_bytes, frame_bytes=FRAME_BYTES)
+                    frame = decode(data)
                 except FrameError as exc:
                     results.refused(exc.sequence, exc.error)
                     continue
@@ -143,11 +172,16 @@ class PostMethods:
 
     async def post(self, request: bytes, author: str) -> FrameResult:
         """Post a single message, as a frame of one."""
-        results = PostResults(1)
         # The frame gets no name, so that its payload can be freed while the post waits.
-        self.submit(decode_post_request(request, payload_bytes=self._live.config.limits.payload_bytes), author, results)
-        [result] = await results.next()
+        payload_bytes = self._live.config.limits.payload_bytes
+        [result] = await self.submit_one(decode_post_request(request, payload_bytes=payload_bytes), author).next()
         return result
+
+    def submit_one(self, frame: PostFrame, author: str) -> PostResults:
+        """Submit a frame that belongs to no stream, and return where its result arrives."""
+        results = PostResults(1)
+        self.submit(frame, author, results)
+        return results
 
 
 class PostResults:

@@ -42,7 +42,7 @@ class ReadMethods:
 
     def __init__(self, runtime: Runtime, live: LiveConfig) -> None:
         self._runtime, self._live = runtime, live
-        self._quota = Quota(PRINCIPAL_BYTES)
+        self.quota = Quota(PRINCIPAL_BYTES)
 
     def list_records(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
         """Handle List."""
@@ -52,7 +52,7 @@ class ReadMethods:
     async def _shared(
         self, read: Callable[[bytes, Share], AsyncGenerator[bytes, None]], request: bytes, author: str
     ) -> AsyncGenerator[bytes, None]:
-        with closing(self._quota.share(author)) as share:
+        with closing(self.quota.share(author)) as share:
             async with aclosing(read(request, share)) as responses:
                 async for response in responses:
                     yield response
@@ -60,13 +60,7 @@ class ReadMethods:
 
     async def _list(self, request: bytes, share: Share) -> AsyncGenerator[bytes, None]:
         query = parse_request(pb.ListRequest, request)
-        # Every acknowledged record, at any write concern, is below this.
-        answered = self._runtime.machine.log.stored_size
-        level = await self._level(query.level, LEVELS)
-        least = query.min_offset + 1 if query.HasField("min_offset") else 0
-        if level == "linearizable":
-            least = max(least, answered)
-        stop = await self._end_of(level, least)
+        stop = await self.readable_size(query.level, query.min_offset + 1 if query.HasField("min_offset") else 0)
         commit_size = await self._runtime.visible_size("committed")
         left = query.limit or MAX_PLACE
         if query.HasField("since_ms") or query.HasField("until_ms"):
@@ -76,12 +70,12 @@ class ReadMethods:
             since_ms, until_ms = None, None
             stop = min(stop, query.from_offset + left)
         offset, sent = query.from_offset, False
-        reading = self._read(share, offset, stop, since_ms, until_ms)
+        reading = self.read(share, offset, stop, since_ms, until_ms)
         while batches := await reading:
             offset, sent = batches[-1].end, True
-            reading = self._read(share, offset, stop, since_ms, until_ms)  # read ahead while this part is sent
+            reading = self.read(share, offset, stop, since_ms, until_ms)  # read ahead while this part is sent
             held_bytes = _size_bytes(batches)
-            bodies, left = _bodies(batches, query.from_offset, stop, left)
+            bodies, left = cut_bodies(batches, query.from_offset, stop, left)
             response = encode_list_response(commit_size, bodies)
             del batches, bodies  # free the memory before the response is sent
             yield response
@@ -90,7 +84,7 @@ class ReadMethods:
             if left <= 0:
                 return  # do not wait for the part that was read ahead
         if since_ms is None and offset < stop and left > 0:
-            raise await self._missing(share, offset)
+            raise await self.missing(share, offset)
         if not sent:
             yield encode_list_response(commit_size, [])  # an empty response still carries the commit size
 
@@ -114,17 +108,24 @@ class ReadMethods:
                 await asyncio.sleep(TAIL_BEAT_S)
                 yield encode_list_response(commit_size, [])
             while offset < stop:
-                batches = await self._read(share, offset, stop, None, None)
+                batches = await self.read(share, offset, stop, None, None)
                 if not batches:
-                    raise await self._missing(share, offset)
+                    raise await self.missing(share, offset)
                 held_bytes = _size_bytes(batches)
-                bodies, _ = _bodies(batches, offset, stop, MAX_PLACE)
+                bodies, _ = cut_bodies(batches, offset, stop, MAX_PLACE)
                 offset = min(stop, batches[-1].end)
                 response = encode_list_response(commit_size, bodies)
                 del batches, bodies
                 yield response
                 del response
                 share.give(held_bytes)
+
+    async def readable_size(self, level: str, least: int) -> int:
+        """Return where a List at this level ends, once that is at least ``least``. Raises ServiceError."""
+        # Every acknowledged record, at any write concern, is below this.
+        answered = self._runtime.machine.log.stored_size
+        level = await self._level(level, LEVELS)
+        return await self._end_of(level, max(least, answered) if level == "linearizable" else least)
 
     async def _level(self, level: str, allowed: tuple[str, ...]) -> str:
         level = level or "committed"
@@ -153,9 +154,10 @@ class ReadMethods:
             await asyncio.sleep(LOOK_AGAIN_S)
         return size
 
-    def _read(
+    def read(
         self, share: Share, offset: int, stop: int, since_ms: int | None, until_ms: int | None
     ) -> asyncio.Task[list[Batch]]:
+        """Start to read about READ_BYTES of batches in these ranges. They count for ``share``."""
         store, max_bytes = self._runtime.store, READ_BYTES
         offset = min(offset, MAX_PLACE)
 
@@ -178,14 +180,14 @@ class ReadMethods:
         task.add_done_callback(_seen)  # a reader may leave while the next part is on its way
         return task
 
-    async def _missing(self, share: Share, offset: int) -> Unavailable:
+    async def missing(self, share: Share, offset: int) -> Unavailable:
         """Return the error for an offset below the end of the log at which nothing was found.
 
         Either the disk is damaged, or this node has truncated records for a new master, and perhaps taken others. A
         client must never believe that the log ends there.
         """
         dropped = offset >= self._runtime.machine.log.stored_size
-        if dropped or await self._read(share, offset, offset + 1, None, None):
+        if dropped or await self.read(share, offset, offset + 1, None, None):
             return Unavailable(
                 f"{self._live.config.node} has truncated uncommitted records during the read; read again"
             )
@@ -215,7 +217,7 @@ def _size_bytes(batches: Iterable[Batch]) -> int:
     return sum(len(batch.body) for batch in batches)
 
 
-def _bodies(batches: Iterable[Batch], start: int, stop: int, left: int) -> tuple[list[bytes], int]:
+def cut_bodies(batches: Iterable[Batch], start: int, stop: int, left: int) -> tuple[list[bytes], int]:
     """Return the bodies with the records from ``start`` up to ``stop``, at most ``left`` of them, and how many are
     left.
     """

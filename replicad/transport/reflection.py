@@ -13,7 +13,7 @@ from replicad.wire.v1 import reflection_pb2 as pb
 
 
 class Reflection:
-    """Describes the services that are defined in ``files``, which import no other files."""
+    """Describes the services that are defined in ``files``, which include all files that they import."""
 
     def __init__(self, files: Sequence[FileDescriptor]) -> None:
         self._files = files
@@ -37,7 +37,8 @@ class Reflection:
             return
         for file in self._files:
             if file.name == request.file_by_filename or _defines(file, request.file_containing_symbol):
-                response.file_descriptor_response.file_descriptor_proto.append(file.serialized_pb)
+                described = response.file_descriptor_response.file_descriptor_proto
+                described.extend(each.serialized_pb for each in (file, *file.dependencies))
                 return
         code = grpc.StatusCode.NOT_FOUND if kind else grpc.StatusCode.INVALID_ARGUMENT
         response.error_response.error_code = code.value[0]
@@ -45,8 +46,8 @@ class Reflection:
 
 
 def _defines(file: FileDescriptor, symbol: str) -> bool:
-    """Return whether the file defines the service or message ``symbol``, or one that has it as a method or part."""
+    """Return whether the file defines the service, message or enum ``symbol``, or one that has it as a part."""
     name = symbol.removeprefix(f"{file.package}.").partition(".")[0]
     return symbol.startswith(f"{file.package}.") and (
-        name in file.services_by_name or name in file.message_types_by_name
+        name in file.services_by_name or name in file.message_types_by_name or name in file.enum_types_by_name
     )

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import grpc
+from google.protobuf import timestamp_pb2
 from grpc import aio
 
 from replicad.config.live import LiveConfig
@@ -17,15 +18,20 @@ from replicad.node.runtime import Runtime
 from replicad.security.roles import RULES, Rule
 from replicad.telemetry.log import Logger
 from replicad.transport.control import ControlMethods
-from replicad.transport.gate import Gate, StreamingMethod, UnaryMethod, options
+from replicad.transport.forwarding import Forwarder
+from replicad.transport.gate import ErrorEncoder, Gate, StreamingMethod, UnaryMethod, options
 from replicad.transport.health import Health
 from replicad.transport.peers import Acceptor
 from replicad.transport.posting import FRAME_BYTES, PostMethods, only_outcome
+from replicad.transport.public import PUBLIC, PublicMethods
 from replicad.transport.reading import ReadMethods
 from replicad.transport.reflection import Reflection
 from replicad.transport.status import NodeState, StatusMethods
 from replicad.transport.supplying import RepairMethods
 from replicad.transport.tls import NodeTls, node_names
+from replicad.v1 import log_pb2 as public_pb2
+from replicad.wire.errors import failure
+from replicad.wire.public_errors import interrupted_posts_failure, post_failure, query_failure
 from replicad.wire.v1 import control_pb2, health_pb2, log_pb2, replication_pb2
 
 LOG = "/replicad.wire.v1.Log"
@@ -59,6 +65,7 @@ class Server:
         self.posting = PostMethods(runtime, live, self._gate.access.rate_of)
         self._reading = ReadMethods(runtime, live)
         self._status = StatusMethods(runtime, live, node_state)
+        self._forwarder = Forwarder(runtime, live, tls)
         self._control = ControlMethods(runtime, live, log=log)
         self._supplying = RepairMethods(runtime, live)
         limits = config.limits
@@ -82,7 +89,16 @@ class Server:
         """Return by path a function that creates the method's handler for a rule."""
         reading, status = self._reading, self._status
         acceptor = Acceptor(self._runtime, log=self._log, called=self._called, names=node_names if self._tls else None)
+        public = PublicMethods(
+            self._runtime, self._live, posting=self.posting, reading=reading, status=status, forwarder=self._forwarder
+        )
         methods = {
+            f"{PUBLIC}/Post": self._unary(public.post, post_failure),
+            f"{PUBLIC}/PostStream": self._both_streams(public.post_stream, post_failure, interrupted_posts_failure),
+            f"{PUBLIC}/List": self._server_stream(public.list_records, query_failure),
+            f"{PUBLIC}/Tail": self._server_stream(public.tail, query_failure),
+            f"{PUBLIC}/Outcome": self._unary(public.outcome, query_failure),
+            f"{PUBLIC}/Status": self._unary(public.status, query_failure),
             f"{LOG}/Post": self._unary(self._post),
             f"{LOG}/PostStream": self._both_streams(self.posting.post_stream),
             f"{LOG}/List": self._server_stream(reading.list_records),
@@ -98,18 +114,23 @@ class Server:
             f"{HEALTH}/Watch": self._server_stream(self.health.watch),
         }
         if self._live.config.reflection:
-            files = [module.DESCRIPTOR for module in (log_pb2, control_pb2, replication_pb2, health_pb2)]
+            modules = (public_pb2, timestamp_pb2, log_pb2, control_pb2, replication_pb2, health_pb2)
+            files = [module.DESCRIPTOR for module in modules]
             methods[f"{REFLECTION}/ServerReflectionInfo"] = self._both_streams(Reflection(files).info)
         return methods
 
-    def _unary(self, method: UnaryMethod) -> Callable[[Rule], Any]:
-        return lambda rule: grpc.stream_unary_rpc_method_handler(self._gate.unary(method, rule))
+    def _unary(self, method: UnaryMethod, failed: ErrorEncoder = failure) -> Callable[[Rule], Any]:
+        return lambda rule: grpc.stream_unary_rpc_method_handler(self._gate.unary(method, rule, failed=failed))
 
-    def _server_stream(self, method: StreamingMethod) -> Callable[[Rule], Any]:
-        return lambda rule: grpc.stream_stream_rpc_method_handler(self._gate.streaming(method, rule))
+    def _server_stream(self, method: StreamingMethod, failed: ErrorEncoder = failure) -> Callable[[Rule], Any]:
+        return lambda rule: grpc.stream_stream_rpc_method_handler(self._gate.streaming(method, rule, failed=failed))
 
-    def _both_streams(self, method: StreamingMethod) -> Callable[[Rule], Any]:
-        return lambda rule: grpc.stream_stream_rpc_method_handler(self._gate.streaming(method, rule, many=True))
+    def _both_streams(
+        self, method: StreamingMethod, failed: ErrorEncoder = failure, interrupted: ErrorEncoder | None = None
+    ) -> Callable[[Rule], Any]:
+        return lambda rule: grpc.stream_stream_rpc_method_handler(
+            self._gate.streaming(method, rule, many=True, failed=failed, interrupted=interrupted)
+        )
 
     async def _post(self, request: bytes, author: str) -> bytes:
         offset, duplicate, nodes = only_outcome(await self.posting.post(request, author))
@@ -136,10 +157,11 @@ class Server:
 
     async def stop(self, grace_s: float) -> None:
         """Answer open calls for up to ``grace_s`` seconds, then end all calls."""
-        self.posting.stopping = True
+        self.posting.stopping = self._forwarder.stopping = True
         self.health.set_serving(False)
         await self._runtime.drain(grace_s)
         await self._server.stop(STOP_CALLS_S)
+        await self._forwarder.close()
 
 
 STOP_CALLS_S = 0.5  # for the last responses to be sent; tails and replication never end by themselves

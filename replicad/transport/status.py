@@ -47,6 +47,10 @@ class StatusMethods:
         """Handle Status."""
         del author
         parse_request(pb.StatusRequest, request)
+        return (await self.report()).SerializeToString()
+
+    async def report(self) -> pb.StatusResponse:
+        """Return the state of this node."""
         runtime, config, machine = self._runtime, self._live.config, self._runtime.machine
         log = machine.log
         commit_size = await runtime.visible_size("committed")
@@ -87,7 +91,7 @@ class StatusMethods:
             heard_ms=heard_ms,
             log_id=f"{log.membership.log_id:016x}",
             **self._node_state()._asdict(),
-        ).SerializeToString()
+        )
 
     def _nodes(self, machine: Master | Worker, master: str) -> list[pb.NodeStatus]:
         config = self._live.config
@@ -116,13 +120,16 @@ class StatusMethods:
         return nodes
 
     async def outcome(self, request: bytes, author: str) -> bytes:
-        """Handle Outcome.
+        """Handle Outcome."""
+        del author
+        return (await self.find(parse_request(pb.OutcomeRequest, request).id)).SerializeToString()
+
+    async def find(self, message_id: str) -> pb.OutcomeResponse:
+        """Return where the message is in the log. Raises ServiceError.
 
         Only a master that a majority has confirmed answers NOT_FOUND (with ``master``): it has every acknowledged
         record. An id that is missing on another node may still be in the log.
         """
-        del author
-        message_id = parse_request(pb.OutcomeRequest, request).id
         if not (1 <= len(message_id) <= MAX_ID_BYTES and message_id.isascii() and message_id.isprintable()):
             raise BadRequest(f"invalid id: an id has 1 to {MAX_ID_BYTES} characters of printable ASCII")
         runtime, machine = self._runtime, self._runtime.machine
@@ -139,7 +146,7 @@ class StatusMethods:
         nodes = machine.nodes_with(offset + 1) if isinstance(machine, Master) else 1
         return pb.OutcomeResponse(
             offset=offset, epoch=leaf.epoch, time_ms=leaf.time_ms, committed=committed, nodes=nodes
-        ).SerializeToString()
+        )
 
     async def _offset(self, message_id: str) -> int | None:
         """Return the offset of the id on this node's disk, or None. Waits for a record that is being written."""

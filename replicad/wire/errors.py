@@ -3,19 +3,29 @@
 from __future__ import annotations
 
 import math
+from contextlib import suppress
+from typing import NamedTuple
 
 from google.protobuf.any_pb2 import Any
+from google.protobuf.message import Message
 from grpc import StatusCode
 
 from replicad.errors import SERVICE_ERRORS, Applied, InternalError, ServiceError
-from replicad.wire.parsing import ParseError, parse
+from replicad.wire.parsing import M, ParseError, parse
 from replicad.wire.v1 import log_pb2, raw_pb2
 
-TYPE_URL = "type.googleapis.com/replicad.wire.v1.ErrorDetail"
 #: The longest error message in trailers. Trailers contain it three times, encoded in up to three times its length, and
 #: gRPC drops trailers of more than 8 KiB.
 TEXT_BYTES = 1000
 MAX_RETRY_AFTER_MS = (1 << 32) - 1  # the field is a uint32
+
+
+class Failure(NamedTuple):
+    """The end of a failed call: its gRPC status, and the value of the ``grpc-status-details-bin`` trailer."""
+
+    code: StatusCode
+    text: str
+    trailer: bytes
 
 
 def error_to_detail(error: ServiceError) -> log_pb2.ErrorDetail:
@@ -59,9 +69,28 @@ def status_trailer(error: ServiceError) -> bytes:
     """Return the value of the ``grpc-status-details-bin`` trailer: a google.rpc.Status with one ErrorDetail."""
     text, content = status_text(error), error_to_detail(error)
     content.message = text
-    detail = Any(type_url=TYPE_URL, value=content.SerializeToString())
-    number, _ = StatusCode[error.grpc_status].value
-    return raw_pb2.RpcStatus(code=number, message=text, details=[detail]).SerializeToString()
+    return pack_trailer(StatusCode[error.grpc_status], text, content)
+
+
+def failure(error: ServiceError) -> Failure:
+    """Return how a call of an internal service ends with this error."""
+    return Failure(StatusCode[error.grpc_status], status_text(error), status_trailer(error))
+
+
+def pack_trailer(code: StatusCode, text: str, detail: Message) -> bytes:
+    """Encode a google.rpc.Status with one detail."""
+    packed = Any()
+    packed.Pack(detail)
+    return raw_pb2.RpcStatus(code=code.value[0], message=text, details=[packed]).SerializeToString()
+
+
+def unpack_trailer(kind: type[M], trailer: bytes) -> M | None:
+    """Return the detail of this type in a google.rpc.Status, or None if there is no valid one."""
+    with suppress(ParseError):
+        for detail in parse(raw_pb2.RpcStatus, trailer).details:
+            if detail.type_url == f"type.googleapis.com/{kind.DESCRIPTOR.full_name}":
+                return parse(kind, detail.value)
+    return None
 
 
 def status_text(error: ServiceError) -> str:
@@ -74,13 +103,8 @@ def status_text(error: ServiceError) -> str:
 
 def error_from_trailer(trailer: bytes) -> ServiceError | None:
     """Return the error in the trailer, or None if there is no valid ErrorDetail in it."""
-    try:
-        for detail in parse(raw_pb2.RpcStatus, trailer).details:
-            if detail.type_url == TYPE_URL:
-                return error_from_detail(parse(log_pb2.ErrorDetail, detail.value))
-    except ParseError:
-        pass
-    return None
+    detail = unpack_trailer(log_pb2.ErrorDetail, trailer)
+    return None if detail is None else error_from_detail(detail)
 
 
 def _applied(text: str) -> Applied:

@@ -59,7 +59,7 @@ def parse_request(kind: type[M], data: bytes) -> M:
     try:
         return parse(kind, data)
     except ParseError as exc:
-        raise BadRequest(f"{exc}; see replicad/wire/v1/log.proto") from exc
+        raise BadRequest(f"{exc}; see {kind.DESCRIPTOR.file.name}") from exc
 
 
 def malformed(text: str) -> PeerError:

@@ -19,8 +19,9 @@ from replicad.log.record import (
     id_fault,
 )
 from replicad.log.results import FrameResult, Run
+from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import error_from_detail, error_to_detail
-from replicad.wire.parsing import malformed, parse_peer, parse_request
+from replicad.wire.parsing import MAX_PLACE, malformed, parse_peer, parse_request
 from replicad.wire.v1 import log_pb2 as pb
 
 
@@ -32,6 +33,7 @@ class PostFrame:
     messages: Messages
     write_concern: str  # as the client wrote it; "" for the config's default
     timeout_ms: int  # 0 for the config's default
+    expected_size: int | None = None  # see Submit
 
 
 class FrameError(ReplicadError):
@@ -87,14 +89,33 @@ def decode_post_frame(data: bytes, *, payload_bytes: int, frame_bytes: int) -> P
 def decode_post_request(data: bytes, *, payload_bytes: int) -> PostFrame:
     """Decode and check a PostRequest, as a frame of one message. Raises BadRequest or TooLarge."""
     request = parse_request(pb.PostRequest, data)
-    try:
-        headers = [encode_headers(request.headers)] if request.headers else []
-    except ValueError as exc:
-        raise BadRequest(str(exc)) from exc
-    ids, payloads = [request.id], [request.payload]
     # The frame limit does not apply: the number and lengths of headers are limited.
-    size_bytes = _check(ids, payloads, headers, payload_bytes=payload_bytes, frame_bytes=sum(map(len, headers)))
-    return PostFrame(0, Messages(ids, payloads, headers, size_bytes), request.write_concern, request.timeout_ms)
+    messages = checked_messages([request], payload_bytes=payload_bytes, frame_bytes=MAX_PLACE)
+    return PostFrame(0, messages, request.write_concern, request.timeout_ms)
+
+
+def checked_messages(
+    messages: Sequence[pb.PostRequest | public.PostRequest | public.Message], *, payload_bytes: int, frame_bytes: int
+) -> Messages:
+    """Check messages whose headers are maps, with the limits of decode_post_frame(). Raises BadRequest or TooLarge."""
+    ids, payloads, headers = [], [], []
+    for index, message in enumerate(messages):
+        ids.append(message.id)
+        payloads.append(message.payload)
+        try:
+            headers.append(encode_headers(message.headers) if message.headers else b"")
+        except ValueError as exc:
+            raise BadRequest(f"{_at(index, len(messages))}{exc}") from exc
+    if not any(headers):
+        headers = []
+    size_bytes = _check(ids, payloads, headers, payload_bytes=payload_bytes, frame_bytes=frame_bytes)
+    return Messages(ids, payloads, headers, size_bytes)
+
+
+def check_count(count: int, limit: int) -> None:
+    """Raise TooLarge if a frame has more than ``limit`` messages."""
+    if count > limit:
+        raise TooLarge(f"the frame has {count} messages; send at most {limit} in a frame")
 
 
 def encode_post_results(results: Iterable[FrameResult]) -> bytes:

@@ -136,6 +136,11 @@ def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
         raise malformed(f"a record is invalid: {exc}") from exc
 
 
+def stored_records(body: bytes, commit_size: int) -> list[Record]:
+    """Return the records in the body of a batch that this node has checked and stored."""
+    return _records_of(log_pb2.Records.FromString(body), commit_size)
+
+
 def _records_of(body: log_pb2.Records, commit_size: int) -> list[Record]:
     leaves, payloads = body.leaves[:], body.payloads[:]
     count = len(leaves)

@@ -39,6 +39,12 @@ FRAMES = 200  # of one flood
 
 #: Each method: how many requests it takes, and the target whose inputs are its requests.
 _METHODS: dict[str, tuple[bool, str]] = {
+    "/replicad.v1.Log/Post": (False, "wire.public_requests"),
+    "/replicad.v1.Log/PostStream": (True, "wire.public_requests"),
+    "/replicad.v1.Log/List": (False, "wire.public_requests"),
+    "/replicad.v1.Log/Tail": (False, "wire.public_requests"),
+    "/replicad.v1.Log/Outcome": (False, "wire.public_requests"),
+    "/replicad.v1.Log/Status": (False, "wire.public_requests"),
     f"{LOG}/Post": (False, "wire.post_request"),
     f"{LOG}/PostStream": (True, "wire.post_frame"),
     f"{LOG}/List": (False, "wire.requests"),

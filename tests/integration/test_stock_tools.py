@@ -44,11 +44,13 @@ def stranger(address: str) -> dict[str, object]:
 def test_stock_stubs_find_health_and_services_and_post_by_reflection_alone(cluster: DevCluster) -> None:
     found = stranger(cluster.master.address)
 
-    assert found["health of ''"] == found["health of 'replicad.wire.v1.Log'"] == "SERVING"
+    assert found["health of ''"] == found["health of 'replicad.v1.Log'"] == "SERVING"
     assert found["watch of an unknown one"] == "SERVICE_UNKNOWN"
-    assert {"replicad.wire.v1.Log", "replicad.wire.v1.Replication", "grpc.health.v1.Health"} <= set(found["services"])  # type: ignore[call-overload]
+    assert {"replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication", "grpc.health.v1.Health"} <= set(
+        found["services"]
+    )  # type: ignore[call-overload]
     assert found["methods"] == ["List", "Outcome", "Post", "PostStream", "Status", "Tail"]
-    assert found["posted"] == [200, "OK", False]
+    assert found["posted"] == [3, False]
 
 
 async def test_a_watch_tells_when_a_master_opens_and_when_it_stops(

@@ -22,7 +22,6 @@ from replicad.dev import DevCluster
 from replicad.errors import ExitCode, Forbidden, NotFound, RateLimited, Unauthorized
 from replicad.security import tokens_file
 from replicad.security.roles import RULES, hash_of, new_token
-from replicad.wire import v1
 from replicad.wire.v1 import log_pb2
 from tests.support.commandline import CommandLine
 from tests.support.daemon import Daemon, run
@@ -36,9 +35,10 @@ HEALTH_WATCH = "/grpc.health.v1.Health/Watch"
 #: Every method that the generated code describes: one that is new is tried with the others.
 METHODS = sorted(
     f"/{service.full_name}/{method.name}"
-    for module in pkgutil.iter_modules(v1.__path__)
+    for package in ("replicad.v1", "replicad.wire.v1")
+    for module in pkgutil.iter_modules(import_module(package).__path__)
     if module.name.endswith("_pb2")
-    for service in import_module(f"{v1.__name__}.{module.name}").DESCRIPTOR.services_by_name.values()
+    for service in import_module(f"{package}.{module.name}").DESCRIPTOR.services_by_name.values()
     for method in service.methods
 )
 TOKENS = {role.value: new_token() for role in Role} | {"expired": new_token(), "revoked": new_token()}

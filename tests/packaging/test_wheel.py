@@ -73,6 +73,7 @@ def test_the_wheel_and_the_sdist_install_on(
     run(readme_command("replicad/bin/pip install"), folder)
     for program in ("replicad", "replicad-cli"):
         assert run(f"replicad/bin/{program} --version", folder) == f"{program} {__version__}\n"
+    assert (folder / f"replicad/lib/python{version}/site-packages/replicad/proto/replicad/v1/log.proto").exists()
     try_cluster("replicad/bin/replicad dev", folder)
     run(f"replicad/bin/pip install --force-reinstall --no-deps ./{SDIST}", folder)
     assert run("replicad/bin/replicad-cli --version", folder) == f"replicad-cli {__version__}\n"

@@ -37,11 +37,13 @@ class PostStage:
         deadline: float = 1e9,
         payloads: Sequence[bytes] | None = None,
         headers: Sequence[Mapping[str, str]] = (),
+        expected_size: int | None = None,
     ) -> list[str]:
         self.tickets += 1
         batch = messages(*ids, payloads=payloads, headers=headers)
         author = f"frame {self.tickets}"  # so that a record tells which frame it came with
-        return self.out(self.posts.submit(Submit(self.tickets, batch, author, w, deadline), stored_size=self.stored))
+        submit = Submit(self.tickets, batch, author, w, deadline, expected_size)
+        return self.out(self.posts.submit(submit, stored_size=self.stored))
 
     def out(self, effects: Sequence[Effect]) -> list[str]:
         for effect in effects:

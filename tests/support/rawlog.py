@@ -20,6 +20,7 @@ from replicad.log.record import encode_headers
 from replicad.log.results import FrameResult
 from replicad.wire.errors import error_from_trailer
 from replicad.wire.posts import decode_post_results, encode_post_frame
+from replicad.wire.public_errors import error_from_public_trailer
 from replicad.wire.records import Record, decode_list_response
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.waiting import PATIENCE_S
@@ -62,7 +63,7 @@ def fault_of(error: aio.AioRpcError) -> ServiceError | None:
     """Return the service's error detail in the trailer, None without one."""
     for key, value in error.trailing_metadata() or ():
         if key == "grpc-status-details-bin" and isinstance(value, bytes):
-            return error_from_trailer(value)
+            return error_from_trailer(value) or error_from_public_trailer(value)
     return None
 
 

@@ -42,7 +42,7 @@ def main(address: str, token: str) -> None:
     with grpc.insecure_channel(address) as channel:
         health = health_pb2_grpc.HealthStub(channel)
         found: dict[str, object] = {}
-        for service in ("", "replicad.wire.v1.Log"):
+        for service in ("", "replicad.v1.Log"):
             answer = health.Check(health_pb2.HealthCheckRequest(service=service), timeout=10)
             found[f"health of {service!r}"] = health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status)
         watch = health.Watch(health_pb2.HealthCheckRequest(service="no.such"), timeout=10)
@@ -52,18 +52,18 @@ def main(address: str, token: str) -> None:
         described = described_by.ProtoReflectionDescriptorDatabase(V1Channel(channel))
         found["services"] = sorted(described.get_services())
         pool = DescriptorPool(described)
-        log = pool.FindServiceByName("replicad.wire.v1.Log")
+        log = pool.FindServiceByName("replicad.v1.Log")
         found["methods"] = sorted(method.name for method in log.methods)
         # What grpcurl does: a call made of nothing but what the server tells of itself.
         post = log.methods_by_name["Post"]
-        request = message_class(post.input_type)(id="from-a-stranger", payload=b"hello")
+        request = message_class(post.input_type)(id="from-a-stranger", payload=b"hello", write_concern="all")
         call: grpc.UnaryUnaryMultiCallable[Any, Any] = channel.unary_unary(
-            "/replicad.wire.v1.Log/Post",
+            "/replicad.v1.Log/Post",
             request_serializer=lambda message: message.SerializeToString(),
             response_deserializer=message_class(post.output_type).FromString,
         )
         answer = call(request, timeout=10, metadata=(("authorization", f"Bearer {token}"),))
-        found["posted"] = [answer.code, answer.name, answer.duplicate]
+        found["posted"] = [answer.nodes, answer.duplicate]
     print(json.dumps(found))
 
 

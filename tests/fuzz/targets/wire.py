@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 
@@ -29,6 +30,8 @@ from replicad.log.record import MAX_ID_BYTES, decode_headers, encode_headers, id
 from replicad.log.results import FrameResult, Run
 from replicad.transport.health import Health
 from replicad.transport.reflection import Reflection
+from replicad.v1 import log_pb2 as public_pb2
+from replicad.wire import public
 from replicad.wire.errors import error_from_detail, error_from_trailer, error_to_detail, status_trailer
 from replicad.wire.frames import (
     decode_batch,
@@ -48,6 +51,7 @@ from replicad.wire.posts import (
     encode_post_frame,
     encode_post_results,
 )
+from replicad.wire.public_errors import error_from_public_trailer, post_failure
 from replicad.wire.records import decode_list_response, decode_records, encode_list_response, encode_records
 from replicad.wire.splice import bytes_field, integer_field
 from replicad.wire.v1 import control_pb2, health_pb2, log_pb2, reflection_pb2, replication_pb2
@@ -98,6 +102,30 @@ def post_request(data: bytes) -> None:
     frame = decode_post_request(data, payload_bytes=PAYLOAD_BYTES)
     _check_frame(frame)
     assert len(frame.messages) == 1
+
+
+def public_requests(data: bytes) -> None:
+    with suppress(BadRequest, TooLarge):
+        _check_frame(public.decode_post(data, payload_bytes=PAYLOAD_BYTES, frame_bytes=FRAME_BYTES))
+    with suppress(BadRequest, FrameError):
+        _check_frame(public.decode_post_stream(data, payload_bytes=PAYLOAD_BYTES, frame_bytes=FRAME_BYTES, records=8))
+    for decode in (public.decode_list, public.decode_tail):
+        with suppress(BadRequest):
+            query = decode(data)
+            assert all(0 <= time_ms < 1 << 63 for time_ms in (query.since_ms, query.until_ms))
+
+
+def public_trailer(data: bytes) -> None:
+    if error := error_from_public_trailer(data):
+        assert error_from_public_trailer(post_failure(error).trailer)
+
+
+def _public_requests() -> Iterable[bytes]:
+    wanted = public_pb2.Filter(id="x", headers={"k": "v"}, since={"seconds": -1}, until={"seconds": 1 << 62})
+    yield public_pb2.PostRequest(id="x", payload=b"hello", headers={"k": "v"}, expected_size=3).SerializeToString()
+    yield public_pb2.PostStreamRequest(messages=[{"id": "x"}, {"id": "y", "headers": {"k": ""}}]).SerializeToString()
+    yield public_pb2.ListRequest(limit=2, filter=wanted, min_offset=0).SerializeToString()
+    yield public_pb2.TailRequest(level=public_pb2.LEVEL_LOCAL, filter=wanted).SerializeToString()
 
 
 def _told(result: FrameResult) -> object:
@@ -304,6 +332,18 @@ def _target(
 TARGETS = (
     _target(post_frame, _post_frames, "wire.posts.decode_post_frame", allowed=(BadRequest, FrameError)),
     _target(post_request, _post_requests, "wire.posts.decode_post_request", allowed=(BadRequest, TooLarge)),
+    _target(
+        public_requests,
+        _public_requests,
+        *(f"wire.public.decode_{name}" for name in ("post", "post_stream", "list", "tail")),
+        allowed=(),
+    ),
+    _target(
+        public_trailer,
+        lambda: [post_failure(RateLimited("slow down", retry_after_s=1.5)).trailer],
+        "wire.public_errors.error_from_public_trailer",
+        allowed=(),
+    ),
     _target(post_results, _post_results, "wire.posts.decode_post_results"),
     _target(master_frame, _master_frames, "wire.frames.decode_master_frame"),
     _target(worker_frame, _worker_frames, "wire.frames.decode_worker_frame"),

@@ -648,3 +648,14 @@ def test_abandoning_answers_everything_under_way_once() -> None:
     assert stage.posts.next_deadline() == float("inf")
     stage.seal()
     assert stage.sync() == []
+
+
+def test_the_expected_size_counts_queued_messages_and_a_refused_id_stays_free() -> None:
+    stage = PostStage()
+    assert stage.post("a", expected_size=0) == []
+    assert "UNAVAILABLE" in stage.post("b", expected_size=0)[0]
+    stage.seal()
+    assert "SIZE_MISMATCH" in stage.post("b", expected_size=0)[0]
+    assert stage.post("b", expected_size=1) == []
+    stage.seal()
+    assert stage.sync() == ["answer #1: [0]@0 new, on 1", "answer #4: [0]@1 new, on 1"]

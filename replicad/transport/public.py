@@ -1,0 +1,177 @@
+"""The public service replicad.v1.Log. It uses the handlers of the internal service, or forwards to the master."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing, closing
+
+from replicad.config.live import LiveConfig
+from replicad.core.settings import BATCH_RECORDS, READ_BYTES
+from replicad.errors import NotMaster, OutcomeUnknown, ServiceError, SizeMismatch, Unavailable
+from replicad.node.runtime import Runtime
+from replicad.transport.forwarding import ACCEPTED, RETRY_S, Forwarder
+from replicad.transport.gate import Context
+from replicad.transport.posting import FRAME_BYTES, PostMethods, only_outcome
+from replicad.transport.read_quota import Share
+from replicad.transport.reading import READ_WAIT_S, TAIL_BEAT_S, ReadMethods, confirm_master, cut_bodies
+from replicad.transport.status import StatusMethods
+from replicad.v1 import log_pb2 as pb
+from replicad.wire import public
+from replicad.wire.parsing import MAX_PLACE, parse_request
+from replicad.wire.posts import PostFrame
+from replicad.wire.records import stored_records
+
+PUBLIC = "/replicad.v1.Log"
+
+
+class PublicMethods:
+    """Handles the methods of proto/replicad/v1/log.proto."""
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        live: LiveConfig,
+        *,
+        posting: PostMethods,
+        reading: ReadMethods,
+        status: StatusMethods,
+        forwarder: Forwarder,
+    ) -> None:
+        self._runtime, self._live, self._forwarder = runtime, live, forwarder
+        self._posting, self._reading, self._status = posting, reading, status
+        # A page takes Python steps for each record. On the event loop, many readers would delay the heartbeats.
+        self._page_thread = ThreadPoolExecutor(1, "pages")
+        self._page_turn = asyncio.Lock()  # in the thread's own queue, cancelled calls would keep their memory
+
+    async def post(self, request: bytes, author: str) -> bytes:
+        """Handle Post."""
+        try:
+            return await self._post_here(request, author)
+        except NotMaster as refusal:
+            return await self._forwarder.unary(f"{PUBLIC}/Post", request, author, refusal)
+
+    async def _post_here(self, request: bytes, author: str) -> bytes:
+        self._posting.check_master()
+        master, config = self._runtime.machine, self._live.config
+        results = self._posting.submit_one(
+            public.decode_post(request, payload_bytes=config.limits.payload_bytes, frame_bytes=FRAME_BYTES), author
+        )
+        [result] = await results.next()
+        if isinstance(result.error, SizeMismatch):
+            # If this master was replaced without noticing it, its successor may have applied an earlier attempt.
+            await confirm_master(self._runtime, config, "a post with expected_size", READ_WAIT_S)
+            if self._runtime.machine is not master:
+                raise Unavailable("the master has just changed; try again", retry_after_s=RETRY_S)
+        offset, duplicate, nodes = only_outcome(result)
+        return pb.PostResponse(offset=offset, duplicate=duplicate, nodes=nodes).SerializeToString()
+
+    def post_stream(self, requests: AsyncIterator[bytes], context: Context, author: str) -> AsyncGenerator[bytes, None]:
+        """Handle PostStream."""
+        try:
+            self._posting.check_master()
+        except NotMaster as refusal:
+            return self._forwarder.stream(f"{PUBLIC}/PostStream", requests, author, refusal)
+        return self._post_stream_here(context, author)
+
+    async def _post_stream_here(self, context: Context, author: str) -> AsyncGenerator[bytes, None]:
+        await context.send_initial_metadata((ACCEPTED,))
+        has_results = False
+        try:
+            async with aclosing(self._posting.results_of(context, author, self._next_frame)) as results:
+                async for ready in results:
+                    has_results = True
+                    for result in ready:
+                        yield public.encode_post_stream(result)
+        except ServiceError as exc:
+            if has_results:  # some libraries report the status before the last responses
+                raise OutcomeUnknown(exc.message) from exc
+            raise
+
+    def _next_frame(self, request: bytes) -> PostFrame:
+        try:
+            self._posting.check_master()
+        except NotMaster as exc:
+            raise Unavailable("the master has changed; open a new stream", retry_after_s=RETRY_S) from exc
+        payload_bytes = self._live.config.limits.payload_bytes
+        return public.decode_post_stream(
+            request, payload_bytes=payload_bytes, frame_bytes=FRAME_BYTES, records=BATCH_RECORDS
+        )
+
+    async def list_records(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
+        """Handle List as a stream of one response, which counts for the caller's quota until it is sent."""
+        del context
+        query = public.decode_list(request)
+        with closing(self._reading.quota.share(author)) as share:
+            try:
+                stop = await self._reading.readable_size(query.level, query.min_size)
+            except NotMaster as refusal:
+                await self._reading.readable_size("committed", query.min_size)  # wait without holding the quota
+                await share.take(READ_BYTES)
+                response = await self._forwarder.unary(f"{PUBLIC}/List", request, author, refusal)
+                share.give(READ_BYTES - len(response))
+            else:
+                page = pb.ListResponse(next_offset=query.from_offset)
+                await self._fill(page, query, stop, share)
+                page.has_more = page.next_offset < stop
+                response = page.SerializeToString()
+            yield response
+
+    async def tail(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
+        """Handle Tail."""
+        del context
+        query, runtime = public.decode_tail(request), self._runtime
+        offset = query.from_offset
+        while True:
+            page = pb.TailResponse(next_offset=offset)
+            with closing(self._reading.quota.share(author)) as share:
+                await self._fill(page, query, await runtime.visible_size(query.level), share)
+                yield page.SerializeToString()
+            offset = page.next_offset
+            del page  # free the memory during the wait
+            has_more = await runtime.wait_for_size(query.level, offset + 1, TAIL_BEAT_S)
+            if has_more and await runtime.visible_size(query.level) <= offset:  # a full disk cannot record the commit
+                await asyncio.sleep(TAIL_BEAT_S)
+
+    async def _fill(
+        self, page: pb.ListResponse | pb.TailResponse, query: public.Query, stop: int, share: Share
+    ) -> None:
+        """Fill the page from one read of the disk, from its ``next_offset`` up to at most ``stop``."""
+        runtime, start, end = self._runtime, page.next_offset, stop
+        if start >= stop:
+            return
+        if query.id:
+            found = (await runtime.read(lambda: runtime.store.find_ids([query.id]))).get(query.id, stop)
+            start, end = max(start, found), min(stop, found + 1)
+        commit_size = await runtime.visible_size("committed")
+        batches = await self._reading.read(share, start, end, query.since_ms, query.until_ms)
+        if not batches:
+            if start < end and (query.since_ms, query.until_ms) == (0, MAX_PLACE):
+                raise await self._reading.missing(share, start)
+            if start < end and not await self._reading.read(share, end - 1, end, None, None):
+                raise await self._reading.missing(share, end - 1)
+            page.next_offset = stop
+            return
+
+        def fill() -> None:
+            bodies, _ = cut_bodies(batches, start, end, MAX_PLACE)
+            public.fill_page(page, (each for body in bodies for each in stored_records(body, commit_size)), query)
+
+        async with self._page_turn:
+            await asyncio.get_running_loop().run_in_executor(self._page_thread, fill)
+        if page.next_offset == end:  # no later record can match
+            page.next_offset = stop
+
+    async def outcome(self, request: bytes, author: str) -> bytes:
+        """Handle Outcome."""
+        try:
+            return public.encode_outcome(await self._status.find(parse_request(pb.OutcomeRequest, request).id))
+        except NotMaster as refusal:
+            return await self._forwarder.unary(f"{PUBLIC}/Outcome", request, author, refusal)
+
+    async def status(self, request: bytes, author: str) -> bytes:
+        """Handle Status."""
+        del author
+        parse_request(pb.StatusRequest, request)
+        return public.encode_status(await self._status.report())

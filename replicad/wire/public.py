@@ -1,0 +1,178 @@
+"""Decode the requests and encode the responses of the public API (proto/replicad/v1/log.proto)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from replicad.errors import BadRequest, ServiceError
+from replicad.log.record import MAX_HEADERS
+from replicad.log.results import FrameResult
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.parsing import MAX_PLACE, parse_request
+from replicad.wire.posts import FrameError, PostFrame, check_count, checked_messages
+from replicad.wire.public_errors import public_detail
+from replicad.wire.records import Record
+from replicad.wire.splice import field_bytes
+from replicad.wire.v1 import log_pb2 as internal
+from replicad.wire.v1 import raw_pb2
+
+PAGE_BYTES = (4 << 20) - 32  # of records in a response: gRPC's default limit, less the other fields
+PAGE_RECORDS = 1000  # unless the request has a limit
+
+_LEVELS = {
+    pb.LEVEL_UNSPECIFIED: "committed",
+    pb.LEVEL_COMMITTED: "committed",
+    pb.LEVEL_LINEARIZABLE: "linearizable",
+    pb.LEVEL_LOCAL: "local",
+}
+_ROLES = {"master": pb.ROLE_MASTER, "worker": pb.ROLE_WORKER}
+
+
+def decode_post(data: bytes, *, payload_bytes: int, frame_bytes: int) -> PostFrame:
+    """Decode and check a PostRequest, as a frame of one message. Raises BadRequest or TooLarge."""
+    request = parse_request(pb.PostRequest, data)
+    messages = checked_messages([request], payload_bytes=payload_bytes, frame_bytes=frame_bytes)
+    expected_size = request.expected_size if request.HasField("expected_size") else None
+    return PostFrame(0, messages, request.write_concern, request.timeout_ms, expected_size)
+
+
+def decode_post_stream(data: bytes, *, payload_bytes: int, frame_bytes: int, records: int) -> PostFrame:
+    """Decode and check a PostStreamRequest of at most ``records`` messages. Raises as decode_post_frame() does."""
+    raw = parse_request(raw_pb2.RawPostStreamRequest, data)
+    try:
+        check_count(len(raw.messages), records)  # millions of empty messages fit, and would take gigabytes if parsed
+        request = parse_request(pb.PostStreamRequest, data)
+        messages = checked_messages(request.messages, payload_bytes=payload_bytes, frame_bytes=frame_bytes)
+    except ServiceError as error:
+        raise FrameError(raw.sequence, error) from error
+    return PostFrame(request.sequence, messages, request.write_concern, request.timeout_ms)
+
+
+def encode_post_stream(result: FrameResult) -> bytes:
+    """Encode a PostStreamResponse."""
+    response = pb.PostStreamResponse(sequence=result.sequence)
+    if result.error is not None:
+        response.error.CopyFrom(public_detail(result.error, result.error.applied))
+    results = [response.results.add() for _ in range(len(result.errors) + sum(run.count for run in result.runs))]
+    for index, error in result.errors:
+        results[index].error.CopyFrom(public_detail(error, error.applied))
+    for run in result.runs:
+        for n in range(run.count):
+            posted = results[run.first_index + n].posted
+            posted.offset, posted.duplicate, posted.nodes = run.first_offset + n, run.duplicate, result.nodes
+    return response.SerializeToString()
+
+
+@dataclass(frozen=True, slots=True)
+class Query:
+    """A ListRequest or a TailRequest. Times are milliseconds since 1970."""
+
+    from_offset: int
+    level: str
+    limit: int
+    min_size: int
+    id: str
+    author: str
+    headers: Mapping[str, str]
+    since_ms: int
+    until_ms: int
+    include_system: bool
+
+    def matches(self, record: Record) -> bool:
+        return (
+            self.id in ("", record.id)
+            and self.author in ("", record.author)
+            and self.headers.items() <= record.headers.items()
+            and self.since_ms <= record.time_ms < self.until_ms
+            and (self.include_system or not record.is_system)
+        )
+
+
+def decode_list(data: bytes) -> Query:
+    """Decode and check a ListRequest. Raises BadRequest."""
+    request = parse_request(pb.ListRequest, data)
+    min_size = request.min_offset + 1 if request.HasField("min_offset") else 0
+    return _query(request, limit=request.limit or PAGE_RECORDS, min_size=min_size)
+
+
+def decode_tail(data: bytes) -> Query:
+    """Decode and check a TailRequest. Raises BadRequest."""
+    request = parse_request(pb.TailRequest, data)
+    if request.level == pb.LEVEL_LINEARIZABLE:
+        raise BadRequest("level: Tail does not support LEVEL_LINEARIZABLE; use LEVEL_COMMITTED")
+    return _query(request, limit=MAX_PLACE, min_size=0)
+
+
+def _query(request: pb.ListRequest | pb.TailRequest, *, limit: int, min_size: int) -> Query:
+    wanted = request.filter
+    if request.level not in _LEVELS:
+        raise BadRequest(f"level: {request.level} is unknown; use a value of the enum Level")
+    if len(wanted.headers) > MAX_HEADERS:
+        raise BadRequest(f"filter.headers: a record has at most {MAX_HEADERS} headers; pass fewer")
+    return Query(
+        from_offset=request.from_offset,
+        level=_LEVELS[request.level],
+        limit=limit,
+        min_size=min_size,
+        id=wanted.id,
+        author=wanted.author,
+        headers=dict(wanted.headers),
+        since_ms=_ms_rounded_up(wanted.since),
+        until_ms=_ms_rounded_up(wanted.until) if wanted.HasField("until") else MAX_PLACE,
+        include_system=wanted.include_system,
+    )
+
+
+def _ms_rounded_up(time: Timestamp) -> int:
+    return min(max(0, time.seconds * 1000 - (-time.nanos // 1_000_000)), MAX_PLACE)
+
+
+def fill_page(page: pb.ListResponse | pb.TailResponse, records: Iterable[Record], query: Query) -> None:
+    """Add the matching records that fit, and move ``page.next_offset`` to the first record that is left."""
+    room_bytes, start = PAGE_BYTES, page.next_offset
+    for record in records:
+        if query.matches(record):
+            added = page.records.add(
+                offset=record.offset,
+                id=record.id,
+                author=record.author,
+                headers=dict(record.headers),
+                payload=record.payload,
+                committed=record.committed,
+            )
+            added.time.FromMilliseconds(record.time_ms)
+            room_bytes -= field_bytes(added.ByteSize())
+            # An oversized record begins its page, so that a client which cannot receive it knows its offset.
+            if len(page.records) > query.limit or (room_bytes < 0 and record.offset > start):
+                del page.records[-1]
+                page.next_offset = record.offset
+                return
+        page.next_offset = record.offset + 1
+
+
+def encode_outcome(outcome: internal.OutcomeResponse) -> bytes:
+    """Encode the public part of an outcome."""
+    response = pb.OutcomeResponse(offset=outcome.offset, committed=outcome.committed)
+    response.time.FromMilliseconds(outcome.time_ms)
+    return response.SerializeToString()
+
+
+def encode_status(status: internal.StatusResponse) -> bytes:
+    """Encode the public part of a node's status."""
+    return pb.StatusResponse(
+        cluster=status.cluster,
+        node=status.node,
+        version=status.version,
+        role=_ROLES[status.role],
+        detail=f"{status.state}: {status.detail}",
+        size=status.size,
+        commit_size=status.commit_size,
+        master=status.master,
+        nodes=[
+            pb.Node(name=node.name, address=node.address, role=_ROLES[node.role], voter=not node.no_vote)
+            for node in status.nodes
+        ],
+    ).SerializeToString()
