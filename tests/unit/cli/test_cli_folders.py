@@ -92,6 +92,7 @@ def test_where_a_copy_cannot_be_told_the_error_says_that_it_is_made(config: Path
     assert lost.read_text().count("\n") == 2
 
 
+@pytest.mark.slow
 def test_an_entry_that_is_larger_than_the_memory_is_exported_all_the_same(
     config: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

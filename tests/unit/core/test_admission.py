@@ -603,6 +603,7 @@ def test_past_its_deadline_conflicts_stay_conflicts() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_past_its_deadline_a_large_frame_that_is_on_enough_nodes_in_part_holds_up_nobody() -> None:
     """Each message is a run of its own. Comparing them with each other once took seconds."""
     ids = [f"{n:05}" for n in range(4096)]

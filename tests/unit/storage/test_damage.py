@@ -423,6 +423,7 @@ def test_a_damage_at_either_end_of_the_log(data_dir: Path) -> None:
         assert (gap.start, gap.end, gap.after) == ((BATCHES - 1) * RECORDS, BATCHES * RECORDS, None)
 
 
+@pytest.mark.slow
 def test_the_tree_at_any_batch_is_had_from_the_tiles(data_dir: Path) -> None:
     log = LogMaker()
     with closing(opened(data_dir)) as store:

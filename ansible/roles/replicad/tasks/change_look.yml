@@ -15,7 +15,7 @@
     quiet: true
     fail_msg: >-
       Nothing was changed: SSH does not reach {{ replicad_change_silent | join(', ') }}, and every node needs the new
-      configuration. Start the host. If it is lost for good, first run replicad.cluster.remove_worker -e
+      configuration. Start the host. If it is permanently lost, first run replicad.cluster.remove_worker -e
       worker={{ replicad_change_silent | first | default('') }}
   vars:
     replicad_change_silent: "{{ replicad_change_hosts | reject('in', replicad_change_reached) }}"
