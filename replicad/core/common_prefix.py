@@ -54,10 +54,11 @@ class RootSearch:
     Roots that are in memory or in the peer's Promise are not requested.
     """
 
-    __slots__ = ("_own", "_peer_root", "_promise", "_search", "_session", "peer")
+    __slots__ = ("_own", "_peer_root", "_promise", "_search", "_session", "peer", "steps")
 
     def __init__(self, peer: str, session: int, promise: Promise, *, low: int, high: int) -> None:
         self.peer = peer
+        self.steps = 0  # comparisons that had to wait for a root
         self._session, self._promise = session, promise
         self._search = CommonSize(low=min(low, high), high=high)
         self._own: bytes | None = None
@@ -99,6 +100,7 @@ class RootSearch:
             return []
         self._search.answer(self._own == self._peer_root)
         self._own = self._peer_root = None
+        self.steps += 1
         return self.ask(log)
 
 

@@ -69,7 +69,7 @@ class Opening:
         self._truncating = False
         self._probed: set[tuple[str, int]] = set()  # the workers and sessions that got the last probe
         self._trusted: dict[str, int] = {}  # the sessions of partial workers that become whole with the first record
-        self._best = (0, 0, 0)  # promises, records here, records on workers
+        self._best: dict[str, int] = {}  # the highest value of each measure of progress
         self._reported = ""
         self.lists: tuple[VoterList, ...] = ()  # set when the epoch begins
         self.moved_at = 0.0  # when the opening last made progress
@@ -118,10 +118,17 @@ class Opening:
     def _note_progress(self, now: float) -> None:
         """Compare with the best so far: a worker that comes and goes is no progress."""
         workers = self._replication.workers.values()
-        reached = (len(self._promises), self._log.stored_size, sum(worker.acked_size for worker in workers))
-        best = (max(reached[0], self._best[0]), max(reached[1], self._best[1]), max(reached[2], self._best[2]))
-        if best != self._best or self._truncating:
-            self._best, self.moved_at = (0, 0, 0) if self._truncating else best, now
+        reached = {
+            "promises": len(self._promises),
+            "records here": self._log.stored_size,
+            "records on workers": sum(worker.acked_size for worker in workers),
+            "search with the source": self._search.steps if self._search else 0,
+            **{f"search with {worker.name}": worker.search.steps for worker in workers if worker.search},
+        }
+        if self._truncating:
+            self._best, self.moved_at = {}, now
+        elif higher := {measure: value for measure, value in reached.items() if value > self._best.get(measure, 0)}:
+            self._best, self.moved_at = self._best | higher, now
 
     # --- promises ----------------------------------------------------------------------------------
 

@@ -56,6 +56,11 @@ def test_three_and_five_nodes_pass_each_drill(drill: str) -> None:
     assert_promises_hold([Scenario(1, nodes, drill) for nodes in (3, 5)])
 
 
+def test_an_epoch_opens_although_comparing_the_logs_takes_longer_than_the_timeout() -> None:
+    """This seed has diverged logs and slow reads. Each step of the search must count as progress."""
+    assert_promises_hold([Scenario(502554665)])
+
+
 def test_a_seed_is_the_same_run_in_every_process() -> None:
     scenario = Scenario(7)
     here = simulate(scenario)
