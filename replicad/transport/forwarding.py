@@ -33,13 +33,13 @@ Metadata = tuple[tuple[str, str], ...]
 
 class Forwarder:
     """1. A call is sent once. If its answer is lost, the caller gets OutcomeUnknown.
-    2. Each principal has its own connection, because the master limits calls and failed logins by connection.
+    2. Each principal has its own connection, because the master limits the open calls of a connection.
     """
 
     def __init__(self, runtime: Runtime, live: LiveConfig, tls: NodeTls | None) -> None:
         self._runtime, self._live, self._tls = runtime, live, tls
         self._connections: dict[str, _Connection] = {}  # by principal
-        self._identity = tls.identity if tls else None  # that these connections show
+        self._identity = tls.identity if tls else None  # the certificate that these connections use
         self.stopping = False
         self._tasks: set[asyncio.Task[None]] = set()
 
