@@ -43,7 +43,7 @@ class Plan:
 
     names: tuple[str, ...]
     sizes: tuple[int, ...]  # bytes of payload
-    seconds: float  # of W1 and W2
+    seconds: float  # of W1, W2, W6 and W7
     messages: int  # of W3 and W4
     missed: int  # of W5
 
@@ -59,7 +59,9 @@ Workloads, all with write concern majority, everything synced and signed:
   W3  bulk, batching allowed
   W4  read the whole log from one node
   W5  one worker is stopped for 200,000 messages: the time from its start
-      until it is level
+      until it is in sync
+  W6  as W2, with unary calls of a stock gRPC client to the master
+  W7  as W1, with the client of W6
 A warm-up of each is not counted. A percentile is a latency that was seen.
 Json, a line each: workload, size, messages, seconds, msg_per_s, p50_ms and
   p99_ms (null where messages are not waited for one by one), mb_per_s
@@ -77,7 +79,7 @@ Examples:
     "names",
     type=_Workload(tuple(TITLES)),
     multiple=True,
-    metavar="W1|W2|W3|W4|W5",
+    metavar="W1|...|W7",
     help="Run only this workload; may be repeated.  [default: all]",
 )
 @click.option(
@@ -89,7 +91,12 @@ Examples:
     help="Payload size of a message; may be repeated.  [default: 100 and 1KiB]",
 )
 @click.option(
-    "--seconds", type=duration, default="5s", show_default=True, metavar="DURATION", help="Duration of W1 and W2."
+    "--seconds",
+    type=duration,
+    default="5s",
+    show_default=True,
+    metavar="DURATION",
+    help="Duration of W1, W2, W6 and W7.",
 )
 @click.option(
     "--messages",
@@ -130,7 +137,7 @@ def command(
     parent: Path,
     tls: bool,
 ) -> None:
-    """Measure five workloads with messages of 100 bytes and 1 KiB. This takes one to two minutes.
+    """Measure seven workloads with messages of 100 bytes and 1 KiB. This takes about two minutes.
 
     Starts a temporary cluster of three nodes on this machine. With --address, it measures an existing cluster: the
     posted messages STAY in its log, and W5 is skipped because it stops a node. REPLICAD_ADDRESS is ignored, to avoid
@@ -182,14 +189,18 @@ async def _measure(rig: Rig, plan: Plan, size_bytes: int, report: Report) -> Non
 async def _drive(name: str, rig: Rig, plan: Plan, payload: bytes) -> Measured:
     if name == "W5":
         return await rig.catch_up(payload, messages=plan.missed)
+    if name in ("W6", "W7"):
+        workload = workloads.many_callers if name == "W6" else workloads.one_at_a_time
+        async with rig.stock_channel() as (channel, token):
+            return await workload(workloads.unary_post(channel, token, payload), seconds=plan.seconds)
     if name == "W4":
         await _fill(rig, payload, plan.messages)
     async with rig.client(*rig.addresses[:1] if name == "W4" else ()) as client:
         match name:
             case "W1":
-                return await workloads.one_at_a_time(client, payload, seconds=plan.seconds)
+                return await workloads.one_at_a_time(workloads.library_post(client, payload), seconds=plan.seconds)
             case "W2":
-                return await workloads.many_callers(client, payload, seconds=plan.seconds)
+                return await workloads.many_callers(workloads.library_post(client, payload), seconds=plan.seconds)
             case "W3":
                 return await workloads.bulk(client, payload, messages=plan.messages)
             case _:

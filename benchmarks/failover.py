@@ -81,8 +81,8 @@ async def changes_under_load(rig: Rig, *, until: float, disk_bytes: int) -> int:
         first = await client.post("first", write_concern="all")
         while True:
             for payload in (bytes(100), bytes(1024)):
-                await workloads.one_at_a_time(client, payload, seconds=LOAD_S)
-                await workloads.many_callers(client, payload, seconds=LOAD_S)
+                await workloads.one_at_a_time(workloads.library_post(client, payload), seconds=LOAD_S)
+                await workloads.many_callers(workloads.library_post(client, payload), seconds=LOAD_S)
                 await workloads.bulk(client, payload, messages=LOAD_BYTES // len(payload))
             await workloads.read_all(client)
             if perf_counter() >= until or sum(path.stat().st_size for path in folder.rglob("*")) >= disk_bytes:

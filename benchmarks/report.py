@@ -19,6 +19,8 @@ TITLES = {
     "W3": "bulk",
     "W4": "read all",
     "W5": "catch up",
+    "W6": f"{workloads.CALLERS} unary",
+    "W7": "one unary",
 }
 _HEAD = ("WORKLOAD", "SIZE", "MSG/S", "P50 MS", "P99 MS", "MB/S", "SECONDS", "RSS MIB BY NODE")
 _WIDTHS = (-16, 6, 11, 8, 8, 8, 8, -1)  # column widths; negative: left-aligned

@@ -7,15 +7,19 @@ import shutil
 import signal
 import socket
 import tempfile
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from time import perf_counter
 
+from grpc import aio
+
 from benchmarks import workloads
 from benchmarks.workloads import Measured
 from replicad.client import AsyncClient
+from replicad.client.settings import make_settings
+from replicad.client.tls import ClientTls
 from replicad.dev import DevCluster, create, free_ports
 from replicad.errors import OperatorError, ServiceError, Unavailable
 
@@ -51,6 +55,21 @@ class Rig:
             certificate=certificate,
             key=key,
         )
+
+    @asynccontextmanager
+    async def stock_channel(self) -> AsyncIterator[tuple[aio.Channel, str]]:
+        """Yield a gRPC channel to the master with default options, and the token."""
+        async with self.client() as client:
+            master = (await client.status()).master_address
+        ca, certificate, key = self.tls
+        settings = make_settings(
+            master, token=self.token, timeout_s=1, write_concern=None, ca=ca, certificate=certificate, key=key
+        )
+        tls = settings.tls
+        async with (
+            aio.secure_channel(master, ClientTls(tls).credentials) if tls else aio.insecure_channel(master) as to
+        ):
+            yield to, settings.token
 
     async def rss_mib(self) -> dict[str, float]:
         """Return the resident memory of each node that answers."""

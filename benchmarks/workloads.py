@@ -6,20 +6,27 @@ A warm-up is not counted, so that connections, interpreters and the disk's write
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import repeat
 from math import ceil
 from time import perf_counter
 
-from replicad.client import AsyncClient
+from grpc import aio
 
-CALLERS = 64  # of W2
+from replicad.client import AsyncClient
+from replicad.client.ids import PROCESS_IDS
+from replicad.v1.log_pb2 import PostRequest, PostResponse
+
+CALLERS = 64  # of W2 and W6
 CONCERN = "majority"
-WARM_UP_POSTS = 100  # of W1: a tenth of a second
-WARM_UP_S = 0.5  # of W2
+WARM_UP_POSTS = 100  # of W1 and W7: a tenth of a second
+WARM_UP_S = 0.5  # of W2 and W6
 WARM_UP_PART = 20  # of W3 and W4: this part of the messages
 PER_FRAME_S = 30.0  # long, because slow clusters are measured too
+
+Post = Callable[[], Awaitable[object]]  # posts one message
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,22 +49,34 @@ class Measured:
         return self.latencies_s[rank - 1] * 1000
 
 
-async def one_at_a_time(client: AsyncClient, payload: bytes, *, seconds: float) -> Measured:
-    """W1: one client, one message in flight."""
+def library_post(client: AsyncClient, payload: bytes) -> Post:
+    """Return a function that posts with the client library."""
+    return partial(client.post, payload, write_concern=CONCERN)
+
+
+def unary_post(channel: aio.Channel, token: str, payload: bytes) -> Post:
+    """Return a function that posts as a stock gRPC client does: one call of replicad.v1.Log/Post for each message."""
+    method = channel.unary_unary("/replicad.v1.Log/Post", PostRequest.SerializeToString, PostResponse.FromString)
+    metadata = (("authorization", f"Bearer {token}"),) if token else ()
+    return lambda: method(PostRequest(id=PROCESS_IDS.one(), payload=payload, write_concern=CONCERN), metadata=metadata)
+
+
+async def one_at_a_time(post: Post, *, seconds: float) -> Measured:
+    """W1 and W7: one client, one message in flight."""
     for _ in range(WARM_UP_POSTS):
-        await client.post(payload, write_concern=CONCERN)
+        await post()
     latencies: list[float] = []
     began = now = perf_counter()
     while now - began < seconds:
-        await client.post(payload, write_concern=CONCERN)
+        await post()
         then = perf_counter()
         latencies.append(then - now)
         now = then
     return Measured(len(latencies), now - began, sorted(latencies))
 
 
-async def many_callers(client: AsyncClient, payload: bytes, *, seconds: float) -> Measured:
-    """W2: CALLERS concurrent callers in one process, each posting one message after the other."""
+async def many_callers(post: Post, *, seconds: float) -> Measured:
+    """W2 and W6: CALLERS concurrent callers in one process, each posting one message after the other."""
     latencies: list[float] = []
     began = perf_counter() + WARM_UP_S
     ended = began + seconds
@@ -65,7 +84,7 @@ async def many_callers(client: AsyncClient, payload: bytes, *, seconds: float) -
     async def caller() -> None:
         now = perf_counter()
         while now < ended:
-            await client.post(payload, write_concern=CONCERN)
+            await post()
             then = perf_counter()
             if now >= began and then <= ended:
                 latencies.append(then - now)

@@ -25,7 +25,8 @@ from benchmarks.others.system import BenchmarkError, Result, System  # noqa: E40
 from replicad.cli.output import columns_text  # noqa: E402
 
 WORKLOADS = {"W1": 1, "W2": 64}  # callers
-OURS: System = Replicad()
+OURS: System = Replicad("replicad", {1: "W1", 64: "W2"})
+UNARY: System = Replicad("replicad, stock client (W7, W6)", {1: "W7", 64: "W6"})
 OTHERS: tuple[System, ...] = (Etcd(), PostgreSql(), Redis())
 
 #: By system and workload: a result a round.
@@ -70,7 +71,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     options = parser.parse_args(argv)
     if unknown := [name for name in options.names if name not in names]:
         parser.error(f"{unknown[0]!r} is none of {', '.join(names)}")
-    systems = [OURS]
+    systems = [OURS, UNARY]
     for system in (names[name] for name in options.names or names):
         if missing := system.missing():
             print(f"{system.name} is left out: apt install {missing}", file=sys.stderr)

@@ -1,22 +1,24 @@
-"""replicad itself, by its own benchmark: W1 and W2 of `python -m benchmarks`, with everything signed."""
+"""replicad itself, by its own benchmark: `python -m benchmarks`, with everything signed."""
 
 from __future__ import annotations
 
 import contextlib
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.others.system import PAYLOAD, Measure, Result, run
 
-_WORKLOADS = {1: "W1", 64: "W2"}
 _BENCH = (sys.executable, "-m", "benchmarks", "--output", "json", "--size", str(len(PAYLOAD)))
 _ROOT = Path(__file__).resolve().parents[2]
 
 
+@dataclass
 class Replicad:
-    name = "replicad"
+    name: str
+    workloads: Mapping[int, str]  # by the number of callers
 
     def missing(self) -> str:
         return ""
@@ -24,7 +26,7 @@ class Replicad:
     @contextlib.contextmanager
     def running(self, folder: Path) -> Iterator[Measure]:
         def measure(callers: int, seconds: float) -> Result:
-            options = ("--workload", _WORKLOADS[callers], "--seconds", f"{seconds:g}s", "--dir", str(folder))
+            options = ("--workload", self.workloads[callers], "--seconds", f"{seconds:g}s", "--dir", str(folder))
             row = json.loads(run([*_BENCH, *options], env={"PYTHONPATH": str(_ROOT)}))
             return Result(row["msg_per_s"], row["p50_ms"], row["p99_ms"])
 

@@ -224,6 +224,7 @@ class Submit:
     nodes: int  # the write concern
     deadline: float  # on the clock of `now`
     expected_size: int | None = None  # for a post of one message: if it is new, it must get this offset
+    more_until: float = 0.0  # another post has begun to arrive: the batch waits for it until then at most
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,8 @@ A master first opens its epoch (:mod:`replicad.core.opening`). Then a post takes
 
 1. Admission (:mod:`replicad.core.admission`) detects duplicates, gives new messages their offsets and queues them.
 2. Queued messages become a batch, which goes to disk and to all workers at the same time. Posts that arrive while
-   batches are being written form the next batch (group commit).
+   batches are being written form the next batch (group commit). A batch also waits briefly for posts that have
+   begun to arrive.
 3. Workers acknowledge the size that they have on disk (:mod:`replicad.core.replication`). A post is answered when as
    many voters as its write concern asks for have it.
 
@@ -121,6 +122,7 @@ class Master:
         self._no_space = ""  # the disk's error, while batches wait for free space
         self._retry_store_at = self._hand_over_at = float("inf")
         self._commit_moved_at = float("inf")  # when the oldest commit size was reached that no batch has carried
+        self._gather_until = float("inf")  # the next batch waits for an expected post until then; inf: it does not wait
         self._read_index = ReadIndex()
         self._switchover: OngoingSwitchover | None = None
         self._now, self._wall_ms = 0.0, 0
@@ -166,7 +168,9 @@ class Master:
             return effects
         if self._opening is not None:
             return effects + self._open(self._opening, event)
-        if self.posts.queued:
+        if self._gather_until <= now:
+            self._gather_until = float("inf")
+        if self.posts.queued and self._gather_until == float("inf"):
             self._build(effects)
         if self.posts.queued and self.state is State.READ_ONLY:  # admitted before the disk was full
             effects += self.posts.refuse_queued(self._full_error(), tip=self.log.tip)
@@ -180,6 +184,7 @@ class Master:
         """Return when the next :class:`Tick` is due."""
         return min(
             self.posts.next_deadline(),
+            self._gather_until,
             self._retry_store_at,
             self._hand_over_at,
             self._commit_moved_at + self.settings.announce_s,
@@ -237,6 +242,7 @@ class Master:
             error = Unavailable(f"only {self.settings.voters} nodes have a vote until the new voters are in sync")
         if error is not None:
             return [Answer(event.ticket, FrameResult(error=error))]
+        self._gather_until = min(self._gather_until, event.more_until)
         return self.posts.submit(event, stored_size=self.log.stored_size)
 
     def _ids_found(self, event: IdsFound) -> list[Effect]:

@@ -311,11 +311,12 @@ class Runtime:
         deadline: float,
         answered: Callable[[FrameResult], None],
         expected_size: int | None = None,
+        more_until: float = 0.0,
     ) -> int:
         """Give a frame to the master and return its ticket; ``answered`` is called once with the result."""
         ticket = next(self._tickets)
         self._answers[ticket] = answered
-        self.feed(Submit(ticket, messages, author, nodes, deadline, expected_size))
+        self.feed(Submit(ticket, messages, author, nodes, deadline, expected_size, more_until))
         return ticket
 
     async def wait_for_admission(self, ticket: int, *, queue_bytes: int) -> None:

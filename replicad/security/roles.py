@@ -96,7 +96,7 @@ class Book:
         self.names = {each.name: each for each in principals}
 
     def _blind(self, token_hash: str) -> bytes:
-        return hmac.digest(self._key, token_hash.encode(), "sha256")
+        return hashlib.blake2s(token_hash.encode(), key=self._key).digest()  # a MAC (RFC 7693), faster than HMAC
 
     def by_token(self, token: str) -> Principal | None:
         return self._by_hash(hash_of(token))

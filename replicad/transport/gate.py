@@ -150,11 +150,17 @@ class Gate:
     # --- handlers ---------------------------------------------------------------------------------------------
 
     def unary(
-        self, method: UnaryMethod, rule: Rule, *, failed: ErrorEncoder = failure
+        self,
+        method: UnaryMethod,
+        rule: Rule,
+        *,
+        failed: ErrorEncoder = failure,
+        began: Callable[[], None] | None = None,
     ) -> Callable[[Any, Context], Awaitable[bytes | None]]:
         """Return the handler of a method with one request and one response.
 
-        ``method(request, author)`` is only awaited for callers that ``rule`` accepts.
+        ``method(request, author)`` is only awaited for callers that ``rule`` accepts. ``began`` is called for them
+        before their request is read.
         """
 
         @functools.wraps(method)
@@ -163,6 +169,8 @@ class Gate:
             try:
                 caller = await self._caller(context, rule)
                 with self._counted(context, caller, rule, method.__qualname__):
+                    if began is not None:
+                        began()
                     return await method(await self._request(context, caller, rule), caller.principal.name)
             except Exception as exc:  # the text of an unexpected error is for the log, not for the caller
                 await self.fail(context, exc, failed)

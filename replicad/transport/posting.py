@@ -30,7 +30,6 @@ from replicad.wire.posts import (
     PostFrame,
     check_count,
     decode_post_frame,
-    decode_post_request,
     encode_post_results,
 )
 from replicad.wire.v1 import log_pb2 as pb
@@ -38,6 +37,8 @@ from replicad.wire.v1 import log_pb2 as pb
 FRAME_BYTES = 4 << 20  # of payloads in a client's frame, beyond one largest payload
 QUEUE_BYTES = 64 << 20  # accepted and not yet on disk; then streams wait. Half a second of a disk with 128 MiB/s
 STREAM_FRAMES = 1024  # of one stream that are not yet on disk; then the node stops reading the stream
+GATHER_S = 0.01  # longest wait of a batch for unary posts that have begun to arrive: enough for about 30 of them
+ACCEPT_TURNS = 2  # of the event loop, from gRPC's acceptance of a call to the start of its handler
 MAX_TIMEOUT_S = 3600.0  # longest timeout that a client can ask for
 
 
@@ -48,9 +49,22 @@ class PostMethods:
         self._runtime, self._live, self._rate_of = runtime, live, rate_of
         self.stopping = False
         self._rates = Rates()
+        self._newest_call: object = None  # the task of the unary post that began last
+        self._more_until = 0.0  # until then, its message is expected
+
+    def call_began(self) -> None:
+        """Note that the current task is about to read a unary post, so that earlier posts wait for it.
+
+        gRPC accepts one call at a time. If each post became a batch at once, the work on that batch would delay the
+        next call, and concurrent posts would never meet in the master's queue.
+        """
+        self._newest_call = asyncio.current_task()
+        self._more_until = asyncio.get_running_loop().time() + GATHER_S
 
     def submit(self, frame: PostFrame, author: str, results: PostResults) -> int:
         """Check and submit a frame; its result goes to ``results``. Return its ticket, or 0 if it is refused."""
+        if self._newest_call is asyncio.current_task():
+            self._more_until = 0.0
         try:
             self._check(frame, author)
             concern = self._live.config.write_concern
@@ -71,6 +85,7 @@ class PostMethods:
             deadline=deadline,
             answered=answered,
             expected_size=frame.expected_size,
+            more_until=self._more_until,
         )
 
     def check_master(self) -> None:
@@ -170,18 +185,15 @@ class PostMethods:
         timer = asyncio.get_running_loop().call_later(self._live.config.timeouts.idle_stream_s, look)
         reader.add_done_callback(lambda _: timer.cancel())
 
-    async def post(self, request: bytes, author: str) -> FrameResult:
-        """Post a single message, as a frame of one."""
-        # The frame gets no name, so that its payload can be freed while the post waits.
-        payload_bytes = self._live.config.limits.payload_bytes
-        [result] = await self.submit_one(decode_post_request(request, payload_bytes=payload_bytes), author).next()
-        return result
-
-    def submit_one(self, frame: PostFrame, author: str) -> PostResults:
-        """Submit a frame that belongs to no stream, and return where its result arrives."""
+    async def post(self, request: bytes, author: str, decode: Callable[..., PostFrame]) -> FrameResult:
+        """Post the message of a unary call. ``decode(request, payload_bytes=...)`` returns it as a frame."""
+        for _ in range(ACCEPT_TURNS):  # let a call begin that gRPC has already accepted
+            await asyncio.sleep(0)
         results = PostResults(1)
-        self.submit(frame, author, results)
-        return results
+        # The frame gets no name, so that its payload can be freed while the post waits.
+        self.submit(decode(request, payload_bytes=self._live.config.limits.payload_bytes), author, results)
+        [result] = await results.next()
+        return result
 
 
 class PostResults:

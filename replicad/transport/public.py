@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, closing
+from functools import partial
 
 from replicad.config.live import LiveConfig
 from replicad.core.settings import BATCH_RECORDS, READ_BYTES
@@ -55,10 +56,7 @@ class PublicMethods:
     async def _post_here(self, request: bytes, author: str) -> bytes:
         self._posting.check_master()
         master, config = self._runtime.machine, self._live.config
-        results = self._posting.submit_one(
-            public.decode_post(request, payload_bytes=config.limits.payload_bytes, frame_bytes=FRAME_BYTES), author
-        )
-        [result] = await results.next()
+        result = await self._posting.post(request, author, partial(public.decode_post, frame_bytes=FRAME_BYTES))
         if isinstance(result.error, SizeMismatch):
             # If this master was replaced without noticing it, its successor may have applied an earlier attempt.
             await confirm_master(self._runtime, config, "a post with expected_size", READ_WAIT_S)

@@ -14,16 +14,16 @@ SMALL = ("--seconds", "200ms", "--messages", "2000", "--missed", "2000")
 
 def test_every_workload_gives_its_line_and_nothing_is_left(tmp_path: Path) -> None:
     lines = CommandLine({}, module="benchmarks").objects(*SMALL, "--size", "100", "--dir", str(tmp_path))
-    assert [line["workload"] for line in lines] == ["W1", "W2", "W3", "W4", "W5"]
+    assert [line["workload"] for line in lines] == ["W1", "W2", "W3", "W4", "W5", "W6", "W7"]
     for line in lines:
         assert line["size"] == 100
         assert line["msg_per_s"] > 0
         assert set(line["rss_mib"]) == {"node-1", "node-2", "node-3"}
-        waited_for = line["workload"] in ("W1", "W2")
+        waited_for = line["workload"] in ("W1", "W2", "W6", "W7")
         assert (line["p50_ms"] is not None) is waited_for
         if waited_for:
             assert 0 < line["p50_ms"] <= line["p99_ms"]
-    assert [line["messages"] for line in lines][2::2] == [2000, 2000]
+    assert [line["messages"] for line in lines][2:5:2] == [2000, 2000]
     assert lines[3]["messages"] >= 2000
     assert list(tmp_path.iterdir()) == []
 

@@ -402,7 +402,8 @@ class Node:
     def submit(self, attempt: Attempt, told: Callable[..., None]) -> None:
         """A client's frame has come through the gate of a master."""
         self._tickets += 1
-        submit = Submit(self._tickets, attempt.frame(), "anonymous", attempt.nodes, attempt.deadline)
+        more_until = self.world.now + 0.01 if self.cluster.profile.announces and self.world.chance(0.7) else 0.0
+        submit = Submit(self._tickets, attempt.frame(), "anonymous", attempt.nodes, attempt.deadline, None, more_until)
         for message in attempt.messages:
             message.posted()
         self._attempts[submit.ticket] = (submit, attempt, told)

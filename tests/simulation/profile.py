@@ -52,6 +52,7 @@ class Profile:
     drill: str = ""  # the name of a drill in place of random faults, or ANY_DRILL
     spare_nodes: int = 0  # machines that the first config does not have
     automatic: bool = False  # the nodes replace a failed master; otherwise an operator does
+    announces: bool = False  # most posts say that another one follows, whether or not it does
 
     @property
     def changes_nodes(self) -> bool:
@@ -71,7 +72,7 @@ def draw(rng: random.Random, *, nodes: int | None = None, weather: str = MIXED) 
     if weather not in (MIXED, *WEATHERS) and (nodes or 3) >= 3:
         return _without_faults(profile, nodes or rng.choice((3, 3, 4, 5, 5)), drill=weather)
     profile = WEATHERS[weather](rng, profile) if weather in WEATHERS else profile
-    return replace(profile, automatic=profile.nodes >= 3 and rng.random() < 0.5)
+    return replace(profile, automatic=profile.nodes >= 3 and rng.random() < 0.5, announces=rng.random() < 0.3)
 
 
 def _without_faults(profile: Profile, nodes: int, *, drill: str) -> Profile:

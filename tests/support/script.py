@@ -225,9 +225,9 @@ class MasterScript(Script):
         """A client posts a frame; frames are numbered from #1 on."""
         return self.submit(messages(*ids, payloads=payloads), w=w, timeout_s=timeout_s)
 
-    def submit(self, batch: Messages, *, w: int = 1, timeout_s: float = 5.0) -> list[str]:
+    def submit(self, batch: Messages, *, w: int = 1, timeout_s: float = 5.0, more_until: float = 0.0) -> list[str]:
         self._tickets += 1
-        return self.feed(Submit(self._tickets, batch, "anonymous", w, self.now + timeout_s))
+        return self.feed(Submit(self._tickets, batch, "anonymous", w, self.now + timeout_s, more_until=more_until))
 
     def confirm(self, ticket: int) -> list[str]:
         return self.feed(Confirm(ticket))

@@ -14,7 +14,7 @@ from replicad.core.effects import IdsFound, Reconfigured
 from replicad.core.progress import Health, Phase
 from replicad.errors import InvariantError
 from tests.support.builders import LogBuilder, keyring
-from tests.support.script import MasterScript, opened, promise, promise_up_to, stored
+from tests.support.script import MasterScript, messages, opened, promise, promise_up_to, stored
 
 # --- group commit -----------------------------------------------------------------------------------------------
 
@@ -40,6 +40,23 @@ def test_what_arrives_while_batches_are_being_written_becomes_the_next_batch() -
         "n2 < append 3..6 e1 commit=1",
         "n3 < append 3..6 e1 commit=1",
     ]
+
+
+def test_announced_posts_share_a_batch() -> None:
+    script = opened()
+    due = script.now + 1
+    assert script.submit(messages("a"), more_until=due) == script.submit(messages("b"), more_until=due) == []
+    assert script.post("c")[0] == "disk: store 1..4 e1 commit=1"
+
+
+def test_a_post_waits_for_announced_ones_only_for_a_limited_time() -> None:
+    script = opened()
+    due = script.now + 0.002
+    script.submit(messages("a"), more_until=due)
+    assert script.tick(0.001) == script.submit(messages("b"), more_until=due + 0.001) == []
+    assert script.machine.wake_at() == due
+    assert script.tick(0.0011)[0] == "disk: store 1..3 e1 commit=1"
+    assert script.machine.wake_at() > script.now
 
 
 def test_a_batch_holds_no_more_records_than_the_limit_unless_one_frame_has_more() -> None:
