@@ -150,7 +150,7 @@ def a_worker_answers_before_its_promise_is_on_disk() -> list[Replacement]:
     return [(Worker, "_prepare", prepare)]
 
 
-@breakage(within_seeds=200, seed=4)
+@breakage(within_seeds=200)
 def a_promise_is_forgotten_by_a_restart() -> list[Replacement]:
     original = Cluster.loaded
 
@@ -171,7 +171,7 @@ def a_master_opens_without_promises() -> list[Replacement]:
     return [edited(Opening, "_gather", "self._counted()", "set(self._voters)")]
 
 
-@breakage(within_seeds=200, seed=6)
+@breakage(within_seeds=200, seed=12)
 def a_master_opens_without_fetching_a_missing_tail() -> list[Replacement]:
     return [(opening, "_end", lambda promise: (0, 0))]
 
@@ -209,7 +209,7 @@ def a_master_begins_in_the_epoch_that_it_had() -> list[Replacement]:
     return [edited(Master, "__init__", "lead.above_epoch) + 1", "lead.above_epoch, 1)")]
 
 
-@breakage(within_seeds=100, seed=4)
+@breakage(within_seeds=100, seed=17)
 def a_master_that_steps_down_takes_back_its_promise() -> list[Replacement]:
     original = Node.turn_written
 
@@ -243,7 +243,7 @@ def a_master_that_a_voter_can_not_follow_keeps_its_epoch() -> list[Replacement]:
 # --- logs that part ---------------------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=200, seed=6)
+@breakage(within_seeds=200, seed=18)
 def records_are_dropped_without_quarantine() -> list[Replacement]:
     return [(disk.Disk, "_quarantine", lambda self, size: None)]
 
@@ -345,7 +345,7 @@ def there_is_no_duplicate_check() -> list[Replacement]:
     return [(RecentIds, "all_new", lambda self, ids: True)]
 
 
-@breakage(within_seeds=1000, seed=11)
+@breakage(within_seeds=1000, seed=4)
 def ids_that_an_opening_master_fetched_are_not_known() -> list[Replacement]:
     return [(RecentIds, "fetched", lambda self, ids: None)]
 

@@ -9,6 +9,7 @@ import traceback
 from dataclasses import dataclass, fields
 from random import Random
 
+from replicad.core.worker import Worker
 from replicad.log.check import check_batch
 from replicad.log.tree import Tree
 from replicad.log.voters import commit_quorum
@@ -136,7 +137,14 @@ def _calm(cluster: Cluster, posters: list[Poster], what: str, *, dead: frozenset
 
 
 def _stays_calm(cluster: Cluster) -> None:
-    """Without faults, no node takes an epoch (26)."""
+    """Without faults, no node takes an epoch (26). An operator's last command may still take effect first."""
+
+    def is_settled() -> bool:
+        workers = [node.machine for node in cluster.running if isinstance(node.machine, Worker)]
+        return cluster.in_sync() and not any(worker.election.request for worker in workers)
+
+    if not is_settled():
+        cluster.world.run(cluster.world.now + CALM_S, is_settled)
     epochs = {name: node.running.epoch for name, node in cluster.nodes.items()}
     cluster.world.run(cluster.world.now + STEADY_S)
     if (now := {name: node.running.epoch for name, node in cluster.nodes.items()}) != epochs:
