@@ -40,9 +40,10 @@ class ExitCode(IntEnum):
 
 
 class ReplicadError(Exception):
-    """Base class of all exceptions of replicad."""
+    """Base class of all exceptions of replicad. ``applied`` is whether a posted message is in the log."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.FAILED
+    applied: Applied = Applied.NOT_A_POST
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Support pickle, which would call ``__init__`` with the text only."""
@@ -165,13 +166,17 @@ class DuplicateIdError(StorageError):
     """The log already has an id of the append. The transaction was rolled back."""
 
 
+class SpoolError(StorageError):
+    """The spool of an AuditHandler is full, or has a damaged entry. The log record is lost."""
+
+
 # --- requests -------------------------------------------------------------------------------------------------------
 
 
 class ServiceError(ReplicadError):
     """Base class of the errors that a request can end with.
 
-    ``code`` and ``name`` identify the class on the wire. ``applied`` is whether a posted message is in the log.
+    ``code`` and ``name`` identify the class on the wire.
     """
 
     code: ClassVar[int] = 500

@@ -9,6 +9,7 @@
 encryption. The ``applied`` of an error shows whether a posted message is in the log.
 """
 
+import replicad.net.forking  # noqa: F401 - before anything imports gRPC
 from replicad.client.aio import AsyncClient
 from replicad.client.encryption import Encryption
 from replicad.client.sync import Client

@@ -27,7 +27,9 @@ from replicad.client.framing import (
     refuse_single,
 )
 from replicad.client.posting import Poster
+from replicad.client.presence import Presence
 from replicad.client.reading import LogReader, Range, Waits
+from replicad.client.relay import RelayedConnections
 from replicad.client.retry import Route, may_retry
 from replicad.client.settings import (
     LEVELS,
@@ -42,6 +44,7 @@ from replicad.client.settings import (
 from replicad.client.tls import ClientTls
 from replicad.client.types import Leading, NodeKey, NodeStatus, Outcome, Posted, Record, RecordBatches, Status
 from replicad.errors import BadRequest, IdConflict, NotFound, ServiceError, TooLarge, Unavailable
+from replicad.net import forking
 from replicad.wire.parsing import parse_peer
 from replicad.wire.v1 import log_pb2
 
@@ -55,7 +58,9 @@ class AsyncClient:
     ...     posted = await client.post("hello")
 
     The client finds the master, retries failed requests and keeps its connections open. Use one client for the whole
-    program, in one event loop.
+    program, in one event loop. A forked child process can use it, too, in an event loop of its own.
+
+    The logger ``replicad.client`` gets a warning when the cluster is unavailable, and one when it is available again.
 
     **Parameters:**
 
@@ -100,12 +105,23 @@ class AsyncClient:
             key=key,
         )
         self._encryption = encryption
+        self._tls = ClientTls(settings.tls) if settings.tls else None
+        self._closed = False
+        self._reset()
+        forking.reset_in_child(self, AsyncClient._reset)
+
+    def _reset(self) -> None:
+        """Begin without connections and waiting posts. In a forked child, those of before belong to the parent."""
+        settings = self._settings
         self._rng = Random()  # noqa: S311 - jitter
-        self._connections = Connections(settings.token, ClientTls(settings.tls) if settings.tls else None)
-        self._reader = LogReader(settings.addresses, self._connections, timeout_s=settings.timeout_s, rng=self._rng)
+        self._presence = Presence(settings.addresses)
+        kind = RelayedConnections if forking.needs_helper() else Connections
+        self._connections = kind(settings.token, self._tls, closed=self._closed)
+        self._reader = LogReader(
+            settings.addresses, self._connections, self._presence, timeout_s=settings.timeout_s, rng=self._rng
+        )
         self._poster: Poster | None = None  # created by the first post, in the running event loop
         self._encrypted: EncryptedPosts | None = None  # created with it
-        self._closed = False
 
     async def __aenter__(self) -> Self:
         return self
@@ -236,7 +252,8 @@ class AsyncClient:
     def _start_poster(self) -> Poster:
         if self._closed:
             raise Unavailable("the client was closed")
-        self._poster = Poster(Route(self._settings.addresses, self._rng), self._connections, self._rng)
+        route = Route(self._settings.addresses, self._rng)
+        self._poster = forking.never_free(Poster(route, self._connections, self._presence, self._rng))
         if self._encryption is not None:
             self._encrypted = EncryptedPosts(self._encryption, self._poster, self._reader)
         return self._poster

@@ -25,6 +25,7 @@ from replicad.errors import (
 )
 from replicad.net.calls import Readable, is_cancelled, next_message
 from replicad.net.dial import Dial, first_of, plain
+from replicad.net.forking import never_free
 from replicad.wire.errors import error_from_trailer
 
 T = TypeVar("T")
@@ -86,6 +87,9 @@ class Connection:
         self._tls = tls
         self._calls: WeakSet[ResponseStream | grpc.aio.UnaryUnaryCall[bytes, bytes]] = WeakSet()
 
+    async def prepare(self) -> None:
+        """Wait for what all connections of the client need before they can connect. Raises Unavailable."""
+
     async def ready(self) -> Self:
         """Wait for the connection and return it. Raises Unavailable.
 
@@ -125,16 +129,17 @@ class Connection:
         """Connect if necessary, send a request and return the response. Raises ServiceError."""
         deadline = asyncio.get_running_loop().time() + timeout_s
         await first_ready([self], timeout_s)
-        left_s = deadline - asyncio.get_running_loop().time()
-        call = self._open.unary_unary(method, _as_is, _as_is)(request, timeout=left_s, metadata=self._metadata)
-        self._calls.add(call)
+        return await self._unary(method, request, deadline - asyncio.get_running_loop().time())
+
+    async def _unary(self, method: str, request: bytes, timeout_s: float) -> bytes:
+        call = self._open.unary_unary(method, _as_is, _as_is)(request, timeout=timeout_s, metadata=self._metadata)
+        self._calls.add(never_free(call))
         return await _answer(call, self.address)
 
     @contextmanager
     def stream(self, method: str, request: bytes) -> Iterator[ResponseStream]:
         """Start a call that streams responses. It ends with the context."""
-        stream = cast(ResponseStream, self._open.unary_stream(method, _as_is, _as_is)(request, metadata=self._metadata))
-        self._calls.add(stream)
+        stream = self.start(method, request)
         try:
             yield stream
         finally:
@@ -142,7 +147,16 @@ class Connection:
 
     def duplex(self, method: str) -> DuplexStream:
         """Start a call that streams both ways."""
-        stream = cast(DuplexStream, self._open.stream_stream(method)(metadata=self._metadata))
+        return cast(DuplexStream, self.start(method, None))
+
+    def start(self, method: str, request: bytes | None) -> ResponseStream:
+        """Start a call that streams responses, and also requests if ``request`` is None. The caller must cancel it."""
+        call: object
+        if request is None:
+            call = self._open.stream_stream(method)(metadata=self._metadata)
+        else:
+            call = self._open.unary_stream(method, _as_is, _as_is)(request, metadata=self._metadata)
+        stream = cast(ResponseStream, never_free(call))
         self._calls.add(stream)
         return stream
 
@@ -173,6 +187,12 @@ async def _answer(call: Awaitable[T], address: str) -> T:
         raise closed_error(address) from None
 
 
+async def read_response(stream: ResponseStream, address: str) -> bytes | None:
+    """Return the next response of a call to ``address``, or None at the end of the stream. Raises ServiceError."""
+    response = await _answer(next_message(stream), address)
+    return None if response is grpc.aio.EOF else cast(bytes, response)
+
+
 def closed_error(address: str) -> Unavailable:
     """Return the error for a call that ended because its connection was closed."""
     return Unavailable(f"{address}: the connection was closed")
@@ -185,6 +205,7 @@ async def first_ready(connections: Sequence[Connection], timeout_s: float | None
     """
     try:
         async with asyncio.timeout(timeout_s):
+            await connections[0].prepare()  # this time must not count against the first node
             return await first_of([connection.ready for connection in connections])
     except TimeoutError:
         raise Unavailable(connections[0].obstacle) from None
@@ -197,12 +218,12 @@ class Connections:
        change again.
     """
 
-    def __init__(self, token: str, tls: ClientTls | None = None) -> None:
+    def __init__(self, token: str, tls: ClientTls | None = None, *, closed: bool = False) -> None:
         self._token, self._tls = token, tls
         self._by_address: dict[str, Connection] = {}
         self._before: list[Connection] = []
         self._closing: set[asyncio.Task[None]] = set()
-        self._closed = False
+        self._closed = closed
         self._loop: asyncio.AbstractEventLoop | None = None  # that they belong to
 
     def to(self, address: str) -> Connection:
@@ -212,19 +233,18 @@ class Connections:
         loop = asyncio.get_running_loop()
         if self._loop is None:
             self._loop = loop
+            never_free(self)
         elif self._loop is not loop:
             raise RuntimeError("this client belongs to another event loop; create one client for each loop")
         if self._tls is not None and self._tls.renewed():
             self._retire()
         connection = self._by_address.get(address)
         if connection is None:
-            connection = self._by_address[address] = Connection(address, self._token, self._tls)
+            connection = self._by_address[address] = self._new(address)
         return connection
 
-    async def read(self, stream: ResponseStream, address: str) -> bytes | None:
-        """Return the next response of a call to ``address``, or None at the end of the stream. Raises ServiceError."""
-        response = await _answer(next_message(stream), address)
-        return None if response is grpc.aio.EOF else cast(bytes, response)
+    def _new(self, address: str) -> Connection:
+        return Connection(address, self._token, self._tls)
 
     def obstacle(self, address: str) -> str:
         """Return why there is no connection to the address, or "" if no reason is known."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from replicad.client.connection import POST_STREAM, STATUS, Connections
+from replicad.client.connection import POST_STREAM, STATUS, Connections, read_response
 from replicad.errors import NotMaster, PeerError, ServiceError
 from replicad.wire.parsing import parse_peer
 from replicad.wire.v1 import log_pb2
@@ -42,7 +42,7 @@ async def _led_epoch(connections: Connections, address: str) -> int:
         connection = await connections.to(address).ready()
         call = connection.duplex(POST_STREAM)
         try:
-            epoch = epoch_of(await connections.read(call, address) or b"")
+            epoch = epoch_of(await read_response(call, address) or b"")
         finally:
             call.cancel()
     if epoch:

@@ -30,10 +30,11 @@ from random import Random
 import grpc.aio
 
 from replicad.client.batching import WINDOW_BYTES, Lane, Lanes
-from replicad.client.connection import POST_STREAM, Connections, DuplexStream, first_ready
+from replicad.client.connection import POST_STREAM, Connections, DuplexStream, first_ready, read_response
 from replicad.client.frames import BulkFrame, LaneKey, PendingFrame, outcomes_of, timeout_error
 from replicad.client.framing import Content
 from replicad.client.liveness import SILENCE_S, epoch_of, find_master
+from replicad.client.presence import AWAY_S, Presence
 from replicad.client.retry import ELECTION_DELAY_S, MAX_DELAY_S, Route, expects_master, may_retry, next_delay
 from replicad.client.types import Posted
 from replicad.errors import (
@@ -86,10 +87,11 @@ class PostStream:
 class Poster:
     """Posts messages to the master. It belongs to the event loop in which it is created."""
 
-    def __init__(self, route: Route, connections: Connections, rng: Random) -> None:
+    def __init__(self, route: Route, connections: Connections, presence: Presence, rng: Random) -> None:
         self._loop = asyncio.get_running_loop()
         self._route = route
         self._connections = connections
+        self._presence = presence
         self._rng = rng
         self._lanes = Lanes(self._loop, self._started)
         self._work = asyncio.Event()  # set when a frame may be ready to go
@@ -171,16 +173,22 @@ class Poster:
             if frame is None:
                 self._work.clear()
             elif frame.last_error is not None and not frame.lost and self._left_s(frame) < LAST_TRY_S:
-                frame.fail(timeout_error(frame, self._reason(frame)))
+                self._time_out(frame)
             else:
                 await self._send(stream, frame)
 
     def _left_s(self, frame: PendingFrame) -> float:
         return frame.deadline - self._loop.time()
 
+    def _waited_s(self, frame: PendingFrame) -> float:
+        _, timeout_s = frame.key
+        return timeout_s - self._left_s(frame)
+
     async def _open(self) -> PostStream | None:
         """Open a stream to the route's address, or return None. Frames wait meanwhile, so they are known not to be
         applied."""
+        if any(self._waited_s(frame) >= AWAY_S for frame in self._waiting()):
+            self._presence.failed(self.delay_reason(), post=True)
         await asyncio.sleep(self._reopen_at - self._loop.time())
         candidates = [self._connections.to(address) for address in self._route.candidates]
         try:
@@ -260,7 +268,7 @@ class Poster:
 
     async def _read(self, stream: PostStream) -> None:
         try:
-            while (data := await self._connections.read(stream.call, stream.address)) is not None:
+            while (data := await read_response(stream.call, stream.address)) is not None:
                 if not stream.heard.is_set():
                     stream.epoch = epoch_of(data)
                 stream.heard_at = self._loop.time()
@@ -289,6 +297,7 @@ class Poster:
         outcomes = outcomes_of(frame.ids, result)
         self._landed(stream, frame)
         self._route.succeeded()
+        self._presence.answered(post=True)
         left_s = self._left_s(frame)
         again = {index: error for index, error in result.errors if may_retry(error, left_s)}
         if not again:
@@ -403,9 +412,16 @@ class Poster:
             self._landed(stream, frame)
             stream.unanswered_bytes = max(stream.unanswered_bytes, frame.size_bytes)
             frame.lost = True
-        frame.fail(timeout_error(frame, self._reason(frame)))
+        self._time_out(frame)
         if stream is not None and stream.heard_at <= frame.sent_at:  # uvloop's clock has a resolution of 1 ms
-            self._end(stream, Unavailable(f"{stream.address} does not answer"))
+            silence = Unavailable(f"{stream.address} does not answer")
+            self._presence.failed(silence, post=True)
+            self._end(stream, silence)
+
+    def _time_out(self, frame: PendingFrame) -> None:
+        reason = self._reason(frame)
+        self._presence.failed(reason, post=True)
+        frame.fail(timeout_error(frame, reason))
 
     def delay_reason(self) -> ServiceError | None:
         """Return why the latest attempt of the oldest waiting post failed, or None if none has failed."""

@@ -11,7 +11,8 @@ from contextlib import aclosing
 from dataclasses import dataclass, replace
 from random import Random
 
-from replicad.client.connection import LIST, STATUS, TAIL, Connections, ResponseStream, first_ready
+from replicad.client.connection import LIST, STATUS, TAIL, Connections, ResponseStream, first_ready, read_response
+from replicad.client.presence import Presence
 from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import Record, RecordBatches
 from replicad.config.values import MAX_OFFSET
@@ -85,8 +86,8 @@ class Cursor:
 class _Outage:
     """Reports that no node has served a read for ``timeout_s``, and that one does again, once each."""
 
-    def __init__(self, waits: Waits, timeout_s: float) -> None:
-        self._waits, self._timeout_s = waits, timeout_s
+    def __init__(self, waits: Waits, presence: Presence, timeout_s: float) -> None:
+        self._waits, self._presence, self._timeout_s = waits, presence, timeout_s
         self._since: float | None = None  # when a node first failed, by the loop's clock
         self._reported = False
 
@@ -94,10 +95,12 @@ class _Outage:
         self._since = now if self._since is None else self._since
         if not self._reported and now - self._since >= self._timeout_s:
             self._reported = True
+            self._presence.failed(error)
             self._waits(error)
 
     def over(self) -> None:
         self._since = None
+        self._presence.answered()
         if self._reported:
             self._reported = False
             self._waits(None)
@@ -106,8 +109,11 @@ class _Outage:
 class LogReader:
     """Sends requests to the first node that works, and to the next one if it fails."""
 
-    def __init__(self, addresses: tuple[str, ...], connections: Connections, *, timeout_s: float, rng: Random) -> None:
+    def __init__(
+        self, addresses: tuple[str, ...], connections: Connections, presence: Presence, *, timeout_s: float, rng: Random
+    ) -> None:
         self._connections = connections
+        self._presence = presence
         self._timeout_s = timeout_s
         self._rng = rng
         self.route = Route(addresses, rng)
@@ -140,12 +146,15 @@ class LogReader:
                 connection = await first_ready(connections, share_s if address else left_s)
                 if not address:
                     target = self.route.current = connection.address
-                return await connection.unary(method, request, timeout_s=share_s)
+                response = await connection.unary(method, request, timeout_s=share_s)
+                self._presence.answered()
+                return response
             except ServiceError as error:
                 if address is not None or not goes_on(error):
                     raise
                 delay = self._next_address(error, target)
                 if loop.time() + delay >= deadline:
+                    self._presence.failed(error)
                     raise
             await asyncio.sleep(delay)
 
@@ -214,7 +223,7 @@ class LogReader:
         """
         loop = asyncio.get_running_loop()
         ever_answered, tries = False, 0  # that got neither a record nor an error
-        outage = _Outage(waits, self._timeout_s)
+        outage = _Outage(waits, self._presence, self._timeout_s)
         give_up_at = loop.time() + self._timeout_s
         while cursor.left != 0:
             address, heard = self.route.current, False
@@ -254,6 +263,7 @@ class LogReader:
             if cursor.damage is not None and may_retry(error):
                 error, patient, give_up_at = cursor.damage, False, cursor.damaged_at + self._timeout_s
             if not may_retry(error) or (not patient and loop.time() + delay >= give_up_at):
+                self._presence.failed(error)
                 raise error
             outage.failed(error, loop.time())
             await asyncio.sleep(delay)
@@ -277,7 +287,7 @@ class LogReader:
     async def _response(self, stream: ResponseStream, address: str, wait_s: float) -> bytes | None:
         try:
             async with asyncio.timeout(wait_s):
-                return await self._connections.read(stream, address)
+                return await read_response(stream, address)
         except TimeoutError as exc:
             raise Unavailable(f"{address}: no answer within {wait_s:.3g} s") from exc
 

@@ -21,7 +21,9 @@ from replicad.client.framing import BulkMessage, refuse_single
 from replicad.client.reading import Waits
 from replicad.client.types import Posted, Record, RecordBatches
 from replicad.errors import Applied, ServiceError, Unavailable
+from replicad.net import forking
 
+THREAD_NAME = "replicad-client"
 CLOSE_S = 2.0  # that close() gives to running calls: more than the longest delay between two retries
 
 P = ParamSpec("P")
@@ -50,7 +52,8 @@ class Client:
     ...     posted = client.post("hello")
 
     Parameters, methods and errors are those of :class:`AsyncClient`. The client is thread-safe: use one for the whole
-    program. Create another one after a fork; in the child process, calls of the old one raise RuntimeError.
+    program. A forked child process can use it, too, and gets connections of its own. Only iterators stay with the
+    process that created them: in a child they raise RuntimeError.
     """
 
     def __init__(
@@ -75,14 +78,17 @@ class Client:
             key=key,
             encryption=encryption,
         )
-        self._loop = asyncio.new_event_loop()
+        self._closed = False
+        self._reset()
+        forking.reset_in_child(self, Client._reset)
+
+    def _reset(self) -> None:
+        """Begin without a thread. The first call starts it, so a parent that only creates the client has none."""
+        self._running: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
         self._process = os.getpid()
         # Keeps calls from starting while the loop stops. It is reentrant, because the garbage collector can close an
         # iterator at any time, which starts a call, too.
         self._lock = threading.RLock()
-        self._closed = False
-        self._thread = threading.Thread(target=self._loop.run_forever, name="replicad-client", daemon=True)
-        self._thread.start()
 
     def __enter__(self) -> Self:
         return self
@@ -93,16 +99,15 @@ class Client:
     def close(self) -> None:
         """Close all connections and end the thread. Posts that are still waiting fail."""
         if os.getpid() != self._process or sys.is_finalizing():
-            return  # the thread does not run, and after a fork the connections belong to the parent
+            return  # the thread does not run
         with self._lock:
-            if self._closed:
-                return
-            self._closed = True
-            stopped = asyncio.run_coroutine_threadsafe(self._shut_down(), self._loop)
-        stopped.result()
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
-        self._loop.close()
+            running, self._running, self._closed = self._running, None, True
+        if running is not None:
+            loop, thread = running
+            asyncio.run_coroutine_threadsafe(self._shut_down(), loop).result()
+            loop.call_soon_threadsafe(loop.stop)
+            thread.join()
+            loop.close()
 
     async def _shut_down(self) -> None:
         await self._client.close()
@@ -112,7 +117,7 @@ class Client:
         for task in others:
             task.cancel()
         await asyncio.gather(*others, return_exceptions=True)
-        await self._loop.shutdown_asyncgens()
+        await asyncio.get_running_loop().shutdown_asyncgens()
 
     # --- post -------------------------------------------------------------------------------------------------------
 
@@ -135,13 +140,14 @@ class Client:
         return self._post_many(messages, self._client.lane_key(write_concern, timeout_s))
 
     def _post_many(self, messages: Iterable[BulkMessage], key: LaneKey) -> PostedLists:
-        confirmed = 0
+        confirmed, process = 0, os.getpid()
         with closing(submitted(messages, lambda each: self._start(self._client.post_content(each, key)))) as waiters:
             try:
                 for waiter in waiters:
                     posted = _result(waiter)
                     confirmed += len(posted)
                     yield posted
+                    _check_process(process)
             except ServiceError as error:
                 raise bulk_error(error, confirmed) from error
 
@@ -222,7 +228,10 @@ class Client:
     def _start(self, coroutine: Coroutine[object, object, T]) -> Future[T]:
         if os.getpid() != self._process:  # the thread does not run here, and may have held the lock
             coroutine.close()
-            raise RuntimeError("this client belongs to the parent process; create one client in each process")
+            raise RuntimeError(
+                "this client belongs to the parent process: the program forked without Python's fork hooks; turn them"
+                " on, or import replicad after the fork"
+            )
         if sys.is_finalizing():  # the thread does not run any more, and may hold the lock
             coroutine.close()
             raise Unavailable("the Python interpreter is shutting down")
@@ -230,7 +239,12 @@ class Client:
             if self._closed:
                 coroutine.close()
                 raise Unavailable("the client was closed")
-            return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
+            if self._running is None:
+                loop = forking.never_free(asyncio.new_event_loop())
+                thread = threading.Thread(target=loop.run_forever, name=THREAD_NAME, daemon=True)
+                thread.start()
+                self._running = loop, thread
+            return asyncio.run_coroutine_threadsafe(coroutine, self._running[0])
 
     def _run(self, coroutine: Coroutine[object, object, T]) -> T:
         waiter = self._start(coroutine)
@@ -242,12 +256,17 @@ class Client:
 
     def _iterate(self, batches: RecordBatches) -> RecordLists:
         """Yield from an async generator, which works on the next list while the caller uses the last one."""
-        ahead = _Ahead(batches)
+        return self._read(forking.never_free(_Ahead(batches)), os.getpid())
+
+    def _read(self, ahead: _Ahead, process: int) -> RecordLists:
         try:
+            _check_process(process)
             while (records := self._run(ahead.next())) is not None:
                 yield records
+                _check_process(process)
         finally:
             with suppress(Unavailable, RuntimeError):  # the client was closed, or the process was forked
+                _check_process(process)
                 self._start(ahead.close())  # without waiting: the garbage collector can run this in the loop's thread
 
 
@@ -273,6 +292,11 @@ class _Ahead:
 
     def _fetch(self) -> asyncio.Task[list[Record] | None]:
         return asyncio.create_task(_next(self._batches))
+
+
+def _check_process(process: int) -> None:
+    if os.getpid() != process:
+        raise RuntimeError("this iterator belongs to the parent process; call the client's method again in the child")
 
 
 def _result(waiter: Future[T]) -> T:

@@ -12,6 +12,8 @@ from replicad.errors import ConfigError
 
 LOOK_AGAIN_S = 1.0  # between two checks of the files
 
+Pem = tuple[bytes, bytes, bytes]  # CA bundle, certificate, key
+
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
@@ -30,7 +32,19 @@ class ClientTls:
         self._files = files
         self._signature = self._look()
         self._looked = time.monotonic()
-        self.credentials = _credentials(files)
+        self._use(_read(files))
+
+    def __getstate__(self) -> tuple[TlsFiles, Pem]:
+        """Pickle what was read, for the helper process: the program may have given up its right to read the files."""
+        return self._files, self._pem
+
+    def __setstate__(self, state: tuple[TlsFiles, Pem]) -> None:
+        self._files, pem = state
+        self._use(pem)
+
+    def _use(self, pem: Pem) -> None:
+        self._pem = ca, certificate, key = pem
+        self.credentials = grpc.ssl_channel_credentials(ca, key or None, certificate or None)
 
     @property
     def shows_certificate(self) -> bool:
@@ -46,7 +60,7 @@ class ClientTls:
         if signature == self._signature:
             return False
         try:
-            self.credentials = _credentials(self._files)
+            self._use(_read(self._files))
         except ConfigError:  # perhaps only some of the files are written yet: try again at the next check
             return False
         self._signature = signature
@@ -65,8 +79,7 @@ def _stat(path: str) -> tuple[int, int, int] | None:
     return found.st_ino, found.st_size, found.st_mtime_ns
 
 
-def _credentials(files: TlsFiles) -> grpc.ChannelCredentials:
+def _read(files: TlsFiles) -> Pem:
     from replicad.security import certificates  # noqa: PLC0415 - its import takes 50 ms, which only TLS needs
 
-    ca, certificate, key = certificates.load_client(files.ca, files.certificate, files.key, now_s=time.time())
-    return grpc.ssl_channel_credentials(ca, key or None, certificate or None)
+    return certificates.load_client(files.ca, files.certificate, files.key, now_s=time.time())

@@ -20,6 +20,7 @@ import grpc
 from grpc import aio
 
 from replicad.config.values import join_address, split_address
+from replicad.net.forking import never_free
 from replicad.net.tls_errors import explain
 
 STAGGER_S = 0.25  # RFC 8305, section 5: then the next address is tried as well
@@ -85,6 +86,7 @@ class Dial:
             channel = aio.insecure_channel(target, options=self._options)
         else:
             channel = aio.secure_channel(target, self._credentials, options=self._options)
+        never_free(channel)
         try:
             while (state := channel.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
                 if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
@@ -100,7 +102,7 @@ class Dial:
         """Raise ConnectionError with the reason why the channel has no connection; return if it has one by now."""
         probe: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_PROBE)
         try:
-            await probe(b"", timeout=_PROBE_S)  # gRPC gives the reason only to a call
+            await never_free(probe(b"", timeout=_PROBE_S))  # gRPC gives the reason only to a call
         except aio.AioRpcError as exc:
             if exc.code() is not grpc.StatusCode.UNAVAILABLE:
                 return

@@ -10,7 +10,8 @@ from typing import Any, cast
 import pytest
 
 from replicad.client import AsyncClient, Record
-from replicad.client.connection import Connections
+from replicad.client.connection import Connections, read_response
+from replicad.client.presence import Presence
 from replicad.client.reading import LogReader
 from replicad.config.values import MAX_OFFSET
 from replicad.errors import BadRequest, NotMaster, OffsetExpired, PeerError, RateLimited, ServiceError, Unavailable
@@ -426,7 +427,7 @@ async def test_a_node_that_hangs_leaves_time_for_the_others(a: ScriptedServer, b
 
 
 def test_on_a_slow_line_a_response_is_given_longer_with_each_try() -> None:
-    reader = LogReader(("a", "b"), Connections(""), timeout_s=10.0, rng=Random())
+    reader = LogReader(("a", "b"), Connections(""), Presence(("a", "b")), timeout_s=10.0, rng=Random())
 
     def waits(**known: bool) -> list[float]:
         return [reader._wait_s(tries=tries, left_s=9.0, **known) for tries in (0, 1, 3, 99)]
@@ -475,7 +476,7 @@ async def test_a_node_that_only_greets_a_tail_is_not_asked_without_a_pause(a: Sc
 async def test_who_is_cancelled_while_the_call_that_it_reads_ends_is_cancelled() -> None:
     """Else a closed client's reader goes on, and tries the next node."""
     call = EndingCall(broken)
-    task = asyncio.create_task(Connections("").read(cast("Any", call), "127.0.0.1:1"))
+    task = asyncio.create_task(read_response(cast("Any", call), "127.0.0.1:1"))
     await soon(call.waited_for.wait())
     task.cancel()
     await soon(asyncio.wait([task]))

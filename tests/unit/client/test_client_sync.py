@@ -222,7 +222,7 @@ async def test_an_iterator_that_nobody_reads_to_its_end_holds_up_nothing(server:
         "client = Client(sys.argv[1], token='')\n"
         "cycle = [client.tail()]\n"
         "next(cycle[0]); cycle.append(cycle); del cycle\n"
-        "client._loop.call_soon_threadsafe(gc.collect)\n"
+        "client._running[0].call_soon_threadsafe(gc.collect)\n"
         "client.status()\n"
         "left = client.tail()\n"
         "print(next(left).offset)\n"
@@ -232,25 +232,6 @@ async def test_an_iterator_that_nobody_reads_to_its_end_holds_up_nothing(server:
     )
     out, _ = await soon(process.communicate())
     assert (process.returncode, out) == (0, b"0\n")
-
-
-def test_a_forked_process_is_told_that_the_client_is_not_its_own() -> None:
-    program = (
-        "import os\n"
-        "from replicad.client import Client\n"
-        "client = Client('127.0.0.1:1', token='')\n"
-        "if os.fork() == 0:\n"
-        "    try:\n"
-        "        client.status()\n"
-        "    except RuntimeError as error:\n"
-        "        client.close()\n"
-        "        os._exit(7 if 'one client in each process' in str(error) else 8)\n"
-        "    os._exit(9)\n"
-        "print(os.waitstatus_to_exitcode(os.wait()[1]))\n"
-        "client.close()\n"
-    )
-    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, timeout=20, check=False)
-    assert done.stdout == b"7\n", done.stderr
 
 
 def test_what_is_called_while_the_interpreter_ends_does_not_wait_for_a_thread_that_stands_still() -> None:

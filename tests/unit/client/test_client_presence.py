@@ -1,0 +1,79 @@
+"""The client logs once that the cluster is away, and once that it is back."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import AsyncIterator
+
+import pytest
+
+from replicad.client import Applied, AsyncClient, RateLimited, ReplicadError, Unavailable, posting
+from tests.support.scripted_server import ScriptedServer, soon
+from tests.support.waiting import eventually
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[ScriptedServer]:
+    async with ScriptedServer() as made:
+        made.on_frame = lambda call, frame: call.accept(frame)
+        yield made
+
+
+def said(caplog: pytest.LogCaptureFixture) -> list[str]:
+    """Return "unavailable:" or "available" for each line."""
+    return [record.getMessage().split()[5] for record in caplog.records if record.name == "replicad.client"]
+
+
+async def test_posts_that_time_out_log_once_and_only_a_post_ends_it(
+    server: ScriptedServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with AsyncClient(server.address, token="", timeout_s=math.inf) as client:
+        await soon(client.status())
+        server.refuse_streams = Unavailable("no master")
+        while not said(caplog):  # a slow machine may not have the refusal in time
+            await asyncio.gather(*(client.post("x", timeout_s=s) for s in (0.05, 0.1)), return_exceptions=True)
+        await soon(client.status())
+        assert said(caplog) == ["unavailable:"]
+        server.refuse_streams = None
+        for _ in range(2):
+            await soon(client.post("x"))
+    assert said(caplog) == ["unavailable:", "available"]
+
+
+async def test_a_post_that_waits_long_logs_before_its_timeout(
+    server: ScriptedServer, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def lines() -> list[str]:
+        return said(caplog)
+
+    monkeypatch.setattr(posting, "AWAY_S", 0.05)
+    await server.stop()
+    async with AsyncClient(server.address, token="", timeout_s=math.inf) as client:
+        waiting = asyncio.create_task(client.post("x"))
+        await eventually(lines, what="the warning")
+        await server.start()
+        await soon(waiting)
+    assert said(caplog) == ["unavailable:", "available"]
+    assert "Connection refused" in caplog.text
+
+
+async def test_reads_log_too(server: ScriptedServer, caplog: pytest.LogCaptureFixture) -> None:
+    await server.stop()
+    async with AsyncClient(server.address, token="", timeout_s=0.05) as client:
+        for read in (client.status, lambda: anext(client.list())):
+            with pytest.raises(Unavailable):
+                await read()
+        await server.start()
+        while len(said(caplog)) < 2:
+            await asyncio.gather(client.status(), return_exceptions=True)
+    assert said(caplog) == ["unavailable:", "available"]
+
+
+async def test_a_refusal_is_no_outage(server: ScriptedServer, caplog: pytest.LogCaptureFixture) -> None:
+    server.on_frame = lambda call, frame: call.refuse(frame, RateLimited("slow down", retry_after_s=1000))
+    async with AsyncClient(server.address, token="", timeout_s=100) as client:
+        with pytest.raises(ReplicadError) as caught:
+            await client.post("x")
+    applied: Applied = caught.value.applied  # `make types` checks that the base class has it
+    assert (applied, said(caplog)) == (Applied.NO, [])
