@@ -11,9 +11,11 @@ TARGETS: dict[str, Target] = {
 
 #: Named like parsers, and none: what they read was made or checked elsewhere.
 EXEMPT = {
+    "client.connection.read_response": "returns bytes, which its callers parse",
     "client.framing.split": "cuts what the caller of the library posts",
     "dev.layout.load": "reads configs by config.file.load_config",
     "dev.process.readable": "waits for descriptors",
+    "logging.spool.decode_entry": "reads lines that the same user has written, after a check of their CRC",
     "security.signing_key.read_again": "reads a key file by security.signing_key.load_signer",
     "security.signing_key.read_private": "returns bytes, which its callers parse",
     "security.signing_key.read_file": "returns bytes, which its callers parse",

@@ -1,0 +1,121 @@
+"""The thread that posts the entries of a spool."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+
+from replicad.client import Client, NewMessage
+from replicad.client.retry import may_retry
+from replicad.errors import IdConflict, ServiceError, SpoolError, TooLarge
+from replicad.logging.spool import SUFFIX, Spool, SpoolFile, decode_entry
+
+THREAD_NAME = "replicad-audit"
+RETRY_S = 1.0  # after a failure; the client has already retried until its timeout
+SEARCH_S = 5.0  # between two searches for the files of processes that have ended
+
+#: Called inside an ``except`` block, with a text for the user.
+Report = Callable[[str], None]
+
+
+class Sender:
+    """Posts the entries of this process, and those that other processes have left.
+
+    1. An entry leaves the spool only if it is in the log, is damaged, or is too large. ``lost`` reports the last two.
+    2. After any other error the entry is sent again. ``stalled`` reports such an error, once until a post succeeds,
+       unless it is an outage of the cluster, which the client logs.
+    """
+
+    def __init__(self, spool: Spool, client: Client, *, lost: Report, stalled: Report) -> None:
+        self.spool = spool
+        self._client = client
+        self._lost, self._stalled = lost, stalled
+        self._work, self._stopping = threading.Event(), threading.Event()
+        self._thread = threading.Thread(target=self._run, name=THREAD_NAME, daemon=True)
+        self._search_at = 0.0  # by the monotonic clock
+        self._reported = False
+
+    def wake(self) -> None:
+        """Send the new entries soon."""
+        self._work.set()
+        if self._thread.ident is None:
+            with suppress(RuntimeError):  # no thread can start now; the entries stay on disk
+                self._thread.start()
+
+    def stop(self, wait_s: float) -> None:
+        """Make one more attempt to send all entries, and wait at most ``wait_s`` seconds for its end."""
+        self._stopping.set()
+        self._work.set()
+        if self._thread.ident is not None:
+            self._thread.join(wait_s)
+
+    def _run(self) -> None:
+        with self._client, closing(self.spool):
+            while not self._stopping.is_set():
+                self._work.clear()
+                if not self._attempt():
+                    self._stopping.wait(RETRY_S)
+                elif not self._stopping.is_set():
+                    self._work.wait(SEARCH_S)
+            self._attempt()
+
+    def _attempt(self) -> bool:
+        """Send until the spool is empty. Return False after an error."""
+        try:
+            self._send_left_files()
+            while lines := self.spool.next_lines():
+                self.spool.mark_sent(self._send(lines))
+                self._send_left_files()
+        except Exception as error:  # nothing may end the thread
+            if not (isinstance(error, ServiceError) and may_retry(error)):
+                self._report_once()
+            return False
+        return True
+
+    def _report_once(self) -> None:
+        if not self._reported:
+            self._reported = True
+            self._stalled(f"log records stay in {self.spool.folder} until they can be posted")
+
+    def _send_left_files(self) -> None:
+        if time.monotonic() < self._search_at:
+            return
+        for path in sorted(self.spool.folder.glob(f"*{SUFFIX}")):
+            try:
+                if file := SpoolFile.take_over(path):
+                    self._send_file(file)
+            except OSError:  # a file that can't be read must not block the others
+                self._report_once()
+        self._search_at = time.monotonic() + SEARCH_S
+
+    def _send_file(self, file: SpoolFile) -> None:
+        with closing(file):
+            while lines := file.next_lines():
+                file.sent_bytes += self._send(lines)
+            file.delete()
+
+    def _send(self, lines: Sequence[bytes]) -> int:
+        """Post the entries and return their size in bytes. Raises ServiceError."""
+        messages = list(map(decode_entry, lines))
+        self._post([message for message in messages if message is not None])
+        self._reported = False
+        for line, message in zip(lines, messages, strict=True):
+            try:
+                if message is None:
+                    raise SpoolError(f"a log record was dropped: it is damaged in {self.spool.folder}; check the disk")
+            except SpoolError:
+                self._lost(repr(line))
+        return sum(map(len, lines))
+
+    def _post(self, messages: Sequence[NewMessage]) -> None:
+        try:
+            for _ in self._client.post_many(messages):
+                pass
+        except (TooLarge, IdConflict) as error:
+            if len(messages) > 1:  # halving finds the message
+                self._post(messages[: len(messages) // 2])
+                self._post(messages[len(messages) // 2 :])
+            elif isinstance(error, TooLarge):  # a conflict is the same message, posted before with other credentials
+                self._lost(str(messages[0].payload))

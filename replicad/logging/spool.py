@@ -1,0 +1,190 @@
+"""Messages on the local disk that wait to be posted.
+
+The spool is a directory with one file for each process. A process locks its file with flock(2), so a file without a
+lock was left by a process that has ended. An entry is one line: a CRC-32 in hex, a space, and the message as JSON.
+
+A file does not record which entries were sent. After a crash some are sent again, and the log recognizes their ids.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import stat
+import threading
+import zlib
+from contextlib import suppress
+from pathlib import Path
+from typing import Self
+
+from replicad.client import NewMessage
+from replicad.client.ids import PROCESS_IDS
+from replicad.errors import SpoolError
+from replicad.files import sync_folder
+from replicad.net import forking
+
+SUFFIX = ".spool"
+READ_BYTES = 256 << 10  # of entries that are posted together
+
+
+def encode_entry(message: NewMessage) -> bytes:
+    """Return the line for a message whose payload is text."""
+    text = json.dumps(message._asdict(), ensure_ascii=False).encode()
+    return b"%08x %s\n" % (zlib.crc32(text), text)
+
+
+def decode_entry(line: bytes) -> NewMessage | None:
+    """Return the message of a line, or None if the line is damaged."""
+    checksum, _, text = line.rstrip(b"\n").partition(b" ")
+    with suppress(ValueError, TypeError):
+        if checksum == b"%08x" % zlib.crc32(text):
+            return NewMessage(**json.loads(text))
+    return None
+
+
+class SpoolFile:
+    """A file of the spool that this process has locked. All methods raise OSError.
+
+    1. The first ``sent_bytes`` of the file are entries that need not be sent again.
+    """
+
+    def __init__(self, path: Path, flags: int) -> None:
+        self.path = path
+        self.sent_bytes = 0
+        with forking.NO_FORK:  # a child shares the lock until it closes the descriptor
+            descriptor = os.open(path, flags | os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
+            self._file = os.fdopen(descriptor, "r+b", buffering=0)
+            forking.reset_in_child(self, SpoolFile.close)
+
+    @classmethod
+    def create(cls, folder: Path) -> Self:
+        """Create a file. Its name sorts after those of older files."""
+        while True:
+            file = cls(folder / f"{PROCESS_IDS.one()}{SUFFIX}", os.O_CREAT | os.O_EXCL)
+            if file.lock():  # otherwise another process was faster, and deletes it as an empty file
+                sync_folder(folder)
+                return file
+
+    @classmethod
+    def take_over(cls, path: Path) -> Self | None:
+        """Lock and return the file if its process has ended.
+
+        A file of another user is left alone: its entries must not be posted with this process's credentials.
+        """
+        with suppress(FileNotFoundError):  # another process has sent it
+            found = path.lstat()
+            if found.st_uid == os.geteuid() and stat.S_ISREG(found.st_mode) and (file := cls(path, 0)).lock():
+                return file
+        return None
+
+    def lock(self) -> bool:
+        """Lock the file. If another process has locked or deleted it, close it and return False."""
+        with suppress(BlockingIOError):
+            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if os.fstat(self._file.fileno()).st_nlink:
+                return True
+        self.close()
+        return False
+
+    @property
+    def size_bytes(self) -> int:
+        return os.fstat(self._file.fileno()).st_size
+
+    def append(self, data: bytes) -> None:
+        """Append entries and sync them to disk. After an error, the file is as it was."""
+        before = self.size_bytes
+        try:
+            while data:
+                data = data[self._file.write(data) :]
+            os.fdatasync(self._file.fileno())
+        except OSError:
+            self._file.truncate(before)
+            raise
+
+    def unsent(self, at_most_bytes: int) -> bytes:
+        """Return the bytes that follow the sent entries."""
+        return os.pread(self._file.fileno(), at_most_bytes, self.sent_bytes)
+
+    def next_lines(self) -> list[bytes]:
+        """Return the next entries to send: about READ_BYTES, or one that is larger.
+
+        A last line without its end is left out. Its process died while it wrote, so the logging call never returned.
+        """
+        wanted = READ_BYTES
+        while b"\n" not in (data := self.unsent(wanted)) and len(data) == wanted:
+            wanted *= 2
+        return [line + b"\n" for line in data.split(b"\n")[:-1]]
+
+    def clear(self) -> None:
+        self._file.truncate(0)
+        self.sent_bytes = 0
+
+    def delete(self) -> None:
+        """Delete and close the file."""
+        try:
+            self.path.unlink(missing_ok=True)
+        finally:
+            self.close()
+
+    def close(self) -> None:
+        self._file.close()
+
+
+class Spool:
+    """The file of this process. The first entry creates it. The methods are thread-safe, and raise OSError."""
+
+    def __init__(self, folder: Path, max_bytes: int) -> None:
+        self.folder = folder
+        self._max_bytes = max_bytes
+        self._lock = threading.RLock()  # reentrant, because a signal handler may log
+        self._file: SpoolFile | None = None
+
+    def append(self, message: NewMessage) -> None:
+        """Write the message to disk. Raises SpoolError if the file is full."""
+        entry = encode_entry(message)
+        with self._lock:
+            self._file = file = self._file or SpoolFile.create(self.folder)
+            if file.size_bytes + len(entry) > self._max_bytes:
+                raise SpoolError(
+                    f"a log record of {len(entry)} bytes was dropped: the spool file {file.path} is limited to"
+                    f" {self._max_bytes} bytes; check that the cluster accepts posts, or raise max_bytes"
+                )
+            file.append(entry)
+
+    def next_lines(self) -> list[bytes]:
+        """See :meth:`SpoolFile.next_lines`."""
+        with self._lock:
+            return self._file.next_lines() if self._file else []
+
+    def mark_sent(self, size_bytes: int) -> None:
+        """Note that the next entries were sent, and give back their space if that is cheap."""
+        with self._lock:
+            if (file := self._file) is None:
+                return
+            file.sent_bytes += size_bytes
+            unsent_bytes = file.size_bytes - file.sent_bytes
+            if not unsent_bytes:
+                file.clear()
+            elif file.sent_bytes >= max(unsent_bytes, self._max_bytes // 4):  # a busy program's file is never empty
+                with suppress(OSError):  # a full disk must not stop the sending
+                    self._replace(file, file.unsent(unsent_bytes))
+
+    def _replace(self, old: SpoolFile, entries: bytes) -> None:
+        new = SpoolFile.create(self.folder)
+        try:
+            new.append(entries)
+        except OSError:
+            new.delete()
+            raise
+        self._file = new
+        old.delete()
+
+    def close(self) -> None:
+        """Leave the file to another process, or delete it if it is empty."""
+        with self._lock:
+            file, self._file = self._file, None
+            if file is not None and file.size_bytes:
+                file.close()
+            elif file is not None:
+                file.delete()

@@ -1,0 +1,195 @@
+"""AuditHandler with a real cluster. tests/integration/test_forking.py has it in gunicorn and Celery."""
+
+from __future__ import annotations
+
+import logging
+import signal
+import sys
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from replicad.client import Applied, NewMessage, TooLarge, Unauthorized, Unavailable
+from replicad.dev import DevCluster
+from replicad.logging import AuditHandler, SpoolError, sender
+from replicad.logging.spool import decode_entry, encode_entry
+from tests.support.host import Host, host_of
+from tests.support.waiting import PATIENCE_S, eventually_true
+
+NOBODY = "127.0.0.1:1"
+TOO_LARGE = "x" * (2 << 20)
+
+
+class Handler(AuditHandler):
+    """Keeps what handleError gets."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        self.errors: list[tuple[type[BaseException] | None, str]] = []
+        super().__init__(*arguments, **options)
+        self.logger = logging.Logger("audit")
+        self.logger.addHandler(self)
+
+    def handleError(self, record: logging.LogRecord) -> None:
+        self.errors.append((sys.exc_info()[0], record.getMessage()))
+
+
+NewHandler = Callable[..., Handler]
+
+
+@pytest.fixture
+def host(cluster: DevCluster, tmp_path: Path) -> Iterator[Host]:
+    with host_of(cluster, tmp_path) as made:
+        yield made
+
+
+@pytest.fixture
+def spool(tmp_path: Path) -> Path:
+    return tmp_path / "spool"
+
+
+@pytest.fixture
+def new_handler(host: Host, spool: Path) -> Iterator[NewHandler]:
+    made: list[Handler] = []
+
+    def new(addresses: str = host.env["REPLICAD_ADDRESS"], **options: Any) -> Handler:
+        defaults = {"token": host.env["AUTH_TOKEN"], "spool": spool, "timeout_s": PATIENCE_S}
+        made.append(Handler(addresses, **defaults | options))
+        return made[-1]
+
+    yield new
+    for each in made:
+        each.close()
+
+
+def wait_until_sent(spool: Path) -> None:
+    eventually_true(lambda: not spooled(spool), what="the spool is empty")
+
+
+def spooled(spool: Path) -> bytes:
+    try:
+        return b"".join(path.read_bytes() for path in sorted(spool.iterdir()))
+    except FileNotFoundError:
+        return spooled(spool)
+
+
+def test_records_are_posted_in_order_and_a_too_large_one_is_dropped(
+    host: Host, new_handler: NewHandler, spool: Path
+) -> None:
+    handler = new_handler(headers={"app": "shop"})
+    handler.setFormatter(logging.Formatter("%(levelname)s %(message)s"))
+    for text in ("before", TOO_LARGE, "after \udcff"):
+        handler.logger.info("%s", text)
+    wait_until_sent(spool)
+    first, second = host.records()
+    assert (first.text, second.text) == ("INFO before", "INFO after \\udcff")
+    headers = dict(first.headers)
+    assert datetime.fromisoformat(headers.pop("time")).timestamp() <= first.time_ms / 1000 + 1
+    assert headers == {"app": "shop", "logger": "audit", "level": "INFO"}
+    assert (handler.dropped, handler.errors) == (1, [(TooLarge, f"INFO {TOO_LARGE}"[:200])])
+    assert spool.stat().st_mode & 0o777 == 0o700
+
+    handler.close()  # as logging.config does with handlers that stay in use
+    handler.logger.info("again")
+    eventually_true(lambda: host.records()[-1].text == "INFO again", what="the record is posted")
+
+
+def test_a_full_spool_drops_and_reports_and_the_next_handler_sends_the_rest(
+    host: Host, new_handler: NewHandler, spool: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sender, "SEARCH_S", 0.05)
+    handler = new_handler(NOBODY, max_bytes=1000, timeout_s=0.1)
+    texts = [f"record {number}" for number in range(10)]
+    for text in texts:
+        handler.logger.info(text)
+    kept = spooled(spool).count(b"\n")
+    assert 0 < kept == 10 - handler.dropped < 10
+    assert handler.errors == [(SpoolError, text) for text in texts[kept:]]
+    new_handler()
+    handler.close()
+    wait_until_sent(spool)
+    assert [record.text for record in host.records()] == texts[:kept]
+
+
+def test_a_wrong_token_is_reported_and_loses_nothing(new_handler: NewHandler, spool: Path) -> None:
+    handler = new_handler(token="a-token-that-no-node-knows")
+    handler.logger.info("kept")
+    eventually_true(lambda: handler.errors, what="the error is reported")
+    handler.close()
+    assert ([kind for kind, _ in handler.errors], handler.dropped) == ([Unauthorized], 0)
+    assert b'"kept"' in spooled(spool)
+
+
+def test_a_strict_handler_waits_and_raises(host: Host, new_handler: NewHandler) -> None:
+    handler = new_handler(strict=True, spool=None)
+    handler.logger.info("strict")
+    assert [record.text for record in host.records()] == ["strict"]
+    with pytest.raises(TooLarge):
+        handler.logger.info(TOO_LARGE)
+
+    away = new_handler(NOBODY, strict=True, spool=None, timeout_s=0.1)
+    logging.root.addHandler(away)  # gets the client's warning, in the client's thread
+    try:
+        with pytest.raises(Unavailable) as caught:
+            away.logger.info("lost")
+    finally:
+        logging.root.removeHandler(away)
+    assert caught.value.applied is Applied.NO
+
+
+#: Logs to the root logger, which also gets the records of the library and of gRPC.
+CONFIGURED = """
+import logging.config, os, signal
+logging.config.dictConfig({
+    "version": 1,
+    "disable_existing_loggers": False,
+    "handlers": {"audit": {"class": "replicad.logging.AuditHandler", "spool": "spool", "timeout_s": %s}},
+    "root": {"handlers": ["audit"], "level": "DEBUG"},
+})
+"""
+
+
+def test_a_hanging_cluster_hangs_no_program_and_the_next_one_sends_what_is_left(
+    host: Host, cluster: DevCluster, new_handler: NewHandler, spool: Path
+) -> None:
+    for node in cluster.nodes:
+        cluster.send_signal(node.name, signal.SIGSTOP)
+    assert host.run("-c", CONFIGURED % "float('inf')" + "logging.info('exits')").stderr == ""
+    killed = (
+        "import threading\n"
+        "warned = threading.Event()\n"
+        "watcher = logging.Handler()\n"
+        "watcher.emit = lambda record: record.name == 'replicad.client' and warned.set()\n"
+        "logging.root.addHandler(watcher)\n"
+        "logging.info('parent')\n"
+        "warned.wait()\n"
+        "if os.fork() == 0:\n"
+        "    logging.info('child')\n"
+        "    os.kill(os.getpid(), signal.SIGKILL)\n"
+        "os.wait()\n"
+        "os._exit(0)\n"
+    )
+    host.run("-c", CONFIGURED % 0.1 + killed)
+    for node in cluster.nodes:
+        cluster.send_signal(node.name, signal.SIGCONT)
+
+    paths = sorted(spool.iterdir())
+    messages = [decode_entry(path.read_bytes()) for path in paths]
+    assert [message and message.payload for message in messages] == ["exits", "parent", "child"]
+    last = encode_entry(NewMessage("after the damage", f"{paths[0].stem}-last", {}))
+    # An entry that was sent before, a damaged one, a good one and a torn one.
+    paths[-1].write_bytes(spooled(spool) + b"x" + last + last + last[:-5])
+
+    handler = new_handler()
+    eventually_true(lambda: not any(spool.iterdir()), what="the files are deleted")
+    records = host.records()
+    assert [record.text for record in records] == ["exits", "parent", "child", "after the damage"]
+    assert [record.id for record in records[:3]] == [message and message.id for message in messages]
+    assert (handler.dropped, [kind for kind, _ in handler.errors]) == (1, [SpoolError])
+
+
+def test_a_handler_needs_a_spool_or_strict() -> None:
+    with pytest.raises(ValueError, match="give spool=DIRECTORY or strict=True"):
+        AuditHandler(NOBODY, token="")
