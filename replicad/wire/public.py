@@ -142,6 +142,7 @@ def fill_page(page: pb.ListResponse | pb.TailResponse, records: Iterable[Record]
                 headers=dict(record.headers),
                 payload=record.payload,
                 committed=record.committed,
+                epoch=record.epoch,
             )
             added.time.FromMilliseconds(record.time_ms)
             room_bytes -= field_bytes(added.ByteSize())
