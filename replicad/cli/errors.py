@@ -6,7 +6,6 @@ A message has up to three parts: what happened, whether the posted message was a
 from __future__ import annotations
 
 import errno
-import json
 import re
 import shlex
 from dataclasses import KW_ONLY, dataclass, field
@@ -35,6 +34,7 @@ from replicad.errors import (
 )
 from replicad.errors import ExitCode as Exit
 from replicad.net import tls_errors
+from replicad.wire.json_text import to_json
 
 if TYPE_CHECKING:  # the client brings gRPC along
     from replicad.client import Posted
@@ -86,9 +86,6 @@ _NOTHING_APPLIED = (Exit.USAGE, Exit.DENIED, Exit.TRY_AGAIN)
 
 #: Errors of the disk; all others are errors of the path.
 _DISK_ERRORS = (errno.EIO, errno.ENOSPC, errno.EDQUOT, errno.EROFS)
-
-#: Encodes results and errors. ASCII only, which every locale and terminal can show.
-to_json = json.JSONEncoder(separators=(",", ":")).encode
 
 
 class Interrupted(Exception):

@@ -6,8 +6,9 @@ import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
 from replicad.cli.options import Session, common_options, epilog, timeout_option
-from replicad.cli.output import Output, count_text, time_text
+from replicad.cli.output import Output, count_text
 from replicad.client import Outcome
+from replicad.wire.json_text import time_text
 
 
 @click.command(

@@ -10,17 +10,15 @@ import contextlib
 import errno
 import os
 import sys
-from binascii import b2a_base64
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import UTC, datetime, timedelta
-from functools import lru_cache
 from io import TextIOWrapper
 from typing import TYPE_CHECKING, TextIO
 
 import click
 
-from replicad.cli.errors import Failure, output_failure, to_json
+from replicad.cli.errors import Failure, output_failure
 from replicad.cli.options import Session
+from replicad.wire.json_text import record_json, time_text, to_json
 
 if TYPE_CHECKING:  # the client imports gRPC, which takes long; offline commands do not need it
     from replicad.client import Posted, Record
@@ -31,10 +29,8 @@ COMMA, EQUALS = r"\x2c", r"\x3d"  # `printf %b` decodes them
 
 ENCRYPTED = "(encrypted) "
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _JOINERS = "\u200c\u200d"  # invisible, but many scripts and emoji need them
 _SHORT_ESCAPES = {"\n": "\\n", "\r": "\\r", "\t": "\\t", "\\": "\\\\"}
-_FLAG = {True: "true", False: "false"}
 
 
 class OutputClosed(Exception):
@@ -161,21 +157,6 @@ def payload_text(record: Record) -> str:
     return f"{ENCRYPTED}{text}" if record.encrypted and not record.decrypted else text
 
 
-def record_json(record: Record) -> str:
-    """Return a record as a JSON object."""
-    # Formatted by hand: for a million records this takes half the time of encoding a dict each.
-    text = record.text
-    text_field = "" if text is None else f',"text":{to_json(text)}'
-    headers = to_json(dict(record.headers)) if record.headers else "{}"
-    return (
-        f'{{"offset":{record.offset},"epoch":{record.epoch},"time":"{time_text(record.time_ms)}",'
-        f'"id":{to_json(record.id)},"author":{to_json(record.author)},"headers":{headers},'
-        f'"committed":{_FLAG[record.committed]},'
-        f'"encrypted":{_FLAG[record.encrypted]},"decrypted":{_FLAG[record.decrypted]},'
-        f'"payload":"{b2a_base64(record.payload, newline=False).decode()}"{text_field}}}'
-    )
-
-
 def posted_fields(posted: Posted) -> dict[str, object]:
     """Return the JSON fields for a posted message."""
     return {
@@ -199,16 +180,6 @@ def posted_json(results: Iterable[Posted]) -> str:
 def count_text(count: int, what: str) -> str:
     """Return a count with its noun, which is given in the singular."""
     return f"1 {what}" if count == 1 else f"{count} {what}s"
-
-
-@lru_cache(maxsize=16)  # the records of a batch have one time
-def time_text(time_ms: int) -> str:
-    """Return ms since 1970 as ISO 8601 in UTC, with ms."""
-    try:
-        moment = _EPOCH + timedelta(milliseconds=time_ms)
-    except OverflowError:  # after the year 9999: the clock was wrong, but the record can still be shown
-        return f"{time_ms}ms"
-    return f"{moment:%Y-%m-%dT%H:%M:%S}.{time_ms % 1000:03}Z"
 
 
 def headers_text(headers: Mapping[str, str]) -> str:

@@ -25,10 +25,11 @@ from replicad.cli.options import (
     output_option,
     write_concern_option,
 )
-from replicad.cli.output import Output, count_text, record_json, time_text
+from replicad.cli.output import Output, count_text
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.errors import ExitCode
+from replicad.wire.json_text import record_json, time_text
 
 if TYPE_CHECKING:
     from replicad.storage.quarantine import QuarantineEntry

@@ -20,9 +20,9 @@ from replicad.cli.output import (
     count_text,
     escape_payload,
     headers_text,
-    time_text,
 )
 from replicad.client import Posted, Record
+from replicad.wire.json_text import time_text
 
 TIME_MS = 1_700_000_000_123
 

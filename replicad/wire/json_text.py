@@ -1,0 +1,43 @@
+"""Records as JSON, for ``replicad-cli`` and the gateway."""
+
+from __future__ import annotations
+
+import json
+from binascii import b2a_base64
+from datetime import UTC, datetime, timedelta
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:  # it imports protobuf, which takes long; offline commands do not need it
+    from replicad.wire.records import Record
+
+#: Encodes results and errors. ASCII only, which every locale and terminal can show.
+to_json = json.JSONEncoder(separators=(",", ":")).encode
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_FLAG = {True: "true", False: "false"}
+
+
+def record_json(record: Record) -> str:
+    """Return a record as a JSON object."""
+    # Formatted by hand: for a million records this takes half the time of encoding a dict each.
+    text = record.text
+    text_field = "" if text is None else f',"text":{to_json(text)}'
+    headers = to_json(dict(record.headers)) if record.headers else "{}"
+    return (
+        f'{{"offset":{record.offset},"epoch":{record.epoch},"time":"{time_text(record.time_ms)}",'
+        f'"id":{to_json(record.id)},"author":{to_json(record.author)},"headers":{headers},'
+        f'"committed":{_FLAG[record.committed]},'
+        f'"encrypted":{_FLAG[record.encrypted]},"decrypted":{_FLAG[record.decrypted]},'
+        f'"payload":"{b2a_base64(record.payload, newline=False).decode()}"{text_field}}}'
+    )
+
+
+@lru_cache(maxsize=16)  # the records of a batch have one time
+def time_text(time_ms: int) -> str:
+    """Return ms since 1970 as ISO 8601 in UTC, with ms."""
+    try:
+        moment = _EPOCH + timedelta(milliseconds=time_ms)
+    except OverflowError:  # after the year 9999: the clock was wrong, but the record can still be shown
+        return f"{time_ms}ms"
+    return f"{moment:%Y-%m-%dT%H:%M:%S}.{time_ms % 1000:03}Z"
