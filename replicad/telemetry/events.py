@@ -174,7 +174,8 @@ EVENTS: dict[str, Kind] = {
     ),
     "no_files": Kind(
         "cda3b37fb9ab42458c772ad21ee35b9c",
-        "The process has no free file descriptor, so the node accepts no new connections.",
+        "The process has no free file descriptor, so it accepts no new connections.",
+        repeats=True,
     ),
     "reload_refused": Kind(
         "cf629b2b7ced444fa19bced7b05fc8cd", "The new config has an error. The node keeps all of its old settings."
@@ -241,6 +242,19 @@ EVENTS: dict[str, Kind] = {
     ),
     "stopping": Kind("98635a641d4d4ba28b4d7553e51e8da1", "The node is stopping."),
     "stopped": Kind("aeb7613a70c74f5396598336a1812e02", "The node has stopped and closed its log."),
+    "gateway_connected": Kind(
+        "90ae6e5a7a6e4a348ab3c689a2929f26", "The gateway has connected to the node at PEER.", repeats=True
+    ),
+    "gateway_disconnected": Kind(
+        "a847a2a64dbb41d39fb351bfe6b1f981",
+        "The gateway has no connection to the node at PEER, and keeps trying. It uses the other nodes.",
+        repeats=True,
+    ),
+    "gateway_full": Kind(
+        "5f25f5034554497d8533848e90cd0d4a",
+        "The gateway closed a new connection from PEER: that address, or all together, have too many.",
+        repeats=True,
+    ),
     "library": Kind(
         "e63f6aa06a8c410695e25d01c962e8af", "A library has logged a warning or an error; LOGGER is its name."
     ),

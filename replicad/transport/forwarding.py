@@ -17,10 +17,10 @@ from replicad.errors import NotMaster, OutcomeUnknown, ServiceError, Unavailable
 from replicad.net.calls import is_cancelled, next_message
 from replicad.net.dial import plain
 from replicad.node.runtime import Runtime
-from replicad.transport.gate import STATUS_TRAILER, call_metadata
+from replicad.transport.gate import call_metadata
 from replicad.transport.peers import connected
 from replicad.transport.tls import NodeTls
-from replicad.wire.public_errors import error_from_public_trailer
+from replicad.wire.public_errors import error_of_call
 
 FORWARDED = "replicad-forwarded-by"  # metadata: the name of the worker
 ACCEPTED = ("replicad-accepted", "yes")  # initial metadata of a PostStream that the master reads
@@ -176,9 +176,8 @@ class _Connection:
             self._idle_s = 0.0
 
     def _error(self, exc: aio.AioRpcError) -> ServiceError:
-        for key, value in exc.trailing_metadata() or ():
-            if key == STATUS_TRAILER and (error := error_from_public_trailer(cast(bytes, value))):
-                return error
+        if error := error_of_call(exc):
+            return error
         if exc.code() is grpc.StatusCode.UNIMPLEMENTED:
             return Unavailable(f"the master {self._master.name} does not have this API; upgrade it to release 0.3")
         reason = plain(exc.details() or exc.code().name)

@@ -26,6 +26,8 @@ WAITING = 1024  # delayed answers at a time, of all addresses: about 30 KiB of m
 ADDRESSES = 4096  # remembered at a time
 TRUSTED = 4096  # connections that have shown a valid token and are not limited
 
+LOCKED_OUT = "too many failed authentications from this address; only connections with a valid token go on"
+
 
 @dataclass(slots=True)
 class _Failures:
@@ -56,8 +58,12 @@ class Guard:
         address = host_of(peer)
         full = self._waiting.total() >= WAITING and address in self._failures
         if full or self._waiting[address] >= self._waiting_max:
-            text = "too many failed authentications from this address; only connections with a valid token go on"
-            raise RateLimited(text, retry_after_s=1.0)
+            raise RateLimited(LOCKED_OUT, retry_after_s=1.0)
+
+    def has_failed(self, peer: str) -> bool:
+        """Return whether this peer's address has had a failure within FORGET_S."""
+        known = self._failures.get(host_of(peer))
+        return known is not None and self._clock() - known.last <= FORGET_S
 
     def succeeded(self, peer: str) -> None:
         """Record that this connection has shown a valid token."""

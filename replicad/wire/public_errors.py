@@ -6,7 +6,10 @@ gRPC libraries generate UNAVAILABLE and RESOURCE_EXHAUSTED themselves, also afte
 
 from __future__ import annotations
 
+from typing import cast
+
 from grpc import StatusCode
+from grpc.aio import AioRpcError
 
 from replicad.errors import Applied, OutcomeUnknown, ServiceError
 from replicad.v1 import log_pb2 as pb
@@ -57,6 +60,12 @@ def query_failure(error: ServiceError) -> Failure:
 
 def _failure(code: StatusCode, detail: pb.ErrorDetail) -> Failure:
     return Failure(code, detail.message, pack_trailer(code, detail.message, detail))
+
+
+def error_of_call(failed: AioRpcError) -> ServiceError | None:
+    """Return the error that a node has ended the call with, or None if the status is gRPC's own."""
+    trailers = [value for key, value in failed.trailing_metadata() or () if key == "grpc-status-details-bin"]
+    return error_from_public_trailer(cast(bytes, trailers[0])) if trailers else None
 
 
 def error_from_public_trailer(trailer: bytes) -> ServiceError | None:

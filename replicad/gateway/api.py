@@ -1,0 +1,251 @@
+"""The endpoints of the gateway; openapi.yaml describes them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import aclosing, asynccontextmanager, closing, contextmanager, suppress
+from importlib.resources import files
+
+import yaml
+from aiohttp import HttpVersion11, web
+from aiohttp.http import HttpProcessingError
+
+from replicad import __version__
+from replicad.core.settings import READ_BYTES
+from replicad.errors import BadRequest, InternalError, NotFound, RateLimited, ServiceError, TooLarge, Unavailable
+from replicad.gateway import requests
+from replicad.gateway.command import Settings
+from replicad.gateway.logins import Logins
+from replicad.gateway.nodes import TIMEOUT_S, Nodes
+from replicad.gateway.problems import HEADERS, MethodNotAllowed, RequestTimeout, json_response, problem, problem_json
+from replicad.log.record import ENCRYPTION_HEADER
+from replicad.security.roles import hash_of
+from replicad.telemetry.log import get_logger
+from replicad.transport.read_quota import Quota
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.json_text import record_json, to_json
+from replicad.wire.records import Record
+
+BODY_S = 20.0  # for a body to arrive: the largest payload of 64 MiB at 30 Mbit/s
+SEND_S = 60.0  # for the client to read a response, or a part of a stream
+BODIES_BYTES = 64 << 20  # of all posts and pages in flight; in memory they take about four times as much
+TOKEN_BODIES_BYTES = BODIES_BYTES // 4
+STREAMS = 256  # a stream with a slow client holds a few pages
+TOKEN_STREAMS = STREAMS // 4
+
+_RECORD = "/v1/records/"
+
+Endpoint = Callable[[web.BaseRequest, str], Awaitable[web.StreamResponse]]
+
+_log = get_logger("replicad.gateway")
+
+
+class Api:
+    """1. No body is read before a node has accepted the caller's token.
+    2. A body or page counts for the memory limits until its response is sent.
+    """
+
+    def __init__(self, nodes: Nodes, settings: Settings) -> None:
+        self.stopping = False  # streams end
+        self._nodes, self._logins, self._payload_bytes = nodes, Logins(nodes), settings.payload_bytes
+        self._memory, self._token_memory = Quota(BODIES_BYTES), Quota(TOKEN_BODIES_BYTES)
+        self._streams: Counter[str] = Counter()  # by the hash of the token
+        document = yaml.safe_load(files("replicad.gateway").joinpath("openapi.yaml").read_text())
+        document["info"]["version"] = __version__
+        self._document = to_json(document)
+        self._routes: dict[str, tuple[str, Endpoint]] = {
+            "/v1/messages": ("POST", self._post),
+            "/v1/records": ("GET", self._list),
+            _RECORD: ("GET", self._record),
+            "/v1/stream": ("GET", self._stream),
+            "/v1/status": ("GET", self._status),
+            "/livez": ("GET", self._live),
+            "/readyz": ("GET", self._ready),
+            "/openapi.json": ("GET", self._openapi),
+        }
+
+    async def handle(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        """Answer a request of this peer. The response is sent when this returns."""
+        path = request.rel_url.raw_path
+        try:
+            if (route := self._routes.get(_RECORD if path.startswith(_RECORD) else path)) is None:
+                raise NotFound("the gateway does not have this path; see /openapi.json")
+            method, endpoint = route
+            if request.method != method:
+                raise MethodNotAllowed(method)
+            return await endpoint(request, peer)
+        except Exception as exc:
+            return await _send(request, problem(_service_error(exc), is_post=path == "/v1/messages"))
+
+    async def _post(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        message_id = requests.message_id(request)
+        try:
+            token, post = requests.token_of(request), requests.post_request(request, message_id)
+            size_bytes = self._payload_bytes if request.content_length is None else request.content_length
+            self._check_size(size_bytes)
+            async with self._admitted(token, peer, size_bytes, timeout_s=post.timeout_ms / 1000 or TIMEOUT_S):
+                post.payload = await self._body(request)
+                posted = await self._nodes.post(token, post)
+        except Exception as exc:
+            error = _service_error(exc)
+            error.id = message_id
+            return await _send(request, problem(error, is_post=True))
+        fields = {"id": message_id, "offset": posted.offset, "duplicate": posted.duplicate, "nodes": posted.nodes}
+        return await _send(request, json_response(to_json(fields), status=200 if posted.duplicate else 201))
+
+    async def _body(self, request: web.BaseRequest) -> bytes:
+        if request.headers.get("Expect", "").lower() == "100-continue" and request.version == HttpVersion11:
+            with suppress(ConnectionError):
+                await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        body = bytearray()
+        try:
+            async with asyncio.timeout(BODY_S):
+                while part := await request.content.readany():
+                    self._check_size(len(body) + len(part))
+                    body += part
+        except TimeoutError as exc:
+            raise RequestTimeout(f"the body did not arrive within {BODY_S:g} s; post it again") from exc
+        except (OSError, HttpProcessingError, web.RequestPayloadError) as exc:
+            raise BadRequest("the body is incomplete or malformed; post it again") from exc
+        return bytes(body)
+
+    def _check_size(self, size_bytes: int) -> None:
+        if size_bytes > self._payload_bytes:
+            raise TooLarge(f"the body has more than {self._payload_bytes} bytes (--max-payload); post a smaller one")
+
+    async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        token, query = requests.token_of(request), requests.list_request(request)
+        async with self._admitted(token, peer, max(READ_BYTES, self._payload_bytes)):
+            page = await self._nodes.list_records(token, query)
+            records = ",".join(map(_record_json, page.records))
+            text = f'{{"records":[{records}],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)}}}'
+            return await _send(request, json_response(text))
+
+    async def _record(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        token = requests.token_of(request)
+        requests.no_query(request)
+        if not (wanted := requests.percent_decoded(request.rel_url.raw_path.removeprefix(_RECORD))):
+            raise BadRequest("the id is empty; use /v1/records/ID")
+        async with self._admitted(token, peer, max(READ_BYTES, self._payload_bytes)):
+            for level in (pb.LEVEL_COMMITTED, pb.LEVEL_LINEARIZABLE):  # the node may be behind the master
+                query = pb.ListRequest(level=level, filter=pb.Filter(id=wanted, include_system=True))
+                for record in (await self._nodes.list_records(token, query)).records:
+                    return await _send(request, json_response(_record_json(record)))
+        raise NotFound("the log has no committed record with this id; a post that is on its way may still add it")
+
+    async def _stream(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        token, query = requests.token_of(request), requests.tail_request(request)
+        # X-Accel-Buffering: nginx would hold the events back.
+        response = web.StreamResponse(
+            headers={**HEADERS, "Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
+        )
+        try:
+            async with self._admitted(token, peer), aclosing(self._nodes.tail(token, query)) as pages:
+                with self._counted_stream(token):
+                    async for records in pages:
+                        events = "".join([f"id: {each.offset}\ndata: {_record_json(each)}\n\n" for each in records])
+                        if not await _write(request, response, events or ":\n\n") or self.stopping:
+                            break
+        except Exception as exc:
+            if not response.prepared:
+                raise
+            await _write(request, response, f"event: problem\ndata: {problem_json(_service_error(exc))}\n\n")
+        return await _send(request, response)
+
+    @contextmanager
+    def _counted_stream(self, token: str) -> Iterator[None]:
+        own = Counter([hash_of(token)])
+        if self._streams.total() >= STREAMS or self._streams[hash_of(token)] >= TOKEN_STREAMS:
+            text = f"too many streams: the limits are {TOKEN_STREAMS} for a token and {STREAMS} in all; close one"
+            raise RateLimited(text, retry_after_s=1)
+        self._streams += own
+        try:
+            yield
+        finally:
+            self._streams -= own
+
+    async def _status(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        token = requests.token_of(request)
+        requests.no_query(request)
+        async with self._admitted(token, peer):
+            status = await self._nodes.status(token)
+        names = ("cluster", "node", "version", "detail", "size", "commit_size", "master")
+        fields = {name: getattr(status, name) for name in names}
+        nodes = [
+            {"name": node.name, "address": node.address, "role": _role(node.role), "voter": node.voter}
+            for node in status.nodes
+        ]
+        return await _send(request, json_response(to_json({**fields, "role": _role(status.role), "nodes": nodes})))
+
+    async def _live(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
+        return await _send(request, json_response('{"status":"ok"}'))
+
+    async def _ready(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        if not self._nodes.any_answers:
+            raise Unavailable("no node answers; see the gateway's log", retry_after_s=1)
+        return await self._live(request, peer)
+
+    async def _openapi(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
+        return await _send(request, json_response(self._document))
+
+    @asynccontextmanager
+    async def _admitted(
+        self, token: str, peer: str, size_bytes: int = 0, *, timeout_s: float = TIMEOUT_S
+    ) -> AsyncIterator[None]:
+        """Enter when the token is proven, and ``size_bytes`` of memory are reserved. Raises ServiceError."""
+        async with self._logins.proven(token, peer, timeout_s=timeout_s):
+            with closing(self._token_memory.share(hash_of(token))) as own, closing(self._memory.share("")) as common:
+                try:
+                    async with asyncio.timeout(timeout_s):
+                        for share in (own, common) if size_bytes else ():
+                            await share.take(size_bytes)
+                except TimeoutError as exc:
+                    raise RateLimited("too many large requests are in flight; try again", retry_after_s=1) from exc
+                yield
+
+
+async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
+    """Send a response, or the end of a stream."""
+    if not request.content.is_eof():
+        response.force_close()  # the client may or may not send the rest of its body
+    await _write(request, response, None)
+    return response
+
+
+async def _write(request: web.BaseRequest, response: web.StreamResponse, text: str | None) -> bool:
+    """Send a part of a response; None ends it. Return False, and drop the client, if it has left or does not read."""
+    transport = request.transport
+    if transport is None or transport.is_closing():
+        return False
+    try:
+        async with asyncio.timeout(SEND_S):
+            await response.prepare(request)
+            await (response.write_eof() if text is None else response.write(text.encode()))
+    except OSError:  # also TimeoutError
+        transport.abort()
+        return False
+    return True
+
+
+def _service_error(exc: Exception) -> ServiceError:
+    if isinstance(exc, ServiceError):
+        return exc
+    _log.error("call_failed", f"{type(exc).__name__} while handling a request", exc=exc)
+    return InternalError("internal error of the gateway; see its log")
+
+
+def _record_json(record: pb.Record) -> str:
+    headers, time_ms = dict(sorted(record.headers.items())), record.time.ToMilliseconds()
+    return record_json(
+        Record(
+            *(record.offset, record.epoch, time_ms, record.id, record.author, headers, record.payload),
+            committed=record.committed,
+            encrypted=ENCRYPTION_HEADER in headers,
+        )
+    )
+
+
+def _role(role: int) -> str:
+    return "master" if role == pb.ROLE_MASTER else "worker"

@@ -1,0 +1,222 @@
+"""Accept HTTP connections, and limit their number, their memory and their time.
+
+The gateway accepts sockets itself, so that a connection counts before its TLS handshake, and gets the current
+certificate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import logging
+import socket
+import ssl
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import cast
+
+from aiohttp import StreamReader, web
+
+from replicad.config.values import join_address
+from replicad.errors import BadRequest, BusyError, InternalError
+from replicad.gateway.command import Network
+from replicad.gateway.problems import problem
+from replicad.telemetry.log import get_logger
+from replicad.transport.guard import host_of
+
+CONNECTIONS = 1000  # each has at most one call to a node, which allows 1024 calls on a connection
+ADDRESS_CONNECTIONS = 250  # of one address that is not a trusted proxy
+HEAD_S = 10.0  # for the TLS handshake, and for the head of a request
+IDLE_S = 75.0  # between two requests: longer than the 60 s after which most proxies close their side
+HEAD_BYTES = 32 << 10  # of an incomplete head; aiohttp alone would keep 1 MiB
+PIPELINED = 16  # requests that wait for their turn; aiohttp 3.8 has no limit
+BUFFER_BYTES = 16 << 10  # aiohttp stops reading a body that has twice as many unread bytes
+ACCEPT_AGAIN_S = 0.1
+
+Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+#: Gets a request and its client, named as gRPC names a peer.
+Handler = Callable[[web.BaseRequest, str], Awaitable[web.StreamResponse]]
+
+_log = get_logger("replicad.gateway")
+_NO_LOG = logging.Logger("aiohttp", logging.CRITICAL)  # aiohttp would log malformed headers, with their tokens
+
+
+def listening_socket(host: str, port: int) -> socket.socket:
+    """Return a socket that listens at the host's first address. Raises BusyError."""
+    try:
+        family, _, _, _, address = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)[0]
+        server = socket.create_server(address, family=family, backlog=CONNECTIONS, dualstack_ipv6=host == "::")
+    except OSError as exc:
+        raise BusyError(f"cannot listen on {join_address(host, port)}: {exc.strerror}; change --listen") from exc
+    server.setblocking(False)
+    return server
+
+
+def client_of(peer: Address, forwarded_for: Sequence[str], proxies: Sequence[Network]) -> Address:
+    """Return the last address in X-Forwarded-For that a trusted proxy has added; ``peer`` if it is not one."""
+    hops = ",".join(forwarded_for).split(",")
+    with suppress(ValueError):
+        while hops and any(peer in network for network in proxies):
+            peer = _address(hops.pop().strip())
+    return peer
+
+
+def _address(text: str) -> Address:
+    address = ipaddress.ip_address(text)
+    return getattr(address, "ipv4_mapped", None) or address
+
+
+def _peer_name(address: Address) -> str:
+    return f"ipv{address.version}:{join_address(str(address), 0)}"
+
+
+class Listener:
+    """1. A connection counts until it is closed and its request has ended. One beyond the limits is closed at once."""
+
+    def __init__(self, handler: Handler, *, tls: ssl.SSLContext | None, proxies: Sequence[Network]) -> None:
+        self.tls = tls  # for new connections
+        self._handler, self._proxies = handler, proxies
+        self._server = web.Server(self._handle)
+        self._open: dict[asyncio.Task[None], _Connection] = {}
+        self._of_address: Counter[str] = Counter()
+
+    async def run(self, server: socket.socket) -> None:
+        """Accept connections until cancelled; then close ``server``."""
+        with server:
+            while True:
+                try:
+                    accepted, (host, *_) = await asyncio.get_running_loop().sock_accept(server)
+                except OSError as exc:
+                    _log.warning("no_files", f"the gateway cannot accept a connection: {exc.strerror}")
+                    await asyncio.sleep(ACCEPT_AGAIN_S)
+                else:
+                    self._admit(accepted, _address(host))
+                    await asyncio.sleep(0)  # a flood of connections must not starve the requests
+
+    async def close(self, grace_s: float) -> None:
+        """Close each connection when its request is answered. Waits at most ``grace_s``."""
+        for connection in self._open.values():
+            connection.finish()
+        if self._open:
+            await asyncio.wait(self._open, timeout=grace_s)
+
+    def _admit(self, accepted: socket.socket, peer: Address) -> None:
+        address, is_proxy = host_of(_peer_name(peer)), any(peer in network for network in self._proxies)
+        if len(self._open) >= CONNECTIONS or (self._of_address[address] >= ADDRESS_CONNECTIONS and not is_proxy):
+            accepted.close()
+            _log.warning("gateway_full", f"a connection from {address} was closed: too many are open", peer=address)
+            return
+
+        def forget(task: asyncio.Task[None]) -> None:
+            del self._open[task]
+            self._of_address[address] -= 1
+            if not self._of_address[address]:
+                del self._of_address[address]
+
+        connection = _Connection(self._server, peer)
+        task = asyncio.create_task(connection.serve(accepted, self.tls))
+        self._open[task] = connection
+        self._of_address[address] += 1
+        task.add_done_callback(forget)
+
+    async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        connection = cast(_Connection, request.protocol)
+        client = client_of(connection.peer, request.headers.getall("X-Forwarded-For", []), self._proxies)
+        connection.begin_request()
+        try:
+            return await self._handler(request, _peer_name(client))
+        finally:
+            connection.end_request()
+
+
+class _Connection(web.RequestHandler):
+    """1. While no request is handled, a timer runs that drops the connection."""
+
+    def __init__(self, server: web.Server, peer: Address) -> None:
+        loop = asyncio.get_running_loop()
+        super().__init__(
+            server, loop=loop, logger=_NO_LOG, access_log=None, read_bufsize=BUFFER_BYTES, auto_decompress=False
+        )
+        self.peer = peer
+        self._link: asyncio.Transport | None = None  # aiohttp forgets its transport before the last bytes are sent
+        self._timer: asyncio.TimerHandle | None = None
+        self._gone, self._handling = asyncio.Event(), False
+        self._handled = asyncio.Event()
+        self._finishing = False
+        self._body: StreamReader | None = None  # of the newest request
+        self._head_bytes = 0
+
+    async def serve(self, accepted: socket.socket, tls: ssl.SSLContext | None) -> None:
+        """Return when the connection is closed, and its request has ended."""
+        with suppress(OSError):  # the handshake has failed
+            await asyncio.get_running_loop().connect_accepted_socket(
+                lambda: self, accepted, ssl=tls, ssl_handshake_timeout=HEAD_S if tls else None
+            )
+            await self._gone.wait()
+            if self._handling:
+                await self._handled.wait()
+
+    def begin_request(self) -> None:
+        self._handling = True
+        self._handled.clear()
+        self._drop_in(None)
+
+    def end_request(self) -> None:
+        self._handling = False
+        self._handled.set()
+        self._drop_in(IDLE_S)
+        if self._finishing:
+            self.finish()
+
+    def finish(self) -> None:
+        """Close the connection, after its current request."""
+        self._finishing = True
+        if self._link is not None and not self._handling:
+            self._link.close()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._link = cast(asyncio.Transport, transport)
+        self._drop_in(HEAD_S)
+        super().connection_made(transport)
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        self._link = None
+        self._drop_in(None)
+        self._gone.set()
+        super().connection_lost(exc)
+
+    def data_received(self, data: bytes) -> None:
+        if data and (self._body is None or self._body.is_eof()):
+            if not self._head_bytes and not self._handling:
+                self._drop_in(HEAD_S)
+            self._head_bytes += len(data)
+        waiting = self._messages  # aiohttp has no public name for the requests that it has parsed
+        before = len(waiting)
+        super().data_received(data)
+        if len(waiting) > before:
+            self._body, self._head_bytes = waiting[-1][1], 0
+        if self._head_bytes > HEAD_BYTES or len(waiting) > PIPELINED:
+            self._drop()
+
+    def handle_error(
+        self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
+    ) -> web.StreamResponse:
+        """Answer a request that aiohttp cannot parse. Its ``message`` may quote a token."""
+        if status == BadRequest.code:
+            response = problem(BadRequest("the request is not valid HTTP/1.1, or a line of its head is too long"))
+        else:
+            _log.error("call_failed", "the gateway could not answer a request", exc=exc)
+            response = problem(InternalError("internal error of the gateway; see its log"))
+        response.force_close()
+        return response
+
+    def _drop_in(self, delay_s: float | None) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        is_due = delay_s is not None and self._link is not None
+        self._timer = asyncio.get_running_loop().call_later(delay_s or 0, self._drop) if is_due else None
+
+    def _drop(self) -> None:
+        if self._link is not None:
+            self._link.abort()

@@ -1,0 +1,286 @@
+# The gateway serves this as /openapi.json. tests/integration/test_gateway_openapi.py compares it with the server.
+openapi: 3.0.3
+info:
+  title: replicad gateway
+  version: set by the gateway
+  description: >-
+    replicad is a replicated, append-only log. You post messages. Each becomes a record with an offset: 0, 1, 2, and so
+    on. Unknown query parameters and unknown Replicad-* headers are errors.
+  license: {name: Apache-2.0}
+security: [{bearer: []}, {basic: []}]
+
+paths:
+  /v1/messages:
+    post:
+      operationId: post
+      summary: Append a message
+      description: >-
+        Needs the role writer. If a node fails, the gateway posts the same id to another one. An error says in `applied`
+        whether the message is in the log. An error without `applied`, or no response, means unknown: post the same id
+        again.
+      parameters:
+        - name: Idempotency-Key
+          in: header
+          description: >-
+            The id of the message, unique in the log. The prefix "replicad:" is reserved. Without it, the gateway creates
+            an id, and you cannot safely repeat a post whose response is lost.
+          schema: {type: string, minLength: 1, maxLength: 128, pattern: "^[ -~]+$"}
+          example: order-17
+        - name: Replicad-Headers
+          in: header
+          description: Labels of the record, as KEY=VALUE separated by commas. Keys and values are percent-encoded.
+          schema: {type: string}
+          example: kind=order,shop=north
+        - name: Replicad-Write-Concern
+          in: header
+          description: How many nodes must have the record on disk. The default is the master's, usually majority.
+          schema: {type: string, pattern: "^(majority|all|0*[1-9][0-9]*)?$", maxLength: 9}
+        - name: Replicad-Timeout-Ms
+          in: header
+          description: How long the gateway tries, and the master waits for the write concern.
+          schema: {type: integer, minimum: 1, maximum: 60000, default: 20000}
+        - name: Replicad-Expected-Size
+          in: header
+          description: Append only if the log has exactly this many records; otherwise answer 412.
+          schema: {$ref: "#/components/schemas/Offset"}
+      requestBody:
+        description: The payload, stored byte for byte whatever its Content-Type. At most 1 MiB by default.
+        content:
+          application/octet-stream:
+            schema: {type: string, format: binary}
+      responses:
+        "201":
+          description: The message was appended.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Posted"}}}
+        "200":
+          description: The same message was in the log already, from an earlier request or an earlier attempt.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Posted"}}}
+        4XX:
+          description: >-
+            This request appended nothing. 409: the log has this id with other content. 412: the log does not have the
+            expected size. 413: too large. 408, 429: try again.
+          content: {application/problem+json: {schema: {$ref: "#/components/schemas/PostProblem"}}}
+        5XX:
+          description: Read `applied`, and post the same id again.
+          content: {application/problem+json: {schema: {$ref: "#/components/schemas/PostProblem"}}}
+
+  /v1/records:
+    get:
+      operationId: list
+      summary: Read one page of records
+      description: Needs the role reader. A page may have fewer records than `limit`, or none, even if more follow.
+      parameters:
+        - $ref: "#/components/parameters/from"
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
+        - name: level
+          in: query
+          description: >-
+            committed: what one node knows to be committed; it may be behind the master. linearizable: includes all posts
+            that succeeded before. local: also records that may still be lost.
+          schema: {type: string, enum: [committed, linearizable, local], default: committed}
+        - name: min_offset
+          in: query
+          description: First wait until the node has this offset; answer 503 after 20 s.
+          schema: {$ref: "#/components/schemas/Offset"}
+        - $ref: "#/components/parameters/id"
+        - $ref: "#/components/parameters/author"
+        - $ref: "#/components/parameters/header"
+        - $ref: "#/components/parameters/since"
+        - $ref: "#/components/parameters/until"
+        - $ref: "#/components/parameters/include_system"
+      responses:
+        "200":
+          description: The records that match all filters, in the order of their offsets.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/records/{id}:
+    get:
+      operationId: get
+      summary: Read the committed record with this id
+      description: Needs the role reader. Finds every message that a majority has acknowledged; otherwise answers 404.
+      parameters:
+        - {name: id, in: path, required: true, schema: {type: string, minLength: 1}, example: order-17}
+      responses:
+        "200":
+          description: The record.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Record"}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/stream:
+    get:
+      operationId: stream
+      summary: Read committed records, and wait for new ones
+      description: Needs the role reader. The stream continues if a node fails.
+      parameters:
+        - $ref: "#/components/parameters/from"
+        - name: Last-Event-ID
+          in: header
+          description: Continue after this offset. Takes precedence over `from`.
+          schema: {$ref: "#/components/schemas/Offset"}
+        - $ref: "#/components/parameters/id"
+        - $ref: "#/components/parameters/author"
+        - $ref: "#/components/parameters/header"
+        - $ref: "#/components/parameters/since"
+        - $ref: "#/components/parameters/until"
+        - $ref: "#/components/parameters/include_system"
+      responses:
+        "200":
+          description: >-
+            Server-sent events: `id` is the offset, and `data` is a Record. Without records, there is a comment about once
+            a second. An error ends the stream with an event named `problem`, whose `data` is a Problem.
+          content: {text/event-stream: {schema: {type: string}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/status:
+    get:
+      operationId: status
+      summary: Read the state of the node that the gateway uses
+      description: Needs the role reader or admin.
+      responses:
+        "200":
+          description: The state.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /livez:
+    get:
+      operationId: live
+      summary: Check that the gateway runs
+      security: []
+      responses:
+        "200": {$ref: "#/components/responses/Healthy"}
+
+  /readyz:
+    get:
+      operationId: ready
+      summary: Check that at least one node answers the gateway
+      security: []
+      responses:
+        "200": {$ref: "#/components/responses/Healthy"}
+        "503": {$ref: "#/components/responses/Problem"}
+
+components:
+  securitySchemes:
+    bearer: {type: http, scheme: bearer}
+    basic:
+      type: http
+      scheme: basic
+      description: The password is the token, and the user name is ignored. A post with an Origin header gets 403.
+
+  parameters:
+    from: {name: from, in: query, description: The first offset., schema: {$ref: "#/components/schemas/Offset"}}
+    id: {name: id, in: query, description: Only the record with this id., schema: {type: string, minLength: 1}}
+    author: {name: author, in: query, description: Only records of this author., schema: {type: string, minLength: 1}}
+    header:
+      name: header
+      in: query
+      description: Only records with all these headers, each as KEY=VALUE.
+      schema: {type: array, maxItems: 64, items: {type: string, pattern: "^[^=]+="}}
+    since:
+      name: since
+      in: query
+      description: Only records with this time or a later one, in ISO 8601; UTC unless it has an offset.
+      schema: {type: string}
+      example: "2026-01-31T12:00:00Z"
+    until:
+      name: until
+      in: query
+      description: Only records with an earlier time.
+      schema: {type: string}
+      example: "2126-01-31"
+    include_system:
+      name: include_system
+      in: query
+      description: Also return the record that each new master appends. Without these, the offsets have gaps.
+      schema: {type: boolean, default: false}
+
+  responses:
+    Problem:
+      description: An error. Try again if its status is 429, or 500 or higher.
+      content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+    Healthy:
+      description: The check has passed.
+      content:
+        application/json:
+          schema: {type: object, required: [status], properties: {status: {type: string, enum: [ok]}}}
+
+  schemas:
+    Offset: {type: integer, format: int64, minimum: 0, maximum: 9223372036854775807}
+    Role: {type: string, enum: [master, worker]}
+    Posted:
+      type: object
+      required: [id, offset, duplicate, nodes]
+      properties:
+        id: {type: string}
+        offset: {$ref: "#/components/schemas/Offset"}
+        duplicate: {type: boolean}
+        nodes: {type: integer, description: The number of voting nodes that had the record on disk.}
+    Record:
+      type: object
+      required: [offset, epoch, time, id, author, headers, committed, encrypted, decrypted, payload]
+      properties:
+        offset: {$ref: "#/components/schemas/Offset"}
+        epoch: {type: integer, format: int64, description: Each new master has a higher epoch.}
+        time: {type: string, format: date-time, description: When the master appended it.}
+        id: {type: string}
+        author: {type: string, description: The name of the token or certificate that posted it.}
+        headers: {type: object, additionalProperties: {type: string}}
+        committed: {type: boolean, description: False only at level local.}
+        encrypted: {type: boolean, description: The writer has encrypted the payload.}
+        decrypted: {type: boolean, description: Always false; the gateway has no keys.}
+        payload: {type: string, format: byte}
+        text: {type: string, description: The payload as text. Missing if it is not UTF-8 or is encrypted.}
+    Page:
+      type: object
+      required: [records, next_offset, has_more]
+      properties:
+        records: {type: array, items: {$ref: "#/components/schemas/Record"}}
+        next_offset: {type: integer, format: int64, description: The `from` of the next page.}
+        has_more: {type: boolean, description: False if this page reaches the end of the log.}
+    Status:
+      type: object
+      required: [cluster, node, version, role, detail, size, commit_size, master, nodes]
+      properties:
+        cluster: {type: string}
+        node: {type: string}
+        version: {type: string}
+        role: {$ref: "#/components/schemas/Role"}
+        detail: {type: string, description: What the node is doing.}
+        size: {type: integer, format: int64, description: The number of records on its disk.}
+        commit_size: {type: integer, format: int64, description: The number of records that it knows to be committed.}
+        master: {type: string, description: Empty if the node has no contact with a master.}
+        nodes:
+          type: array
+          items:
+            type: object
+            required: [name, address, role, voter]
+            properties:
+              name: {type: string}
+              address: {type: string}
+              role: {$ref: "#/components/schemas/Role"}
+              voter: {type: boolean}
+    Problem:
+      type: object
+      description: Problem details (RFC 9457).
+      required: [type, title, status, name, detail]
+      properties:
+        type: {type: string}
+        title: {type: string}
+        status: {type: integer}
+        name: {type: string, description: replicad's name of the error., example: ID_CONFLICT}
+        detail: {type: string}
+        offset: {type: integer, format: int64, description: For a post; the offset of the record with this id.}
+    PostProblem:
+      allOf:
+        - $ref: "#/components/schemas/Problem"
+        - type: object
+          required: [applied]
+          properties:
+            id: {type: string, description: The id of the message. Missing only if the Idempotency-Key is invalid.}
+            applied:
+              type: string
+              enum: ["no", "yes", unknown]
+              description: >-
+                no: this request did not append the message. yes: the master has it, but fewer nodes than requested, so it
+                may still be lost. unknown: it may be in the log.

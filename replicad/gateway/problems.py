@@ -1,0 +1,63 @@
+"""JSON responses, and errors as problem details (RFC 9457)."""
+
+from __future__ import annotations
+
+import math
+from http import HTTPStatus
+
+from aiohttp import web
+
+from replicad.errors import BadRequest, ServiceError, Unauthorized
+from replicad.wire.json_text import to_json
+
+#: Of every response: records are private, and a browser must not take them for a page or a script.
+HEADERS = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff", "Server": "replicad-gateway"}
+
+
+class MethodNotAllowed(BadRequest):
+    code, name = 405, "METHOD_NOT_ALLOWED"
+
+    def __init__(self, allowed: str) -> None:
+        super().__init__(f"this path does not have that method; use {allowed}")
+        self.allowed = allowed
+
+
+class RequestTimeout(BadRequest):
+    code, name = 408, "REQUEST_TIMEOUT"
+
+
+def json_response(text: str, *, status: int = 200, content_type: str = "application/json") -> web.Response:
+    """Return a response with this JSON text."""
+    return web.Response(body=f"{text}\n".encode(), status=status, content_type=content_type, headers=HEADERS)
+
+
+def problem_json(error: ServiceError, *, is_post: bool = False) -> str:
+    """Return the problem details of an error; for a post, with ``applied`` and the id."""
+    fields: dict[str, object] = {
+        "type": "about:blank",
+        "title": HTTPStatus(error.code).phrase,
+        "status": error.code,
+        "name": error.name,
+        "detail": error.message,
+    }
+    if is_post:
+        fields["applied"] = error.applied
+    if error.id:
+        fields["id"] = error.id
+    if error.offset is not None:
+        fields["offset"] = error.offset
+    return to_json(fields)
+
+
+def problem(error: ServiceError, *, is_post: bool = False) -> web.Response:
+    """Return the response for an error."""
+    text = problem_json(error, is_post=is_post)
+    response = json_response(text, status=error.code, content_type="application/problem+json")
+    if error.retry_after_s is not None:
+        response.headers["Retry-After"] = str(math.ceil(error.retry_after_s))
+    if isinstance(error, MethodNotAllowed):
+        response.headers["Allow"] = error.allowed
+    if isinstance(error, Unauthorized):
+        for scheme in ("Bearer", "Basic"):
+            response.headers.add("WWW-Authenticate", f'{scheme} realm="replicad"')
+    return response

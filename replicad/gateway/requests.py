@@ -1,0 +1,158 @@
+"""Turn the headers and the query of an HTTP request into a request of replicad.v1.Log. Raises BadRequest.
+
+An unknown or repeated option is an error: a misspelt filter or condition must not be ignored.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Iterable, Mapping
+from urllib.parse import unquote
+
+from aiohttp import web
+
+from replicad.client.ids import PROCESS_IDS
+from replicad.client.settings import checked_concern
+from replicad.config.units import parse_time
+from replicad.config.values import MAX_OFFSET
+from replicad.errors import BadRequest, Forbidden, Unauthorized
+from replicad.gateway.logins import REFUSAL
+from replicad.log.record import id_fault
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.public import PAGE_RECORDS
+
+MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
+
+_TOKEN = re.compile("[!-~]{1,4096}")
+_FILTERS = ("id", "author", "since", "until", "include_system")
+_POST_HEADERS = ("replicad-write-concern", "replicad-timeout-ms", "replicad-expected-size")
+_LEVELS = {"committed": pb.LEVEL_COMMITTED, "linearizable": pb.LEVEL_LINEARIZABLE, "local": pb.LEVEL_LOCAL}
+
+
+def token_of(request: web.BaseRequest) -> str:
+    """Return the bearer token, or the password of basic authentication. Raises Unauthorized or Forbidden."""
+    scheme, _, token = request.headers.get("Authorization", "").partition(" ")
+    scheme, token = scheme.lower(), token.strip(" ")
+    if scheme == "basic":
+        # A browser adds a cached password to the posts of any page (CSRF). It also adds Origin, unlike other programs.
+        if request.method == "POST" and "Origin" in request.headers:
+            raise Forbidden("a browser must not post with basic authentication; send `Authorization: Bearer TOKEN`")
+        try:
+            token = base64.b64decode(token, validate=True).decode("latin-1").partition(":")[2]
+        except ValueError:
+            token = ""
+    if scheme not in ("basic", "bearer") or not _TOKEN.fullmatch(token):
+        raise Unauthorized(REFUSAL)
+    return token
+
+
+def message_id(request: web.BaseRequest) -> str:
+    """Return the Idempotency-Key, or a new id."""
+    key, *more = request.headers.getall("Idempotency-Key", None) or [PROCESS_IDS.one()]
+    if fault := ("it is repeated; send one" if more else id_fault(key := key.strip(" \t"))):
+        raise BadRequest(f"Idempotency-Key: {fault}")
+    return key
+
+
+def post_request(request: web.BaseRequest, message_id: str) -> pb.PostRequest:
+    """Return the post, without its payload."""
+    no_query(request)
+    ours = ((name.lower(), value.strip(" \t")) for name, value in request.headers.items())
+    options, lists = _options(
+        (each for each in ours if each[0].startswith("replicad-")), _POST_HEADERS, repeatable="replicad-headers"
+    )
+    pairs = (pair.strip(" \t") for each in lists for pair in each.split(","))
+    return pb.PostRequest(
+        id=message_id,
+        headers={percent_decoded(key): percent_decoded(value) for key, value in _pairs(filter(None, pairs)).items()},
+        write_concern=checked_concern(options.get("replicad-write-concern")),
+        timeout_ms=_number(options, "replicad-timeout-ms", least=1, most=MAX_TIMEOUT_MS),
+        expected_size=_number(options, "replicad-expected-size"),
+    )
+
+
+def list_request(request: web.BaseRequest) -> pb.ListRequest:
+    """Return the request for a page of records."""
+    options, headers = _options(request.query.items(), ("from", "limit", "level", "min_offset", *_FILTERS), "header")
+    if (level := _LEVELS.get(options.get("level", "committed"))) is None:
+        raise BadRequest(f"level {options['level'][:32]!r} is unknown; use {', '.join(_LEVELS)}")
+    return pb.ListRequest(
+        from_offset=_number(options, "from"),
+        limit=_number(options, "limit", least=1, most=PAGE_RECORDS),
+        level=level,
+        min_offset=_number(options, "min_offset"),
+        filter=_filter(options, headers),
+    )
+
+
+def tail_request(request: web.BaseRequest) -> pb.TailRequest:
+    """Return the request for a stream. Last-Event-ID takes precedence over ``from``."""
+    options, headers = _options(request.query.items(), ("from", *_FILTERS), "header")
+    start, last = _number(options, "from"), _number(request.headers, "Last-Event-ID")
+    return pb.TailRequest(from_offset=start if last is None else last + 1, filter=_filter(options, headers))
+
+
+def no_query(request: web.BaseRequest) -> None:
+    """Check that the request has no query."""
+    if request.query:
+        raise BadRequest("this path has no query parameters; see /openapi.json")
+
+
+def percent_decoded(text: str) -> str:
+    """Return the text without percent-encoding."""
+    try:
+        return unquote(text.encode(errors="surrogateescape").decode(), errors="strict")
+    except UnicodeError as exc:
+        raise BadRequest(f"{text[:32]!r} is not UTF-8; percent-encode its UTF-8 bytes") from exc
+
+
+def _options(
+    given: Iterable[tuple[str, str]], known: tuple[str, ...], repeatable: str
+) -> tuple[dict[str, str], list[str]]:
+    """Return the ``known`` options by name, and all values of the option ``repeatable``."""
+    options, values = {}, []
+    for name, value in given:
+        if re.search("[\ud800-\udfff]", value):
+            raise BadRequest(f"{name[:32]!r} is not UTF-8; percent-encode its UTF-8 bytes")
+        if name == repeatable:
+            values.append(value)
+        elif name in known and name not in options:
+            options[name] = value
+        else:
+            raise BadRequest(f"{name[:32]!r} is unknown or repeated; the options are {', '.join(known)}, {repeatable}")
+    return options, values
+
+
+def _pairs(texts: Iterable[str]) -> dict[str, str]:
+    pairs = {}
+    for text in texts:
+        key, equals, value = text.partition("=")
+        if not key or not equals or key in pairs:
+            raise BadRequest(f"header {text[:32]!r} is invalid; write KEY=VALUE, with each key once")
+        pairs[key] = value
+    return pairs
+
+
+def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int = MAX_OFFSET) -> int | None:
+    if (text := options.get(name)) is None:
+        return None
+    if not re.fullmatch("[0-9]{1,19}", text) or not least <= int(text) <= most:
+        raise BadRequest(f"{name} is {text[:32]!r}; give a number from {least} to {most}")
+    return int(text)
+
+
+def _filter(options: Mapping[str, str], headers: Iterable[str]) -> pb.Filter:
+    if (system := options.get("include_system", "false")) not in ("true", "false"):
+        raise BadRequest(f"include_system is {system[:32]!r}; give true or false")
+    if "" in (options.get("id"), options.get("author")):  # probably an unset variable; it would match all records
+        raise BadRequest("the filter id or author is empty; give a value, or omit it")
+    wanted = pb.Filter(
+        id=options.get("id"), author=options.get("author"), headers=_pairs(headers), include_system=system == "true"
+    )
+    for name in options.keys() & {"since", "until"}:
+        try:
+            getattr(wanted, name).FromDatetime(parse_time(options[name]))
+        except (ValueError, OverflowError) as exc:
+            raise BadRequest(f"{name} {options[name][:32]!r} is not a time; {exc}") from exc
+    return wanted

@@ -1,0 +1,84 @@
+"""Start, reload and stop the gateway."""
+
+from __future__ import annotations
+
+import asyncio
+import resource
+import signal
+import ssl
+import time
+
+from replicad.config.values import join_address
+from replicad.daemon.hangup import Hangup
+from replicad.daemon.systemd import Notifier
+from replicad.errors import OperatorError
+from replicad.gateway.api import Api
+from replicad.gateway.command import Settings
+from replicad.gateway.connections import Listener, listening_socket
+from replicad.gateway.nodes import Nodes
+from replicad.security import certificates
+from replicad.telemetry.log import get_logger
+
+STOP_S = 8.0  # for open requests to end: long enough for a failover
+
+_log = get_logger("replicad.gateway")
+
+
+async def serve(settings: Settings, hangup: Hangup) -> None:
+    """Serve until SIGTERM or SIGINT. Raises OperatorError if a file or the listen address cannot be used."""
+    loop, notifier, stop = asyncio.get_running_loop(), Notifier(), asyncio.Event()
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # the usual 1024 are too few
+    nodes = Nodes(settings.addresses, ca=_ca(settings))
+    api = Api(nodes, settings)
+    listener = Listener(api.handle, tls=_server_tls(settings), proxies=settings.trusted_proxies)
+    url = f"{'https' if listener.tls else 'http'}://{join_address(*settings.listen)}"
+    status = f"listening on {url}"
+
+    def reload() -> None:
+        notifier.reloading()
+        try:
+            nodes.ca, listener.tls = _ca(settings), _server_tls(settings)
+        except OperatorError as exc:
+            _log.error("reload_refused", f"the gateway keeps its certificate, key and CA bundle: {exc}")
+            notifier.status(f"{status}; reload refused: {exc}")
+        else:
+            _log.info("reloaded", "the gateway has read its certificate, key and CA bundle again")
+            notifier.status(status)
+        notifier.ready()
+
+    for number, handler in ((signal.SIGTERM, stop.set), (signal.SIGINT, stop.set), (signal.SIGHUP, reload)):
+        loop.add_signal_handler(number, handler)
+    server = listening_socket(*settings.listen)
+    async with asyncio.TaskGroup() as tasks:
+        connecting, accepting = tasks.create_task(nodes.run()), tasks.create_task(listener.run(server))
+        _log.info("listening", f"the gateway listens on {url}", address=url)
+        notifier.status(status)
+        notifier.ready()
+        if hangup.came:
+            reload()
+        await stop.wait()
+        _log.info("stopping", "the gateway is stopping")
+        notifier.stopping()
+        accepting.cancel()
+        api.stopping = True
+        await listener.close(STOP_S)
+        connecting.cancel()
+
+
+def _ca(settings: Settings) -> bytes:
+    return certificates.load_client(settings.ca, "", "", now_s=time.time())[0] if settings.ca else b""
+
+
+def _server_tls(settings: Settings) -> ssl.SSLContext | None:
+    if not settings.tls_cert:
+        return None
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)  # TLS 1.2 or later
+    try:
+        context.load_cert_chain(settings.tls_cert, settings.tls_key, password="")  # never ask on the terminal
+    except OSError as exc:
+        raise OperatorError(
+            f"cannot use {settings.tls_cert} and {settings.tls_key}: {exc.strerror}; give --tls-cert and --tls-key a"
+            " certificate and its unencrypted key, as PEM files that the gateway can read"
+        ) from exc
+    return context
