@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, asynccontextmanager, closing, contextmanager, suppress
 from importlib.resources import files
 
@@ -30,9 +30,10 @@ from replicad.wire.records import Record
 
 BODY_S = 20.0  # for a body to arrive: the largest payload of 64 MiB at 30 Mbit/s
 SEND_S = 60.0  # for the client to read a response, or a part of a stream
-BODIES_BYTES = 64 << 20  # of all posts and pages in flight; in memory they take about four times as much
+WRITE_BYTES = 64 << 10  # of a stream at a time: aiohttp and the transport keep copies
+BODIES_BYTES = 64 << 20  # of all posts and pages in flight; in memory they take several times as much
 TOKEN_BODIES_BYTES = BODIES_BYTES // 4
-STREAMS = 256  # a stream with a slow client holds a few pages
+STREAMS = 256  # a stream whose client does not read holds about 5 MiB
 TOKEN_STREAMS = STREAMS // 4
 
 _RECORD = "/v1/records/"
@@ -145,13 +146,12 @@ class Api:
             async with self._admitted(token, peer), aclosing(self._nodes.tail(token, query)) as pages:
                 with self._counted_stream(token):
                     async for records in pages:
-                        events = "".join([f"id: {each.offset}\ndata: {_record_json(each)}\n\n" for each in records])
-                        if not await _write(request, response, events or ":\n\n") or self.stopping:
+                        if not await _write(request, response, _events(records)) or self.stopping:
                             break
         except Exception as exc:
             if not response.prepared:
                 raise
-            await _write(request, response, f"event: problem\ndata: {problem_json(_service_error(exc))}\n\n")
+            await _write(request, response, f"event: problem\ndata: {problem_json(_service_error(exc))}\n\n".encode())
         return await _send(request, response)
 
     @contextmanager
@@ -214,7 +214,7 @@ async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.S
     return response
 
 
-async def _write(request: web.BaseRequest, response: web.StreamResponse, text: str | None) -> bool:
+async def _write(request: web.BaseRequest, response: web.StreamResponse, data: bytes | None) -> bool:
     """Send a part of a response; None ends it. Return False, and drop the client, if it has left or does not read."""
     transport = request.transport
     if transport is None or transport.is_closing():
@@ -222,7 +222,11 @@ async def _write(request: web.BaseRequest, response: web.StreamResponse, text: s
     try:
         async with asyncio.timeout(SEND_S):
             await response.prepare(request)
-            await (response.write_eof() if text is None else response.write(text.encode()))
+            if data is None:
+                await response.write_eof()
+            else:
+                for start in range(0, len(data), WRITE_BYTES):
+                    await response.write(data[start : start + WRITE_BYTES])
     except OSError:  # also TimeoutError
         transport.abort()
         return False
@@ -234,6 +238,11 @@ def _service_error(exc: Exception) -> ServiceError:
         return exc
     _log.error("call_failed", f"{type(exc).__name__} while handling a request", exc=exc)
     return InternalError("internal error of the gateway; see its log")
+
+
+def _events(records: Iterable[pb.Record]) -> bytes:
+    """Return the records as server-sent events; without any, a comment."""
+    return "".join([f"id: {each.offset}\ndata: {_record_json(each)}\n\n" for each in records]).encode() or b":\n\n"
 
 
 def _record_json(record: pb.Record) -> str:

@@ -136,7 +136,7 @@ class _Connection(web.RequestHandler):
     def __init__(self, server: web.Server, peer: Address) -> None:
         loop = asyncio.get_running_loop()
         super().__init__(
-            server, loop=loop, logger=_NO_LOG, access_log=None, read_bufsize=BUFFER_BYTES, auto_decompress=False
+            server, loop=loop, logger=_NO_LOG, access_log=_NO_LOG, read_bufsize=BUFFER_BYTES, auto_decompress=False
         )
         self.peer = peer
         self._link: asyncio.Transport | None = None  # aiohttp forgets its transport before the last bytes are sent

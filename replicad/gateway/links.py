@@ -22,6 +22,8 @@ CHECK_S = 1.0  # between two health checks
 SILENT_S = 3.0  # without an answer to a health check, the node counts as failed and its calls end
 TAIL_SILENT_S = 10.0  # a node sends a response about once a second
 
+#: gRPC would widen the window of each stream, and fill it with records that a slow client has not asked for.
+_OPTIONS = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
 _HEALTH = "/grpc.health.v1.Health/Check"
 _LOG = "/replicad.v1.Log"
 
@@ -53,7 +55,7 @@ class Link:
     async def _connect_and_watch(self) -> str:
         """Return why there is no connection any more."""
         ca = self._ca()
-        dial = Dial(self.address, credentials=grpc.ssl_channel_credentials(ca) if ca else None)
+        dial = Dial(self.address, credentials=grpc.ssl_channel_credentials(ca) if ca else None, options=_OPTIONS)
         async with AsyncExitStack() as channels:
             try:
                 async with asyncio.timeout(CONNECT_S):

@@ -17,7 +17,7 @@ from replicad.v1 import log_pb2 as pb
 
 TIMEOUT_S = 20.0  # for all attempts of a call: several elections, and less than the 30 s of many HTTP clients
 ANSWER_S = 1.0  # more for the last attempt, so that the master's own timeout is reported
-IDLE_PAGES = 5  # empty responses of a Tail in a row, after which the gateway asks whether the node has a master
+IDLE_PAGES = 5  # empty responses of a Tail in a row, after which the stream moves: its node may be cut off
 PAUSE_LOW_S, PAUSE_HIGH_S = 0.02, 0.5  # between two attempts
 
 _RANDOM = random.SystemRandom()
@@ -68,7 +68,7 @@ class Nodes:
         try:
             return pb.PostResponse.FromString(await self._retry(attempt, request.timeout_ms / 1000 or TIMEOUT_S))
         except ServiceError as exc:
-            if maybe_applied and exc.applied is Applied.NO:
+            if maybe_applied and exc.applied not in (Applied.YES, Applied.UNKNOWN):
                 text = f"an attempt got no answer, and the last one failed: {exc.message}; post the same id again"
                 raise OutcomeUnknown(text) from exc
             raise
@@ -86,9 +86,8 @@ class Nodes:
 
         After the first response, only a refusal ends it: the gateway waits for the cluster as long as the caller does.
         """
-        deadline, failures = time.monotonic() + TIMEOUT_S, 0
+        deadline, failures, link = time.monotonic() + TIMEOUT_S, 0, self._link()
         while True:
-            link = self._link()
             try:
                 async with aclosing(_follow(link, token, request)) as pages:
                     async for records in pages:
@@ -96,9 +95,11 @@ class Nodes:
                         yield records
             except ServiceError as exc:
                 await self._pause(link, _of_query(exc), failures, deadline)
-                failures += 1
-            if deadline == math.inf:
-                yield []
+                failures, link = failures + 1, self._link()
+                if deadline == math.inf:
+                    yield []
+            else:
+                link = self._link(start=self._links.index(link) + 1)
 
     async def _read(self, method: str, request: bytes, token: str) -> bytes:
         async def attempt(link: Link, left_s: float) -> bytes:
@@ -123,8 +124,10 @@ class Nodes:
                 await self._pause(link, exc, failures, deadline)
                 failures += 1
 
-    def _link(self) -> Link:
-        return next((link for link in self._links if not link.fault), self._links[0])
+    def _link(self, start: int = 0) -> Link:
+        """Return the first node from ``start`` on that answers, if there is one."""
+        links = self._links[start:] + self._links[:start]
+        return next((link for link in links if not link.fault), links[0])
 
     async def _pause(self, link: Link, error: ServiceError, failures: int, deadline: float) -> None:
         """Put the failed node last, and wait for the next attempt. Raises ``error`` if there is none."""
@@ -139,7 +142,7 @@ class Nodes:
 
 
 async def _follow(link: Link, token: str, request: pb.TailRequest) -> AsyncGenerator[Sequence[pb.Record], None]:
-    """Yield the records of one node, and advance ``request.from_offset``. Always ends with a ServiceError."""
+    """Yield the records of one node, and advance ``request.from_offset``, until it is idle. Raises ServiceError."""
     idle_pages = 0
     async with aclosing(link.tail(request.SerializeToString(), token=token)) as responses:
         async for response in responses:
@@ -147,10 +150,8 @@ async def _follow(link: Link, token: str, request: pb.TailRequest) -> AsyncGener
             idle_pages = idle_pages + 1 if page.next_offset == request.from_offset else 0
             request.from_offset = page.next_offset
             yield page.records
-            if idle_pages and not idle_pages % IDLE_PAGES:
-                status = await link.call("Status", b"", token=token, proven=True, timeout_s=TIMEOUT_S)
-                if not pb.StatusResponse.FromString(status).master:
-                    raise Unavailable(f"{link.address} hears no master, so it gets no new records")
+            if idle_pages >= IDLE_PAGES:
+                return
 
 
 def _of_query(error: ServiceError) -> ServiceError:

@@ -55,12 +55,12 @@ paths:
         "200":
           description: The same message was in the log already, from an earlier request or an earlier attempt.
           content: {application/json: {schema: {$ref: "#/components/schemas/Posted"}}}
-        4XX:
+        "4XX":
           description: >-
             This request appended nothing. 409: the log has this id with other content. 412: the log does not have the
             expected size. 413: too large. 408, 429: try again.
           content: {application/problem+json: {schema: {$ref: "#/components/schemas/PostProblem"}}}
-        5XX:
+        "5XX":
           description: Read `applied`, and post the same id again.
           content: {application/problem+json: {schema: {$ref: "#/components/schemas/PostProblem"}}}
 

@@ -7,7 +7,7 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from replicad.errors import BadRequest, ServiceError, Unauthorized
+from replicad.errors import Applied, BadRequest, ServiceError, Unauthorized
 from replicad.wire.json_text import to_json
 
 #: Of every response: records are private, and a browser must not take them for a page or a script.
@@ -41,7 +41,7 @@ def problem_json(error: ServiceError, *, is_post: bool = False) -> str:
         "detail": error.message,
     }
     if is_post:
-        fields["applied"] = error.applied
+        fields["applied"] = Applied.NO if error.applied is Applied.NOT_A_POST else error.applied
     if error.id:
         fields["id"] = error.id
     if error.offset is not None:
