@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import os
 import shlex
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -49,6 +50,10 @@ def tour(cluster: DevCluster) -> None:
             f'replicad-cli post -w all "{master.name} is back"',
         ],
     }
+    if cluster.layout.http and shutil.which("curl"):
+        steps["Any program can post over HTTP, through the gateway."] = [
+            f'curl -fsS --noproxy "*" -u ":$(cat {folder}/token)" -d "hello, HTTP" {cluster.layout.http}/v1/messages',
+        ]
     path = f"{sysconfig.get_path('scripts')}{os.pathsep}{os.environ.get('PATH', os.defpath)}"
     env = os.environ | cluster.client_env() | {"PATH": path}
     for number, (explanation, commands) in enumerate(steps.items(), 1):

@@ -12,11 +12,13 @@ import shlex
 import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from replicad.config.model import MAX_NODES
 from replicad.dev import layout, process
 from replicad.dev.cluster import DevCluster
+from replicad.dev.gateway import running_gateway
 from replicad.errors import ExitCode, OperatorError, ReplicadError
 
 DEFAULT_DIR = Path("replicad-dev")
@@ -27,7 +29,8 @@ POLL_S = 1.0  # how often to check which nodes run
 
 _DESCRIPTION = """\
 Run a cluster on this machine for development and tests: node-1, node-2, ...
-on consecutive ports of 127.0.0.1. Ctrl-C stops all nodes.
+on consecutive ports of 127.0.0.1, and the HTTP gateway on port 8080 or a
+free one. Ctrl-C stops all nodes.
 
 The first run creates keys, certificates, configurations and a token in DIR.
 Later runs continue with the data in DIR."""
@@ -52,7 +55,14 @@ def main(argv: list[str], *, command: Sequence[str] | None = None) -> int:
         if argv[:1] == ["start"]:
             return _start(_start_parser().parse_args(argv[1:]), command)
         options = _parser().parse_args(argv)
-        return run(options.dir, nodes=options.nodes, base_port=options.base_port, tls=options.tls, command=command)
+        return run(
+            options.dir,
+            nodes=options.nodes,
+            base_port=options.base_port,
+            tls=options.tls,
+            gateway=options.gateway,
+            command=command,
+        )
     except ReplicadError as error:
         print(f"replicad dev: {error}", file=sys.stderr)
         return error.exit_code
@@ -87,6 +97,7 @@ def _parser() -> argparse.ArgumentParser:
         default=None,
         help="whether a new cluster uses TLS, with its own CA in DIR/pki (default: --tls)",
     )
+    parser.add_argument("--no-gateway", dest="gateway", action="store_false", help="do not start the HTTP gateway")
     return parser
 
 
@@ -147,6 +158,7 @@ def run(
     nodes: int | None = None,
     base_port: int | None = None,
     tls: bool | None = None,
+    gateway: bool = True,
     command: Sequence[str] | None = None,
     then: Callable[[DevCluster], bool] | None = None,
 ) -> int:
@@ -164,13 +176,15 @@ def run(
             cluster.layout.env_file.unlink(missing_ok=True)  # written again when all nodes are ready
             try:
                 _say(f"starting {len(cluster.nodes)} nodes in {cluster.layout.folder} ...")
-                if cluster.start(interrupt_fd=stop_fd, say=_say):
-                    cluster.layout.publish_env()
-                    if then is None or then(cluster):
-                        running = cluster.running()
-                        _say(_welcome(cluster, running))
-                        _watch(cluster, running, stop_fd)
-                _say("stopping all nodes ...")
+                with running_gateway(cluster.layout, say=_say) if gateway else contextlib.nullcontext("") as url:
+                    cluster.layout = replace(cluster.layout, http=url)
+                    if cluster.start(interrupt_fd=stop_fd, say=_say):
+                        cluster.layout.publish_env()
+                        if then is None or then(cluster):
+                            running = cluster.running()
+                            _say(_welcome(cluster, running))
+                            _watch(cluster, running, stop_fd)
+                    _say("stopping all nodes ...")
             finally:
                 cluster.stop(say=_say)
             _say(f"stopped; to continue with the same data: replicad dev --dir {_shell_path(cluster)}")
@@ -209,10 +223,12 @@ def _open_or_create(
 
 def _welcome(cluster: DevCluster, running: dict[str, int]) -> str:
     width = max(len(node.name) for node in cluster.nodes)
+    http = f"The HTTP gateway is at {cluster.layout.http}; the token is in {_shell_path(cluster)}/token"
     return "\n".join(
         (
             "all nodes are ready:",
             *(f"  {node.name:{width}}  {node.address}  pid {running.get(node.name, '-')}" for node in cluster.nodes),
+            *([http] if cluster.layout.http else []),
             f"To use them from another terminal: . {_shell_path(cluster)}/env && replicad-cli status",
             "Ctrl-C stops all nodes.",
         )

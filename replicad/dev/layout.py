@@ -3,6 +3,7 @@
 DIR/token                 the token that nodes and clients share
 DIR/env                   environment variables for clients; exists while the cluster runs
 DIR/pki/                  with TLS: the CA and the nodes' certificates, see replicad/security/pki.py
+DIR/gateway/log           output of the HTTP gateway
 DIR/NODE/replicad.yaml    the node's configuration with relative paths, so that DIR can be moved
 DIR/NODE/key              the node's signing key
 DIR/NODE/data/            the node's data directory
@@ -74,6 +75,7 @@ class Layout:
     nodes: tuple[DevNode, ...]
     token: str  # "" if the cluster has none
     tls: bool = False
+    http: str = ""  # the URL of the gateway, while it runs
 
     @property
     def pki(self) -> Path:
@@ -94,6 +96,8 @@ class Layout:
         env = {"REPLICAD_ADDRESS": ",".join(node.address for node in self.nodes)}
         if self.ca_file:
             env["REPLICAD_CA"] = self.ca_file
+        if self.http:
+            env["REPLICAD_HTTP"] = self.http
         return env | ({"AUTH_TOKEN": self.token} if self.token else {})
 
     def publish_env(self) -> None:

@@ -19,6 +19,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,11 +36,13 @@ REPORT_S = 3.0  # after which a slow start is reported; the interval doubles eac
 NOT_INHERITED = (
     *("PORT", "MACHINE_ID", "AUTH_TOKEN", "CREDENTIALS_DIRECTORY"),
     *("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"),
+    *("REPLICAD_GATEWAY_TLS_CERT", "REPLICAD_GATEWAY_TLS_KEY"),
 )
 
 
 #: System calls with the same number on all processors (Linux's include/uapi/asm-generic/unistd.h).
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+_PR_SET_PDEATHSIG = 1  # prctl(2)
 
 
 class Held(NamedTuple):
@@ -154,27 +157,39 @@ class Starting:
 
 def spawn(node: DevNode, *, command: Sequence[str], token: str) -> Starting:
     """Start the node's process and write its pid file. Raises OperatorError if it is already running."""
-    with locked(node.folder), node.log_file.open("ab") as log:
+    with locked(node.folder):
         if (pid := pid_of(node)) is not None:
             raise OperatorError(f"{node.name} is already running (pid {pid})")
         _check_ports(node)
-        # An abstract address, because a socket's path is limited to 107 bytes.
-        address = f"replicad-dev-{secrets.token_hex(16)}"
-        notifications = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        notifications.bind(f"\0{address}")
+        starting = launch(node, [*command, "--config", str(node.config_file)], token=token)
+        draft = node.pid_file.with_name(".pid")
+        draft.write_text(f"{starting.child.pid}\n")
+        draft.replace(node.pid_file)
+    return starting
+
+
+def launch(node: DevNode, command: Sequence[str], *, token: str = "", ends_with_us: bool = False) -> Starting:
+    """Start a program that logs to the node's log file, and notifies us as it would systemd.
+
+    With ``ends_with_us``, it gets SIGTERM when the calling thread ends, even by SIGKILL.
+    """
+    # An abstract address, because a socket's path is limited to 107 bytes.
+    address = f"replicad-dev-{secrets.token_hex(16)}"
+    notifications = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    notifications.bind(f"\0{address}")
+    set_death_signal = partial(ctypes.CDLL(None).prctl, _PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGTERM))
+    with node.log_file.open("ab") as log:
         log_start = log.tell()
         child = subprocess.Popen(
-            [*command, "--config", str(node.config_file)],
+            command,
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
             cwd=node.folder,
             env=_node_env(os.environ, token=token) | {"NOTIFY_SOCKET": f"@{address}"},
             start_new_session=True,  # Ctrl-C must reach only `replicad dev`, which stops the nodes in order
+            preexec_fn=set_death_signal if ends_with_us else None,  # noqa: PLW1509 - one system call, no locks
         )
-        draft = node.pid_file.with_name(".pid")
-        draft.write_text(f"{child.pid}\n")
-        draft.replace(node.pid_file)
     return Starting(node, child, notifications, log_start)
 
 
@@ -222,9 +237,9 @@ def how_it_ended(returncode: int) -> str:
     return f"was killed by {signal.Signals(-returncode).name}" if returncode < 0 else f"ended with status {returncode}"
 
 
-def node_command() -> list[str]:
-    """Return the command that runs this package's daemon, isolated (-I) if this process is."""
-    return [sys.executable, *(["-I"] if sys.flags.isolated else []), "-m", "replicad"]
+def node_command(module: str = "replicad") -> list[str]:
+    """Return the command that runs this package's daemon or another module, isolated (-I) if this process is."""
+    return [sys.executable, *(["-I"] if sys.flags.isolated else []), "-m", module]
 
 
 def _node_env(env: Mapping[str, str], *, token: str) -> dict[str, str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pty
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -44,7 +45,8 @@ def test_the_tour_shows_a_cluster_at_work_and_ends_when_nobody_is_there(cluster:
 
     assert ran.returncode == 0, ran.stdout + ran.stderr
     assert ran.stdout.count("hello, log") == 2, f"posted once, listed once:\n{ran.stdout}"
-    assert sum("not ready yet" not in line for line in ran.stdout.splitlines()) <= 25, ran.stdout
+    assert sum("not ready yet" not in line for line in ran.stdout.splitlines()) <= 28, ran.stdout
+    assert ('"duplicate":false' in ran.stdout) == bool(shutil.which("curl"))
     assert cluster.running() == {}
 
 
@@ -65,8 +67,12 @@ def test_on_a_terminal_the_cluster_stays_up_until_ctrl_c(cluster: DevCluster, tm
         eventually_true(lambda: "Ctrl-C stops all nodes" in output.read_text(), what="the tour's end")
         assert tour.poll() is None
         assert len(cluster.running()) == len(cluster.nodes)
+        [(url, token_file)] = re.findall(r"gateway is at (\S+); the token is in (\S+)", output.read_text())
+        assert Path(token_file).read_text().strip() == cluster.layout.token
+        assert f"export REPLICAD_HTTP={url}\n" in cluster.layout.env_file.read_text()
         os.killpg(tour.pid, signal.SIGINT)
         assert tour.wait(timeout=PATIENCE_S) == 0
+        assert "event=stopping" in (cluster.layout.folder / "gateway" / "log").read_text()
     finally:
         tour.kill()
         tour.wait()

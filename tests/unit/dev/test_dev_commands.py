@@ -29,6 +29,8 @@ def dev(tmp_path: Path) -> Iterator[Callable[..., Dev]]:
     with ExitStack() as stack:
 
         def run(*arguments: str) -> Dev:
+            if "start" not in arguments:
+                arguments += ("--no-gateway",)
             process = subprocess.Popen(
                 [sys.executable, "-c", RUN_DEV, *STAND_IN, *arguments, "--dir", str(tmp_path)],
                 stdout=subprocess.PIPE,

@@ -1,0 +1,57 @@
+"""Run the HTTP gateway of ``replicad dev``. It has no data, so it needs no pid file: it ends with this process."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+from collections.abc import Callable, Iterator
+from importlib.util import find_spec
+
+from replicad.dev import process
+from replicad.dev.cluster import READY_TIMEOUT_S, STOP_TIMEOUT_S
+from replicad.dev.layout import DevNode, Layout, free_ports
+from replicad.errors import ExitCode, OperatorError
+
+DEFAULT_PORT = 8080
+
+
+@contextlib.contextmanager
+def running_gateway(layout: Layout, *, say: Callable[[str], None]) -> Iterator[str]:
+    """Run the gateway as plain HTTP on loopback, and return its URL; "" without aiohttp. Raises OperatorError.
+
+    Call this before gRPC starts its threads: the process forks.
+    """
+    if find_spec("aiohttp") is None:
+        say("no HTTP gateway: aiohttp is missing; install python3-aiohttp, or run: pip install 'replicad[gateway]'")
+        yield ""
+        return
+    (folder := layout.folder / "gateway").mkdir(exist_ok=True)
+    nodes = ("--address", layout.client_env()["REPLICAD_ADDRESS"], "--ca", layout.ca_file or "")
+    for port in (DEFAULT_PORT, *free_ports(1)):
+        gateway = DevNode("the gateway", "", f"127.0.0.1:{port}", folder)
+        command = [*process.node_command("replicad.gateway"), "--listen", gateway.address, *nodes]
+        starting = process.launch(gateway, command, ends_with_us=True)
+        try:
+            if _is_listening(starting, may_be_taken=port == DEFAULT_PORT, say=say):
+                yield f"http://{gateway.address}"
+                return
+        finally:
+            _stop(starting.child)
+
+
+def _is_listening(starting: process.Starting, *, may_be_taken: bool, say: Callable[[str], None]) -> bool:
+    try:
+        with starting.notifications:
+            return process.wait_ready([starting], timeout_s=READY_TIMEOUT_S, say=say)
+    except OperatorError:
+        if may_be_taken and starting.child.returncode == ExitCode.TRY_AGAIN:
+            return False
+        raise
+
+
+def _stop(child: subprocess.Popen[bytes]) -> None:
+    child.terminate()
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        child.wait(STOP_TIMEOUT_S)
+    child.kill()
+    child.wait()
