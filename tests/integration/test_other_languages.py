@@ -6,14 +6,16 @@ import asyncio
 import os
 import re
 import shutil
+import signal
 import subprocess
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
 
 from replicad.dev import DevCluster
+from tests.support.gateway import running_gateway
 from tests.support.programs import ROOT
 from tests.support.waiting import PATIENCE_S
 
@@ -82,6 +84,49 @@ async def test_node_js_loses_nothing_and_gets_nothing_twice(project: Path, clust
         assert {line.split()[1] for line in posted} == {f"from-node-{n}" for n in range(len(posted))}
         posted.sort(key=lambda line: int(line.split()[0]))
         assert [await next_line(reader) for _ in posted] == [f"new {line}" for line in posted]
+
+
+#: Posts 20 messages, each after a line or the end of the standard input; then other content with the first id.
+CURL_WRITER = """
+. ./replicad.sh
+for ((n = 0; n < 20; n++)); do read -r; echo "$(post "from-curl-$n" "from-curl-$n") from-curl-$n"; done
+post from-curl-0 other; echo "conflict $?"
+"""
+
+
+@asynccontextmanager
+async def bash(script: str, folder: Path, env: dict[str, str]) -> AsyncIterator[asyncio.subprocess.Process]:
+    pipe = subprocess.PIPE
+    process = await asyncio.create_subprocess_exec(
+        "bash", "-c", script, cwd=folder, env=env, stdin=pipe, stdout=pipe, start_new_session=True
+    )
+    try:
+        yield process
+    finally:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        await process.communicate()
+
+
+@pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="curl or jq is not installed")
+async def test_curl_loses_nothing_and_gets_nothing_twice(tmp_path: Path, cluster: DevCluster) -> None:
+    page = (ROOT / "docs/use/other-languages.md").read_text()
+    client, example = re.findall(r"```bash\n(.*?)```", page, re.DOTALL)
+    assert len(client.splitlines()) <= 30
+    (tmp_path / "replicad.sh").write_text(client)
+    with running_gateway(tmp_path, cluster.client_env()) as gateway:
+        env = os.environ | cluster.client_env() | {"REPLICAD_HTTP": gateway.url, "no_proxy": "*"}
+        async with bash(example, tmp_path, env) as reader, bash(CURL_WRITER, tmp_path, env) as writer:
+            assert writer.stdin
+            assert re.fullmatch(r"listed \d+ hello", await next_line(reader))
+            writer.stdin.write(b"post\n" * 19)
+            posted = [await next_line(writer) for _ in range(5)]
+            await asyncio.to_thread(cluster.kill, "node-1")
+            writer.stdin.close()
+            posted += [await next_line(writer) for _ in range(15)]
+            assert await next_line(writer) == "conflict 1"
+            assert [line.split()[1] for line in posted] == [f"from-curl-{n}" for n in range(20)]
+            assert [await next_line(reader) for _ in posted] == [f"new {line}" for line in posted]
 
 
 def test_buf_lint_accepts_the_public_api(project: Path) -> None:

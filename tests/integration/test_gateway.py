@@ -1,0 +1,227 @@
+"""The endpoints of replicad-gateway, in front of a cluster with TLS."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import shutil
+import signal
+import ssl
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator, Mapping
+from pathlib import Path
+from urllib.parse import quote
+
+import pytest
+from yarl import URL
+
+from replicad.client import AsyncClient, Encryption
+from replicad.config.principals import Role
+from replicad.dev import DevCluster
+from replicad.security import tokens_file
+from tests.support.certificates import new_ca, node_of
+from tests.support.commandline import CommandLine
+from tests.support.gateway import TOKEN, Gateway, Http, add_token, running_gateway
+from tests.support.nodes import PATIENT, reload
+from tests.support.rawlog import new_id
+from tests.support.shared_clusters import SharedClusters
+from tests.support.waiting import eventually, eventually_true
+
+
+@pytest.fixture(scope="module")
+def tokens(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    file = tmp_path_factory.mktemp("gateway") / "tokens.yaml"
+    add_token(file, "nobody", Role.READER)
+    return file
+
+
+@pytest.fixture(scope="module")
+def cluster(clusters: SharedClusters, tokens: Path) -> DevCluster:
+    return clusters.take(tls=True, settings={**PATIENT, "tokens_file": str(tokens)})
+
+
+@pytest.fixture(scope="module")
+def gateway(cluster: DevCluster, tokens: Path) -> Iterator[Gateway]:
+    """It calls only a worker, which forwards."""
+    env = cluster.client_env() | {"REPLICAD_ADDRESS": cluster.node("node-2").address}
+    with running_gateway(tokens.parent, env) as running:
+        yield running
+
+
+@pytest.fixture
+async def http(gateway: Gateway) -> AsyncIterator[Http]:
+    async with gateway.client() as client:
+        yield client
+
+
+def basic(password: str) -> Mapping[str, str]:
+    return {"Authorization": f"Basic {base64.b64encode(f'anyone:{password}'.encode()).decode()}"}
+
+
+async def test_a_post_is_applied_once_and_found_by_any_id(http: Http) -> None:
+    key = f'{new_id()}/a//b ?#%2F+"\\'
+    headers = {"Idempotency-Key": key, "Replicad-Headers": "a=b=c, gr%C3%B6%C3%9Fe=1%2C2", "Content-Encoding": "gzip"}
+    posted = await http.post(b'{"a": 1}', headers | {"Replicad-Write-Concern": "all"})
+    offset = posted.json["offset"]
+    assert posted[:2] == (201, {"id": key, "offset": offset, "duplicate": False, "nodes": 3})
+    assert (await http.post(b'{"a": 1}', headers))[:2] == (200, posted.json | {"duplicate": True})
+    conflict = await http.post(b"other", headers)
+    assert (conflict.verdict, conflict.json["id"], conflict.json["offset"]) == ("409 ID_CONFLICT no", key, offset)
+
+    for safe in ("", "/+"):
+        record = (await http.get(URL(f"/v1/records/{quote(key, safe=safe)}", encoded=True))).json
+        assert (record["id"], record["text"], record["headers"]) == (key, '{"a": 1}', {"a": "b=c", "größe": "1,2"})
+    assert (await http.get(f"/v1/records/{new_id()}")).verdict == "404 NOT_FOUND -"
+
+
+async def test_an_id_is_made_and_returned_also_in_errors(http: Http) -> None:
+    size = (await http.post()).json["offset"] + 1
+    late = await http.post(headers={"Replicad-Expected-Size": str(size - 1)})
+    assert late.verdict == "412 SIZE_MISMATCH no"
+    posted = await http.post(headers={"Replicad-Expected-Size": str(size), "Idempotency-Key": late.json["id"]})
+    assert (posted.status, posted.json["offset"]) == (201, size)
+
+
+async def test_records_are_those_of_the_cli(http: Http, cluster: DevCluster) -> None:
+    await http.post(b"\xff\n", {"Replicad-Headers": "z=1,a=2"})
+    env, key = cluster.client_env(), base64.urlsafe_b64encode(bytes(32)).decode()
+    async with AsyncClient(
+        env["REPLICAD_ADDRESS"], token=TOKEN, ca=env["REPLICAD_CA"], encryption=Encryption([key])
+    ) as client:
+        last = (await client.post("secret")).offset
+    for start, limit in ((0, 1), (last - 1, 2)):
+        options = ("--from", str(start), "--limit", str(limit), "--min-offset", str(last))
+        printed = await asyncio.to_thread(CommandLine.of(cluster).objects, "list", *options)
+        page = await http.get(f"/v1/records?from={start}&limit={limit}&min_offset={last}&include_system=true")
+        assert json.dumps(page.json["records"]) == json.dumps(printed)
+        assert page.json["records"][-1]["encrypted"] is (start > 0)
+
+
+async def test_pages_and_streams_have_filters(http: Http) -> None:
+    run = new_id()
+    posted = [(await http.post(str(n), {"Replicad-Headers": f"run={run},odd={n % 2}"})).json for n in range(5)]
+    first = posted[0]["offset"]
+
+    async def listed(query: str) -> str:
+        texts, page = "", {"next_offset": first, "has_more": True}
+        while page["has_more"]:
+            page = (await http.get(f"/v1/records?from={page['next_offset']}&limit=2&level=linearizable&{query}")).json
+            assert len(page["records"]) <= 2
+            texts += "".join(record["text"] for record in page["records"])
+        return texts
+
+    assert await listed("author=token&since=2001-01-01&until=9000-01-01T00:00:00%2B01:00") == "01234"
+    assert await listed(f"header=run={run}&header=odd=1") == "13"
+    assert await listed(f"id={posted[2]['id']}") == "2"
+    for query in ("author=nobody", "since=9000-01-01", "until=2001-01-01"):
+        assert await listed(query) == ""
+
+    async with http.stream(f"from={first}&header=odd=0") as events:
+        assert [(await events.record())["text"] for _ in range(3)] == ["0", "2", "4"]
+    async with http.stream("from=0", Last_Event_ID=str(first + 3)) as events:
+        assert (await events.record())["text"] == "4"
+        await http.post("two\n\nlines")
+        assert (await events.record())["text"] == "two\n\nlines"
+
+
+async def test_invalid_requests_get_problems(http: Http) -> None:
+    queries = "from=-1 from=1&from=2 form=1 limit=0 limit=1001 level=x since=x header=a id= include_system=1"
+    for path in [*(f"/v1/records?{each}" for each in queries.split()), "/v1/stream?limit=1", "/v1/records/%FF"]:
+        assert (await http.get(path)).verdict == "400 BAD_REQUEST -", path
+    for name, value in {
+        "Idempotency-Key": "replicad:mine",
+        "Replicad-Headers": "a=%FF",
+        "Replicad-Write-Concern": "4",
+        "Replicad-Timeout-Ms": "0",
+        "Replicad-Expected-Sise": "1",
+    }.items():
+        assert (await http.post(headers={name: value})).verdict == "400 BAD_REQUEST no", name
+    assert (await http.get("/v2")).verdict == "404 NOT_FOUND -"
+    wrong = await http.get("/v1/messages")
+    assert (wrong.verdict, wrong.headers["Allow"]) == ("405 METHOD_NOT_ALLOWED no", "POST")
+
+
+async def test_malformed_http_gets_a_problem_without_its_text(gateway: Gateway) -> None:
+    for line in (f"Authorization Bearer {TOKEN}", f"Authorization: Bearer {TOKEN * 500}"):
+        async with gateway.raw(f"GET /livez HTTP/1.1\r\nHost: a\r\n{line}\r\n\r\n") as (reader, _):
+            head, _, body = (await reader.read()).decode().partition("\r\n\r\n")
+        assert "application/problem+json" in head
+        assert json.loads(body)["status"] == 400
+        assert TOKEN not in body + gateway.log_file.read_text()
+
+
+async def test_who_may_call(http: Http, cluster: DevCluster, tokens: Path) -> None:
+    writer, reader = add_token(tokens, "hook", Role.WRITER, rate=1), add_token(tokens, "auditor", Role.READER)
+    await reload(cluster, "node-1", "node-2")
+    assert (await http.post(headers={**basic(writer), "Origin": "null"})).verdict == "403 FORBIDDEN no"
+    posted = await http.post(headers=basic(writer))
+    assert (await http.get(f"/v1/records/{posted.json['id']}", headers=basic(reader))).json["author"] == "hook"
+    assert (await http.post(token=reader)).verdict == "403 FORBIDDEN no"
+    for path in ("/v1/records", "/v1/records/a", "/v1/stream", "/v1/status"):
+        assert (await http.get(path, token=writer)).verdict == "403 FORBIDDEN -"
+        assert (await http.get(path, token="")).verdict == "401 UNAUTHORIZED -"
+    for headers in (basic("wrong"), {"Authorization": "Basic !"}, {"Authorization": f"Digest {TOKEN}"}):
+        refused = await http.post(headers=headers)
+        assert (refused.verdict, "WWW-Authenticate" in refused.headers) == ("401 UNAUTHORIZED no", True)
+    for path in ("/livez", "/readyz", "/openapi.json"):
+        assert (await http.get(path, token="")).status == 200
+    status = (await http.get("/v1/status", token=reader)).json
+    assert (status["node"], status["role"], status["master"]) == ("node-2", "worker", "node-1")
+
+    while (limited := await http.post(token=writer)).status == 201:
+        pass
+    assert (limited.verdict, "Retry-After" in limited.headers) == ("429 RATE_LIMITED no", True)
+
+    async with http.stream("id=none", token=reader) as events:
+        tokens_file.remove(tokens, "auditor")
+        await reload(cluster, "node-2")
+        event = await events.next()
+        assert (event["event"], json.loads(event["data"])["status"]) == ("problem", 401)
+        assert await events.next() == {}
+
+
+async def test_sighup_reloads_the_certificate_and_the_ca(cluster: DevCluster, tmp_path: Path) -> None:
+    files = {name: tmp_path / name for name in ("tls-cert", "tls-key", "ca")}
+
+    def install(ca_name: str) -> ssl.SSLContext:
+        shown = node_of(new_ca(tmp_path / ca_name), "gateway")
+        for source, name in ((shown.certificate, "tls-cert"), (shown.key, "tls-key"), (shown.ca, "ca")):
+            shutil.copy(str(source), files[name])
+        return ssl.create_default_context(cafile=shown.ca)
+
+    async def status_line(path: str, trust: ssl.SSLContext) -> bytes:
+        reader, writer = await asyncio.open_connection("127.0.0.1", gateway.port, ssl=trust)
+        writer.write(f"GET {path} HTTP/1.1\r\nHost: a\r\n\r\n".encode())
+        line = await reader.readline()
+        writer.transport.abort()
+        return line
+
+    def hang_up(event: str) -> None:
+        gateway.process.send_signal(signal.SIGHUP)
+        eventually_true(lambda: f"event={event}" in gateway.log_file.read_text(), what=event)
+
+    async def is_ready() -> bool:
+        return b" 200 " in await status_line("/readyz", second)
+
+    first = install("first")
+    with running_gateway(tmp_path, cluster.client_env(), *(f"--{k}={v}" for k, v in files.items())) as gateway:
+        assert b" 503 " in await status_line("/readyz", first)  # the CA is not that of the nodes
+        files["tls-key"].write_text("half written")
+        hang_up("reload_refused")
+        assert b" 200 " in await status_line("/livez", first)
+
+        second = install("second")
+        shutil.copy(str(cluster.layout.ca_file), files["ca"])
+        hang_up("reloaded")
+        await eventually(is_ready, what="the gateway trusts the nodes")
+        with pytest.raises(ssl.SSLCertVerificationError):
+            await status_line("/livez", first)
+
+
+@pytest.mark.parametrize(("options", "exit_code"), [((), 7), (("--tls-cert=none", "--tls-key=none"), 3)])
+def test_exit_codes_of_a_failed_start(gateway: Gateway, options: tuple[str, ...], exit_code: int) -> None:
+    command = [sys.executable, "-m", "replicad.gateway", f"--listen=127.0.0.1:{gateway.port}", *options]
+    ran = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (ran.returncode, ran.stderr.count("\n")) == (exit_code, 1), ran.stderr

@@ -1,0 +1,146 @@
+"""The limits of replicad-gateway, with small values, and its orderly stop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+
+import pytest
+
+from replicad.client import AsyncClient
+from replicad.dev import DevCluster
+from tests.support.gateway import TOKEN, Gateway, running_gateway
+from tests.support.nodes import PATIENT
+from tests.support.shared_clusters import SharedClusters
+from tests.support.waiting import PACE_S, PATIENCE_S, eventually
+
+LONG_S = 600.0
+CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
+LIVE = "GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
+
+
+def post_head(size_bytes: int, *, token: str = TOKEN) -> str:
+    headers = f"Authorization: Bearer {token}\r\nContent-Length: {size_bytes}\r\nExpect: 100-continue"
+    return f"POST /v1/messages HTTP/1.1\r\nHost: a\r\n{headers}\r\n\r\n"
+
+
+async def rest(reader: asyncio.StreamReader) -> bytes:
+    """Return what arrives until the gateway closes the connection."""
+    with suppress(ConnectionError):
+        return await reader.read()
+    return b""
+
+
+def stream_head(query: str) -> str:
+    return f"GET /v1/stream?{query} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {TOKEN}\r\n\r\n"
+
+
+async def a_stream_opens(gateway: Gateway) -> bool:
+    with suppress(ConnectionError):
+        async with gateway.raw(stream_head("id=none"), source="127.0.0.5") as (reader, _):
+            return b" 200 " in await reader.readline()
+    return False
+
+
+@pytest.fixture(scope="module")
+def cluster(clusters: SharedClusters) -> DevCluster:
+    return clusters.take(settings=PATIENT)
+
+
+@pytest.fixture(scope="module")
+def gateway(cluster: DevCluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
+    """Small sizes and numbers, and no timeout that could end a connection instead."""
+    with running_gateway(
+        tmp_path_factory.mktemp("gateway"),
+        cluster.client_env(),
+        "--max-payload=1000",
+        "--trusted-proxy=127.0.0.3",
+        api__TOKEN_BODIES_BYTES=1500,
+        api__TOKEN_STREAMS=2,
+        api__BODY_S=LONG_S,
+        connections__ADDRESS_CONNECTIONS=8,
+        connections__HEAD_S=LONG_S,
+        connections__IDLE_S=LONG_S,
+    ) as running:
+        yield running
+
+
+async def test_bodies_are_limited(gateway: Gateway) -> None:
+    async def chunks() -> AsyncIterator[bytes]:
+        for _ in range(3):
+            yield bytes(400)
+
+    async with gateway.client() as http:
+        assert (await http.post(bytes(1000))).status == 201
+        for body in (bytes(1001), chunks()):
+            assert (await http.post(body)).verdict == "413 TOO_LARGE no"
+        async with gateway.raw(post_head(1000, token="wrong")) as (reader, _):
+            assert b" 401 " in await reader.readline()  # without a body, and without asking for it
+        async with gateway.raw(post_head(1000)) as (reader, writer):
+            assert await reader.readexactly(len(CONTINUE)) == CONTINUE
+            assert (await http.post(bytes(1000), {"Replicad-Timeout-Ms": "50"})).verdict == "429 RATE_LIMITED no"
+            writer.write(bytes(500))  # and leaves
+        assert (await http.post(bytes(1000))).status == 201
+
+
+async def test_connections_are_limited(gateway: Gateway) -> None:
+    async with AsyncExitStack() as stack:
+        for source, served in (("127.0.0.2", 8), ("127.0.0.3", 9)):  # the second is a trusted proxy
+            for _ in range(served):
+                reader, _ = await stack.enter_async_context(gateway.raw(LIVE, source=source))
+                assert b" 200 " in await reader.readline()
+        async with gateway.raw(LIVE, source="127.0.0.2") as (reader, _):
+            assert await rest(reader) == b""
+    endless_head = LIVE[:-2] + "".join(f"X-{n}: {'x' * 4000}\r\n" for n in range(20))
+    for data in (endless_head, LIVE * 100):
+        async with gateway.raw(data) as (reader, _):
+            assert (await rest(reader)).count(b" 200 ") < 100
+
+
+async def test_streams_are_limited(gateway: Gateway) -> None:
+    async with gateway.client("127.0.0.4") as http:
+        async with http.stream("id=none"), http.stream("id=none"):
+            assert (await http.get("/v1/stream")).verdict == "429 RATE_LIMITED -"
+        await eventually(lambda: a_stream_opens(gateway), what="a closed stream no longer counts")
+
+
+async def test_slow_clients_are_dropped(cluster: DevCluster, tmp_path: Path) -> None:
+    short = dict.fromkeys(("api__BODY_S", "api__SEND_S", "connections__HEAD_S", "connections__IDLE_S"), 1.0)
+    with running_gateway(tmp_path, cluster.client_env(), api__STREAMS=1, **short) as gateway:
+
+        async def until_closed(data: str, *, trickle: bytes = b"") -> bytes:
+            async with gateway.raw(data) as (reader, writer):
+                answer = asyncio.create_task(rest(reader))
+                while not (await asyncio.wait([answer], timeout=PACE_S))[0]:
+                    writer.write(trickle)
+                return answer.result()
+
+        silent, slow_head, idle = await asyncio.gather(
+            until_closed(""), until_closed(LIVE[:-4], trickle=b"a"), until_closed(LIVE)
+        )
+        assert (silent, slow_head, b" 200 " in idle) == (b"", b"", True)
+        async with gateway.raw(post_head(10)) as (reader, _):
+            assert b'"status":408' in await reader.readuntil(b'"applied":"no"')
+
+        async with AsyncClient(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
+            large = [await client.post(bytes(1 << 20)) for _ in range(2)]  # 15 MB as JSON: more than sockets hold
+        async with gateway.raw(stream_head(f"from={large[0].offset}")) as (reader, _):
+            assert b" 200 " in await reader.readline()
+            await eventually(lambda: a_stream_opens(gateway), what="the stream that is not read has ended")
+
+
+async def test_a_stop_ends_streams_and_completes_posts(cluster: DevCluster, tmp_path: Path) -> None:
+    with running_gateway(tmp_path, cluster.client_env(), service__STOP_S=LONG_S, api__BODY_S=LONG_S) as gateway:
+        async with (
+            gateway.client() as http,
+            http.stream("id=none") as events,
+            gateway.raw(post_head(2)) as (reader, writer),
+        ):
+            assert await reader.readexactly(len(CONTINUE)) == CONTINUE
+            gateway.process.terminate()
+            assert await events.next() == {}
+            writer.write(b"hi")
+            assert b" 201 " in await rest(reader)
+        await asyncio.to_thread(gateway.process.wait)
