@@ -21,6 +21,7 @@ from replicad.net import forking
 CLOSE_S = 2.0  # that close() waits, and so a program at its exit
 EXCERPT_LENGTH = 200  # of a lost record, in the report
 
+_OWN_LOGGERS = (presence.LOGGER_NAME, sender.LOGGER_NAME)
 _OWN_THREADS = (sync.THREAD_NAME, sender.THREAD_NAME)
 
 
@@ -101,7 +102,7 @@ class AuditHandler(logging.Handler):
 
     def handle(self, record: logging.LogRecord) -> bool:
         """Filter and emit the record, without a lock: the strict calls of several threads wait together."""
-        if record.name == presence.LOGGER_NAME or (record.threadName or _thread_name()) in _OWN_THREADS:
+        if record.name in _OWN_LOGGERS or (record.threadName or _thread_name()) in _OWN_THREADS:
             return False  # posting it could cause the next one, or wait for the thread that logs it
         passed = self.filter(record)
         if passed:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -12,12 +13,15 @@ from replicad.client.retry import may_retry
 from replicad.errors import IdConflict, ServiceError, SpoolError, TooLarge
 from replicad.logging.spool import SUFFIX, Spool, SpoolFile, decode_entry
 
+LOGGER_NAME = "replicad.logging"
 THREAD_NAME = "replicad-audit"
 RETRY_S = 1.0  # after a failure; the client has already retried until its timeout
 SEARCH_S = 5.0  # between two searches for the files of processes that have ended
 
 #: Called inside an ``except`` block, with a text for the user.
 Report = Callable[[str], None]
+
+_logger = logging.getLogger(LOGGER_NAME)  # without a handler, Python prints its warnings to standard error
 
 
 class Sender:
@@ -45,11 +49,17 @@ class Sender:
                 self._thread.start()
 
     def stop(self, wait_s: float) -> None:
-        """Make one more attempt to send all entries, and wait at most ``wait_s`` seconds for its end."""
+        """Make one more attempt to send all entries, and wait at most ``wait_s`` seconds. Warn if some are left."""
         self._stopping.set()
         self._work.set()
         if self._thread.ident is not None:
             self._thread.join(wait_s)
+        if self.spool.has_unsent:
+            _logger.warning(
+                "log records were not posted yet, and stay in %s for the next process; if this repeats, check the"
+                " cluster, and the handler's addresses, token and CA",
+                self.spool.folder,
+            )
 
     def _run(self) -> None:
         with self._client, closing(self.spool):
@@ -70,6 +80,7 @@ class Sender:
                 self._send_left_files()
         except Exception as error:  # nothing may end the thread
             if not (isinstance(error, ServiceError) and may_retry(error)):
+                error.__cause__, error.__suppress_context__ = None, True  # gRPC's tracebacks would hide the reason
                 self._report_once()
             return False
         return True

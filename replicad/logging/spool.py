@@ -139,6 +139,7 @@ class Spool:
         self._max_bytes = max_bytes
         self._lock = threading.RLock()  # reentrant, because a signal handler may log
         self._file: SpoolFile | None = None
+        self.has_unsent = False  # also after close()
 
     def append(self, message: NewMessage) -> None:
         """Write the message to disk. Raises SpoolError if the file is full."""
@@ -151,6 +152,7 @@ class Spool:
                     f" {self._max_bytes} bytes; check that the cluster accepts posts, or raise max_bytes"
                 )
             file.append(entry)
+            self.has_unsent = True
 
     def next_lines(self) -> list[bytes]:
         """See :meth:`SpoolFile.next_lines`."""
@@ -164,6 +166,7 @@ class Spool:
                 return
             file.sent_bytes += size_bytes
             unsent_bytes = file.size_bytes - file.sent_bytes
+            self.has_unsent = bool(unsent_bytes)
             if not unsent_bytes:
                 file.clear()
             elif file.sent_bytes >= max(unsent_bytes, self._max_bytes // 4):  # a busy program's file is never empty

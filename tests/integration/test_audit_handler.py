@@ -113,13 +113,16 @@ def test_a_full_spool_drops_and_reports_and_the_next_handler_sends_the_rest(
     assert [record.text for record in host.records()] == texts[:kept]
 
 
-def test_a_wrong_token_is_reported_and_loses_nothing(new_handler: NewHandler, spool: Path) -> None:
+def test_a_wrong_token_is_reported_and_loses_nothing(
+    new_handler: NewHandler, spool: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     handler = new_handler(token="a-token-that-no-node-knows")
     handler.logger.info("kept")
     eventually_true(lambda: handler.errors, what="the error is reported")
     handler.close()
     assert ([kind for kind, _ in handler.errors], handler.dropped) == ([Unauthorized], 0)
     assert b'"kept"' in spooled(spool)
+    assert f"were not posted yet, and stay in {spool} " in caplog.text
 
 
 def test_a_strict_handler_waits_and_raises(host: Host, new_handler: NewHandler) -> None:
