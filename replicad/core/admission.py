@@ -35,7 +35,7 @@ from replicad.log.seal import Part
 
 _NO_MESSAGES = Messages([], [], [], 0)
 _UNSURE = "a message with this id is being written; post it again, or ask for the outcome of the id"
-_CONFLICT = "id {id!r} is already used at offset {offset} with another payload or other headers; post this message under a new id"
+_CONFLICT = "id {id!r} is already used at offset {offset} with another payload or other headers; use a new id"
 
 
 @dataclass(slots=True)

@@ -20,6 +20,7 @@ from tests.simulation.node import Node
 LONG_S = 1000.0  # until the cluster is repaired
 #: 2 timeouts and 4 heartbeats, and time for ten writes and the missing records.
 LIVE_S = 2 * FAILOVER_S + 4 * HEARTBEAT_S + 0.05
+TIE_S = 4 * HEARTBEAT_S  # from a tie to the next campaign: new pre-votes, and the longest delay
 STEADY_S = 4 * FAILOVER_S
 MOST_EPOCHS = 4  # for one fault
 
@@ -64,10 +65,19 @@ class Drill:
         return master is not None and master.running.epoch > self.epoch
 
     def expect_new_master(self, within_s: float = LIVE_S, *, invariant: int = 21) -> None:
-        if not self.wait(within_s, lambda: self.has_new_master):
-            self.fail(invariant, f"no new master after {within_s:.2f} s")
-        if (epochs := max(node.running.epoch for node in self.cluster.running) - self.epoch) > MOST_EPOCHS:
-            self.fail(26, f"one fault has cost {epochs} epochs")
+        """``within_s`` has room for one tie of two candidates. As in Raft, ties happen by chance and can repeat."""
+        is_open, ties = self.wait(within_s, lambda: self.has_new_master), 1
+        while not is_open and ties < self._epochs <= MOST_EPOCHS:
+            is_open, ties = self.wait(TIE_S, lambda: self.has_new_master), ties + 1
+        if not is_open:
+            self.fail(invariant, f"no new master after {within_s + (ties - 1) * TIE_S:.2f} s")
+        if self._epochs > MOST_EPOCHS:
+            self.fail(26, f"one fault has cost {self._epochs} epochs")
+
+    @property
+    def _epochs(self) -> int:
+        """The number of epochs that were taken since the fault."""
+        return max(node.running.epoch for node in self.cluster.running) - self.epoch
 
     def expect_same_master(self, seconds: float = STEADY_S) -> None:
         turns = [node.turns for node in self.cluster.nodes.values()]

@@ -61,6 +61,10 @@ def test_an_epoch_opens_although_comparing_the_logs_takes_longer_than_the_timeou
     assert_promises_hold([Scenario(502554665)])
 
 
+def test_a_master_opens_after_two_ties_in_a_row() -> None:
+    assert_promises_hold([Scenario(2001659)])
+
+
 def test_a_seed_is_the_same_run_in_every_process() -> None:
     scenario = Scenario(7)
     here = simulate(scenario)
