@@ -76,6 +76,7 @@ class Node:
         self.world, self.checker, self.network = cluster.world, cluster.checker, cluster.network
         self.platter = Platter()
         self.life = 0
+        self.was_removed = False  # the last process stopped because it was missing in the others' configs
         self.turns = 0  # machines of all lives: what was asked of the disk by one before comes to nothing
         self.machine: Machine | None = None
         self.disk: Disk | None = None
@@ -121,6 +122,7 @@ class Node:
     def start(self) -> None:
         """A new process, from what the disk has."""
         self.life += 1
+        self.was_removed = False
         self._dialling.clear()
         state = self.cluster.loaded(self)
         settings, keyring = self.cluster.settings(self.name), self._keyring
@@ -313,6 +315,7 @@ class Node:
                     self.checker.changed_state(self, effect.state)
                 case Stop():
                     self.checker.stops(self, effect)
+                    self.was_removed = effect.event == "removed"
                     self.crash()
                 case Lead() | Follow():
                     self._turn(effect)

@@ -128,6 +128,9 @@ def _calm(cluster: Cluster, posters: list[Poster], what: str, *, dead: frozenset
 
     calm_until, last_action = world.now + CALM_S, world.actions + CALM_ACTIONS
     while not done() and world.now < calm_until and world.actions < last_action:
+        for name, node in cluster.nodes.items():
+            if node.was_removed and name not in dead:  # it stopped just after it was added again
+                cluster.start(name)
         cluster.tend()
         world.run(min(world.now + TEND_S, calm_until), done)
     if not done():

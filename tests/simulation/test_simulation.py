@@ -61,8 +61,9 @@ def test_an_epoch_opens_although_comparing_the_logs_takes_longer_than_the_timeou
     assert_promises_hold([Scenario(502554665)])
 
 
-def test_a_master_opens_after_two_ties_in_a_row() -> None:
-    assert_promises_hold([Scenario(2001659)])
+@pytest.mark.parametrize("seed", [2001659, 2006472], ids=["two ties in a row", "added again just before it stops"])
+def test_the_cluster_recovers_from_a_rare_order_of_events(seed: int) -> None:
+    assert_promises_hold([Scenario(seed)])
 
 
 def test_a_seed_is_the_same_run_in_every_process() -> None:
