@@ -29,6 +29,34 @@ async function post() {
 }
 await Promise.all(Array.from({ length: 8 }, async () => { while (!ended) await post(); await post(); }));
 """
+#: The same in Go. First, an error that is final must end a call.
+GO_WRITERS = """
+package main
+import ("context"; "fmt"; "io"; "os"; "strings"; "sync"; "sync/atomic"; pb "replicad/v1")
+import ("google.golang.org/grpc"; "google.golang.org/grpc/credentials"; "google.golang.org/grpc/metadata")
+func main() {
+    tls, _ := credentials.NewClientTLSFromFile(os.Getenv("REPLICAD_CA"), "")
+    log, _ := Dial(strings.Split(os.Getenv("REPLICAD_ADDRESS"), ","), grpc.WithTransportCredentials(tls))
+    ctx := metadata.AppendToOutgoingContext(context.Background(), "authorization", "Bearer "+os.Getenv("AUTH_TOKEN"))
+    _, _, err := Call(ctx, log.Post, &pb.PostRequest{})
+    if !strings.Contains(err.Error(), "InvalidArgument") { panic(err) }
+    var count atomic.Int64; var ended atomic.Bool; var writers sync.WaitGroup
+    post := func() {
+        id := fmt.Sprint("from-go-", count.Add(1)-1)
+        posted, _, err := Call(ctx, log.Post, &pb.PostRequest{Id: id, Payload: []byte(id)})
+        if err != nil { panic(err) }
+        fmt.Println(posted.Offset, id)
+    }
+    writers.Add(8)
+    for n := 0; n < 8; n++ { go func() { for !ended.Load() { post() }; post(); writers.Done() }() }
+    io.ReadAll(os.Stdin); ended.Store(true); writers.Wait()
+}
+"""
+
+
+def examples(language: str) -> list[str]:
+    """Return the page's blocks of code in a language."""
+    return re.findall(rf"```{language}\n(.*?)```", (ROOT / "docs/use/other-languages.md").read_text(), re.DOTALL)
 
 
 @pytest.fixture(scope="module")
@@ -44,16 +72,31 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("node")
     subprocess.run(["npm", "install", "--prefix", folder, "--no-audit", "--ignore-scripts", *PACKAGES], check=True)
     shutil.copy(ROOT / "proto/replicad/v1/log.proto", folder)
-    client, example = re.findall(r"```js\n(.*?)```", (ROOT / "docs/use/other-languages.md").read_text(), re.DOTALL)
+    client, example = examples("js")
     for name, text in {"replicad": client, "example": example, "writers": WRITERS}.items():
         (folder / f"{name}.mjs").write_text(text)
     return folder
 
 
+@pytest.fixture
+def go_project(tmp_path: Path) -> Path:
+    """A directory with the programs example and writers, built with the page's commands."""
+    if not Path("/usr/share/gocode/src/google.golang.org/grpc").exists():
+        pytest.skip("Debian's Go packages are not installed")
+    shutil.copy(ROOT / "proto/replicad/v1/log.proto", tmp_path)
+    client, example = examples("go")
+    for name, text in {"replicad": client, "example": example, "writers": GO_WRITERS}.items():
+        (tmp_path / f"{name}.go").write_text(text)
+    [build] = [block.partition(". replicad-dev/env")[0] for block in examples("sh") if "go build" in block]
+    script = f"{build} go build -o writers writers.go replicad.go; gofmt -d replicad.go example.go"
+    assert subprocess.check_output(["sh", "-ec", script], cwd=tmp_path, text=True) == ""
+    return tmp_path
+
+
 @asynccontextmanager
-async def node(script: Path, cluster: DevCluster) -> AsyncIterator[asyncio.subprocess.Process]:
+async def running(command: str, folder: Path, cluster: DevCluster) -> AsyncIterator[asyncio.subprocess.Process]:
     env, pipe = os.environ | cluster.client_env(), subprocess.PIPE
-    process = await asyncio.create_subprocess_exec("node", script, cwd=script.parent, env=env, stdin=pipe, stdout=pipe)
+    process = await asyncio.create_subprocess_exec(*command.split(), cwd=folder, env=env, stdin=pipe, stdout=pipe)
     try:
         yield process
     finally:
@@ -68,20 +111,33 @@ async def next_line(process: asyncio.subprocess.Process) -> str:
     return (await asyncio.wait_for(process.stdout.readline(), PATIENCE_S)).decode().strip()
 
 
-async def test_node_js_loses_nothing_and_gets_nothing_twice(project: Path, cluster: DevCluster) -> None:
-    async with node(project / "example.mjs", cluster) as reader:
+async def kill_the_master_under(folder: Path, cluster: DevCluster, *, example: str, writers: str) -> set[str]:
+    """Check that the command ``example`` sees each post of ``writers`` once and in order. Returns the ids."""
+    async with running(example, folder, cluster) as reader:
         assert re.fullmatch(r"listed \d+ hello", await next_line(reader))
-        async with node(project / "writers.mjs", cluster) as writers:
-            posted = [await next_line(writers) for _ in range(50)]
+        async with running(writers, folder, cluster) as writer:
+            posted = [await next_line(writer) for _ in range(50)]
             await asyncio.to_thread(cluster.kill, "node-1")
-            assert writers.stdin
-            writers.stdin.close()
-            while line := await next_line(writers):
+            assert writer.stdin
+            writer.stdin.close()
+            while line := await next_line(writer):
                 posted.append(line)
-            assert await writers.wait() == 0
-        assert {line.split()[1] for line in posted} == {f"from-node-{n}" for n in range(len(posted))}
+            assert await writer.wait() == 0
         posted.sort(key=lambda line: int(line.split()[0]))
         assert [await next_line(reader) for _ in posted] == [f"new {line}" for line in posted]
+    ids = {line.split()[1] for line in posted}
+    assert len(ids) == len(posted)
+    return ids
+
+
+async def test_node_js_loses_nothing_and_gets_nothing_twice(project: Path, cluster: DevCluster) -> None:
+    ids = await kill_the_master_under(project, cluster, example="node example.mjs", writers="node writers.mjs")
+    assert ids == {f"from-node-{n}" for n in range(len(ids))}
+
+
+async def test_go_loses_nothing_and_gets_nothing_twice(go_project: Path, cluster: DevCluster) -> None:
+    ids = await kill_the_master_under(go_project, cluster, example="./example", writers="./writers")
+    assert ids == {f"from-go-{n}" for n in range(len(ids))}
 
 
 def test_buf_lint_accepts_the_public_api(project: Path) -> None:

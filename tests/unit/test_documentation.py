@@ -111,7 +111,7 @@ def test_the_leaf_has_the_length_that_formats_says() -> None:
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_links_between_pages_lead_somewhere(page: Path) -> None:
     broken = []
-    prose = re.sub(r"```js.*?```", "", page.read_text(), flags=re.DOTALL)  # object[name](arguments) is no link
+    prose = re.sub(r"```(js|go).*?```", "", page.read_text(), flags=re.DOTALL)  # object[name](arguments) is no link
     for target, anchor in re.findall(r"\]\((?!https?://)([^)#]*)#?([^)]*)\)", prose):
         there = page.parent / target if target else page
         if not there.exists() or (anchor and anchor not in anchors(there)):
