@@ -1,4 +1,4 @@
-# Three nodes on this machine: docker compose up --build
+# Three nodes and the HTTP gateway on this machine: docker compose up --build
 #
 # docs/operate/containers.md describes this cluster, and how to run one node on each host.
 x-node: &node
@@ -44,6 +44,7 @@ services:
       - master-data:/data/master
       - worker1-data:/data/worker1
       - worker2-data:/data/worker2
+      - gateway-config:/gateway
 
   master:                                       # the first master; later, the nodes elect any of the three
     <<: *node
@@ -63,6 +64,20 @@ services:
     ports: ["127.0.0.1:50054:50054"]
     volumes: ["worker2-config:/etc/replicad:ro", "worker2-data:/var/lib/replicad"]
 
+  gateway:
+    <<: *node
+    command: [replicad-gateway]
+    environment:
+      REPLICAD_ADDRESS: master:50052,worker1:50053,worker2:50054
+      REPLICAD_CA: /etc/replicad-gateway/ca.crt
+      REPLICAD_GATEWAY_LISTEN: 0.0.0.0:8080
+      REPLICAD_GATEWAY_PLAIN_HTTP: 1            # the port is published on loopback only
+    healthcheck:
+      test: [CMD, python3, -c, "from http.client import HTTPConnection as C; c = C('127.0.0.1:8080', timeout=5);
+        c.request('GET', '/readyz'); exit(c.getresponse().status != 200)"]
+    ports: ["127.0.0.1:8080:8080"]
+    volumes: ["gateway-config:/etc/replicad-gateway:ro"]
+
 volumes:
   admin:                                        # the CA's key and the token: no node mounts it
   master-config:
@@ -71,3 +86,4 @@ volumes:
   worker1-data:
   worker2-config:
   worker2-data:
+  gateway-config:                               # only the CA's certificate

@@ -28,9 +28,9 @@ packaging/build-apt-repository.sh "$dist/apt" build/deb ${KEY:+--key "$KEY"}
 packaging/build-collection.sh "$dist"
 packaging/container/build.sh "$dist/$image"
 
-# The components of the wheel are its dependencies, in the versions that the tests use.
+# The components of the wheel are its dependencies with those of the gateway, in the versions that the tests use.
 python3 -m venv --without-pip "$work/venv"
-python3 -m pip --python "$work/venv/bin/python" install --quiet --constraint requirements-dev.txt "$dist/$wheel"
+python3 -m pip --python "$work/venv/bin/python" install --quiet --constraint requirements-dev.txt "$dist/${wheel}[gateway]"
 sed -i "s/^dynamic = .*/version = \"$version\"/" "$work/source/pyproject.toml"
 cyclonedx-py environment --output-reproducible --pyproject "$work/source/pyproject.toml" \
     --output-file "$dist/$wheel.cdx.json" "$work/venv/bin/python"

@@ -78,11 +78,12 @@ host_root() {
     depends=$(for deb in "${debs[@]}"; do dpkg-deb --field "$deb" Depends Recommends | sed 's/ ([^)]*)//g'; done)
     keep_root directory "$1" host "$depends $(declare -f host_root)" --variant=minbase \
         --include=systemd,systemd-sysv,dbus,libpam-systemd,iproute2,procps,ca-certificates,openssh-server \
-        --include=python3,python3-apt,sudo,nftables,wget --skip=cleanup/apt --aptopt='Acquire::Languages "none"' \
+        --include=python3,python3-apt,sudo,nftables,wget,curl --skip=cleanup/apt --aptopt='Acquire::Languages "none"' \
         --customize-hook='rm -rf "$1"/var/cache/apt/archives/*.deb && mkdir "$1/tmp/debs"' \
         --customize-hook="copy-in ${debs[*]} /tmp/debs" \
         --customize-hook='chroot "$1" sh -ec "apt-get install --yes --quiet /tmp/debs/*.deb
-            dpkg --purge replicad replicad-cli python3-replicad; userdel replicad; rm -r /tmp/debs"' \
+            dpkg --purge replicad replicad-cli replicad-gateway python3-replicad
+            userdel replicad; userdel replicad-gateway; rm -r /tmp/debs"' \
         --customize-hook='rm -f "$1"/etc/ssh/ssh_host_* "$1/etc/hostname" "$1/etc/resolv.conf"; : >"$1/etc/machine-id"' \
         --customize-hook='mkdir -p "$1/etc/systemd/system/ssh.service.d" && printf "%s\n" "[Service]" "ExecStartPre=" \
             "ExecStartPre=/usr/bin/ssh-keygen -A" "ExecStartPre=/usr/sbin/sshd -t" \

@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . packaging/debian-roots.sh
 debian_tools
-scripts/apt_install.sh systemd-container iptables iproute2 openssh-client procps gpg gpg-agent >&2
+scripts/apt_install.sh systemd-container iptables iproute2 openssh-client procps gpg gpg-agent curl >&2
 
 jobs=()
 for release; do

@@ -73,3 +73,6 @@
 
 - name: Check that the cluster replicates
   ansible.builtin.import_playbook: parts/prove.yml
+
+- name: Add the node to the gateways' settings
+  ansible.builtin.import_playbook: parts/gateways.yml

@@ -2,7 +2,7 @@
 # Stop all nodes, the master first, and remove the packages. Logs, keys and configuration files stay on the hosts unless
 # replicad_decommission_purge is set. If a run fails, run it again.
 - name: Confirm and remove the nodes
-  hosts: master:workers
+  hosts: master:workers{{ ':gateways' if 'gateways' in groups else '' }}
   any_errors_fatal: true
   serial: 1
   gather_facts: false
@@ -26,3 +26,10 @@
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
         tasks_from: decommission
+      when: "'replicad' in group_names"
+
+    - name: Remove the gateway from this host
+      ansible.builtin.include_role:
+        name: replicad.cluster.replicad_gateway
+        tasks_from: decommission
+      when: "'gateways' in group_names"

@@ -47,3 +47,6 @@
   become: true
   roles:
     - role: replicad.cluster.replicad_master
+
+- name: Deploy the gateways
+  ansible.builtin.import_playbook: parts/gateways.yml

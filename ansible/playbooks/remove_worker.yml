@@ -67,6 +67,11 @@
 - name: Check that the cluster replicates
   ansible.builtin.import_playbook: parts/prove.yml
 
+- name: Remove the node from the gateways' settings
+  ansible.builtin.import_playbook: parts/gateways.yml
+  vars:
+    replicad_gateway_pattern: "gateways:!{{ worker }}" # its host may be down
+
 - name: Show what is left to do
   hosts: master
   any_errors_fatal: true

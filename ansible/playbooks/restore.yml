@@ -81,3 +81,6 @@
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
         tasks_from: restore_done
+
+- name: Deploy the gateways
+  ansible.builtin.import_playbook: parts/gateways.yml

@@ -45,6 +45,11 @@
 - name: Check that the cluster replicates
   ansible.builtin.import_playbook: parts/prove.yml
 
+- name: Renew the gateways' certificates
+  ansible.builtin.import_playbook: parts/gateways.yml
+  vars:
+    replicad_gateway_renews: "{{ replicad_pki_ca_stage | default('issue') == 'issue' }}"
+
 - name: Show the next step
   hosts: master
   any_errors_fatal: true

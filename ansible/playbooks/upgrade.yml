@@ -27,6 +27,13 @@
   vars:
     replicad_roll_look: upgrade_look
     replicad_roll_change: [upgrade]
+    # All packages of a host must have the same version.
+    replicad_more_packages: "{{ ['replicad-gateway'] if 'gateways' in group_names else [] }}"
+
+- name: Upgrade the gateways on other hosts
+  ansible.builtin.import_playbook: parts/gateways.yml
+  vars:
+    replicad_package_state: latest
 
 - name: Show the running versions
   hosts: master

@@ -1,4 +1,4 @@
-# A node or replicad-cli, with Debian's own Python libraries: docs/operate/containers.md
+# A node, the gateway or replicad-cli, with Debian's own Python libraries: docs/operate/containers.md
 FROM debian:13-slim AS root
 
 # The user's number is fixed for the owners of mounted files. With SOURCE_DATE_EPOCH, Python compares the contents of its
@@ -6,8 +6,8 @@ FROM debian:13-slim AS root
 RUN export DEBIAN_FRONTEND=noninteractive SOURCE_DATE_EPOCH=0 \
     && apt-get update \
     && apt-get install --yes --no-install-recommends \
-        python3-click python3-cryptography python3-grpcio python3-protobuf python3-rich python3-sdnotify python3-uvloop \
-        python3-yaml \
+        python3-aiohttp python3-click python3-cryptography python3-grpcio python3-protobuf python3-rich python3-sdnotify \
+        python3-uvloop python3-yaml \
     && echo 'replicad:x:900:900::/var/lib/replicad:/usr/sbin/nologin' >>/etc/passwd \
     && echo 'replicad:x:900:' >>/etc/group \
     && install -d -o replicad -g replicad -m 700 /var/lib/replicad \
@@ -21,7 +21,8 @@ RUN python3 -m compileall -q --invalidation-mode unchecked-hash /usr/lib/python3
     && start='#!/usr/bin/python3 -I\nfrom %s import main\nraise SystemExit(main())\n' \
     && printf "$start" replicad.__main__ >/usr/bin/replicad \
     && printf "$start" replicad.cli.main >/usr/bin/replicad-cli \
-    && chmod 755 /usr/bin/replicad /usr/bin/replicad-cli
+    && printf "$start" replicad.gateway.command >/usr/bin/replicad-gateway \
+    && chmod 755 /usr/bin/replicad /usr/bin/replicad-cli /usr/bin/replicad-gateway
 
 # One layer, without the files that were removed above.
 FROM scratch

@@ -42,10 +42,11 @@ def repository(lab: ReleaseLab, tmp_path_factory: pytest.TempPathFactory) -> Ite
 
 @pytest.fixture(scope="session")
 def fresh(lab: ReleaseLab, repository: Repository) -> Host:
-    """A host after the installation of the packages with the commands in the README."""
+    """A host after the installation of the packages with the commands in the README, and of the gateway."""
     host = lab.boot("fresh")
     host.ssh("apt-get autoremove --purge --yes")  # nothing that the packages depend on is there
     said = host.says(f"set -e; export DEBIAN_FRONTEND=noninteractive; {repository.install_commands()}")
+    said += host.says("DEBIAN_FRONTEND=noninteractive apt-get install --yes replicad-gateway")
     (host.folder / "install.log").write_text(said)
     return host
 

@@ -22,10 +22,11 @@ IMPORT_ALL = (
 
 
 def test_it_does_not_start_and_says_what_to_do_next(fresh: Host) -> None:
-    unit = properties(fresh, "replicad")
-    assert (unit["ActiveState"], unit["UnitFileState"], unit["Result"]) == ("inactive", "disabled", "success")
     said = (fresh.folder / "install.log").read_text()
-    assert "replicad is not started" in said
+    for name in ("replicad", "replicad-gateway"):
+        unit = properties(fresh, name)
+        assert (unit["ActiveState"], unit["UnitFileState"], unit["Result"]) == ("inactive", "disabled", "success")
+        assert f"{name} is not started" in said
     assert "replicad-cli keys generate NODE --out /etc/replicad/node.key" in said
     assert "replicad-cli init" in said
     assert fresh.says("systemctl is-system-running; true") == "running"
@@ -52,6 +53,7 @@ def test_manual_examples_and_the_page_that_the_installation_names_are_there(fres
     fresh.ssh(
         "cd /usr/share/man && test -s man8/replicad.8.gz -a -s man5/replicad.yaml.5.gz -a -s man1/replicad-cli.1.gz"
     )
+    fresh.ssh("test -s /usr/share/man/man8/replicad-gateway.8.gz -a -s /usr/share/doc/replicad-gateway/gateway.md")
     for example in (ROOT / "packaging/examples").iterdir():
         there = fresh.ssh(f"cat /usr/share/doc/replicad/examples/{example.name}").stdout
         assert there == example.read_text()
@@ -78,10 +80,11 @@ def test_a_start_with_the_example_config_fails_at_once_and_one_line_says_why(fre
 
 
 def test_the_units_are_valid_and_their_exposure_is_low(fresh: Host) -> None:
-    verified = fresh.ssh("systemd-analyze verify replicad.service replicad@x.service", check=False)
+    units = ("replicad.service", "replicad@x.service", "replicad-gateway.service")
+    verified = fresh.ssh(f"systemd-analyze verify {' '.join(units)}", check=False)
     # There is no `man` on the host to show the pages that the units name.
     assert [line for line in verified.stderr.splitlines() if "Command 'man " not in line] == []
-    for unit in ("replicad.service", "replicad@x.service"):
+    for unit in units:
         fresh.ssh(f"systemd-analyze security --threshold=15 {unit}")
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.cluster import MASTER, NAMES, WORKERS, Instances, listed, post
+from tests.packaging.cluster import ADDRESSES, MASTER, NAMES, WORKERS, Instances, listed, post
 from tests.packaging.conftest import BUILD
 from tests.packaging.lab import properties
 from tests.packaging.repository import Repository, repack
@@ -17,6 +17,7 @@ PACKAGES = "replicad replicad-cli python3-replicad"
 NEXT = "+next"  # the suffix of the version that the tests upgrade to
 APT = "DEBIAN_FRONTEND=noninteractive apt-get --yes"
 MARK = "# changed by the operator\n"
+GATEWAY = "replicad-gateway"
 
 
 def pids(single: Instances) -> dict[str, int]:
@@ -28,12 +29,14 @@ def everything(single: Instances, name: str) -> list[str]:
     return listed(single.host, name)
 
 
-def test_an_upgrade_restarts_the_nodes_that_run_and_no_other(
+def test_an_upgrade_restarts_the_services_that_run_and_no_other(
     single: Instances, repository: Repository, tmp_path: Path
 ) -> None:
     single.host.ssh(f"systemctl stop {single.unit(WORKERS[1])} && printf %s '{MARK}' >>/etc/replicad.yaml")
     post(single.host, "before the upgrade", w=2)
     was, before = pids(single), everything(single, MASTER)
+    single.host.ssh(f"echo REPLICAD_ADDRESS={ADDRESSES[MASTER]} >>/etc/default/{GATEWAY}; systemctl start {GATEWAY}")
+    gateway_was = properties(single.host, GATEWAY)["MainPID"]
     unit_changed = f"/run/systemd/system/{single.unit(MASTER)}.d/changed.conf"
     single.host.write(unit_changed, "[Service]\nEnvironment=BY_THE_NEW_UNIT=1\n")  # and no daemon-reload of our own
 
@@ -46,6 +49,7 @@ def test_an_upgrade_restarts_the_nodes_that_run_and_no_other(
     assert now[WORKERS[1]] == 0
     assert "BY_THE_NEW_UNIT=1" in single.host.says(f"tr '\\0' '\\n' </proc/{now[MASTER]}/environ").splitlines()
     assert properties(single.host, "replicad")["ActiveState"] == "inactive"
+    assert properties(single.host, GATEWAY)["MainPID"] not in ("0", gateway_was)
     post(single.host, "after the upgrade", w=2)
     assert everything(single, MASTER) == [*before, "after the upgrade"]
     assert MARK in single.host.ssh("cat /etc/replicad.yaml").stdout
@@ -91,7 +95,13 @@ def test_a_purge_removes_the_config_and_says_that_it_keeps_what_can_not_be_made_
     assert "kept" in said
     single.host.ssh(" && ".join(f"test -s {folder}/log.db" for folder in kept))
     single.host.ssh("! test -e /etc/replicad.yaml && ! test -e /lib/systemd/system/replicad.service")
-    assert single.host.says("systemctl list-units --plain --no-legend --state=running 'replicad*'") == ""
+    assert single.host.says("systemctl list-units --plain --no-legend --state=running 'replicad@*'") == ""
+
+
+def test_the_gateway_runs_without_the_daemons_package_until_it_is_removed(single: Instances) -> None:
+    single.host.ssh(f"systemctl restart {GATEWAY} && curl --fail http://127.0.0.1:8080/livez")
+    single.host.ssh(f"{APT} purge {GATEWAY}")
+    assert single.host.says(f"pgrep --uid {GATEWAY}; ls /etc/default/{GATEWAY}; true") == ""
 
 
 def test_a_purge_of_a_node_that_never_was_leaves_nothing_behind(single: Instances) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -147,6 +148,17 @@ def test_clients_on_the_host_follow_the_master(cluster: Cluster) -> None:
     cluster.sh("docker compose exec worker2 replicad-cli switchover --to master")
 
 
+def test_curl_posts_through_the_gateway_which_has_no_secret(cluster: Cluster) -> None:
+    ready = "curl --fail --silent --retry 60 --retry-delay 1 --retry-all-errors http://127.0.0.1:8080/readyz"
+    cluster.sh(f"{ready}; {documented('REPLICAD_HTTP')}")
+    assert cluster.payloads()[-1] == "hello over HTTP"
+    [_, *check] = json.loads(cluster.inspect("gateway", ".Config.Healthcheck.Test"))
+    cluster.sh(f"docker compose exec gateway {shlex.join(check)}")
+    assert [mount["Name"] for mount in json.loads(cluster.inspect("gateway", ".Mounts"))] == [f"{PROJECT}_gateway-config"]
+    assert cluster.sh("docker compose exec gateway ls /etc/replicad-gateway") == "ca.crt"
+    assert cluster.sh("docker compose port gateway 8080") == "127.0.0.1:8080"
+
+
 def test_a_node_has_only_its_own_keys_and_can_write_only_its_log(cluster: Cluster) -> None:
     keys = {}
     for node in NODES:
@@ -201,8 +213,8 @@ def test_down_and_up_keep_the_log_and_the_keys(cluster: Cluster) -> None:
     # As if the first setup had been interrupted, and a year had passed.
     cluster.sh("docker compose run --rm setup sh -c 'rm nodes.yaml; replicad-cli pki renew --days 29 master'")
     cluster.sh("docker compose stop")
-    codes = [cluster.inspect(node, ".State.ExitCode") for node in NODES]
-    assert codes == ["0"] * len(NODES)  # 137 after the end of the grace period
+    codes = [cluster.inspect(node, ".State.ExitCode") for node in (*NODES, "gateway")]
+    assert set(codes) == {"0"}  # 137 after the end of the grace period
     cluster.sh("docker compose start worker1; docker compose stop worker1")
     assert cluster.inspect("worker1", ".State.ExitCode") in ("0", "143")  # also while it starts
     cluster.sh(f"docker compose down; AUTH_TOKEN={TOKEN} docker compose up --detach")

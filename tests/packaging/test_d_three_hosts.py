@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import ssl
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +15,7 @@ import pytest
 from replicad.errors import ExitCode
 from tests.packaging.cluster import HOST_ADDRESSES, MASTER, NAMES, WITH_CREDENTIAL, WORKERS, ThreeHosts, told
 from tests.packaging.lab import Failed, Host, properties
+from tests.support.programs import ROOT
 from tests.support.waiting import eventually_true
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
@@ -123,6 +125,31 @@ def test_secrets_belong_to_who_needs_them_and_to_nobody_else(three: ThreeHosts) 
             assert host.says(f"cat {credentials}/tls.key") == host.says("cat /etc/credstore/replicad.tls.key")
         else:
             assert host.says("stat -c '%U %a' /etc/replicad/tls.key") == "replicad 600"
+
+
+def test_the_gateway_is_set_up_as_its_page_says_and_reloads_its_certificate(three: ThreeHosts) -> None:
+    page = (ROOT / "docs/operate/gateway.md").read_text()
+    issue, install, settings, start, curl, *_ = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
+    desk = three.desk
+    desk.ssh(f"echo {desk.address} gateway.example.org >>/etc/hosts; {issue}")
+    desk.write("/etc/default/replicad-gateway", settings)
+    desk.ssh(f"set -e; cd pki; {install} {start}")
+    posted = json.loads(three.client.run(f"cd pki; {curl}").stdout)
+    record = three.client.records(MASTER, at_least=posted["offset"] + 1)[-1]
+    assert (record["id"], record["text"], record["author"]) == ("hello-1", "hello", "shop")
+
+    pid = properties(desk, "replicad-gateway")["MainPID"]
+    desk.ssh(f"set -e; replicad-cli pki renew gateway; cd pki; {install} systemctl reload replicad-gateway")
+    renewed = desk.says("cat pki/gateway.crt").split()
+    eventually_true(lambda: ssl.get_server_certificate((desk.address, 8443)).split() == renewed, what="the renewal")
+    assert properties(desk, "replicad-gateway")["MainPID"] == pid
+
+
+def test_the_gateways_user_cannot_read_a_nodes_secrets(three: ThreeHosts) -> None:
+    files = "/etc/replicad/node.key /etc/replicad/tls.key /etc/replicad/tokens.yaml /var/lib/replicad/log.db"
+    host = three.by_name[MASTER]
+    user = properties(host, "replicad-gateway")["User"]
+    assert host.says(f"runuser -u {user} -- cat {files} 2>&1; true").count("Permission denied") == 4
 
 
 def test_certificates_are_renewed_by_a_reload_while_posts_go_on(three: ThreeHosts) -> None:

@@ -36,6 +36,7 @@ def test_a_second_build_is_equal_and_signed(tmp_path: Path) -> None:
 
 def test_checksums_and_bills_of_materials_describe_the_files() -> None:
     subprocess.run(["sha256sum", "--check", "--quiet", "SHA256SUMS"], cwd=ROOT / "dist", check=True)
-    for pattern, dependency in (("*.whl.cdx.json", "grpcio"), ("*-image.tar.gz.cdx.json", "python3-grpcio")):
+    for pattern, prefix in (("*.whl.cdx.json", ""), ("*-image.tar.gz.cdx.json", "python3-")):
         [bill] = (ROOT / "dist").glob(pattern)
-        assert dependency in [each["name"] for each in json.loads(bill.read_text())["components"]]
+        names = {each["name"] for each in json.loads(bill.read_text())["components"]}
+        assert {f"{prefix}grpcio", f"{prefix}aiohttp"} <= names

@@ -37,6 +37,11 @@ def test_the_template_unit_is_the_unit_but_for_its_names() -> None:
     assert directives(TEMPLATE) == [OTHERWISE.get(line, line) for line in directives(UNIT)]
 
 
+def test_the_gateway_has_the_sandbox_of_the_nodes() -> None:
+    gateway = (PACKAGING / "systemd/replicad-gateway.service").read_text()
+    assert gateway.split("# Sandbox")[1] == UNIT.split("# Sandbox")[1]
+
+
 def test_what_only_a_person_can_mend_is_not_started_again() -> None:
     assert f"RestartPreventExitStatus={ExitCode.USAGE} {ExitCode.CONFIG}" in directives(UNIT)
 

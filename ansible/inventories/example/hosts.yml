@@ -30,3 +30,8 @@ replicad:
       hosts:
         log-2: {ansible_host: log-2.example.org}
         log-3: {ansible_host: log-3.example.org}
+
+# Optional: hosts that run the HTTP gateway on port 8443.
+# gateways:
+#   hosts:
+#     log-2:

@@ -1,5 +1,5 @@
 ---
-# Deploy three nodes; a second run of deploy.yml changes nothing. Shared settings: .config/molecule/config.yml
+# Deploy three nodes and a gateway; a second run of deploy.yml changes nothing. Shared settings: .config/molecule/config.yml
 scenario:
   name: default
   test_sequence: [destroy, create, converge, idempotence, verify, destroy]

@@ -12,3 +12,6 @@ all:
           hosts:
             log-2: {ansible_host: 198.18.20.12, lab_release: trixie}
             log-3: {ansible_host: 198.18.20.13, lab_release: bookworm, replicad_priority: 0}
+    gateways:
+      hosts:
+        log-2:

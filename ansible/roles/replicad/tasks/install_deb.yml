@@ -14,7 +14,7 @@
 
 - name: Store the version of the files
   ansible.builtin.set_fact:
-    replicad_deb_version: "{{ (replicad_deb_files[1][0] | basename).split('_')[1] }}"
+    replicad_deb_version: "{{ (replicad_deb_files[0][0] | basename).split('_')[1] }}"
 
 - name: Report that the installed version stays
   ansible.builtin.debug:

@@ -7,8 +7,8 @@
     type: ECC
     curve: secp256r1
     format: pkcs8
-    owner: replicad
-    group: replicad
+    owner: "{{ replicad_tls_owner }}"
+    group: "{{ replicad_tls_owner }}"
     mode: "0600"
     force: true
 

@@ -1,9 +1,6 @@
 ---
 # Internal variables. Do not set them.
-replicad_packages:
-  - python3-replicad
-  - replicad
-  - replicad-cli
+replicad_packages: "{{ ['python3-replicad', 'replicad', 'replicad-cli'] + replicad_more_packages | default([]) }}"
 
 replicad_config_file: /etc/replicad.yaml
 replicad_key_file: /etc/replicad/node.key
@@ -73,3 +70,6 @@ replicad_fleet_nodes: >-
 
 # Names in the certificate: the node's name for other nodes, the rest for clients.
 replicad_tls_hosts: "{{ ([replicad_node, replicad_address, 'localhost'] + replicad_tls_names) | unique }}"
+replicad_tls_common_name: "{{ replicad_node }}"
+replicad_tls_usages: [serverAuth, clientAuth]
+replicad_tls_owner: replicad

@@ -1,0 +1,11 @@
+---
+# Deploy the HTTP gateways, or give them the current nodes and certificates. Other playbooks import this one.
+- name: Deploy the gateways one at a time
+  # The group is optional, and Ansible warns of a pattern with an unknown group.
+  hosts: "{{ replicad_gateway_pattern | default('gateways') if 'gateways' in groups else '!all' }}"
+  any_errors_fatal: true
+  serial: 1
+  gather_facts: false
+  become: true
+  roles:
+    - role: replicad.cluster.replicad_gateway

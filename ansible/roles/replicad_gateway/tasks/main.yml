@@ -1,0 +1,44 @@
+---
+- name: Check the variables
+  ansible.builtin.assert:
+    that:
+      - replicad_gateway_has_own_certificate == (replicad_gateway_tls_key | length > 0)
+      - >-
+        replicad_gateway_has_own_certificate or replicad_gateway_plain_http | bool
+        or replicad_pki_ca_certificate | default('') | length == 0
+    quiet: true
+    fail_msg: >-
+      Set both replicad_gateway_tls_certificate and replicad_gateway_tls_key, or neither. With
+      replicad_pki_ca_certificate, set both
+
+- name: Read the installed version, and load the variables of the role replicad
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad
+    tasks_from: installed
+    public: true
+
+# Another version would upgrade the node too, without the checks of upgrade.yml.
+- name: Choose the version of the node on this host
+  ansible.builtin.set_fact:
+    replicad_gateway_version: "{{ replicad_installed_version if replicad_gateway_is_node else replicad_package_version }}"
+
+- name: Install the package
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad
+    tasks_from: install
+  vars:
+    replicad_packages: "{{ ['replicad-gateway'] + ([] if replicad_gateway_is_node else ['python3-replicad']) }}"
+    replicad_package_version: "{{ replicad_gateway_version }}"
+
+- name: Report the service in check mode
+  ansible.builtin.debug:
+    msg: would configure and start replicad-gateway.service
+  changed_when: true
+  when: replicad_is_bare
+
+- name: Configure and start the gateway
+  ansible.builtin.include_tasks: "{{ replicad_gateway_step }}.yml"
+  loop: "{{ ([] if replicad_gateway_plain_http | bool else ['tls']) + ['service'] }}"
+  loop_control:
+    loop_var: replicad_gateway_step
+  when: not replicad_is_bare

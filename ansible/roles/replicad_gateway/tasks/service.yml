@@ -1,0 +1,45 @@
+---
+- name: Install the CA's certificate
+  ansible.builtin.copy:
+    src: "{{ replicad_fleet_dir }}/ca.crt"
+    dest: "{{ replicad_gateway_dir }}/ca.crt"
+    owner: root
+    group: root
+    mode: "0644"
+
+- name: Write the settings
+  ansible.builtin.template:
+    src: default.j2
+    dest: /etc/default/replicad-gateway
+    owner: root
+    group: root
+    mode: "0644"
+  register: replicad_gateway_settings
+
+# Always reload: an interrupted run may have written certificates without loading them.
+- name: Start, restart or reload the gateway
+  ansible.builtin.systemd_service:
+    name: replicad-gateway.service
+    enabled: true
+    state: "{{ 'restarted' if replicad_gateway_settings is changed else 'reloaded' }}"
+  register: replicad_gateway_unit
+  changed_when: >-
+    replicad_gateway_settings is changed or replicad_gateway_unit.status.ActiveState != 'active'
+    or replicad_gateway_unit.status.UnitFileState != 'enabled'
+
+- name: Wait until the gateway reaches a node
+  ansible.builtin.uri:
+    url: >-
+      {{ 'http' if replicad_gateway_plain_http | bool else 'https' }}://{{ replicad_gateway_host }}:{{
+      replicad_gateway_port }}/readyz
+    validate_certs: false # your own certificate need not have this address, and the call has no secret
+    use_proxy: false
+  vars:
+    replicad_gateway_host: >-
+      {{ {'0.0.0.0': '127.0.0.1', '::': '::1'}.get(replicad_gateway_listen_address, replicad_gateway_listen_address)
+         | replicad.cluster.bracketed }}
+  register: replicad_gateway_ready
+  until: replicad_gateway_ready is succeeded
+  retries: "{{ replicad_ready_timeout }}"
+  delay: 1
+  when: not ansible_check_mode

@@ -1,0 +1,40 @@
+---
+- name: Issue a certificate with the cluster's CA
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad
+    tasks_from: "{{ 'tls_renew' if replicad_gateway_renews | default(false) else 'tls_fleet' }}"
+  vars:
+    replicad_tls_key_file: "{{ replicad_gateway_dir }}/tls.key"
+    replicad_tls_certificate_file: "{{ replicad_gateway_dir }}/tls.crt"
+    replicad_tls_owner: replicad-gateway
+    replicad_tls_common_name: replicad-gateway
+    replicad_tls_hosts: "{{ [replicad_address] + replicad_gateway_tls_names }}"
+    replicad_tls_usages: [serverAuth] # nodes do not accept it from a caller
+  when: not replicad_gateway_has_own_certificate
+
+- name: Install your own certificate
+  when: replicad_gateway_has_own_certificate
+  block:
+    - name: Install the key
+      ansible.builtin.copy:
+        src: "{{ replicad_gateway_tls_key }}"
+        dest: "{{ replicad_gateway_dir }}/tls.key"
+        owner: replicad-gateway
+        group: replicad-gateway
+        mode: "0600"
+      diff: false
+
+    - name: Install the certificate
+      ansible.builtin.copy:
+        src: "{{ replicad_gateway_tls_certificate }}"
+        dest: "{{ replicad_gateway_dir }}/tls.crt"
+        owner: root
+        group: root
+        mode: "0644"
+
+    # A reload would keep the old certificate and succeed.
+    - name: Check that the key matches the certificate
+      ansible.builtin.command:
+        argv: [python3, -Ic, "import ssl; ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain('tls.crt', 'tls.key')"]
+        chdir: "{{ replicad_gateway_dir }}"
+      changed_when: false
