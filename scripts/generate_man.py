@@ -1,4 +1,4 @@
-"""Generate the man pages replicad.8, replicad.yaml.5 and replicad-cli.1.
+"""Generate the man pages replicad.8, replicad.yaml.5, replicad-cli.1 and replicad-gateway.8.
 
 Options, configuration keys, events and exit codes come from the code. Needs only the runtime dependencies.
 """
@@ -26,6 +26,7 @@ from replicad.config.units import DURATION_UNITS, SIZE_UNITS
 from replicad.daemon import command
 from replicad.dev import commands as dev
 from replicad.errors import ExitCode
+from replicad.gateway import command as gateway
 from replicad.telemetry.events import EVENTS
 from scripts.roff import Page, bold, italic, text
 
@@ -53,7 +54,7 @@ def main() -> int:
 
 def pages() -> dict[str, str]:
     """Return the content of each page by file name."""
-    return {"replicad.8": daemon_page(), "replicad.yaml.5": config_page(), "replicad-cli.1": cli_page()}
+    return {"replicad.8": daemon_page(), "replicad.yaml.5": config_page(), "replicad-cli.1": cli_page(), "replicad-gateway.8": gateway_page()}
 
 
 def begin(name: str, section: int, summary: str) -> Page:
@@ -284,6 +285,32 @@ def blocks(page: Page, command: click.Command, *, but: tuple[str, ...] = ()) -> 
         else:
             page.prose(heading)
             page.literal(body)
+
+
+# --- replicad-gateway(8) ----------------------------------------------------------------------------------------------
+
+
+def gateway_page() -> str:
+    parser = gateway._parser()
+    page = begin(parser.prog, 8, "post and read the messages of a replicad cluster over HTTP")
+    page.section("SYNOPSIS")
+    page.synopsis(parser.prog, "[OPTION]...")
+    page.section("DESCRIPTION")
+    page.prose(f"{parser.description} {parser.epilog}")
+    page.prose(
+        "SIGTERM and SIGINT stop the gateway after the open requests. `systemctl start` returns when it listens, also"
+        " if no node answers. replicad(8) lists its log events."
+    )
+    page.section("OPTIONS")
+    for option, effect in argparse_options(parser):
+        page.tagged(bold(option), text(effect))
+    page.section("FILES")
+    page.tagged(italic("/etc/default/replicad-gateway"), text("The environment variables of the service."))
+    page.tagged(italic("/usr/share/doc/replicad-gateway/gateway.md"), text("How to set up the service."))
+    codes = {int(code): EXIT_CODES[code] for code in (ExitCode.OK, ExitCode.USAGE, ExitCode.CONFIG)}
+    exit_status(page, codes | {ExitCode.TRY_AGAIN: "the address is in use; systemd tries again"})
+    see_also(page, "replicad(8)", "replicad-cli(1)", "curl(1)")
+    return page.content()
 
 
 # --- what pages share -------------------------------------------------------------------------------------------------

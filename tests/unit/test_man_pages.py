@@ -119,6 +119,13 @@ def test_every_exit_code_and_event_is_there() -> None:
         assert option in daemon
 
 
+def test_the_gateways_page_and_its_file_of_settings_have_the_same_variables() -> None:
+    settings = (SCRIPT.parents[1] / "packaging/systemd/replicad-gateway.default").read_text()
+    variables = set(re.findall(r"REPLICAD_\w+", settings))
+    assert "REPLICAD_ADDRESS" in variables
+    assert set(re.findall(r"REPLICAD_\w+", plain(PAGES["replicad-gateway.8"]))) == variables
+
+
 @groff
 @pytest.mark.parametrize("name", PAGES)
 def test_groff_has_nothing_to_say_against_a_page(name: str) -> None:

@@ -2,7 +2,9 @@
 argument_specs:
   main:
     short_description: Install and configure the HTTP gateway
-    description: Also takes the role replicad's variables for packages, and replicad_address and replicad_fleet_dir.
+    description: >-
+      Also takes these variables of the role replicad: those for packages, replicad_address, replicad_fleet_dir, and
+      the payload in replicad_limits.
     options:
       replicad_gateway_listen_address:
         description: Address on which the gateway listens.
