@@ -54,7 +54,12 @@ def main() -> int:
 
 def pages() -> dict[str, str]:
     """Return the content of each page by file name."""
-    return {"replicad.8": daemon_page(), "replicad.yaml.5": config_page(), "replicad-cli.1": cli_page(), "replicad-gateway.8": gateway_page()}
+    return {
+        "replicad.8": daemon_page(),
+        "replicad.yaml.5": config_page(),
+        "replicad-cli.1": cli_page(),
+        "replicad-gateway.8": gateway_page(),
+    }
 
 
 def begin(name: str, section: int, summary: str) -> Page:
@@ -306,7 +311,7 @@ def gateway_page() -> str:
         page.tagged(bold(option), text(effect))
     page.section("FILES")
     page.tagged(italic("/etc/default/replicad-gateway"), text("The environment variables of the service."))
-    page.tagged(italic("/usr/share/doc/replicad-gateway/gateway.md"), text("How to set up the service."))
+    page.tagged(italic("/usr/share/doc/replicad-gateway/docs/operate/gateway.md"), text("How to set up the service."))
     codes = {int(code): EXIT_CODES[code] for code in (ExitCode.OK, ExitCode.USAGE, ExitCode.CONFIG)}
     exit_status(page, codes | {ExitCode.TRY_AGAIN: "the address is in use; systemd tries again"})
     see_also(page, "replicad(8)", "replicad-cli(1)", "curl(1)")

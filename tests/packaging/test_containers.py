@@ -154,7 +154,9 @@ def test_curl_posts_through_the_gateway_which_has_no_secret(cluster: Cluster) ->
     assert cluster.payloads()[-1] == "hello over HTTP"
     [_, *check] = json.loads(cluster.inspect("gateway", ".Config.Healthcheck.Test"))
     cluster.sh(f"docker compose exec gateway {shlex.join(check)}")
-    assert [mount["Name"] for mount in json.loads(cluster.inspect("gateway", ".Mounts"))] == [f"{PROJECT}_gateway-config"]
+    assert [mount["Name"] for mount in json.loads(cluster.inspect("gateway", ".Mounts"))] == [
+        f"{PROJECT}_gateway-config"
+    ]
     assert cluster.sh("docker compose exec gateway ls /etc/replicad-gateway") == "ca.crt"
     assert cluster.sh("docker compose port gateway 8080") == "127.0.0.1:8080"
 
