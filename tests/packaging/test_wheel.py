@@ -21,6 +21,7 @@ pytestmark = [pytest.mark.packaging, pytest.mark.timeout(600)]
 WHEEL = f"replicad-{__version__}-py3-none-any.whl"
 SDIST = f"replicad-{__version__}.tar.gz"
 PYTHONS = ("3.11", "3.12", "3.13", "3.14")
+CURL = 'curl --fail -H "Authorization: Bearer $AUTH_TOKEN" --data-binary hello "$REPLICAD_HTTP/v1/messages"'
 WRONG = """\
 from replicad.client import Client
 with Client() as client:
@@ -51,14 +52,14 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def try_cluster(dev: str, folder: Path) -> None:
+def try_cluster(dev: str, folder: Path, *, post: str = "replicad-cli post -w all hello") -> None:
     """Post and list a message with the cluster that the command starts, and stop it with Ctrl-C."""
     first, *_ = free_ports(1)
     cluster = start(f"exec {dev} --base-port {first}", folder)
     env = folder / "replicad-dev/env"
     eventually_true(lambda: env.exists() or cluster.poll() is not None, what="start of the cluster")
     assert cluster.poll() is None, cluster.communicate()[0]
-    said = run(". replicad-dev/env && replicad-cli post -w all hello && replicad-cli list", folder)
+    said = run(f". replicad-dev/env && {post} && replicad-cli list --level linearizable", folder)
     assert "hello" in said.splitlines()[-1]
     cluster.send_signal(signal.SIGINT)
     assert cluster.wait() == 0
@@ -71,10 +72,12 @@ def test_the_wheel_and_the_sdist_install_on(
     python = interpreter(version, tmp_path_factory.mktemp("python"))
     run(readme_command("python3 -m venv").replace("python3", str(python)), folder)
     run(readme_command("replicad/bin/pip install"), folder)
-    for program in ("replicad", "replicad-cli"):
+    for program in ("replicad", "replicad-cli", "replicad-gateway"):
         assert run(f"replicad/bin/{program} --version", folder) == f"{program} {__version__}\n"
     assert (folder / f"replicad/lib/python{version}/site-packages/replicad/proto/replicad/v1/log.proto").exists()
-    try_cluster("replicad/bin/replicad dev", folder)
+    assert "aiohttp" in run("! replicad/bin/replicad-gateway", folder)
+    run(readme_command("replicad/bin/pip install", page="docs/operate/gateway.md"), folder)
+    try_cluster("replicad/bin/replicad dev", folder, post=CURL)
     run(f"replicad/bin/pip install --force-reinstall --no-deps ./{SDIST}", folder)
     assert run("replicad/bin/replicad-cli --version", folder) == f"replicad-cli {__version__}\n"
 

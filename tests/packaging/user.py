@@ -11,9 +11,9 @@ ROOT = Path(__file__).parents[2]
 DIST = ROOT / "dist"
 
 
-def readme_command(beginning: str) -> str:
-    """Return the README's command with this beginning."""
-    (line,) = re.findall(rf"^({re.escape(beginning)}.*?)(?:  +#.*)?$", (ROOT / "README.md").read_text(), re.MULTILINE)
+def readme_command(beginning: str, *, page: str = "README.md") -> str:
+    """Return the command with this beginning in the README, or on another page."""
+    (line,) = re.findall(rf"^({re.escape(beginning)}.*?)(?:  +#.*)?$", (ROOT / page).read_text(), re.MULTILINE)
     return str(line)
 
 
