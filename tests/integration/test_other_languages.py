@@ -87,6 +87,7 @@ def go_project(tmp_path: Path) -> Path:
         pytest.skip("Debian's Go packages are not installed")
     shutil.copy(ROOT / "proto/replicad/v1/log.proto", tmp_path)
     client, example = examples("go")
+    assert len(client.splitlines()) <= 60
     for name, text in {"replicad": client, "example": example, "writers": GO_WRITERS}.items():
         (tmp_path / f"{name}.go").write_text(text)
     [build] = [block.partition(". replicad-dev/env")[0] for block in examples("sh") if "go build" in block]
@@ -96,14 +97,16 @@ def go_project(tmp_path: Path) -> Path:
 
 
 @asynccontextmanager
-async def running(command: str, folder: Path, cluster: DevCluster) -> AsyncIterator[asyncio.subprocess.Process]:
-    env, pipe = os.environ | cluster.client_env(), subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(*command.split(), cwd=folder, env=env, stdin=pipe, stdout=pipe)
+async def bash(script: str, folder: Path, env: dict[str, str]) -> AsyncIterator[asyncio.subprocess.Process]:
+    pipe = subprocess.PIPE
+    process = await asyncio.create_subprocess_exec(
+        "bash", "-c", script, cwd=folder, env=env, stdin=pipe, stdout=pipe, start_new_session=True
+    )
     try:
         yield process
     finally:
-        if process.returncode is None:
-            process.kill()
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
         await process.communicate()
 
 
@@ -115,9 +118,10 @@ async def next_line(process: asyncio.subprocess.Process) -> str:
 
 async def kill_the_master_under(folder: Path, cluster: DevCluster, *, example: str, writers: str) -> set[str]:
     """Check that the command ``example`` sees each post of ``writers`` once and in order. Returns the ids."""
-    async with running(example, folder, cluster) as reader:
+    env = os.environ | cluster.client_env()
+    async with bash(example, folder, env) as reader:
         assert re.fullmatch(r"listed \d+ hello", await next_line(reader))
-        async with running(writers, folder, cluster) as writer:
+        async with bash(writers, folder, env) as writer:
             posted = [await next_line(writer) for _ in range(50)]
             await asyncio.to_thread(cluster.kill, "node-1")
             assert writer.stdin
@@ -150,24 +154,9 @@ post from-curl-0 other; echo "conflict $?"
 """
 
 
-@asynccontextmanager
-async def bash(script: str, folder: Path, env: dict[str, str]) -> AsyncIterator[asyncio.subprocess.Process]:
-    pipe = subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(
-        "bash", "-c", script, cwd=folder, env=env, stdin=pipe, stdout=pipe, start_new_session=True
-    )
-    try:
-        yield process
-    finally:
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        await process.communicate()
-
-
 @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="curl or jq is not installed")
 async def test_curl_loses_nothing_and_gets_nothing_twice(tmp_path: Path, cluster: DevCluster) -> None:
-    page = (ROOT / "docs/use/other-languages.md").read_text()
-    client, example = re.findall(r"```bash\n(.*?)```", page, re.DOTALL)
+    client, example = examples("bash")
     assert len(client.splitlines()) <= 30
     (tmp_path / "replicad.sh").write_text(client)
     with running_gateway(tmp_path, cluster.client_env()) as gateway:
