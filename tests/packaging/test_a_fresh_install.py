@@ -54,7 +54,7 @@ def test_manual_examples_and_the_page_that_the_installation_names_are_there(fres
         "cd /usr/share/man && test -s man8/replicad.8.gz -a -s man5/replicad.yaml.5.gz -a -s man1/replicad-cli.1.gz"
     )
     fresh.ssh(
-        "test -s /usr/share/man/man8/replicad-gateway.8.gz -a -s /usr/share/doc/replicad-gateway/docs/operate/gateway.md"
+        "cd /usr/share && test -s man/man8/replicad-gateway.8.gz -a -s doc/replicad-gateway/docs/operate/gateway.md"
     )
     for example in (ROOT / "packaging/examples").iterdir():
         there = fresh.ssh(f"cat /usr/share/doc/replicad/examples/{example.name}").stdout
