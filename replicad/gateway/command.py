@@ -67,7 +67,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             raise OperatorError("aiohttp is missing; install python3-aiohttp, or run: pip install 'replicad[gateway]'")
         from replicad.gateway.service import serve  # noqa: PLC0415 - imports aiohttp
 
-        set_up_logging()
+        set_up_logging(program="replicad-gateway")
         event_loop.run(serve(settings, hangup))
     except ReplicadError as exc:
         process.complain(f"replicad-gateway: {exc}")
@@ -89,7 +89,10 @@ def parse(argv: Sequence[str], env: Mapping[str, str]) -> Settings:
     try:
         return _checked(options)
     except ValueError as exc:
-        parser.error(str(exc))
+        # The systemd unit has only the variables.
+        variables = {option: variable for option, (variable, *_) in _OPTIONS.items()} | {"--plain-http": _PLAIN_HTTP}
+        named = ", ".join(f"{option} is {variable}" for option, variable in variables.items() if option in str(exc))
+        parser.error(f"{exc} (in the environment, {named})" if named else str(exc))
 
 
 def _checked(options: argparse.Namespace) -> Settings:

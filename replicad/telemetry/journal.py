@@ -12,7 +12,6 @@ from typing import TextIO
 
 from replicad.telemetry.events import EVENTS
 
-IDENTIFIER = "replicad"
 Send = Callable[..., object]  # sendv("NAME=value", ...)
 
 _PRIORITIES = {"DEBUG": 7, "INFO": 6, "WARNING": 4, "ERROR": 3}  # of syslog(3)
@@ -41,13 +40,15 @@ def native_send() -> Send | None:
     return send
 
 
-def journal_fields(record: logging.LogRecord, message: str, values: Mapping[str, object]) -> list[str]:
+def journal_fields(
+    record: logging.LogRecord, message: str, values: Mapping[str, object], program: str = "replicad"
+) -> list[str]:
     """Return the record as NAME=value texts. ``values`` are the event's own fields, of which None is left out."""
     event: str = getattr(record, "replicad_event", "library")
     fields = {
         "MESSAGE": message,
         "PRIORITY": _CRITICAL if event == "fatal" else _PRIORITIES.get(record.levelname, 3),
-        "SYSLOG_IDENTIFIER": IDENTIFIER,
+        "SYSLOG_IDENTIFIER": program,
         "EVENT": event,
         "LOGGER": record.name,
     }

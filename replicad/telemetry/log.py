@@ -69,14 +69,16 @@ def get_logger(name: str) -> Logger:
     return Logger(name)
 
 
-def set_up_logging(level: str = "info", format: str = "text", *, stream: TextIO | None = None) -> None:
-    """Send all log messages of this process to ``stream``, or to standard error.
+def set_up_logging(
+    level: str = "info", format: str = "text", *, stream: TextIO | None = None, program: str = "replicad"
+) -> None:
+    """Send all log messages of this process to ``stream``, or to standard error. ``program`` is for the journal.
 
     A second call replaces the settings of the first. Libraries log warnings and errors only; at level debug also info.
     """
     stream = stream if stream is not None else sys.stderr
     send = native_send() if is_journal(stream) else None
-    handler = _Handler(stream, send)
+    handler = _Handler(stream, send, program)
     handler.setFormatter(_Formatter(_FORMATS[format], for_journal=send is not None))
     handler.addFilter(_REPEATS)
     root = logging.getLogger()
@@ -134,16 +136,16 @@ _REPEATS = RepeatLimit()  # one for the process: a reload sets up the log again
 class _Handler(logging.StreamHandler[TextIO]):
     """Writes to the stream or, with ``send``, to the journal."""
 
-    def __init__(self, stream: TextIO, send: Send | None) -> None:
+    def __init__(self, stream: TextIO, send: Send | None, program: str) -> None:
         super().__init__(stream)
-        self._send = send
+        self._send, self._program = send, program
 
     def emit(self, record: logging.LogRecord) -> None:
         if self._send is None:
             super().emit(record)
             return
         try:
-            self._send(*journal_fields(record, self.format(record), _plain_fields(record)))
+            self._send(*journal_fields(record, self.format(record), _plain_fields(record), self._program))
         except Exception:
             self.handleError(record)
 

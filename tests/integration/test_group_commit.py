@@ -40,5 +40,6 @@ async def test_a_post_waits_for_a_call_that_has_begun_but_never_for_itself(logs:
         await call.done_writing()
     assert sorted([pb.PostResponse.FromString(await call).offset for call in calls]) == [size, size + 1, size + 2]
     request = internal.ListRequest(from_offset=size).SerializeToString()
-    pages: Any = log.channel.unary_stream("/replicad.wire.v1.Log/List")(request, metadata=log.metadata)
+    method: Any = log.channel.unary_stream("/replicad.wire.v1.Log/List")
+    pages = method(request, metadata=log.metadata)
     assert [len(batch) async for page in pages for batch in decode_list_response(page)[1]] == [3]

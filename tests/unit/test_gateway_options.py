@@ -28,7 +28,7 @@ def test_an_option_takes_precedence_over_its_variable() -> None:
     ("arguments", "remedy"),
     [
         ("--listen 0.0.0.0:80", "--plain-http behind a proxy"),
-        ("--address node:1", "CA bundle with --ca"),
+        ("--address node:1", "CA bundle with --ca (in the environment, --ca is REPLICAD_CA)"),
         ("--address ,", "give HOST:PORT"),
         ("--listen 80", "write it like"),
         ("--tls-cert a", "give both"),

@@ -13,8 +13,8 @@ import pytest
 from replicad.core.effects import IdsFound, Reconfigured
 from replicad.core.progress import Health, Phase
 from replicad.errors import InvariantError
-from tests.support.builders import LogBuilder, keyring
-from tests.support.script import MasterScript, messages, opened, promise, promise_up_to, stored
+from tests.support.builders import LogBuilder, keyring, messages
+from tests.support.script import MasterScript, opened, promise, promise_up_to, stored
 
 # --- group commit -----------------------------------------------------------------------------------------------
 

@@ -80,6 +80,7 @@ def test_priorities_are_syslogs(level: int, event: str | None, priority: int) ->
 
 def test_none_is_left_out_and_a_flag_is_true_or_false() -> None:
     assert journal_fields(record(), "text", {"none": None, "up": True})[6:] == ["UP=true"]
+    assert "SYSLOG_IDENTIFIER=replicad-gateway" in journal_fields(record(), "text", {}, "replicad-gateway")
 
 
 def test_the_journals_own_protocol_is_used_where_the_library_is(
