@@ -382,14 +382,14 @@ async def test_a_node_certificate_without_the_signing_key_adds_no_record_but_rea
         shutil.copytree(ca.folder, tmp_path / "thief")
         shown = node_of(Authority.open(tmp_path / "thief"), MASTER)
     async with raw_logs(cluster) as logs:
-        await logs[MASTER].post(SECRET, w="all")
+        posted = await logs[MASTER].post(SECRET, w="all")
         before = await all_level(logs)
         history = History(Signer(MASTER, Ed25519PrivateKey.generate()), epoch=before.epoch + 1)
         history.tree = await tree_of(logs[VICTIM])
         async with thief_at(cluster, shown.credentials()) as thief:
             cluster.send_signal(MASTER, signal.SIGSTOP)  # or it takes the worker back at once
             await thief.promised(history.epoch)
-            await thief.send(Fetch(0, 1 << 20))
+            await thief.send(Fetch(posted.offset, 1 << 20))
             supply = await thief.receive()
             assert isinstance(supply, Supply)
             assert SECRET in [each for batch in supply.batches for each in decode_records(batch.body).payloads]
