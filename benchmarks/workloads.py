@@ -82,18 +82,18 @@ async def many_callers(post: Post, *, seconds: float) -> Measured:
     ended = began + seconds
 
     async def caller() -> None:
-        now = perf_counter()
-        while now < ended:
+        then = 0.0
+        while then < ended:  # the last post counts too, so that even a slow cluster has a result
+            now = perf_counter()
             await post()
             then = perf_counter()
-            if now >= began and then <= ended:
+            if then >= began:
                 latencies.append(then - now)
-            now = then
 
     async with asyncio.TaskGroup() as callers:
         for _ in range(CALLERS):
             callers.create_task(caller())
-    return Measured(len(latencies), seconds, sorted(latencies))
+    return Measured(len(latencies), perf_counter() - began, sorted(latencies))
 
 
 async def bulk(client: AsyncClient, payload: bytes, *, messages: int, warm_up: bool = True) -> Measured:
