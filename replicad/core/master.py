@@ -173,7 +173,7 @@ class Master:
         if self.posts.queued and self._gather_until == float("inf"):
             self._build(effects)
         if self.posts.queued and self.state is State.READ_ONLY:  # admitted before the disk was full
-            effects += self.posts.refuse_queued(self._full_error(), tip=self.log.tip)
+            effects += self._refuse_queued(self._full_error())
         if self._switchover is not None:
             effects += self._advance_switchover(self._switchover)
         elif self._next_voters:
@@ -332,6 +332,10 @@ class Master:
     def _reached(self) -> list[Effect]:
         return self.posts.reached(self._replication.sizes())
 
+    def _refuse_queued(self, error: ServiceError) -> list[Effect]:
+        """Refuse the queued messages. A post that has only duplicates left may then have its write concern."""
+        return self.posts.refuse_queued(error, tip=self.log.tip) + self._reached()
+
     def _store_failed(self, event: StoreFailed) -> list[Effect]:
         """Handle a full disk: keep the batches, which workers may already have; refuse queued posts; retry later."""
         invariant(event.reason == "full", f"this master's own batch was not stored: {event.text}")
@@ -344,10 +348,10 @@ class Master:
         if self.state is State.OPENING:
             text = f"epoch {self.epoch} waits for free space on this node's disk: {event.text}"
             return [Note("error", "no_room", text, {"epoch": self.epoch})]
-        effects = self.posts.refuse_queued(self._full_error(), tip=self.log.tip)
+        effects = self._refuse_queued(self._full_error())
         if self.state is State.OPEN:
             effects += self._change(State.READ_ONLY, event.text)
-        return effects + self._reached()
+        return effects
 
     # --- other nodes -------------------------------------------------------------------------------
 
@@ -502,7 +506,7 @@ class Master:
         """Take the next step of a switchover. Called after each event."""
         effects: list[Effect] = []
         if self.posts.queued:
-            effects += self.posts.refuse_queued(Unavailable(self.detail, retry_after_s=0.02), tip=self.log.tip)
+            effects += self._refuse_queued(Unavailable(self.detail, retry_after_s=0.02))
         worker = self.workers[ending.to]
         if ending.asked and worker.phase is Phase.REPLICATING and worker.session != ending.session:
             ending.asked = False  # it is back as a worker: TimeoutNow was lost, or its campaign failed

@@ -13,14 +13,17 @@ from typing import TYPE_CHECKING
 
 from replicad.core.effects import (
     Answer,
+    BatchesRead,
     Confirm,
     Confirmed,
+    ContentRead,
     DropTail,
     Effect,
     Event,
     FindIds,
     Follow,
     Hangup,
+    IdsFound,
     Lead,
     Note,
     PeerDown,
@@ -29,6 +32,7 @@ from replicad.core.effects import (
     ReadContent,
     ReadRoot,
     Reconfigured,
+    RootRead,
     Send,
     StateChanged,
     Stop,
@@ -241,8 +245,11 @@ class Node:
         self._catch_up(life)
 
     def _catch_up(self, life: int) -> None:
+        turns = self.turns
         while self._waiting and not self.still and self.life == life:
             event = self._waiting.popleft()
+            if self.turns != turns and isinstance(event, BatchesRead | RootRead | IdsFound | ContentRead):
+                continue  # the runtime gives a machine no answers that were meant for the former one
             if isinstance(event, TurnWrite):
                 self.turn_written(event)
             else:

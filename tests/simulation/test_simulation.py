@@ -61,7 +61,15 @@ def test_an_epoch_opens_although_comparing_the_logs_takes_longer_than_the_timeou
     assert_promises_hold([Scenario(502554665)])
 
 
-@pytest.mark.parametrize("seed", [2001659, 2006472], ids=["two ties in a row", "added again just before it stops"])
+RARE_SEEDS = {
+    "two ties in a row": 2001659,
+    "added again just before it stops": 2006472,
+    "a read ends while a paused node changes its role": 2011399,
+    "a switchover refuses the new part of a retry": 2063006,
+}
+
+
+@pytest.mark.parametrize("seed", RARE_SEEDS.values(), ids=list(RARE_SEEDS))
 def test_the_cluster_recovers_from_a_rare_order_of_events(seed: int) -> None:
     assert_promises_hold([Scenario(seed)])
 
