@@ -96,9 +96,8 @@ def machine_with_docker(folder: Path) -> Iterator[Machine]:
             (folder / "bin/docker").chmod(0o755)
             daemon = f"dockerd --data-root /mnt/docker >{folder}/dockerd.log 2>&1 &"
             made.sh(f"nsenter --target={pid} --mount sh -c '{daemon}'")
-            eventually_true(
-                lambda: made.sh("docker info", check=False), what=f"Docker to start, see {folder}/dockerd.log"
-            )
+            is_up = "docker info >&2 && echo yes"  # it prints the client's part even without an engine
+            eventually_true(lambda: made.sh(is_up, check=False), what=f"Docker to start, see {folder}/dockerd.log")
             made.sh(f"docker import - debian:13-slim <{base}")
             yield made
         finally:
