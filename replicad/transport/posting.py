@@ -37,7 +37,7 @@ from replicad.wire.v1 import log_pb2 as pb
 FRAME_BYTES = 4 << 20  # of payloads in a client's frame, beyond one largest payload
 QUEUE_BYTES = 64 << 20  # accepted and not yet on disk; then streams wait. Half a second of a disk with 128 MiB/s
 STREAM_FRAMES = 1024  # of one stream that are not yet on disk; then the node stops reading the stream
-GATHER_S = 0.01  # longest wait of a batch for unary posts that have begun to arrive: enough for about 30 of them
+GATHER_S = 0.01  # longest wait of a batch for unary posts that have begun to arrive: enough for about 20 of them
 ACCEPT_TURNS = 2  # of the event loop, from gRPC's acceptance of a call to the start of its handler
 MAX_TIMEOUT_S = 3600.0  # longest timeout that a client can ask for
 
