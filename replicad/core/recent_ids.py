@@ -13,7 +13,7 @@ class RecentIds:
 
     An id that is greater, in string order, than every older id cannot be among them. The client library's ids are
     UUIDv7, which increase with time. So only ids that arrive late, that a user chose, or that are retried need the
-    index on disk.
+    index on disk. So do reserved ids: they are greater than every UUID, so they must not count for the greatest id.
 
     1. Every id in the log or admitted to it is in ``_offsets``, or is reserved, or is not greater than ``_floor``.
     2. Between :meth:`hold` and :meth:`release` no id is dropped that the answer from disk may not include.
@@ -28,7 +28,12 @@ class RecentIds:
         self._held: dict[int, int] = {}  # by ticket: the size on disk when the index was asked
 
     def all_new(self, ids: Sequence[str]) -> bool:
-        """Return whether memory alone shows that no id is in the log and that they all differ."""
+        """Return whether memory alone shows that no id is in the log and that they all differ.
+
+        The ids of one post are all reserved, or none is.
+        """
+        if ids[0].startswith(RESERVED_ID_PREFIX):
+            return False
         return min(ids) > self._floor and self._offsets.keys().isdisjoint(ids) and len(set(ids)) == len(ids)
 
     def get(self, message_id: str) -> int | None:
@@ -36,7 +41,7 @@ class RecentIds:
 
     def may_be_older(self, message_id: str) -> bool:
         """Return whether an id that :meth:`get` does not know may be in the index on disk."""
-        return message_id <= self._floor
+        return message_id <= self._floor or message_id.startswith(RESERVED_ID_PREFIX)
 
     def add(self, ids: Sequence[str], first_offset: int) -> None:
         self._offsets.update(zip(ids, range(first_offset, first_offset + len(ids)), strict=True))
@@ -69,6 +74,9 @@ class RecentIds:
         oldest = [(i, offset) for i, offset in islice(self._offsets.items(), excess) if offset < known_size]
         if not oldest:
             return
-        self._floor = max(self._floor, max(oldest)[0])
+        if (greatest := max(oldest)[0]).startswith(RESERVED_ID_PREFIX):
+            self.fetched([message_id for message_id, _ in oldest])
+        else:
+            self._floor = max(self._floor, greatest)
         for message_id, _ in oldest:
             del self._offsets[message_id]

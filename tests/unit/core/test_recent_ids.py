@@ -171,3 +171,14 @@ def test_memory_is_bounded_by_the_limit_when_nothing_is_held() -> None:
         ids.add([f"{n:06}"], n)
         ids.trim(stored_size=n + 1)
         assert len(ids._offsets) <= 126
+
+
+def test_a_reserved_id_is_looked_up_on_disk_and_never_sends_other_ids_there() -> None:
+    ids = RecentIds(limit=1, greatest_id="0a")
+    assert not ids.all_new(["replicad:audit:1"]), "an earlier master may have appended it"
+    assert ids.may_be_older("replicad:audit:1")
+    ids.add(["0b", "replicad:audit:1", "0c"], 0)
+    ids.trim(stored_size=3)
+    assert ids.get("replicad:audit:1") is None
+    assert ids.may_be_older("0b")
+    assert ids.all_new(["0d"])
