@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
@@ -16,12 +18,14 @@ from replicad.cli.options import (
     common_options,
     count,
     epilog,
+    header_option,
     key_file_option,
     moment,
     offset,
     timeout_option,
 )
 from replicad.cli.output import Output
+from replicad.client import AsyncClient, Record
 from replicad.errors import Unavailable
 
 FIELDS_HELP = """\
@@ -30,7 +34,8 @@ Text output in a pipe has one record per line. The fields are separated by
   (key=value,key=value or -), payload. Characters that are not printable are
   escaped; `printf %b` in bash restores them.
 The author is the name of the token or certificate that posted the message.
-  Records with an id like replicad:epoch:1 are written by a new master.
+  Records with an id like replicad:epoch:1 are written by a new master, and
+  those with an id like replicad:audit:... by a node with the config key audit.
 JSON fields: offset, epoch, time, id, author, headers, committed, encrypted,
   decrypted, payload (base64), text (only if the payload is UTF-8).
 Encrypted payloads are decrypted if a matching key is available. Otherwise
@@ -56,6 +61,9 @@ Examples:
 
   # After a post at offset 12: include it, whichever node answers
   replicad-cli list --min-offset 12 -n 1
+
+  # Show the last 20 audit records
+  replicad-cli list --header replicad:type=audit -n 20
 
   # Print only the payloads
   replicad-cli list --output json | jq -r .text""",
@@ -89,11 +97,14 @@ Examples:
     help="Print records from this time on: ISO 8601 in UTC, or ms since 1970.",
 )
 @click.option("--until", "until_ms", type=moment, metavar="TIME", help="Print records before this time.")
+@header_option("Print only records with this header; can be repeated. It reads all records, so narrow it with --since.")
 @key_file_option(KEY_FILE_HELP)
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")
 @common_options
 @click.pass_obj
-def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **wanted: Any) -> None:
+def command(
+    session: Session, /, *, timeout_s: float, key_file: Path | None, headers: Mapping[str, str], **wanted: Any
+) -> None:
     """Print records of the log.
 
     The first node that answers serves them, in the order of their offsets. It may be a worker that lags behind the
@@ -106,7 +117,7 @@ def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **w
 
     async def work() -> None:
         async with make_client(session, timeout_s=timeout_s, encryption=encryption) as client:
-            batches = client.list_batches(**wanted)
+            batches = _with_headers(client, headers, **wanted) if headers else client.list_batches(**wanted)
             async with aclosing(batches):  # also if the output is closed
                 async for records in batches:
                     output.records(records, flush=output.terminal)
@@ -120,3 +131,20 @@ def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **w
         failure = service_failure(error)  # the node is healthy, but does not have the offset yet
         failure.remedy = f"offset {min_offset} may not exist yet: use a longer --timeout, or check replicad-cli status"
         raise failure from error
+
+
+async def _with_headers(
+    client: AsyncClient, headers: Mapping[str, str], *, last: int | None, limit: int | None, **wanted: Any
+) -> AsyncGenerator[list[Record], None]:
+    """Yield the records that have all ``headers``. ``last`` and ``limit`` count only these."""
+    newest = deque[Record](maxlen=last)
+    async with aclosing(client.list_batches(**wanted)) as batches:
+        async for records in batches:
+            found = [record for record in records if headers.items() <= record.headers.items()]
+            if last is not None:
+                newest += found
+                continue
+            yield found[:limit]
+            if limit is not None and (limit := limit - len(found)) <= 0:
+                return
+    yield list(newest)[:limit]

@@ -223,6 +223,28 @@ def write_concern_option(default: str | None, help_text: str) -> Callable[[_Func
     )
 
 
+def _headers(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    """Return the headers from KEY=VALUE. Raises click.BadParameter, also if a key is repeated."""
+    headers: dict[str, str] = {}
+    for value in values:
+        key, equals, text = value.partition("=")
+        if not (key and equals):
+            raise click.BadParameter(f"{value!r} is not KEY=VALUE")
+        try:
+            value.encode()
+        except UnicodeEncodeError as exc:
+            raise click.BadParameter(f"{value!r} is not UTF-8") from exc
+        if key in headers:
+            raise click.BadParameter(f"the key {key!r} is given twice; use each key once")
+        headers[key] = text
+    return headers
+
+
+def header_option(help_text: str) -> Callable[[_Function], _Function]:
+    """Add --header, which can be repeated, passed as the dict ``headers``."""
+    return click.option("--header", "headers", multiple=True, metavar="K=V", callback=_headers, help=help_text)
+
+
 def key_file_option(help_text: str) -> Callable[[_Function], _Function]:
     """Add --fernet-key-file. There is no option for a key itself, because `ps` shows options to all users."""
     return click.option("--fernet-key-file", "key_file", type=FilePath(), metavar="FILE", help=help_text)

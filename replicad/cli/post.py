@@ -17,6 +17,7 @@ from replicad.cli.options import (
     Session,
     common_options,
     epilog,
+    header_option,
     key_file_option,
     size,
     timeout_option,
@@ -28,23 +29,6 @@ from replicad.client.framing import MAX_PAYLOAD_BYTES
 from replicad.client.ids import PROCESS_IDS
 from replicad.errors import ServiceError, TooLarge
 from replicad.security import fernet_keys
-
-
-def _headers(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
-    """Return the headers from KEY=VALUE. Raises click.BadParameter, also if a key is repeated."""
-    headers: dict[str, str] = {}
-    for value in values:
-        key, equals, text = value.partition("=")
-        if not (key and equals):
-            raise click.BadParameter(f"{value!r} is not KEY=VALUE")
-        try:
-            value.encode()
-        except UnicodeEncodeError as exc:
-            raise click.BadParameter(f"{value!r} is not UTF-8") from exc
-        if key in headers:
-            raise click.BadParameter(f"the key {key!r} is given twice; use each key once")
-        headers[key] = text
-    return headers
 
 
 @click.command(
@@ -94,14 +78,7 @@ Examples:
     help="Id of the message, up to 128 ASCII characters; a message with the same id is stored only once. With --lines: "
     "a UUID for the first line.  [default: a new UUIDv7]",
 )
-@click.option(
-    "--header",
-    "headers",
-    multiple=True,
-    metavar="K=V",
-    callback=_headers,
-    help="Header of the message; can be repeated.",
-)
+@header_option("Header of the message; can be repeated.")
 @click.option(
     "--encrypt",
     is_flag=True,
