@@ -165,6 +165,12 @@ timeouts:
 #  # The node logs a warning every six hours if a certificate expires within these days. Default: 7.
 #  warn_days: 7
 
+# Records in the replicated log that say who did what: see docs/operate/audit.md. Set the same on all nodes.
+audit:
+  # What this node records, any of: master (elections, switchovers and promotions); nodes, keys, tokens (their changes);
+  # logins (the number of refused ones, once a minute). Default: [].
+  events: []
+
 # The daemon's own log, on standard error. Each event is one line.
 log:
   # The lowest level that is logged: debug, info, warning or error. Default: info.

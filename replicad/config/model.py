@@ -17,6 +17,7 @@ from replicad.config.sections import Fault, InvalidError, Reader, Section, Secti
 from replicad.config.values import (
     Address,
     Choice,
+    Choices,
     Count,
     Duration,
     FilePath,
@@ -226,6 +227,21 @@ class Log:
 
 
 @dataclass(frozen=True, slots=True)
+class Audit:
+    """What this node records in the replicated log."""
+
+    events: Annotated[
+        tuple[str, ...],
+        Choices(
+            "What this node records. master: elections, switchovers and promotions. nodes, keys, tokens: their changes,"
+            " also those made while the node was stopped. logins: the number of refused ones, once a minute.",
+            words=("master", "nodes", "keys", "tokens", "logins"),
+            live=True,
+        ),
+    ] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Config:
     """A valid config.
 
@@ -309,6 +325,9 @@ class Config:
         ),
     ] = None
     log: Annotated[Log, Section("The daemon's own log.", of=Log)] = field(default_factory=Log)
+    audit: Annotated[Audit, Section("Records in the replicated log that say who did what.", of=Audit)] = field(
+        default_factory=Audit
+    )
     auth_token: str = field(default="", repr=False)  # from AUTH_TOKEN
     tokens_file: Annotated[
         str,

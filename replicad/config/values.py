@@ -148,6 +148,24 @@ class Choice(Key):
         return any_of(self.words)
 
 
+class Choices(Choice):
+    """A list of some of a few words. The value has them in the order of ``words``, each once."""
+
+    def read(self, value: object) -> Any:
+        if not isinstance(value, list | tuple):
+            raise Bad(f"is {shown(value)}, not a list", f"write {self.form()}: [{', '.join(self.words)}]")
+        for word in value:
+            if word not in self.words:
+                raise Bad(f"contains {shown(word)}", did_you_mean(word, self.words) or f"write {any_of(self.words)}")
+        return tuple(word for word in self.words if word in value)
+
+    def show(self, value: Any) -> str:
+        return f"[{', '.join(value)}]"
+
+    def form(self) -> str:
+        return f"a list with any of {', '.join(self.words)}"
+
+
 @dataclass(frozen=True)
 class Quorum(Key):
     """A number of voters: 1 to ``highest``, majority or all. The value is text."""

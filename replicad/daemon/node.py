@@ -42,6 +42,7 @@ from replicad.log.batch import Batch
 from replicad.log.seal import Sealer
 from replicad.net import event_loop
 from replicad.node import missing_keys
+from replicad.node.audit import Auditor
 from replicad.node.damage import Damage
 from replicad.node.repair import Fetch, repair_and_load, with_remedy
 from replicad.node.runtime import Machine, Runtime, Turn, role_of
@@ -194,11 +195,18 @@ class Node:
             fetch=_same_log(RepairClient(config, tls=self._tls), store),
             log=_log,
         )
+        self._audit = Auditor(
+            self._live,
+            own_keys=lambda: (self._signer, self._tls.identity if self._tls else None),
+            refused_logins=lambda: self._server.refused_logins,
+            log=_log,
+        )
         self._server = Server(
             self._live,
             self._runtime,
             node_state=self._node_state,
             called=self._called,
+            audit=self._audit,
             log=_log,
             tls=self._tls,
         )
@@ -236,6 +244,7 @@ class Node:
                 "`openssl rand -hex 32`, set it for all nodes and clients, and restart the nodes",
             )
         running = [self._supervision.run(), self._reloader.run(), ports.watch(_log)]
+        running += [self._audit.run(), self._server.auditing.run()]
         if self._tls is not None:
             running.append(self._tls.run())
         self._tasks = [loop.create_task(part) for part in running]
@@ -324,6 +333,7 @@ class Node:
         settings, keyring = self._settings(), keyring_of(config)
         if isinstance(effect, Follow):
             return Worker(settings, state, keyring=keyring, decode=decode_records, follow=effect)
+        self._audit.campaigns(self._runtime.machine, effect)
         sealer = _make_sealer(config, self._signer)
         return Master(settings, state, effect, sealer=sealer, keyring=keyring, decode=decode_records)
 
@@ -338,6 +348,7 @@ class Node:
 
     def _state_changed(self, state: State, detail: str) -> None:
         del detail  # the status line shows it within a second, and the log has it
+        self._audit.state_changed(self._runtime.machine)
         if state in (State.OPEN, State.FOLLOWING) and not self._ending.done():
             self._server.health.set_serving(True)
             self._supervision.ready()
@@ -423,6 +434,7 @@ class Node:
             task.cancel()
         await asyncio.gather(*self._readers, return_exceptions=True)
         await self._server.stop(0.0 if fault else deadline - time.monotonic())
+        await self._audit.close()
         await self._runtime.close()  # before the peers: the end of their streams must not be handled or logged
         self._peers.stop()
         for task in self._tasks:

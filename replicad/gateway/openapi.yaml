@@ -192,7 +192,7 @@ components:
     include_system:
       name: include_system
       in: query
-      description: Also return the record that each new master appends. Without these, the offsets have gaps.
+      description: Also return each new master's first record, and audit records. Without these, the offsets have gaps.
       schema: {type: boolean, default: false}
 
   responses:

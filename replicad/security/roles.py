@@ -40,6 +40,7 @@ RULES: Mapping[str, Rule] = {
     "/replicad.wire.v1.Replication/Replicate": NODES,
     "/replicad.wire.v1.Replication/Batches": NODES,
     "/replicad.wire.v1.Replication/End": NODES,
+    "/replicad.wire.v1.Replication/Audit": NODES,
     "/grpc.health.v1.Health/Check": OPEN,
     "/grpc.health.v1.Health/Watch": OPEN,
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": OPEN,

@@ -192,6 +192,21 @@ EVENTS: dict[str, Kind] = {
         "44ed0f7cc3ae4cc6bb4443f620d0a8be",
         "The config lacks a key that has signed this node's log. The text has the lines to add.",
     ),
+    "audit_waits": Kind(
+        "9f83ebf819df4ac5a6e420ca29cbf50d",
+        "The master PEER does not take this node's audit events. They wait, and the node keeps trying.",
+        repeats=True,
+    ),
+    "audit_dropped": Kind(
+        "18fc1bd00aa54c91b10e83cfd0eeba6a",
+        "The queue of audit events is full. The node drops new events, and records their number later.",
+        repeats=True,
+    ),
+    "audit_file": Kind(
+        "a3fdb7c5a3194558bf97f4c3cba19ec1",
+        "The file with the waiting audit events can't be read or written. Auditing goes on without it.",
+        repeats=True,
+    ),
     "call_failed": Kind(
         "0ab05fb2786b452daab5ffa0953bf14c", "A call failed because of a bug in replicad. The client got error 500."
     ),

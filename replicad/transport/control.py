@@ -7,6 +7,7 @@ from replicad.core.effects import Promote, State
 from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DiskFullError, Unavailable
+from replicad.node.audit import Auditor
 from replicad.node.runtime import Machine, Runtime
 from replicad.telemetry.log import Logger
 from replicad.transport.addresses import redirect
@@ -18,8 +19,8 @@ MAX_TIMEOUT_S = 600.0
 
 
 class ControlMethods:
-    def __init__(self, runtime: Runtime, live: LiveConfig, *, log: Logger) -> None:
-        self._runtime, self._live, self._log = runtime, live, log
+    def __init__(self, runtime: Runtime, live: LiveConfig, *, audit: Auditor, log: Logger) -> None:
+        self._runtime, self._live, self._audit, self._log = runtime, live, audit, log
 
     async def promote(self, request: bytes, author: str) -> bytes:
         """Handle Promote: make this node the master and return when it accepts posts.
@@ -28,6 +29,12 @@ class ControlMethods:
         BadRequest and Unavailable.
         """
         asked = parse_request(pb.PromoteRequest, request)
+        with self._audit.command("promote", by=author, accept_data_loss=asked.accept_data_loss) as result:
+            response = await self._promote(asked, author)
+            result["epoch"] = response.epoch
+        return response.SerializeToString()
+
+    async def _promote(self, asked: pb.PromoteRequest, author: str) -> pb.PromoteResponse:
         timeout_s, accept_data_loss = _timeout_s(asked.timeout_ms), asked.accept_data_loss
         runtime, config = self._runtime, self._live.config
         if isinstance(runtime.machine, Worker):
@@ -54,8 +61,7 @@ class ControlMethods:
         machine = runtime.machine
         if isinstance(machine, Worker):
             raise Unavailable(f"{config.node} is still a worker: {machine.election.request_failure or machine.detail}")
-        response = pb.PromoteResponse(node=config.node, epoch=machine.epoch, size=machine.log.stored_size)
-        return response.SerializeToString()
+        return pb.PromoteResponse(node=config.node, epoch=machine.epoch, size=machine.log.stored_size)
 
     async def switchover(self, request: bytes, author: str) -> bytes:
         """Handle Switchover: make another node the master. Raises NotMaster on any node but the master."""
@@ -72,7 +78,8 @@ class ControlMethods:
         self._log.warning(
             "switchover", f"{author} asks for a switchover to {asked.to or 'any worker'}", principal=author
         )
-        master = await runtime.switchover(asked.to, _timeout_s(asked.timeout_ms))
+        with self._audit.command("switchover", by=author, to=asked.to or None) as result:
+            result["master"] = master = await runtime.switchover(asked.to, _timeout_s(asked.timeout_ms))
         return pb.SwitchoverResponse(master=master).SerializeToString()
 
 

@@ -72,6 +72,11 @@ class Gate:
         self._open_calls: Counter[Any] = Counter()  # by method, and by method and address
         self._log = log
 
+    @property
+    def refused_logins(self) -> Counter[str]:
+        """The failed authentications since the start, by reason."""
+        return self._guard.refused
+
     def end_untrusted(self, trusts: Callable[[bytes], bool]) -> None:
         """End the streams on connections whose certificate is no longer trusted."""
         self._open_streams.end_untrusted(trusts)

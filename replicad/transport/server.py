@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+import time
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -15,9 +17,11 @@ from replicad.config.live import LiveConfig
 from replicad.core.settings import BATCH_BYTES, BATCH_RECORDS
 from replicad.errors import BusyError
 from replicad.net.dial import resolve
+from replicad.node.audit import Auditor
 from replicad.node.runtime import Runtime
 from replicad.security.roles import RULES, Rule
 from replicad.telemetry.log import Logger
+from replicad.transport.auditing import Auditing
 from replicad.transport.control import ControlMethods
 from replicad.transport.forwarding import Forwarder
 from replicad.transport.gate import ErrorEncoder, Gate, StreamingMethod, UnaryMethod, options
@@ -54,6 +58,7 @@ class Server:
         *,
         node_state: Callable[[], NodeState],
         called: Callable[[str], None],
+        audit: Auditor,
         log: Logger,
         tls: NodeTls | None = None,
     ) -> None:
@@ -68,7 +73,8 @@ class Server:
         self._reading = ReadMethods(runtime, live)
         self._status = StatusMethods(runtime, live, node_state)
         self._forwarder = Forwarder(runtime, live, tls)
-        self._control = ControlMethods(runtime, live, log=log)
+        self._control = ControlMethods(runtime, live, audit=audit, log=log)
+        self.auditing = Auditing(runtime, live, audit, check_master=self.posting.check_master, tls=tls, log=log)
         self._supplying = RepairMethods(runtime, live)
         limits = config.limits
         records = BATCH_RECORDS * RECORD_OVERHEAD_BYTES
@@ -86,6 +92,11 @@ class Server:
     def is_open(self) -> bool:
         """Return whether no principals are configured. Without TLS every caller is then accepted, with TLS none."""
         return self._gate.access.book.is_open
+
+    @property
+    def refused_logins(self) -> Counter[str]:
+        """The failed authentications since the start, by reason."""
+        return self._gate.refused_logins
 
     def _methods(self) -> dict[str, Callable[[Rule], Any]]:
         """Return by path a function that creates the method's handler for a rule."""
@@ -112,6 +123,7 @@ class Server:
             f"{REPLICATION}/Replicate": self._both_streams(acceptor.replicate),
             f"{REPLICATION}/Batches": self._server_stream(self._supplying.batches),
             f"{REPLICATION}/End": self._unary(self._supplying.end),
+            f"{REPLICATION}/Audit": self._server_stream(self.auditing.audit),
             f"{HEALTH}/Check": self._unary(self.health.check),
             f"{HEALTH}/Watch": self._server_stream(self.health.watch),
         }
@@ -162,10 +174,12 @@ class Server:
         await self._server.start()
 
     async def stop(self, grace_s: float) -> None:
-        """Answer open calls for up to ``grace_s`` seconds, then end all calls."""
+        """Send waiting audit events and answer open calls for up to ``grace_s`` seconds, then end all calls."""
+        deadline = time.monotonic() + grace_s
+        await self.auditing.flush(grace_s)
         self.posting.stopping = self._forwarder.stopping = True
         self.health.set_serving(False)
-        await self._runtime.drain(grace_s)
+        await self._runtime.drain(deadline - time.monotonic())
         await self._server.stop(STOP_CALLS_S)
         await self._forwarder.close()
 

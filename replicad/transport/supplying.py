@@ -94,7 +94,7 @@ class RepairClient:
         """
         request = pb.BatchesRequest(cluster=self._config.cluster, from_offset=start, until_offset=end, log_id=log_id)
         batches, size = list[Batch](), 0
-        async with self._connected(name) as channel:
+        async with calling(self._config, name, self._tls) as channel:
             ask: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(BATCHES)
             call = ask(request.SerializeToString(), metadata=token_metadata(self._config))
             while size <= MAX_FETCH_BYTES:
@@ -114,27 +114,28 @@ class RepairClient:
         is invalid.
         """
         request = pb.EndRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
-        async with self._connected(name) as channel:
+        async with calling(self._config, name, self._tls) as channel:
             ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(END)
             async with asyncio.timeout(SILENT_S):
                 data = await ask(request, metadata=token_metadata(self._config))
         return parse_peer(pb.EndResponse, data).size
 
-    @asynccontextmanager
-    async def _connected(self, name: str) -> AsyncIterator[aio.Channel]:
-        """Connect to the node. Errors within the block are raised as ServiceError."""
-        node = next(node for node in self._config.nodes if node.name == name)
-        try:
-            async with connected(node, self._tls, timeout_s=SILENT_S) as channel:
-                yield channel
-        except aio.AioRpcError as exc:
-            metadata_of_end = dict(tuple(exc.trailing_metadata() or ()))
-            error = error_from_trailer(bytes(metadata_of_end.get(STATUS_TRAILER, b"")))
-            raise error or Unavailable(f"{exc.code().name}: {exc.details()}") from exc
-        except ConnectionError as exc:
-            raise Unavailable(str(exc)) from exc
-        except TimeoutError as exc:
-            raise Unavailable(f"no answer from {name} within {SILENT_S:g} s") from exc
+
+@asynccontextmanager
+async def calling(config: Config, name: str, tls: NodeTls | None) -> AsyncIterator[aio.Channel]:
+    """Connect to the node ``name``. Errors within the block are raised as ServiceError."""
+    node = next(node for node in config.nodes if node.name == name)
+    try:
+        async with connected(node, tls, timeout_s=SILENT_S) as channel:
+            yield channel
+    except aio.AioRpcError as exc:
+        metadata_of_end = dict(tuple(exc.trailing_metadata() or ()))
+        error = error_from_trailer(bytes(metadata_of_end.get(STATUS_TRAILER, b"")))
+        raise error or Unavailable(f"{exc.code().name}: {exc.details()}") from exc
+    except ConnectionError as exc:
+        raise Unavailable(str(exc)) from exc
+    except TimeoutError as exc:
+        raise Unavailable(f"no answer from {name} within {SILENT_S:g} s") from exc
 
 
 def _taken(data: object) -> Sequence[Batch]:

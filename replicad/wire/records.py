@@ -67,7 +67,7 @@ class Record(NamedTuple):
 
     @property
     def is_system(self) -> bool:
-        """Whether replicad wrote the record (the first one of each epoch), not a client."""
+        """Whether replicad wrote the record (the first one of an epoch, or an audit record), not a client."""
         return self.id.startswith(RESERVED_ID_PREFIX)
 
 

@@ -25,6 +25,30 @@ class Append(_message.Message):
     commit_size: int
     def __init__(self, batch: _Optional[_Union[Batch, _Mapping]] = ..., commit_size: _Optional[int] = ...) -> None: ...
 
+class AuditEvent(_message.Message):
+    __slots__ = ["id", "name", "payload"]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    name: str
+    payload: str
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., payload: _Optional[str] = ...) -> None: ...
+
+class AuditRequest(_message.Message):
+    __slots__ = ["cluster", "events", "node"]
+    CLUSTER_FIELD_NUMBER: _ClassVar[int]
+    EVENTS_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    cluster: str
+    events: _containers.RepeatedCompositeFieldContainer[AuditEvent]
+    node: str
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., events: _Optional[_Iterable[_Union[AuditEvent, _Mapping]]] = ...) -> None: ...
+
+class AuditResponse(_message.Message):
+    __slots__ = []
+    def __init__(self) -> None: ...
+
 class Batch(_message.Message):
     __slots__ = ["body", "count", "epoch", "first_offset", "root", "signature", "signer", "time_ms"]
     BODY_FIELD_NUMBER: _ClassVar[int]

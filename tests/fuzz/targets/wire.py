@@ -32,6 +32,7 @@ from replicad.transport.health import Health
 from replicad.transport.reflection import Reflection
 from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire import public
+from replicad.wire.audit import AuditEvent, AuditRequest, audit_messages, decode_audit_request, encode_audit_request
 from replicad.wire.errors import error_from_detail, error_from_trailer, error_to_detail, status_trailer
 from replicad.wire.frames import (
     decode_batch,
@@ -102,6 +103,16 @@ def post_request(data: bytes) -> None:
     frame = decode_post_request(data, payload_bytes=PAYLOAD_BYTES)
     _check_frame(frame)
     assert len(frame.messages) == 1
+
+
+def audit_request(data: bytes) -> None:
+    request = decode_audit_request(data)
+    assert decode_audit_request(encode_audit_request(request)) == request
+    assert all(len(each) <= MAX_ID_BYTES and each.isascii() for each in audit_messages("n" * 64, request.events).ids)
+
+
+def _audit_requests() -> Iterable[bytes]:
+    yield encode_audit_request(AuditRequest("c", "node-1", [AuditEvent("0f" * 16, "promote", '{"by":"alice"}')] * 2))
 
 
 def public_requests(data: bytes) -> None:
@@ -332,6 +343,7 @@ def _target(
 TARGETS = (
     _target(post_frame, _post_frames, "wire.posts.decode_post_frame", allowed=(BadRequest, FrameError)),
     _target(post_request, _post_requests, "wire.posts.decode_post_request", allowed=(BadRequest, TooLarge)),
+    _target(audit_request, _audit_requests, "wire.audit.decode_audit_request", allowed=(BadRequest,)),
     _target(
         public_requests,
         _public_requests,

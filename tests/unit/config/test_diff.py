@@ -53,6 +53,7 @@ OTHER_VALUES: dict[str, Any] = {
     "timeouts.idle_connection": "7s",
     "log.level": "debug",
     "log.format": "json",
+    "audit.events": ["master", "logins"],
 }
 
 

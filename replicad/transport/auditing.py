@@ -1,0 +1,153 @@
+"""Audit: a node sends its events to the master, which appends them in that node's name."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import suppress
+
+from grpc import aio
+
+from replicad.config.live import LiveConfig
+from replicad.core.effects import State
+from replicad.core.worker import Worker
+from replicad.errors import BadRequest, Forbidden, IdConflict, ServiceError
+from replicad.net.backoff import backoff_s
+from replicad.node.audit import Auditor
+from replicad.node.runtime import Runtime
+from replicad.telemetry.log import Logger
+from replicad.transport.gate import Context
+from replicad.transport.peers import token_metadata
+from replicad.transport.posting import PostResults
+from replicad.transport.supplying import SILENT_S, calling
+from replicad.transport.tls import NodeTls, node_names
+from replicad.wire.audit import (
+    REQUEST_EVENTS,
+    AuditEvent,
+    AuditRequest,
+    audit_messages,
+    decode_audit_request,
+    encode_audit_request,
+)
+
+AUDIT = "/replicad.wire.v1.Replication/Audit"
+COMMIT_S = 2.0  # longest wait of the master for a majority; a master that stops waits for these answers, too
+FLUSH_S = 1.0  # longest wait of a stopping node; what is left is sent after its next start
+LOOK_S = 0.1  # between two looks for a master while events wait
+RETRY_S, RETRY_MAX_S = 0.2, 30.0  # after a failure with the same master, doubling
+QUIET_FAILURES = 4  # in a row are not logged: some are normal while the master changes
+
+
+class Auditing:
+    """Both ends of the method Audit.
+
+    1. One request is under way at a time, so the records of a node are in the order of its events.
+    2. An event leaves the queue only when a majority has its record.
+    """
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        live: LiveConfig,
+        auditor: Auditor,
+        *,
+        check_master: Callable[[], None],
+        tls: NodeTls | None,
+        log: Logger,
+    ) -> None:
+        """``check_master`` raises ServiceError unless this node accepts posts."""
+        self._runtime, self._live, self._auditor, self._queue = runtime, live, auditor, auditor.queue
+        self._check_master, self._tls, self._log = check_master, tls, log
+
+    # --- the master -----------------------------------------------------------------------------------------------
+
+    async def audit(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
+        """Handle Audit, as a stream of one response: only a stream's handler sees the names in the certificate."""
+        asked, config = decode_audit_request(request), self._live.config
+        if asked.cluster != config.cluster or all(asked.node != node.name for node in config.nodes):
+            raise BadRequest(f"{asked.node[:64]!r} of {asked.cluster[:64]!r} is not in the config of {config.node}")
+        if self._tls is not None and asked.node not in node_names(context):
+            raise Forbidden(f"the certificate of {author} cannot write audit records of {asked.node}")
+        await self._append(asked.node, asked.events)
+        yield b""
+
+    async def _append(self, node: str, events: Sequence[AuditEvent]) -> None:
+        """Return when a majority has a record of each event. Raises ServiceError."""
+        self._check_master()
+        results = PostResults(1)
+        self._runtime.submit(
+            audit_messages(node, events),
+            author=f"node:{node}",
+            nodes=self._runtime.machine.settings.commit_quorum,
+            deadline=asyncio.get_running_loop().time() + COMMIT_S,
+            answered=results.expect(0),
+        )
+        [result] = await results.next()
+        for error in (result.error, *(error for _, error in result.errors)):
+            if error is not None and not isinstance(error, IdConflict):  # that would block the queue forever
+                raise error
+
+    # --- every node -----------------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Send the events of this node to whichever node is the master, until cancelled."""
+        while True:
+            if not self._queue.events:
+                await self._queue.wait_for_change()
+            elif (master := self._master()) is None:
+                await asyncio.sleep(LOOK_S)
+            else:
+                sending = asyncio.create_task(self._send_all(master[0]))
+                try:
+                    while not sending.done() and self._master() == master:  # a failed master may never answer
+                        await asyncio.wait([sending], timeout=LOOK_S)
+                finally:
+                    sending.cancel()
+                    await asyncio.wait([sending])
+                if not sending.cancelled():
+                    sending.result()
+
+    async def flush(self, timeout_s: float) -> None:
+        """Wait until all events are in the log, for at most ``timeout_s`` and FLUSH_S."""
+        self._auditor.count_logins()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(timeout_s, FLUSH_S)):
+                while self._queue.events:
+                    await self._queue.wait_for_change()
+
+    def _master(self) -> tuple[str, int] | None:
+        """Return the name and epoch of the master; None if this node knows none."""
+        machine = self._runtime.machine
+        if not isinstance(machine, Worker):
+            return None if machine.state in (State.OPENING, State.DEPOSED) else (machine.settings.node, machine.epoch)
+        name = machine.known_master(asyncio.get_running_loop().time())
+        return (name, machine.epoch) if name in machine.settings.workers else None
+
+    async def _send_all(self, master: str) -> None:
+        """Return when the queue is empty."""
+        failures, rng = 0, random.SystemRandom()
+        while events := self._queue.events[:REQUEST_EVENTS]:
+            await self._queue.save()  # first: after a crash, a change that was not saved is reported with a new id
+            try:
+                await self._send(master, events)
+            except ServiceError as exc:
+                if failures == QUIET_FAILURES:
+                    text = f"{master} does not take audit events: {exc.message}; they wait until it does"
+                    remedy = ": upgrade it to release 0.3" if exc.message.startswith("UNIMPLEMENTED") else ""
+                    self._log.warning("audit_waits", text + remedy, peer=master)
+                await asyncio.sleep(backoff_s(failures, low_s=RETRY_S, high_s=RETRY_MAX_S, rng=rng))
+                failures += 1
+            else:
+                self._queue.confirm(len(events))
+                failures = 0
+
+    async def _send(self, master: str, events: Sequence[AuditEvent]) -> None:
+        config = self._live.config
+        if master == config.node:
+            await self._append(master, events)
+            return
+        request = encode_audit_request(AuditRequest(config.cluster, config.node, events))
+        async with calling(config, master, self._tls) as channel, asyncio.timeout(SILENT_S):
+            ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(AUDIT)
+            await ask(request, metadata=token_metadata(config))

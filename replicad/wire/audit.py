@@ -1,0 +1,66 @@
+"""Audit events on their way to the master, and the messages that it makes of them (docs/understand/formats.md)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from replicad.errors import BadRequest
+from replicad.log.record import RESERVED_HEADER_PREFIX, RESERVED_ID_PREFIX, Messages, encode_headers
+from replicad.wire.parsing import parse_request
+from replicad.wire.v1 import replication_pb2 as pb
+
+ID_BYTES = 16  # random, so that nobody can take an id first
+PAYLOAD_BYTES = 32 << 10  # of an event
+REQUEST_EVENTS = 32  # so that a request fits into a batch of 1 MiB
+
+TYPE_HEADER = f"{RESERVED_HEADER_PREFIX}type"
+EVENT_HEADER = f"{RESERVED_HEADER_PREFIX}event"
+
+
+class AuditEvent(NamedTuple):
+    """Something that happened on a node. proto/replicad/wire/v1/replication.proto has the form of each field."""
+
+    id: str
+    name: str
+    payload: str
+
+
+class AuditRequest(NamedTuple):
+    """1. It has 1 to REQUEST_EVENTS events. 2. ``cluster`` and ``node`` are only what the caller claims."""
+
+    cluster: str
+    node: str
+    events: Sequence[AuditEvent]
+
+
+def encode_audit_request(request: AuditRequest) -> bytes:
+    """Encode an AuditRequest message."""
+    events = [pb.AuditEvent(id=each.id, name=each.name, payload=each.payload) for each in request.events]
+    return pb.AuditRequest(cluster=request.cluster, node=request.node, events=events).SerializeToString()
+
+
+def decode_audit_request(data: bytes) -> AuditRequest:
+    """Decode and check an AuditRequest message. Raises BadRequest."""
+    request = parse_request(pb.AuditRequest, data)
+    if not 1 <= len(request.events) <= REQUEST_EVENTS:
+        raise BadRequest(f"the request has {len(request.events)} events; send 1 to {REQUEST_EVENTS}")
+    events = [AuditEvent(each.id, each.name, each.payload) for each in request.events]
+    for index, event in enumerate(events):
+        if not (
+            re.fullmatch(f"[0-9a-f]{{{2 * ID_BYTES}}}", event.id)
+            and re.fullmatch("[a-z_]{1,32}", event.name)
+            and len(event.payload) <= PAYLOAD_BYTES
+            and re.fullmatch(r"\{[ -~]*\}", event.payload)
+        ):
+            raise BadRequest(f"event {index} has an invalid id, name or payload; see {pb.DESCRIPTOR.name}")
+    return AuditRequest(request.cluster, request.node, events)
+
+
+def audit_messages(node: str, events: Sequence[AuditEvent]) -> Messages:
+    """Return the messages for a node's events. Their ids and headers are reserved, so no client can post them."""
+    ids = [f"{RESERVED_ID_PREFIX}audit:{node}:{event.id}" for event in events]
+    payloads = [event.payload.encode() for event in events]
+    headers = [encode_headers({TYPE_HEADER: "audit", EVENT_HEADER: event.name}) for event in events]
+    return Messages(ids, payloads, headers, sum(map(len, payloads + headers)))
