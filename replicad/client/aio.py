@@ -417,11 +417,7 @@ class AsyncClient:
         """Return the status of the node at ``address``, or of the first node that answers."""
         if address:
             checked_address(address)
-        response = await self._reader.ask(STATUS, b"", address=address)
-        message = parse_peer(log_pb2.StatusResponse, response)
-        same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields if name != "nodes"}
-        same |= {name: None for name in ("spare", "heard_ms") if not message.HasField(name)}
-        return Status(**same, nodes=tuple(map(_node_status, message.nodes)))
+        return status_of(await self._reader.ask(STATUS, b"", address=address))
 
     async def promote(self, address: str, *, accept_data_loss: bool = False, timeout_s: float | None = None) -> Leading:
         """Make the node at ``address`` the master of a cluster without one. Returns once it accepts posts.
@@ -462,6 +458,14 @@ class AsyncClient:
 
     def _timeout(self, timeout_s: float | None) -> float:
         return self._settings.timeout_s if timeout_s is None else checked_timeout(timeout_s)
+
+
+def status_of(response: bytes) -> Status:
+    """Return the status in a StatusResponse. Raises PeerError."""
+    message = parse_peer(log_pb2.StatusResponse, response)
+    same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields if name != "nodes"}
+    same |= {name: None for name in ("spare", "heard_ms") if not message.HasField(name)}
+    return Status(**same, nodes=tuple(map(_node_status, message.nodes)))
 
 
 def _node_status(node: log_pb2.NodeStatus) -> NodeStatus:

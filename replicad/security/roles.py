@@ -38,6 +38,7 @@ RULES: Mapping[str, Rule] = {
     "/replicad.wire.v1.Control/Promote": (Role.ADMIN,),
     "/replicad.wire.v1.Control/Switchover": (Role.ADMIN,),
     "/replicad.wire.v1.Replication/Replicate": NODES,
+    "/replicad.wire.v1.Replication/Status": NODES,
     "/replicad.wire.v1.Replication/Batches": NODES,
     "/replicad.wire.v1.Replication/End": NODES,
     "/replicad.wire.v1.Replication/Audit": NODES,

@@ -121,6 +121,7 @@ class Server:
             f"{CONTROL}/Promote": self._unary(self._control.promote),
             f"{CONTROL}/Switchover": self._unary(self._control.switchover),
             f"{REPLICATION}/Replicate": self._both_streams(acceptor.replicate),
+            f"{REPLICATION}/Status": self._unary(status.status),
             f"{REPLICATION}/Batches": self._server_stream(self._supplying.batches),
             f"{REPLICATION}/End": self._unary(self._supplying.end),
             f"{REPLICATION}/Audit": self._server_stream(self.auditing.audit),

@@ -90,6 +90,7 @@ class StatusMethods:
             changes=runtime.master_changes,
             heard_ms=heard_ms,
             log_id=f"{log.membership.log_id:016x}",
+            time_ms=int(time.time() * 1000),
             **self._node_state()._asdict(),
         )
 

@@ -54,6 +54,7 @@ _METHODS: dict[str, tuple[bool, str]] = {
     f"{CONTROL}/Promote": (False, "wire.requests"),
     f"{CONTROL}/Switchover": (False, "wire.requests"),
     REPLICATE: (True, "wire.master_frame"),
+    f"{REPLICATION}/Status": (False, "wire.requests"),
     f"{REPLICATION}/Batches": (False, "wire.requests"),
     f"{REPLICATION}/End": (False, "wire.requests"),
     f"{REPLICATION}/Audit": (False, "wire.audit_request"),
