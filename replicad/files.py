@@ -6,6 +6,7 @@ import contextlib
 import fcntl
 import os
 import pwd
+import re
 import stat
 import sys
 from collections.abc import Mapping
@@ -111,6 +112,14 @@ def sync_folder(folder: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def unit_of(config_file: Path) -> str:
+    """Return the package's systemd unit for a config file, replicad or replicad@NAME; "" if there is none."""
+    found = re.fullmatch(r"/etc/replicad(?:/([^/]+))?\.yaml", str(config_file.absolute()))
+    if found is None:
+        return ""
+    return f"replicad@{found[1]}" if found[1] else "replicad"
 
 
 def credential_file(env: Mapping[str, str] = os.environ, name: str = CREDENTIAL) -> str:

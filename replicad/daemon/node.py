@@ -29,7 +29,6 @@ from replicad.daemon.systemd import Notifier, Supervision, in_time
 from replicad.errors import (
     BusyError,
     DamagedError,
-    DataFolderError,
     DiskFullError,
     ExcludedError,
     ExitCode,
@@ -49,7 +48,7 @@ from replicad.node.runtime import Machine, Runtime, Turn, role_of
 from replicad.node.scrub import Scrubbing
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
-from replicad.storage.lock import ANOTHER_INSTANCE_NAME
+from replicad.storage.lock import ANOTHER_INSTANCE_NAME, ONE_INSTANCE, check_one_instance
 from replicad.storage.quarantine import quarantined_records, write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store, StoreState
@@ -68,11 +67,6 @@ HAND_OVER_S = 2.0  # for the switchover of a master that stops
 STOP_S = 8.0  # for that and for open calls; the node stops within 10 s, and closing the store takes some time
 SWITCH_S = 0.0002  # longest wait of the writing thread for the interpreter lock; Python's default is 5 ms
 GOOD_TOKEN_CHARS = 32
-
-_ONE_INSTANCE = (
-    "if this host is a copy, remove it; to use it instead of the other instance, stop that one and run `replicad-cli "
-    "rebuild --follow NODE` here, where NODE is the master"
-)
 
 _log = get_logger("replicad")
 
@@ -132,8 +126,7 @@ def _make_sealer(config: Config, signer: signing_key.Signer) -> Sealer:
 
 
 def _open_store(config: Config) -> SqliteStore:
-    if os.path.exists(marker := Path(config.data_dir, ANOTHER_INSTANCE_NAME)):  # noqa: PTH110 - never raises
-        raise DataFolderError(f"{marker} exists: another instance of {config.node} was running; {_ONE_INSTANCE}")
+    check_one_instance(Path(config.data_dir), config.node)
     try:
         return SqliteStore(
             Path(config.data_dir),
@@ -413,7 +406,7 @@ class Node:
         if isinstance(fault, ExcludedError):
             event, text = fault.event, f"{fault}; the node stops"
         if event == ANOTHER_INSTANCE:
-            text += f"; {_ONE_INSTANCE}"
+            text += f"; {ONE_INSTANCE}"
             with contextlib.suppress(OSError):  # without the file, the other nodes stop it again at its next start
                 Path(self._live.config.data_dir, ANOTHER_INSTANCE_NAME).touch()
                 sync_folder(Path(self._live.config.data_dir))

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from replicad.daemon import process
 from replicad.errors import ExitCode
+from replicad.files import unit_of
 
-_CONFIG = re.compile(r"/etc/replicad(?:/([^/]+))?\.yaml")
 _NEEDED = ("/run/systemd/system", "/run/dbus/system_bus_socket")  # systemd runs here and answers
 _SETUP_FAILED = range(200, 256)  # systemd's own exit codes if it cannot run the program: systemd.exec(5)
 
@@ -30,16 +30,17 @@ def check(config: str) -> int | None:
     Return None if the caller must check it itself: not run by root, no unit runs this config, the unit runs as root, or
     there is no systemd.
     """
-    found = _CONFIG.fullmatch(str(Path(config).absolute()))
-    if os.geteuid() != 0 or found is None or not all(map(os.path.exists, _NEEDED)):
+    path = Path(config).absolute()
+    name = unit_of(path)
+    if os.geteuid() != 0 or not name or not all(map(os.path.exists, _NEEDED)):
         return None
-    unit = f"replicad@{found[1]}.service" if found[1] else "replicad.service"
+    unit = f"{name}.service"
     shown = subprocess.run(["systemctl", "cat", unit], capture_output=True, text=True, check=False)
-    directives = directives_of(shown.stdout, instance=found[1] or "")
+    directives = directives_of(shown.stdout, instance=name.partition("@")[2])
     users = [setting for setting in directives if setting.startswith("User=")]
     if not users or users[-1] in ("User=", "User=root", "User=0"):
         return None
-    status = subprocess.run(transient(directives, [*sys.orig_argv, "--config", found[0]]), check=False).returncode
+    status = subprocess.run(transient(directives, [*sys.orig_argv, "--config", str(path)]), check=False).returncode
     if status == ExitCode.FAILED:  # systemd-run itself failed, and has printed the reason
         process.complain(f"{unit}: cannot check with the settings of this unit; checking as root instead")
         return None

@@ -67,7 +67,7 @@ class Dial:
         self._address = address
         self._credentials, self._shows_certificate = credentials, shows_certificate
         self._options = (*_OPTIONS, *options, ("grpc.default_authority", name or address))
-        self.obstacle = _unresolved(address, "no answer")
+        self.obstacle = unresolved(address, "no answer")
 
     async def connect(self) -> aio.Channel:
         """Return a connected channel. Raises ConnectionError with the reason."""
@@ -129,7 +129,7 @@ async def resolve(address: str) -> list[str]:
         return await asyncio.wrap_future(answer)
     except (OSError, RuntimeError) as exc:  # RuntimeError: the system allows no more threads
         reason = (exc.strerror if isinstance(exc, OSError) else "") or str(exc)
-        raise ConnectionError(_unresolved(address, reason)) from exc
+        raise ConnectionError(unresolved(address, reason)) from exc
 
 
 def _resolve(host: str, port: int, answer: Future[list[str]]) -> None:
@@ -152,7 +152,8 @@ def _split(address: str) -> tuple[str, int]:
     return split
 
 
-def _unresolved(address: str, reason: str) -> str:
+def unresolved(address: str, reason: str) -> str:
+    """Return the error message for a HOST:PORT whose name does not resolve."""
     host, _ = _split(address)
     return f"cannot resolve {host}: {reason}; check the name, /etc/hosts and the nameservers in /etc/resolv.conf"
 

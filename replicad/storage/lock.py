@@ -14,6 +14,10 @@ from replicad.files import our_user, sync_folder
 
 LOCK_NAME = "lock"
 ANOTHER_INSTANCE_NAME = "another-instance"  # a node that found a second instance of itself leaves this file
+ONE_INSTANCE = (
+    "if this host is a copy, remove it; to use it instead of the other instance, stop that one and run `replicad-cli "
+    "rebuild --follow NODE` here, where NODE is the master"
+)
 
 
 def prepare_folder(directory: Path) -> None:
@@ -48,7 +52,7 @@ def check_folder(directory: Path) -> None:
         _check_writable(directory.parent, f"install -d -m 0700 -o {our_user()} {directory}")
         return
     except OSError as exc:
-        raise DataFolderError(f"data directory {directory} cannot be read: {exc.strerror}") from exc
+        raise DataFolderError(f"data directory {directory} cannot be read ({exc.strerror}): correct data_dir") from exc
     if not stat.S_ISDIR(mode):
         raise DataFolderError(f"data directory {directory} is not a directory: correct data_dir")
     if mode & (stat.S_IWGRP | stat.S_IWOTH):
@@ -57,6 +61,12 @@ def check_folder(directory: Path) -> None:
             f"chmod go-w {directory}"
         )
     _check_writable(directory, f"chown -R {our_user()}: {directory}")
+
+
+def check_one_instance(directory: Path, node: str) -> None:
+    """Raise DataFolderError, with the remedy, if the node has stopped as a second instance."""
+    if os.path.exists(marker := directory / ANOTHER_INSTANCE_NAME):  # noqa: PTH110 - never raises
+        raise DataFolderError(f"{marker} exists: another instance of {node} was running; {ONE_INSTANCE}")
 
 
 def _check_writable(directory: Path, remedy: str) -> None:
