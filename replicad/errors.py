@@ -37,6 +37,7 @@ class ExitCode(IntEnum):
     VERIFY_FAILED = 10  # verification of a log or backup failed
     STORAGE = 11  # the disk failed, or the data on it is damaged
     NO_POSTS = 12  # the nodes answer, but none of them is a master that accepts posts
+    CHECK_FAILED = 13  # a check of `replicad-cli doctor` failed
 
 
 class ReplicadError(Exception):

@@ -58,6 +58,7 @@ EXIT_CODES: dict[int, str] = {
     Exit.VERIFY_FAILED: "verification of a data directory or a backup failed",
     Exit.STORAGE: "disk error, full disk or damaged data",
     Exit.NO_POSTS: "status: the nodes answer, but the cluster accepts no posts",
+    Exit.CHECK_FAILED: "doctor: at least one check failed",
     INTERRUPTED: "interrupted by Ctrl-C",
     CLOSED_OUTPUT: "standard output was closed by its reader (no message)",
     TERMINATED: "terminated by SIGTERM",

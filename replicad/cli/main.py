@@ -40,6 +40,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "tail": ("tail", "Print records of the log, and wait for new ones."),
     "outcome": ("outcome", "Show whether a message is in the log, and at which offset."),
     "status": ("status", "Show the state of all nodes."),
+    "doctor": ("doctor", "Check this host's node, and say what to do about each problem."),
     "switchover": ("switchover", "Move the master role to another node without data loss."),
     "promote": ("promote", "Make a node the master after the master has failed."),
     "init": ("init", "Allow a node to begin the log of a new cluster."),

@@ -10,6 +10,7 @@ import click
 import pytest
 from packaging.requirements import Requirement
 
+from replicad.cli.errors import EXIT_CODES
 from replicad.cli.main import cli
 from replicad.errors import SERVICE_ERRORS, ExitCode
 from replicad.log.record import LEAF_HEAD
@@ -47,7 +48,8 @@ def rows(page: str, first_column: str) -> list[list[str]]:
 
 
 def test_the_table_of_exit_codes_is_complete() -> None:
-    assert [int(row[0]) for row in rows(TROUBLESHOOTING, "exit code")] == [int(code) for code in ExitCode]
+    assert [int(row[0]) for row in rows(TROUBLESHOOTING, "exit code")] == list(EXIT_CODES)
+    assert set(ExitCode) <= EXIT_CODES.keys()
 
 
 def test_every_status_code_is_in_the_row_of_its_exit_code() -> None:

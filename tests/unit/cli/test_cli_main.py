@@ -39,7 +39,10 @@ def commands_of(name: str, command: click.Command) -> Iterator[tuple[str, click.
 
 
 ALL = dict(commands())
-OFFLINE = ("verify", "backup", "restore", "init", "rebuild", "quarantine", "keys", "tokens", "pki", "completion")
+OFFLINE = (
+    *("verify", "backup", "restore", "init", "rebuild", "quarantine", "keys", "tokens", "pki", "completion"),
+    "doctor",  # it takes the addresses from the config
+)
 LEAVES = [name for name, command in ALL.items() if not isinstance(command, click.Group)]
 
 
@@ -107,7 +110,7 @@ def test_help_documents_the_environment_and_every_exit_code(capsys: pytest.Captu
     text = help_of("", capsys)
     for word in ("REPLICAD_ADDRESS", "AUTH_TOKEN", "NO_COLOR", *COMMANDS):
         assert word in text
-    assert [int(code) for code in re.findall(r"^ +(\d+)  ", text, re.MULTILINE)] == [*range(13), 130, 141, 143]
+    assert [int(code) for code in re.findall(r"^ +(\d+)  ", text, re.MULTILINE)] == [*range(14), 130, 141, 143]
 
 
 def test_no_option_takes_a_token() -> None:

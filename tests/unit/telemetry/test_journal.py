@@ -9,6 +9,7 @@ import os
 import re
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -133,39 +134,54 @@ get_logger("replicad").warning("lost", "gone")
 RESERVED = {"time", "level", "event", "msg", "logger", "exception", "message", "message_id", "priority"}
 
 
-def logged_events() -> set[str]:
-    """Every event that the package logs, by its source: Note(level, event, ...) and log.info(event, ...)."""
-    found: set[str] = set()
+#: Events whose call has no literal name. All are warnings or errors.
+COMPUTED = {"library", "fatal", "another_instance", "removed", "no_majority"}
+
+
+@cache
+def logged_events() -> dict[str, set[str]]:
+    """Every event that the package logs, with its levels: Note(level, event, ...) and log.info(event, ...).
+
+    A level that is not a literal is given as its source text.
+    """
+    found: dict[str, set[str]] = {}
     for source in SOURCES:
         for node in ast.walk(ast.parse(source.read_text())):
             if not isinstance(node, ast.Call) or len(node.args) < 1:
                 continue
             function = node.func
             if isinstance(function, ast.Name) and function.id == "Note":
-                event = node.args[1]
+                level, event = ast.unparse(node.args[0]).strip("'"), node.args[1]
             elif (
                 isinstance(function, ast.Attribute)
                 and function.attr in ("debug", "info", "warning", "error")
                 and isinstance(function.value, ast.Attribute | ast.Name)
                 and ast.unparse(function.value).endswith(("_log", "journal"))
             ):
-                event = node.args[0]
+                level, event = function.attr, node.args[0]
             else:
                 continue
             if isinstance(event, ast.Constant):
-                found.add(str(event.value))
+                found.setdefault(str(event.value), set()).add(level)
             names = {keyword.arg for keyword in node.keywords}
             names |= {key.value for each in node.args if isinstance(each, ast.Dict) for key in each.keys}  # type: ignore[union-attr]
             assert not names & RESERVED, f"{source}:{node.lineno}: the field has a reserved name"
     return found
 
 
+def test_every_warning_and_error_is_in_the_table_of_the_troubleshooting_page() -> None:
+    page = (PACKAGE.parent / "docs/operate/troubleshooting.md").read_text().partition("## Log events")[2]
+    explained = {event for cell in re.findall(r"(?m)^\| (.+?) \|", page) for event in re.findall(r"`([\w-]+)`", cell)}
+    problems = {event for event, levels in logged_events().items() if levels - {"debug", "info"}}
+    assert {"fork", "campaigns", "unauthorized"} <= problems
+    assert (problems | COMPUTED | {State.READ_ONLY.value, State.DEPOSED.value}) - explained == set()
+
+
 def test_every_event_that_is_logged_has_an_id_of_its_own() -> None:
     states = {
         state.value for state in (State.OPEN, State.READ_ONLY, State.DEPOSED, State.HANDING_OVER)
     }  # a Note's event is the state
-    computed = {"library", "fatal", "another_instance", "removed", "no_majority"}  # the call has no literal name
-    assert logged_events() | states | computed == EVENTS.keys()
+    assert logged_events().keys() | states | COMPUTED == EVENTS.keys()
     ids = [kind.message_id for kind in EVENTS.values()]
     assert len(set(ids)) == len(ids)
     assert all(re.fullmatch("[0-9a-f]{32}", each) for each in ids)

@@ -1,0 +1,88 @@
+"""``replicad-cli doctor``.
+
+The checks run in three steps: :mod:`.files` reads the node's files, :mod:`.host` and :mod:`.probe` look at this host
+and ask all nodes at the same time, and :mod:`.cluster` judges the answers.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import asdict
+from pathlib import Path
+
+import click
+
+from replicad.cli.doctor.finding import Finding, Result
+from replicad.cli.options import Session, config_option, epilog, output_option, timeout_option
+from replicad.cli.output import Output, count_text, escape_text
+from replicad.errors import ExitCode
+
+_COLORS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red", Result.SKIPPED: "blue"}
+
+
+@click.command(
+    "doctor",
+    epilog=epilog(
+        """\
+Checks:
+  config, key, certificate, tokens, data, disk, log: the node's files
+  service: the same files with the rights of the systemd unit (as root)
+  node, listen: the node runs, and has its ports
+  names: the host names in the config resolve
+  outbound, inbound: this host reaches each node, and each node reaches it
+  cluster, nodes: a master accepts posts; all nodes have the same `nodes`
+  time-sync, clock: this host's clock is synchronized; its offset from others
+  versions: all nodes run the version that is installed here
+Exit code 0: no check failed, but there may be warnings; 13: a check failed.
+JSON fields, one object per line: check, result (ok, warning, failed or
+  skipped), message, remedy.""",
+        """\
+Examples:
+  # Check the node of this host
+  sudo replicad-cli doctor
+
+  # Check a node of `replicad dev`
+  replicad-cli doctor --config replicad-dev/node-1/replicad.yaml
+
+  # List only the problems
+  replicad-cli doctor --output json | jq 'select(.result != "ok")'""",
+    ),
+)
+@config_option("Config of the node to check.")
+@timeout_option("5s", "How long to wait for the disk, and for each answer from the network.")
+@output_option
+@click.pass_obj
+def command(session: Session, *, config_file: Path, timeout_s: float) -> int:
+    """Check this host's node, and say what to do about each problem.
+
+    Run it on the node's host, as root or as the daemon's user. The node may be running or stopped. The command changes
+    nothing.
+
+    With TLS, it asks the other nodes with this node's certificate, and needs no token. It uses AUTH_TOKEN without TLS,
+    for nodes of release 0.2, and if this node's certificate cannot be used.
+    """
+    from replicad.cli.connect import run  # noqa: PLC0415 - slow to import; --help does not need them
+    from replicad.cli.doctor.diagnose import diagnose  # noqa: PLC0415
+
+    output = Output(session)
+    with output.busy("checking ..."):
+        findings = run(diagnose(config_file, timeout_s=timeout_s))
+    for finding in findings:
+        output.show(_text(finding, output), asdict(finding))
+    if not output.json:
+        output.write(f"\n{_summary(findings)}\n")
+    return ExitCode.CHECK_FAILED if any(each.result is Result.FAILED for each in findings) else ExitCode.OK
+
+
+def _text(finding: Finding, output: Output) -> str:
+    result = output.style(f"{finding.result:<8}", fg=_COLORS[finding.result])
+    remedy = f"\n{'':<22}{output.style('try:', bold=True)} {escape_text(finding.remedy)}" if finding.remedy else ""
+    return f"{result} {finding.check:<12} {escape_text(finding.message)}{remedy}"
+
+
+def _summary(findings: Sequence[Finding]) -> str:
+    counts = Counter(each.result for each in findings)
+    warnings = count_text(counts[Result.WARNING], "warning")
+    text = f"{counts[Result.OK]} ok, {warnings}, {counts[Result.FAILED]} failed, {counts[Result.SKIPPED]} skipped"
+    return f"{text}; begin with the first failure, which may cause the others" if counts[Result.FAILED] > 1 else text

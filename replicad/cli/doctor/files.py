@@ -1,0 +1,235 @@
+"""Check the node's files with the functions that the daemon uses at its start. All calls block."""
+
+from __future__ import annotations
+
+import codecs
+import os
+import shlex
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from replicad.cli.doctor.finding import Finding, Result, failed, of_error, ok, skipped, warning
+from replicad.cli.output import count_text
+from replicad.config.file import load_config
+from replicad.config.model import Config, Tls
+from replicad.dev import layout
+from replicad.errors import ConfigError, DamagedError, DataFolderError, KeyFileError, StorageError
+from replicad.files import our_user, unit_of
+from replicad.node.missing_keys import missing_keys
+from replicad.security import certificates, signing_key, tokens_file
+from replicad.security.certificates import Identity
+from replicad.storage import lock, schema
+from replicad.storage.verify import opened_unchanged
+from replicad.transport import tls
+
+SYSTEMD = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
+CREDENTIAL_STORES = ("/etc/credstore", "/run/credstore", "/usr/lib/credstore")  # in the order of systemd.exec(5)
+FULL_SHARE = 0.8  # as docs/operate/disk-space.md advises for monitoring
+
+_AS_ROOT = "run this command as root"
+
+
+@dataclass(slots=True)
+class Site:
+    """A node's config file, and what :func:`check_files` has read so far."""
+
+    config_file: Path
+    unit: str = ""  # that runs the node, without ".service"
+    is_dev: bool = False  # the node belongs to `replicad dev`
+    config: Config | None = None
+    ca_pem: bytes = b""
+    identity: Identity | None = None
+
+    def start_command(self, node: str) -> str:
+        """Return the command that starts the node."""
+        if self.is_dev:
+            return f"replicad dev start {node} --dir {shlex.quote(str(self.config_file.parent.parent))}"
+        return (
+            f"systemctl start {self.unit}" if self.unit else f"replicad --config {shlex.quote(str(self.config_file))}"
+        )
+
+    @property
+    def read_log(self) -> str:
+        """The advice to read the node's log."""
+        if self.is_dev:
+            return f"read its log: tail {shlex.quote(str(self.config_file.with_name('log')))}"
+        return f"read its log: journalctl -u {self.unit} -n 50" if self.unit else "read its log, on standard error"
+
+
+def check_files(site: Site) -> Iterator[Finding]:
+    """Check the config and the files that it names, and put their content into ``site``."""
+    path = site.config_file
+    site.unit = unit_of(path) if SYSTEMD.exists() else ""
+    with suppress(OSError):
+        site.is_dev = layout.exists(path.parent.parent)
+    if _is_denied(path):
+        yield failed("config", f"user {our_user()} may not read {path}", _AS_ROOT)
+        return
+    try:
+        config = site.config = _load_config(path, site.unit)
+    except ConfigError as exc:
+        yield from (of_error("config", fault) for fault in exc.faults)
+        return
+    yield ok("config", f"{path}: node {config.node} of cluster {config.cluster}")
+    yield from (of_error("config", fault.line(str(path)), Result.WARNING) for fault in config.ignored)
+    data_dir = Path(config.data_dir)
+    is_daemon = _owns(data_dir)
+    # Under systemd the keys belong to root, and the daemon gets copies.
+    reads_keys = os.geteuid() == 0 or (is_daemon and not site.unit)
+    yield _no_rights("key", config.key_file, must_read=reads_keys) or _key(config)
+    if config.tls is not None:
+        yield from _certificate(site, config, config.tls, reads_keys=reads_keys)
+    codecs.lookup("ascii")  # imports a module, which the directory's owner may have no right to read
+    with lock.as_owner_of(data_dir):  # root sees the permissions as the daemon does, and SQLite's files stay its own
+        if config.tokens_file:
+            denied = _no_rights("tokens", config.tokens_file, must_read=is_daemon)
+            yield from [denied] if denied else _tokens(config)
+        data = _data(config) if is_daemon else skipped("data", f"{data_dir} belongs to another user", _AS_ROOT)
+        yield data
+        yield _disk(config)
+        yield from _log(config) if data.result is Result.OK else [skipped("log", "needs the data directory")]
+
+
+def _load_config(path: Path, unit: str) -> Config:
+    """Return the config with the key files that the unit would get as credentials. Raises ConfigError."""
+    if not unit:
+        return load_config(path)
+    for signs, dials in ((True, True), (False, True), (True, False)):  # the file may lack either key
+        with suppress(ConfigError):
+            config = load_config(path, signs=signs, dials=dials)
+            break
+    else:
+        config = load_config(path, signs=False, dials=False)
+    section = config.tls and replace(config.tls, key_file=_credential(f"{unit}.tls.key") or config.tls.key_file)
+    return replace(config, key_file=_credential(f"{unit}.key") or config.key_file, tls=section)
+
+
+def _credential(name: str) -> str:
+    """Return the file that systemd loads for a credential; "" if this user sees none."""
+    found = filter(os.path.exists, (f"{store}/{name}" for store in CREDENTIAL_STORES))
+    return next(map(os.path.realpath, found), "")
+
+
+def _owns(data_dir: Path) -> bool:
+    """Return whether this process is root or has the daemon's user, as far as the data directory shows it."""
+    try:
+        return os.geteuid() in (0, data_dir.stat().st_uid)
+    except OSError as exc:
+        return not isinstance(exc, PermissionError)
+
+
+def _is_denied(path: str | Path) -> bool:
+    try:
+        os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
+    except OSError as exc:
+        return isinstance(exc, PermissionError)
+    return False
+
+
+def _no_rights(check: str, path: str, *, must_read: bool) -> Finding | None:
+    """Return why the check is skipped if only the daemon can read the file. ``must_read``: we have its rights."""
+    if path == os.devnull:
+        return skipped(check, "the key is not in the config; systemd must pass it as a credential")
+    if not must_read and _is_denied(path):
+        return skipped(check, f"user {our_user()} may not read {path}", _AS_ROOT)
+    return None
+
+
+def _key(config: Config) -> Finding:
+    try:
+        signer = signing_key.load_signer(config.key_file, config.node)
+        signing_key.check_matches(signer, config.this_node.signing_keys)
+    except KeyFileError as exc:
+        return of_error("key", str(exc))
+    return ok("key", f"{config.key_file} matches the public key in the config")
+
+
+def _certificate(site: Site, config: Config, section: Tls, *, reads_keys: bool) -> Iterator[Finding]:
+    now_s = time.time()
+    with suppress(ConfigError):  # reported below
+        site.ca_pem, _, _ = certificates.load_client(section.ca, "", "", now_s=now_s)
+    try:
+        identity = site.identity = tls.load(config, now_s=now_s)
+    except ConfigError as exc:
+        files = {"tls.certificate": section.certificate, "tls.key": section.key_file, "tls.ca": section.ca}
+        for fault in exc.faults:
+            file = files[fault.partition(":")[0]]
+            yield _no_rights("certificate", file, must_read=reads_keys) or of_error("certificate", fault)
+        return
+    if identity is not None:
+        until = f"{os.path.normpath(section.certificate)} is valid until {certificates.day(identity.expires_s)}"
+        if tls.end_notice(identity.expires_s - now_s, section):
+            yield warning("certificate", f"{until}, which is soon", "renew it: replicad-cli pki renew")
+        else:
+            yield ok("certificate", until)
+
+
+def _tokens(config: Config) -> list[Finding]:
+    try:
+        principals = tokens_file.with_principals(config).principals
+    except ConfigError as exc:
+        return [of_error("tokens", fault) for fault in exc.faults]
+    now_s = time.time()
+    valid = {each.name for each in principals if not each.expired(now_s)}
+    if expired := sorted({each.name for each in principals} - valid):
+        remedy = "create a new token: replicad-cli tokens create NAME, or remove the entry: tokens revoke NAME"
+        return [warning("tokens", f"{config.tokens_file}: expired: {', '.join(expired)}", remedy)]
+    return [ok("tokens", f"{config.tokens_file} has {count_text(len(valid), 'principal')}")]
+
+
+def _data(config: Config) -> Finding:
+    data_dir = Path(config.data_dir)
+    try:
+        lock.check_folder(data_dir)
+        lock.check_one_instance(data_dir, config.node)
+    except DataFolderError as exc:
+        return of_error("data", str(exc))
+    if not data_dir.exists():
+        return ok("data", f"{data_dir} does not exist yet; the node creates it")
+    database = schema.database_path(data_dir)
+    for path in (database, *data_dir.glob(f"{database.name}-*"), data_dir / lock.LOCK_NAME):
+        if path.exists() and not os.access(path, os.R_OK | os.W_OK, effective_ids=True):
+            remedy = f"chown -R {our_user()}: {data_dir} && chmod -R u+rw {data_dir}"
+            return failed("data", f"user {our_user()} may not write to {path}", remedy)
+    return ok("data", f"{data_dir} is writable for user {our_user()}")
+
+
+def _disk(config: Config) -> Finding:
+    data_dir, reserve = Path(config.data_dir), config.limits.disk_reserve
+    try:
+        _, used, free = shutil.disk_usage(data_dir if data_dir.exists() else data_dir.parent)
+    except OSError as exc:
+        return skipped("disk", f"{data_dir}: {exc.strerror}")
+    share = used / max(1, used + free)  # as df(1): without the blocks that only root may use
+    text = f"{_size_text(free)} free, {share:.0%} used"
+    remedy = f"enlarge the file system, or delete other files from it: df -h {data_dir}"
+    if free < max(1, reserve):
+        why = f"the node stores no records with less than limits.disk_reserve ({_size_text(reserve)})"
+        return failed("disk", f"{text}: {why}", remedy)
+    return warning("disk", text, remedy) if share >= FULL_SHARE else ok("disk", text)
+
+
+def _size_text(size_bytes: int) -> str:
+    return f"{size_bytes / (1 << 30):.1f} GiB" if size_bytes >> 30 else f"{size_bytes >> 20} MiB"
+
+
+def _log(config: Config) -> list[Finding]:
+    """Check whose log it is, and that the config has its keys. The records are left to the scrub and to `verify`."""
+    path = schema.database_path(Path(config.data_dir))
+    if not path.exists():
+        return [ok("log", "the node has no log yet")]
+    try:
+        with opened_unchanged(path) as connection:
+            schema.check_meta(connection, path, cluster=config.cluster, node=config.node)
+    except DataFolderError as exc:
+        return [of_error("log", str(exc))]
+    except DamagedError as exc:
+        return [failed("log", str(exc), "stop the node, and fetch the log from the others: replicad-cli rebuild")]
+    except StorageError as exc:
+        return [failed("log", str(exc), "check the free space, and look for disk errors: journalctl -k")]
+    missing = [failed("log", each.fault, each.remedy) for each in missing_keys(config)]
+    return missing or [ok("log", f"{path.name} belongs to this node, and the config has the keys that signed it")]

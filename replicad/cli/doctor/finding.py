@@ -1,0 +1,49 @@
+"""The result of a check."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+
+class Result(StrEnum):
+    OK = "ok"
+    WARNING = "warning"  # the node works, but needs attention
+    FAILED = "failed"
+    SKIPPED = "skipped"  # the check cannot be made; the message says why
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A line of the report. 1. A warning and a failure have a remedy."""
+
+    check: str
+    result: Result
+    message: str
+    remedy: str = ""
+
+
+def ok(check: str, message: str) -> Finding:
+    """Return a finding without a problem."""
+    return Finding(check, Result.OK, message)
+
+
+def warning(check: str, message: str, remedy: str) -> Finding:
+    """Return a problem with which the node works."""
+    return Finding(check, Result.WARNING, message, remedy)
+
+
+def failed(check: str, message: str, remedy: str) -> Finding:
+    """Return a problem that must be corrected."""
+    return Finding(check, Result.FAILED, message, remedy)
+
+
+def skipped(check: str, why: str, remedy: str = "") -> Finding:
+    """Return the finding of a check that cannot be made; ``remedy`` makes it possible."""
+    return Finding(check, Result.SKIPPED, why, remedy)
+
+
+def of_error(check: str, text: str, result: Result = Result.FAILED) -> Finding:
+    """Return the finding for an error in the form ``what happened; what to do``, or ``what happened: what to do``."""
+    message, _, remedy = text.partition("; " if "; " in text else ": ")
+    return Finding(check, result, message, remedy)

@@ -1,0 +1,164 @@
+"""`replicad-cli doctor` with running nodes. The faults of files: tests/unit/cli/test_cli_doctor.py."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from replicad.cli.doctor import host
+from replicad.cli.doctor.diagnose import diagnose
+from replicad.cli.doctor.files import Site
+from replicad.cli.doctor.finding import Finding, Result
+from replicad.dev import DevCluster, DevNode
+from replicad.errors import ExitCode
+from replicad.security import signing_key
+from tests.support.certificates import new_ca, node_of
+from tests.support.commandline import PROGRAM, ROOT, CommandLine
+from tests.support.nodes import PATIENT, TOKEN, events
+from tests.support.shared_clusters import SharedClusters
+from tests.support.waiting import PATIENCE_S, eventually
+
+OF_THIS_MACHINE = ("disk", "time-sync")  # may warn wherever the test runs
+TIMEOUT = ("--timeout", f"{PATIENCE_S / 2:g}s")
+
+
+@pytest.fixture(scope="module")
+def tls() -> bool:
+    return True
+
+
+@pytest.fixture(autouse=True)
+def _no_token(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("AUTH_TOKEN", raising=False)
+
+
+def problems(findings: Iterable[Finding]) -> list[str]:
+    return [
+        f"{each.result} {each.check}: {each.message} -> {each.remedy}"
+        for each in findings
+        if each.result is not Result.OK and each.check not in OF_THIS_MACHINE
+    ]
+
+
+async def expect(config_file: Path, *patterns: str, timeout_s: float = PATIENCE_S / 2) -> None:
+    """Wait until the problems of a node match the patterns in their order; without any, until there is none."""
+
+    async def look() -> bool:
+        found = problems(await diagnose(config_file, timeout_s=timeout_s))
+        print(*found, sep="\n")
+        try:
+            pytest.LineMatcher(found).fnmatch_lines(patterns)
+        except pytest.fail.Exception:
+            return False
+        return bool(patterns) or not found
+
+    await eventually(look, what=f"doctor reports {patterns}")
+
+
+def copy_of(node: DevNode, folder: Path, **changes: Any) -> Path:
+    """Return a config like the node's with other keys. The node keeps its own."""
+    config = yaml.safe_load(node.config_file.read_text())
+    config["tls"] |= {key: str(node.folder / config["tls"][key]) for key in ("certificate", "key", "ca")}
+    config |= {"key": str(node.folder / "key"), "data_dir": str(node.data_dir)}
+    config["tls"] |= changes.pop("tls", {})
+    (folder / "replicad.yaml").write_text(yaml.safe_dump(config | changes))
+    return folder / "replicad.yaml"
+
+
+def refusals(cluster: DevCluster) -> int:
+    return sum(events(node).count("unauthorized") for node in cluster.nodes)
+
+
+async def test_a_healthy_cluster_passes_without_a_token_and_nothing_changes(cluster: DevCluster) -> None:
+    node = cluster.node("node-2")
+    files, refused = set(node.data_dir.iterdir()), refusals(cluster)
+    await expect(node.config_file)
+    ran = await asyncio.to_thread(CommandLine({}).good, "doctor", "--config", str(node.config_file), *TIMEOUT)
+    pytest.LineMatcher(ran.out.splitlines()).fnmatch_lines(
+        [
+            "ok       certificate  *node-2.crt is valid until *",
+            "ok       node         node-2 runs as a worker, and follows node-1",
+            "ok       outbound     this host reaches node-3 at *",
+            "ok       inbound      node-3 reaches this node",
+            "ok       cluster      the master node-1 accepts posts; failover: automatic, one more node may fail",
+            "ok       clock        this host's clock is within * ms of node-1, node-3",
+            "* 0 failed, *",
+        ]
+    )
+    assert (set(node.data_dir.iterdir()), refusals(cluster)) == (files, refused)
+
+
+@pytest.mark.skipif(shutil.which("faketime") is None, reason="faketime is not installed")
+def test_a_wrong_clock_is_measured_against_the_other_nodes(cluster: DevCluster) -> None:
+    env = CommandLine({"FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0"}).env
+    command = ["faketime", "-f", "+1h", *PROGRAM, "doctor", "--config", str(cluster.master.config_file), *TIMEOUT]
+    ran = subprocess.run(command, env=env, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    expected = ["warning  clock * is 3[56]??.? s ahead of node-2, 3[56]??.? s ahead of node-3", "* try: *timedatectl*"]
+    pytest.LineMatcher(ran.stdout.splitlines()).fnmatch_lines(expected, consecutive=True)
+
+
+async def test_a_config_that_differs_from_that_of_the_running_nodes(cluster: DevCluster, tmp_path: Path) -> None:
+    node = cluster.node("node-2")
+    first, second, third = yaml.safe_load(node.config_file.read_text())["nodes"]
+    other_key = first | {"public_key": signing_key.generate("node-1", tmp_path / "key")}
+    await expect(
+        copy_of(node, tmp_path, nodes=[other_key, second, third], listen=node.address.replace(".1:", ".2:")),
+        "failed log: the config lacks a public key of node-1* -> add under `former_keys` *",
+        "failed listen: the node runs, but does not listen on 127.0.0.2:* (listen) -> restart it *",
+        "warning nodes: node-3 runs with other entries in `nodes` than this config has: node-1 -> *",
+    )
+    swapped = [first | {"mutual_address": third["mutual_address"]}, second]
+    await expect(copy_of(node, tmp_path, nodes=swapped), "failed outbound: no usable connection to node-1 at *")
+
+
+async def test_without_a_usable_certificate_a_token_is_needed(cluster: DevCluster, tmp_path: Path) -> None:
+    foreign = node_of(new_ca(tmp_path / "pki"), "node-2")
+    config = copy_of(cluster.node("node-2"), tmp_path, tls={"certificate": str(foreign.certificate)})
+    refused = refusals(cluster)
+    await expect(
+        config, "failed certificate: *", "skipped inbound: node-1 reports its status only with a token -> set *"
+    )
+    assert refusals(cluster) == refused, "it does not call without credentials"
+
+    arguments = ("doctor", "--config", str(config), "--output", "json", *TIMEOUT)
+    ran = await asyncio.to_thread(CommandLine({"AUTH_TOKEN": TOKEN}).run, *arguments)
+    assert (ran.code, ran.err) == (ExitCode.CHECK_FAILED, "")
+    assert {"check": "inbound", "result": "ok", "message": "node-1 reaches this node", "remedy": ""} in ran.objects
+    assert TOKEN not in ran.out
+    assert not any(line in ran.out for line in (cluster.layout.pki / "node-2.key").read_text().splitlines()[1:2])
+
+
+async def test_without_tls_the_token_is_needed(clusters: SharedClusters, monkeypatch: pytest.MonkeyPatch) -> None:
+    config_file = (await asyncio.to_thread(clusters.take, settings=PATIENT)).master.config_file
+    await expect(config_file, "skipped node: node-1 reports its status only with a token -> set AUTH_TOKEN *")
+    monkeypatch.setenv("AUTH_TOKEN", "not-the-right-token")
+    await expect(config_file, "skipped inbound: node-2 refuses AUTH_TOKEN -> *")
+    monkeypatch.setenv("AUTH_TOKEN", TOKEN)
+    await expect(config_file)
+
+
+async def test_a_frozen_node_is_reported_and_does_not_hold_up_the_others(cluster: DevCluster) -> None:
+    cluster.send_signal("node-3", signal.SIGSTOP)
+    try:
+        frozen = "failed outbound: node-3 accepts connections at *, but does not answer -> *paused*"
+        await expect(cluster.master.config_file, frozen, "skipped inbound: node-3 cannot be asked*", timeout_s=2)
+    finally:
+        cluster.send_signal("node-3", signal.SIGCONT)
+
+
+async def test_the_check_of_the_service_reports_what_check_config_finds(
+    cluster: DevCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    good, bad = cluster.master.config_file, copy_of(cluster.master, tmp_path, key="missing")
+    found = [await host.check_service(Site(each, unit="replicad"), timeout_s=PATIENCE_S) for each in (good, bad)]
+    assert [[each.result for each in findings] for findings in found] == [[Result.OK], [Result.FAILED]]
+    assert found[1][0].remedy.startswith("create one: replicad-cli keys generate node-1")

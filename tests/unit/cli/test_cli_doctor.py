@@ -1,0 +1,260 @@
+"""`replicad-cli doctor` on the files and ports of a stopped node, and its judgement of answers.
+
+Running nodes: tests/integration/test_doctor.py. Firewalls, names and a full disk: tests/faults/test_doctor_faults.py.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import subprocess
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from replicad import __version__
+from replicad.cli.doctor import files, host
+from replicad.cli.doctor.cluster import Cluster
+from replicad.cli.doctor.diagnose import diagnose
+from replicad.cli.doctor.files import Site, check_files
+from replicad.cli.doctor.finding import Finding, Result
+from replicad.cli.doctor.probe import Probe, Prober
+from replicad.client import NodeStatus, Status
+from replicad.config.file import load_config
+from replicad.config.principals import Principal, Role
+from replicad.dev import DevNode, layout
+from replicad.files import unit_of
+from replicad.security import signing_key, tokens_file
+from replicad.security.roles import hash_of
+from replicad.storage.lock import ANOTHER_INSTANCE_NAME, as_owner_of
+from replicad.storage.sqlite import SqliteStore
+from replicad.wire.records import decode_records
+from tests.support.certificates import new_ca, node_of, now
+from tests.support.nodes import edit
+from tests.support.ports import free_ports
+from tests.support.silent_port import silent_port
+from tests.support.waiting import PATIENCE_S
+
+NOBODY = 65534
+root_only = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory: pytest.TempPathFactory) -> layout.Layout:
+    ports = free_ports(6)
+    return layout.create(tmp_path_factory.mktemp("doctor"), ports=ports[:3], mutual_ports=ports[3:])
+
+
+@pytest.fixture
+def node(original: layout.Layout) -> Iterator[DevNode]:
+    """A copy of node-1, in a directory that other users can enter."""
+    with tempfile.TemporaryDirectory() as folder:
+        shutil.copytree(original.folder, folder, dirs_exist_ok=True)
+        Path(folder).chmod(0o755)
+        first = original.nodes[0]
+        yield DevNode(first.name, first.role, first.address, Path(folder, first.name), first.mutual_address)
+
+
+def lines(findings: Iterable[Finding], *checks: str) -> list[str]:
+    """Return what is not ok, as text. Without ``checks``: of all but the disk, which belongs to this machine."""
+    found = [each for each in findings if each.result is not Result.OK]
+    assert all(each.remedy for each in found if each.result is not Result.SKIPPED), found
+    wanted = [each for each in found if (each.check in checks if checks else each.check != "disk")]
+    return [f"{each.result} {each.check}: {each.message} -> {each.remedy}" for each in wanted]
+
+
+def wrong_key(node: DevNode) -> None:
+    (node.folder / "key").unlink()
+    signing_key.generate(node.name, node.folder / "key")
+
+
+def issue(node: DevNode, *, days: int, ago: int) -> None:
+    pki = node.folder.with_name("pki")
+    shutil.rmtree(pki)
+    began = now() - timedelta(days=ago)
+    node_of(new_ca(pki, at=began), node.name, days=days, at=began)
+
+
+def expired_token(node: DevNode) -> None:
+    tokens_file.add(node.folder / "t", Principal("shop", frozenset({Role.WRITER}), hash=hash_of("t"), expires_at=1.7e9))
+    edit(node, tokens_file="t")
+
+
+def log_of_another_node(node: DevNode) -> None:
+    shutil.rmtree(node.data_dir)
+    SqliteStore(node.data_dir, cluster="dev", node="node-2", decode_records=decode_records).close()
+
+
+FAULTS: dict[str, Callable[[DevNode], object]] = {
+    "failed config: *no such file -> give the path with --config*": lambda node: node.config_file.unlink(),
+    "failed config: *listen: * -> *": lambda node: edit(node, listen="nowhere"),
+    "failed key: *but the config has * -> *restore the right key file": wrong_key,
+    "failed key: *(mode 0644) -> chmod 600 *": lambda node: (node.folder / "key").chmod(0o644),
+    "failed certificate: *expired on * -> renew it: *": lambda node: issue(node, days=1, ago=3),
+    "warning certificate: *which is soon -> renew it: *": lambda node: issue(node, days=5, ago=0),
+    "failed tokens: *no such tokens file -> create it: *": lambda node: edit(node, tokens_file="none"),
+    "warning tokens: *expired: shop -> *": expired_token,
+    "failed data: *others may write to it -> chmod go-w *": lambda node: node.data_dir.chmod(0o777),
+    "failed data: *another instance* -> *rebuild --follow*": lambda n: (n.data_dir / ANOTHER_INSTANCE_NAME).touch(),
+    "failed log: *belongs to node 'node-2'* -> give this node its own data_dir*": log_of_another_node,
+    "failed log: * -> *replicad-cli rebuild": lambda node: (node.data_dir / "log.db").write_bytes(b"garbage" * 999),
+}
+
+
+@pytest.mark.parametrize("expected", FAULTS)
+def test_a_fault_in_a_file_is_reported_with_its_remedy_and_nothing_else_fails(node: DevNode, expected: str) -> None:
+    FAULTS[expected](node)
+    findings = list(check_files(Site(node.config_file)))
+    pytest.LineMatcher(lines(findings)[:1]).fnmatch_lines([expected])
+    assert [line for line in lines(findings)[1:] if not line.startswith("skipped log")] == []
+    assert findings[-1].check in ("log", "config"), "the checks go on"
+
+
+def give_to_nobody(node: DevNode) -> None:
+    subprocess.run(["chown", "-R", f"{NOBODY}:{NOBODY}", node.folder.parent], check=True)
+
+
+@root_only
+def test_root_sees_the_data_directory_as_its_owner_does(node: DevNode) -> None:
+    give_to_nobody(node)
+    assert lines(check_files(Site(node.config_file))) == []
+    assert {path.stat().st_uid for path in node.data_dir.iterdir()} == {NOBODY}
+    (node.data_dir / "log.db").unlink(missing_ok=True)
+    (node.data_dir / "log.db").touch(0o600)
+    [line] = lines(check_files(Site(node.config_file)), "data")
+    assert "user nobody may not write to " in line
+    assert "-> chown -R nobody: " in line
+    assert os.geteuid() == 0
+
+
+@pytest.fixture
+def store(node: DevNode, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Pretend that the unit replicad runs the node. Returns its directory of credentials."""
+    folder = node.folder.with_name("credstore")
+    folder.mkdir(mode=0o700)
+    monkeypatch.setattr(files, "SYSTEMD", folder)
+    monkeypatch.setattr(files, "CREDENTIAL_STORES", (str(folder),))
+    monkeypatch.setattr(files, "unit_of", lambda _: "replicad")
+    return folder
+
+
+@root_only
+def test_a_key_for_root_alone_is_a_fault_only_without_systemd(node: DevNode, request: pytest.FixtureRequest) -> None:
+    give_to_nobody(node)
+    os.chown(node.folder / "key", 0, 0)
+
+    def as_daemon() -> list[str]:
+        with as_owner_of(node.data_dir):
+            return lines(check_files(Site(node.config_file)))
+
+    pytest.LineMatcher(as_daemon()).fnmatch_lines(["failed key: *cannot be read by user nobody -> chown nobody *"])
+    request.getfixturevalue("store")
+    assert as_daemon() == [f"skipped key: user nobody may not read {node.folder}/key -> run this command as root"]
+
+
+def test_keys_that_are_credentials_are_found_where_systemd_finds_them(node: DevNode, store: Path) -> None:
+    config = yaml.safe_load(node.config_file.read_text())
+    keys = {"replicad.key": config.pop("key"), "replicad.tls.key": config["tls"].pop("key")}
+    node.config_file.write_text(yaml.safe_dump(config))
+    why = "the key is not in the config; systemd must pass it as a credential -> "
+    assert lines(check_files(Site(node.config_file))) == [f"skipped key: {why}", f"skipped certificate: {why}"]
+    for name, path in keys.items():
+        (node.folder / path).rename(store / name)
+    assert lines(check_files(Site(node.config_file))) == []
+
+
+def test_only_the_packages_config_files_have_a_unit() -> None:
+    paths = ("/etc/replicad.yaml", "/etc/replicad/a.yaml", "/etc/replicad/a/b.yaml", "/srv/replicad.yaml")
+    assert [unit_of(Path(path)) for path in paths] == ["replicad", "replicad@a", "", ""]
+
+
+async def test_a_stopped_node_with_a_busy_port_and_an_address_of_another_host(node: DevNode) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        port = other.getsockname()[1]
+        edit(node, listen=f"127.0.0.1:{port}", tls={"mutual_listen": "203.0.113.77:50152"})
+        findings = await diagnose(node.config_file, timeout_s=PATIENCE_S)
+    pytest.LineMatcher(lines(findings)).fnmatch_lines(
+        [
+            f"failed listen: another program uses 127.0.0.1:{port} (listen) -> find it: ss -ltnp *",
+            "failed listen: this host does not have the address 203.0.113.77:50152 * -> set `tls.mutual_listen` to *",
+            "failed node: node-1 is not running* -> start it: replicad dev start node-1 --dir *",
+            "failed outbound: this host cannot reach node-2 at *: connection refused -> start node-2; *",
+            "skipped inbound: *",
+            "skipped cluster: no node reports its status*",
+        ]
+    )
+
+
+def test_listening_on_loopback_is_a_problem_if_nodes_are_on_other_hosts(node: DevNode) -> None:
+    config = load_config(node.config_file, env={})
+    targets = {address: [address] for each in config.nodes for address in (each.address, each.mutual_address)}
+    _, findings = host.check_ports(config, targets | {config.nodes[1].address: ["192.0.2.2:50052"]})
+    pytest.LineMatcher(lines(findings)).fnmatch_lines(["warning listen: * (listen) is a loopback address* 0.0.0.0:*"])
+
+
+async def test_a_file_that_hangs_and_a_silent_port_end_after_the_timeout(node: DevNode) -> None:
+    config = load_config(node.config_file, env={})
+    with silent_port() as silent:
+        targets = dict.fromkeys((node.address, node.mutual_address), [silent])  # noqa: RUF024 - only read
+        probe = await Prober(Site(node.config_file), config, targets, timeout_s=0.05).probe(config.this_node)
+    assert probe.closed == {node.address: "no answer", node.mutual_address: "no answer"}
+
+    os.mkfifo(fifo := node.folder / "fifo.yaml")
+    writer = os.open(fifo, os.O_RDWR)  # until it is closed, a read waits
+    try:
+        [line] = lines(await diagnose(fifo, timeout_s=0.05), "disk")
+    finally:
+        os.close(writer)
+    assert line.startswith("failed disk: reading the node's files takes more than 0.05 s")
+
+
+def test_the_kernels_maximum_error_shows_whether_the_clock_is_synchronized() -> None:
+    results = [host.time_sync_finding(max_error_us=each).result for each in (25_000, 16_000_000)]
+    assert results == [Result.OK, Result.WARNING]
+
+
+def judged(node: DevNode, changes: dict[str, dict[str, Any]], *checks: str) -> list[str]:
+    """Return node-1's problems if the nodes answer as healthy ones do, but for these fields."""
+    config = load_config(node.config_file, env={})
+    probes = []
+    for each in config.nodes:
+        fields: dict[str, Any] = {"cluster": "dev", "version": __version__, "uptime_ms": 60_000}
+        fields |= changes.get(each.name, {})
+        down = fields.pop("down", ())
+        role, state = ("master", "open") if each.name == "node-1" else ("worker", "following")
+        entries = tuple(
+            NodeStatus(other.name, other.address, "", "HEALTHY", 1, 0, "", link_down=other.name in down, ready=True)
+            for other in config.nodes
+        )
+        status = Status("", each.name, "", role, state, 1, 1, 1, b"", "node-1", "", 0, 0, entries, 2, "")
+        probes.append(Probe(each, status=status._replace(failover="automatic", spare=1, log_id="a")._replace(**fields)))
+    return lines(Cluster(Site(node.config_file, unit="replicad"), config, probes, runs=True).findings(), *checks)
+
+
+ANSWERS: dict[str, dict[str, dict[str, Any]]] = {
+    "warning versions: node-1 runs 0.2.9; * is installed -> systemctl restart replicad": {
+        "node-1": {"version": "0.2.9"}
+    },
+    "warning versions: *the other nodes run * on node-2; 9.0 on node-3 -> upgrade *": {"node-3": {"version": "9.0"}},
+    "failed nodes: *different logs, with the ids a on node-1, node-2; b on node-3 -> *": {"node-3": {"log_id": "b"}},
+    "failed outbound: * is not node-3, but node-3 of cluster other -> *": {"node-3": {"cluster": "other"}},
+    "failed outbound: *but the running node has no connection to it -> *journalctl*": {"node-1": {"down": ["node-2"]}},
+    "failed inbound: one-way connection: *": {"node-2": {"down": ["node-1"]}},
+    "warning inbound: * -> a node has just started*": {"node-2": {"down": ["node-1"], "uptime_ms": 900}},
+    "skipped inbound: node-2 runs release *": {"node-2": {"failover": ""}},
+    "failed node: *offset 7 is damaged -> *replicad-cli rebuild": {"node-1": {"damage": "offset 7 is damaged"}},
+    "warning node: *replicad-cli quarantine list -> *": {"node-1": {"quarantined": 2}},
+    "failed cluster: *the master node-1 is read-only* -> free disk space*": {"node-1": {"state": "read-only"}},
+}
+
+
+def test_the_answers_of_the_nodes_are_judged(node: DevNode) -> None:
+    assert judged(node, {}) == ["skipped clock: no other node reports its time -> "]
+    for expected, changes in ANSWERS.items():
+        pytest.LineMatcher(judged(node, changes)).fnmatch_lines([expected])
