@@ -112,11 +112,13 @@ def own_rig(parent: Path, *, tls: bool = False, settings: Mapping[str, object] |
     except OSError as exc:
         raise OperatorError(f"{parent}: cannot create a directory: {exc.strerror}; choose another --dir") from exc
     try:
-        ports = free_ports(2 * NODES)
-        mutual_ports = ports[NODES:] if tls else []
+        free = free_ports(3 * NODES)
+        ports, mutual, metrics = free[:NODES], free[NODES : 2 * NODES] if tls else [], free[2 * NODES :]
         with (
             _signals_interrupt(),
-            DevCluster(create(folder, ports=ports[:NODES], mutual_ports=mutual_ports, settings=settings)) as cluster,
+            DevCluster(
+                create(folder, ports=ports, mutual_ports=mutual, metrics_ports=metrics, settings=settings)
+            ) as cluster,
         ):
             cluster.start()
             addresses = tuple(node.address for node in cluster.nodes)

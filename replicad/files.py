@@ -15,15 +15,18 @@ CREDENTIAL = "node.key"  # as in LoadCredential= of the unit
 TLS_CREDENTIAL = "tls.key"
 
 
-def replace_whole(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None = None) -> None:
+def replace_whole(
+    path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None = None, follow_link: bool = True
+) -> None:
     """Replace the file atomically: after a crash or power loss it has either the old or the new content.
 
-    The file has ``mode`` before it has content. If ``path`` is a symbolic link, the file it points to is replaced.
-    ``owner`` is the user id and group id of the file, and is ignored if this process may not set it.
+    The file has ``mode`` before it has content. If ``path`` is a symbolic link, the file it points to is replaced;
+    without ``follow_link``, the link itself. ``owner`` is the user id and group id of the file, and is ignored if this
+    process may not set it.
 
     Raises OSError.
     """
-    path = path.resolve()
+    path = path.resolve() if follow_link else path
     draft = path.with_name(f".{path.name}.{os.getpid()}.new")
     with contextlib.suppress(FileNotFoundError):
         draft.unlink()  # left by a killed process with the same pid

@@ -13,6 +13,7 @@ from replicad.cli.output import Output
 from replicad.config.file import load_config
 from replicad.node.missing_keys import require_keys
 from replicad.security.keyring import keyring_of
+from replicad.storage.last_backup import record_backup
 
 
 @click.command(
@@ -54,7 +55,7 @@ def command(session: Session, *, config_file: Path, out: Path) -> None:
     require_keys(config, config_file)
     if out.is_dir():
         out /= f"{config.cluster}-{config.node}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.backup"
-    began = time.monotonic()
+    began, began_s = time.monotonic(), time.time()
     with output.busy(f"backing up {config.data_dir} ..."):
         made = back_up(
             Path(config.data_dir),
@@ -62,6 +63,13 @@ def command(session: Session, *, config_file: Path, out: Path) -> None:
             cluster=config.cluster,
             keyring=keyring_of(config),
             decode_records=decode_records,
+        )
+    try:
+        record_backup(Path(config.data_dir), began_s)
+    except OSError as exc:
+        output.note(
+            f"the backup is complete, but the node's metrics do not show it: cannot write to {config.data_dir}: "
+            f"{exc.strerror}; check the free space, and run the command as root or as the daemon's user"
         )
     output.show_completed(
         f"{made.file}: node {made.node} of cluster {made.cluster}: size {made.size}, commit size {made.commit_size}, "

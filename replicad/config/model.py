@@ -25,6 +25,8 @@ from replicad.config.values import (
     Offset,
     PublicKey,
     Quorum,
+    is_loopback,
+    split_address,
 )
 
 MAX_NODES = 31  # the master sends every batch to each of them
@@ -226,13 +228,33 @@ class Log:
 
 
 @dataclass(frozen=True, slots=True)
+class Metrics:
+    """The port for /metrics, /livez and /readyz."""
+
+    listen: Annotated[
+        str,
+        Address(
+            "HOST:PORT to listen on. On a loopback address the port has plain HTTP and needs no token. On another"
+            " address it has TLS with the node's certificate, and /metrics needs the role monitor."
+        ),
+    ]
+
+    @property
+    def is_local(self) -> bool:
+        """Whether only this machine can reach the port."""
+        host, _ = split_address(self.listen) or ("", 0)
+        return is_loopback(host)
+
+
+@dataclass(frozen=True, slots=True)
 class Config:
     """A valid config.
 
     1. ``nodes`` has ``node``. Names, addresses and keys are unique, also among former nodes. At least one node has a
        vote, and a master has one.
     2. Every public key is a canonical vkey line with the name of its node.
-    3. Without ``tls``, ``listen`` and all addresses are loopback. With it, every node has a mutual address.
+    3. Without ``tls``, ``listen``, ``metrics.listen`` and all addresses are loopback. With it, every node has a mutual
+       address.
     4. ``write_concern.default`` is at most the number of voters.
     5. heartbeat < suspect < unhealthy. 4 * heartbeat <= failover. A failover above its default is at most unhealthy.
     """
@@ -305,6 +327,15 @@ class Config:
         Section(
             "TLS for clients, and mutual TLS between nodes. Required for addresses other than loopback.",
             of=Tls,
+            optional=True,
+        ),
+    ] = None
+    metrics: Annotated[
+        Metrics | None,
+        Section(
+            "An HTTP port with /metrics for Prometheus, and /livez and /readyz for probes. Without this section the"
+            " node has no such port.",
+            of=Metrics,
             optional=True,
         ),
     ] = None

@@ -24,6 +24,7 @@ class Role(StrEnum):
     READER = "reader"  # may read records and the cluster's status
     WRITER = "writer"  # may post
     ADMIN = "admin"  # may change the master and read the cluster's status
+    MONITOR = "monitor"  # may read the metrics and the cluster's status, and no record
     NODE = "node"  # may replicate
 
 
@@ -117,7 +118,7 @@ class Principal:
     name: Annotated[
         str, Name("The principal's name, which its records have as author. Several entries may have the same name.")
     ]
-    roles: Annotated[frozenset[Role], Roles("The principal's roles: reader, writer, admin, node.")]
+    roles: Annotated[frozenset[Role], Roles("The principal's roles: reader, writer, admin, monitor, node.")]
     hash: Annotated[str, TokenHash("The hash of its token. An entry has this or certificate.")] = ""
     certificate: Annotated[str, San("The DNS name in its client certificate. An entry has this or hash.")] = ""
     expires_at: Annotated[float, Moment("When the entry expires.")] = 0.0

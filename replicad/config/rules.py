@@ -28,7 +28,7 @@ _ORDERED = (
 
 def check(draft: Draft) -> list[Fault]:
     """Return an error for every rule that the draft breaks."""
-    rules = (_nodes, _this_node, _votes, _loopback, _mutual, _write_concern, _order, _failover)
+    rules = (_nodes, _this_node, _votes, _loopback, _mutual, _metrics, _write_concern, _order, _failover)
     return [fault for rule in rules for fault in rule(draft)]
 
 
@@ -135,10 +135,26 @@ def _bare_key(line: str) -> str:
     return line.split("+", 2)[2]  # base64 has "+" too
 
 
+def _listening(draft: Draft) -> list[tuple[Path, str]]:
+    """Return the addresses that the node listens on, with their paths."""
+    found: list[tuple[Path, str]] = [
+        (("listen",), draft.get("listen", "")),
+        (("tls", "mutual_listen"), (draft.get("tls") or {}).get("mutual_listen", "")),
+        (("metrics", "listen"), (draft.get("metrics") or {}).get("listen", "")),
+    ]
+    return [(path, address) for path, address in found if address]
+
+
+def _metrics(draft: Draft) -> Iterator[Fault]:
+    """Check that the metrics have a port of their own."""
+    faults = _distinct(_listening(draft), _canonical_address, "use another port, such as 9469")
+    return (fault for fault in faults if fault.path[0] == "metrics")
+
+
 def _loopback(draft: Draft) -> Iterator[Fault]:
     if draft.get("tls") is not None:
         return
-    for path, address in [(("listen",), draft.get("listen", "")), *_values(draft, "nodes", "address")]:
+    for path, address in [*_listening(draft), *_values(draft, "nodes", "address")]:
         host, _ = split_address(address) or ("localhost", 0)
         if not is_loopback(host):
             yield Fault(

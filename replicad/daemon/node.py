@@ -40,6 +40,7 @@ from replicad.errors import (
 from replicad.files import sync_folder
 from replicad.log.batch import Batch
 from replicad.log.seal import Sealer
+from replicad.monitoring.service import Monitoring
 from replicad.net import event_loop
 from replicad.node import missing_keys
 from replicad.node.damage import Damage
@@ -166,7 +167,6 @@ class Node:
         self._rekeyed = (signer, 0)  # the former key, and the log's size when it was replaced
         self._ending: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
         self._damage = Damage(log=_log, changed=self._update_fitness)
-        self._no_space = ""  # why the disk takes no records
         self._held_wal = ""  # why the write-ahead log cannot shrink
         self._missing_keys = ""  # public keys that the config lacks, and what to add
         self._reconfigured = asyncio.Event()
@@ -202,6 +202,7 @@ class Node:
             log=_log,
             tls=self._tls,
         )
+        self._monitoring = Monitoring(self._live, self._runtime, self._server, self._node_state)
         self._peers = Peers(self._live, self._runtime, tls=self._tls, log=_log, fatal=self._fatal)
         if self._tls is not None:
             self._tls.on_ca_removed = self._ca_removed
@@ -224,7 +225,9 @@ class Node:
             loop.add_signal_handler(number, self._end, None)
         try:
             await self._server.start()
+            self._monitoring.start(tls=self._tls, log=_log)
         except ReplicadError:
+            await self._server.stop(0.0)
             await self._runtime.close()
             raise
         self._report_listening()
@@ -235,11 +238,11 @@ class Node:
                 f"AUTH_TOKEN has fewer than {GOOD_TOKEN_CHARS} characters and may be guessed; create a new one with "
                 "`openssl rand -hex 32`, set it for all nodes and clients, and restart the nodes",
             )
-        running = [self._supervision.run(), self._reloader.run(), ports.watch(_log)]
+        running = [self._supervision.run(), self._reloader.run(), ports.watch(_log, besides=self._monitoring.listener)]
         if self._tls is not None:
             running.append(self._tls.run())
         self._tasks = [loop.create_task(part) for part in running]
-        reading = (self._scrubbing.run(), self._watch_space(), self._watch_keys())
+        reading = (self._scrubbing.run(), self._watch_space(), self._watch_keys(), self._monitoring.run())
         self._readers = [loop.create_task(part) for part in reading]
         for task in (*self._tasks, *self._readers):
             task.add_done_callback(self._task_ended)
@@ -269,7 +272,8 @@ class Node:
         secure = "with TLS" if config.tls else "without TLS, on loopback only"
         token = ", with a shared token" if config.auth_token else ""
         mutual = f", and for callers with a certificate on {config.tls.mutual_listen}" if config.tls else ""
-        _log.info("listening", f"on {config.listen}{mutual}, {secure}{token}", address=config.listen)
+        metrics = f"; metrics on {config.metrics.listen}" if config.metrics else ""
+        _log.info("listening", f"on {config.listen}{mutual}, {secure}{token}{metrics}", address=config.listen)
 
     def _warn_without_tokens(self) -> None:
         if not self._server.is_open:
@@ -333,18 +337,14 @@ class Node:
 
     def _turned(self) -> None:
         """Prepare for a new machine."""
-        self._server.health.set_serving(isinstance(self._runtime.machine, Worker) and not self._ending.done())
         self._peers.hurry()
 
     def _state_changed(self, state: State, detail: str) -> None:
         del detail  # the status line shows it within a second, and the log has it
         if state in (State.OPEN, State.FOLLOWING) and not self._ending.done():
-            self._server.health.set_serving(True)
             self._supervision.ready()
         elif state is State.WAITING:
             self._peers.hurry()
-        elif state in (State.DEPOSED, State.READ_ONLY, State.HANDING_OVER):
-            self._server.health.set_serving(False)
 
     async def _watch_space(self) -> None:
         """Check the free disk space regularly, even if nothing is written: a node without it must not become the
@@ -362,8 +362,8 @@ class Node:
                 await disk.read(store.check_room)
             except DiskFullError as exc:
                 no_space = str(exc)
-            if bool(no_space) != bool(self._no_space):
-                self._no_space = no_space
+            if bool(no_space) != bool(self._runtime.no_space):
+                self._runtime.no_space = no_space
                 self._update_fitness()
                 if no_space and isinstance(self._runtime.machine, Worker):  # a master reports it itself
                     _log.warning(
@@ -383,7 +383,8 @@ class Node:
             await self._reconfigured.wait()
 
     def _update_fitness(self) -> None:
-        self._runtime.set_unfit("it is stopping" if self._ending.done() else self._damage.text or self._no_space)
+        runtime = self._runtime
+        runtime.set_unfit("it is stopping" if self._ending.done() else self._damage.text or runtime.no_space)
 
     def _task_ended(self, task: asyncio.Task[None]) -> None:
         """Stop the node if a background task failed: it would do only half its work."""
@@ -425,6 +426,7 @@ class Node:
         await self._server.stop(0.0 if fault else deadline - time.monotonic())
         await self._runtime.close()  # before the peers: the end of their streams must not be handled or logged
         self._peers.stop()
+        self._monitoring.stop()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, self._peers.stopped(), return_exceptions=True)

@@ -24,6 +24,7 @@ from replicad.errors import ExitCode, OperatorError, ReplicadError
 DEFAULT_DIR = Path("replicad-dev")
 DEFAULT_NODES = 3
 DEFAULT_BASE_PORT = 50052
+DEFAULT_METRICS_PORT = 9469
 MAX_PORT = 65535
 POLL_S = 1.0  # how often to check which nodes run
 
@@ -89,7 +90,8 @@ def _parser() -> argparse.ArgumentParser:
         "--base-port",
         type=_number(1, MAX_PORT),
         metavar="PORT",
-        help=f"port of node-1; the others follow (default: {DEFAULT_BASE_PORT})",
+        help="port of node-1; the other ports follow, up to three for each node"
+        f" (default: {DEFAULT_BASE_PORT}, and metrics from {DEFAULT_METRICS_PORT} on)",
     )
     parser.add_argument(
         "--tls",
@@ -197,13 +199,17 @@ def _open_or_create(
     if not layout.exists(folder):
         first, count = base_port or DEFAULT_BASE_PORT, nodes or DEFAULT_NODES
         ports = range(first, first + count)
-        mutual_ports = range(0) if tls is False else range(ports.stop, ports.stop + count)
-        needed = len(ports) + len(mutual_ports)
+        mutual_ports = range(ports.stop, ports.stop + (0 if tls is False else count))
+        # A second cluster on this machine has another base port, and needs other metrics ports, too.
+        first_metrics = DEFAULT_METRICS_PORT if first == DEFAULT_BASE_PORT else mutual_ports.stop
+        metrics_ports = range(first_metrics, first_metrics + count)
+        needed = len(ports) + len(mutual_ports) + len(metrics_ports)
         if first + needed - 1 > MAX_PORT:
             raise OperatorError(
                 f"{needed} ports from {first} on exceed the highest port, {MAX_PORT}; choose a lower --base-port"
             )
-        return DevCluster(layout.create(folder, ports=ports, mutual_ports=mutual_ports), command=command)
+        made = layout.create(folder, ports=ports, mutual_ports=mutual_ports, metrics_ports=metrics_ports)
+        return DevCluster(made, command=command)
     cluster = DevCluster(layout.load(folder), command=command)
     if cluster.layout.tls:
         layout.renew_certificates(cluster.layout.folder, [node.name for node in cluster.nodes])

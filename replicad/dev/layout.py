@@ -49,6 +49,7 @@ class DevNode:
     address: str  # HOST:PORT
     folder: Path  # absolute
     mutual_address: str = ""  # with TLS: for the other nodes
+    metrics_address: str = ""  # HOST:PORT, plain HTTP
 
     @property
     def config_file(self) -> Path:
@@ -96,6 +97,8 @@ class Layout:
         env = {"REPLICAD_ADDRESS": ",".join(node.address for node in self.nodes)}
         if self.ca_file:
             env["REPLICAD_CA"] = self.ca_file
+        if metrics := [node.metrics_address for node in self.nodes if node.metrics_address]:
+            env["REPLICAD_METRICS"] = ",".join(metrics)
         if self.http:
             env["REPLICAD_HTTP"] = self.http
         return env | ({"AUTH_TOKEN": self.token} if self.token else {})
@@ -120,15 +123,16 @@ def create(
     *,
     ports: Sequence[int],
     mutual_ports: Sequence[int] = (),
+    metrics_ports: Sequence[int] = (),
     token: str | None = None,
     settings: Mapping[str, object] | None = None,
     mark: bool = True,
 ) -> Layout:
     """Create a cluster of ``len(ports)`` nodes on 127.0.0.1, the first one the master. Keeps existing keys.
 
-    ``mutual_ports``: one port for each node to enable TLS. ``token``: "" for none, None for a random one.
-    ``settings``: additional keys for every node's configuration. ``mark``: do what ``replicad-cli init`` does, unless
-    a node has a data directory. Raises OSError and ReplicadError.
+    ``mutual_ports``: one port for each node to enable TLS. ``metrics_ports``: one for each node to enable metrics.
+    ``token``: "" for none, None for a random one. ``settings``: additional keys for every node's configuration.
+    ``mark``: do what ``replicad-cli init`` does, unless a node has a data directory. Raises OSError and ReplicadError.
     """
     folder = folder.resolve()
     names = [f"node-{number}" for number in range(1, len(ports) + 1)]
@@ -147,7 +151,7 @@ def create(
             entry["mutual_address"] = f"127.0.0.1:{port}"
     if mark and not any((folder / name / "data").exists() for name in names):
         mark_new_cluster(folder / FIRST_NODE / "data", cluster=CLUSTER, node=FIRST_NODE)
-    for node in reversed(nodes):
+    for index, node in reversed(list(enumerate(nodes))):
         config = {
             "cluster": CLUSTER,
             "node": node["name"],
@@ -157,6 +161,7 @@ def create(
             "key": "key",
             "nodes": [dict(entry) for entry in nodes],
             "reflection": True,
+            **({"metrics": {"listen": f"127.0.0.1:{metrics_ports[index]}"}} if metrics_ports else {}),
             **(settings or {}),
             **(_tls_section(node, (settings or {}).get("tls")) if mutual_ports else {}),
         }
@@ -194,8 +199,8 @@ def load(folder: Path) -> Layout:
     nodes = []
     for name in names:
         config = load_config(folder / name / "replicad.yaml", env={})
-        this = config.this_node
-        nodes.append(DevNode(name, config.role, this.address, folder / name, this.mutual_address))
+        this, metrics = config.this_node, config.metrics.listen if config.metrics else ""
+        nodes.append(DevNode(name, config.role, this.address, folder / name, this.mutual_address, metrics))
     try:
         token = (folder / "token").read_text().strip()
     except FileNotFoundError:

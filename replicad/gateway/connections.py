@@ -19,7 +19,7 @@ from typing import cast
 from aiohttp import StreamReader, web
 
 from replicad.config.values import join_address
-from replicad.errors import BadRequest, BusyError, InternalError
+from replicad.errors import BadRequest, InternalError
 from replicad.gateway.command import Network
 from replicad.gateway.problems import problem
 from replicad.telemetry.log import get_logger
@@ -40,17 +40,6 @@ Handler = Callable[[web.BaseRequest, str], Awaitable[web.StreamResponse]]
 
 _log = get_logger("replicad.gateway")
 _NO_LOG = logging.Logger("aiohttp", logging.CRITICAL)  # aiohttp would log malformed headers, with their tokens
-
-
-def listening_socket(host: str, port: int) -> socket.socket:
-    """Return a socket that listens at the host's first address. Raises BusyError."""
-    try:
-        family, _, _, _, address = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)[0]
-        server = socket.create_server(address, family=family, backlog=CONNECTIONS, dualstack_ipv6=host == "::")
-    except OSError as exc:
-        raise BusyError(f"cannot listen on {join_address(host, port)}: {exc.strerror}; change --listen") from exc
-    server.setblocking(False)
-    return server
 
 
 def client_of(peer: Address, forwarded_for: Sequence[str], proxies: Sequence[Network]) -> Address:

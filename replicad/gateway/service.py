@@ -14,10 +14,11 @@ from replicad.daemon.systemd import Notifier
 from replicad.errors import OperatorError
 from replicad.gateway.api import Api
 from replicad.gateway.command import Settings
-from replicad.gateway.connections import Listener, listening_socket
+from replicad.gateway.connections import Listener
 from replicad.gateway.nodes import Nodes
 from replicad.security import certificates
 from replicad.telemetry.log import get_logger
+from replicad.transport.ports import listening_socket
 
 STOP_S = 8.0  # for open requests to end: long enough for a failover
 
@@ -49,7 +50,7 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
 
     for number, handler in ((signal.SIGTERM, stop.set), (signal.SIGINT, stop.set), (signal.SIGHUP, reload)):
         loop.add_signal_handler(number, handler)
-    server = listening_socket(*settings.listen)
+    server = listening_socket(*settings.listen, key="--listen")
     async with asyncio.TaskGroup() as tasks:
         connecting, accepting = tasks.create_task(nodes.run()), tasks.create_task(listener.run(server))
         _log.info("listening", f"the gateway listens on {url}", address=url)

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 from replicad.errors import DiskFullError, DuplicateIdError
 from replicad.log.batch import Append
 from replicad.storage.store import READ_THREADS, Store, StoreState
+from replicad.telemetry.histogram import Histogram
 
 GROUP_BYTES = 8 << 20  # of bodies in one transaction; beyond this size, the cost of one more sync does not matter
 
@@ -70,6 +71,7 @@ class Disk:
         self._clock: int | None = None  # clock of the writing thread's processor time, during a write that may be long
         self._used_s, self._progress_at = 0.0, 0.0  # the last reading of that clock, and when it last changed
         self._dead = False
+        self.syncs, self.written_bytes = Histogram(), 0  # of appends; only the writing thread changes them
         self._readers = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="replicad-read")
         self._writer = threading.Thread(target=self._run, name="replicad-write", daemon=True)
         self._writer.start()
@@ -170,6 +172,7 @@ class Disk:
             return
         appends = [write.append for write in live]
         commit_size = max(write.commit_size for write in live)
+        began = time.monotonic()
         try:
             self._store.append(appends, commit_size=commit_size)
         except (DiskFullError, DuplicateIdError) as exc:
@@ -177,6 +180,8 @@ class Disk:
             reason = "full" if isinstance(exc, DiskFullError) else "duplicate"
             self._tell(self._handle_failure, reason, str(exc), self._store.load())
         else:
+            self.syncs.observe(time.monotonic() - began)
+            self.written_bytes += sum(len(append.batch.body) for append in appends)
             self._tell(self._stored, appends[-1].batch.end, commit_size)
 
     def _perform(self, write: _Call) -> None:

@@ -135,12 +135,14 @@ class Runtime:
         self._instances = Instances()
         self._promise: StorePromise | None = None  # the latest that was requested
         self.master_changes = 0  # epochs that began while this process ran
+        self.campaigns = 0  # of this process
         self._last_epoch = machine.log.last_epoch
         self._changed_at: deque[float] = deque(maxlen=FREQUENT_CHANGES)
         self._decode, self._quarantine, self._damaged, self._log = decode, quarantine, damaged, log
         self._catch_up: Bucket | None = None
         self._unread_since: dict[int, float] = {}  # by ticket: since when its records have been damaged
         self.unfit = ""  # why this node must not become the master; "" if it may
+        self.no_space = ""  # why the disk takes no records, as last checked
         self.quarantined = 0  # records in this node's quarantine, as last counted
         self._state_changed, self._fatal = state_changed, fatal
         self._loop = asyncio.get_running_loop()
@@ -231,6 +233,7 @@ class Runtime:
     def _turn(self, effect: Turn) -> None:
         """Replace the machine, once the disk has finished the writes of the current one."""
         self._held = deque(maxlen=HELD_EVENTS)
+        self.campaigns += isinstance(effect, Lead)
         if isinstance(self.machine, Master):  # a late Promise or Ack names no epoch, and would count for the next one
             for worker in self.machine.workers:
                 if (link := self.links.pop(worker, None)) is not None:

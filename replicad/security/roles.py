@@ -19,6 +19,7 @@ ALL_ROLES = frozenset(Role)
 Rule = tuple[Role, ...] | None  # a principal needs one of these roles
 OPEN = None  # the rule of a method that needs no token
 NODES = (Role.NODE,)
+METRICS_RULE = (Role.MONITOR,)  # of /metrics, unless its port is on loopback
 
 #: The rule of each method. The server refuses to serve a method without one.
 RULES: Mapping[str, Rule] = {
@@ -27,14 +28,14 @@ RULES: Mapping[str, Rule] = {
     "/replicad.v1.Log/List": (Role.READER,),
     "/replicad.v1.Log/Tail": (Role.READER,),
     "/replicad.v1.Log/Outcome": (Role.READER,),
-    "/replicad.v1.Log/Status": (Role.READER, Role.ADMIN),
+    "/replicad.v1.Log/Status": (Role.READER, Role.ADMIN, Role.MONITOR),
     "/replicad.wire.v1.Log/Post": (Role.WRITER,),
     "/replicad.wire.v1.Log/PostStream": (Role.WRITER,),
     "/replicad.wire.v1.Log/List": (Role.READER,),
     "/replicad.wire.v1.Log/Tail": (Role.READER,),
     "/replicad.wire.v1.Log/Outcome": (Role.READER,),
     # An admin checks the nodes before and after a change of the master.
-    "/replicad.wire.v1.Log/Status": (Role.READER, Role.ADMIN),
+    "/replicad.wire.v1.Log/Status": (Role.READER, Role.ADMIN, Role.MONITOR),
     "/replicad.wire.v1.Control/Promote": (Role.ADMIN,),
     "/replicad.wire.v1.Control/Switchover": (Role.ADMIN,),
     "/replicad.wire.v1.Replication/Replicate": NODES,
@@ -64,11 +65,12 @@ def hash_of(token: str) -> str:
 REFUSAL = "missing or invalid token: set AUTH_TOKEN, or send `authorization: Bearer TOKEN`"
 #: The same text for every caller that is not a node, over TLS.
 NODE_REFUSAL = "this call requires the certificate of a node; use tls.mutual_listen"
+REASONS = ("missing", "wrong", "unknown", "expired", "revoked")
 
 
 class Refused(Unauthorized):
-    """401. ``reason`` (missing, wrong, unknown, expired or revoked) and ``principal`` (for an unknown certificate: its
-    names) are only for the node's own log."""
+    """401. ``reason`` (one of REASONS) and ``principal`` (for an unknown certificate: its names) are only for the
+    node's own log and metrics."""
 
     def __init__(self, reason: str, principal: str = "", *, text: str = REFUSAL) -> None:
         super().__init__(text)

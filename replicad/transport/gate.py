@@ -19,6 +19,7 @@ from grpc import aio
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
+from replicad.config.principals import Role
 from replicad.errors import BadRequest, InternalError, RateLimited, ServiceError
 from replicad.security.roles import ANONYMOUS, NODES, OPEN, Refused, Rule
 from replicad.telemetry.log import Logger
@@ -72,6 +73,16 @@ class Gate:
         self._open_calls: Counter[Any] = Counter()  # by method, and by method and address
         self._log = log
 
+    @property
+    def refused_logins(self) -> Counter[str]:
+        """The failed authentications since the start, by reason."""
+        return self._guard.refused
+
+    @property
+    def connections(self) -> int:
+        """The number of clients' connections with open calls."""
+        return len(self._calls)
+
     def end_untrusted(self, trusts: Callable[[bytes], bool]) -> None:
         """End the streams on connections whose certificate is no longer trusted."""
         self._open_streams.end_untrusted(trusts)
@@ -79,13 +90,17 @@ class Gate:
     # --- authentication and limits -----------------------------------------------------------------------------
 
     async def _caller(self, context: Context, rule: Rule) -> Caller:
-        """Return the caller. Raises ServiceError.
-
-        A 401 is the same whatever is wrong, and is delayed after repeated failures.
-        """
+        """Return the caller. Raises ServiceError."""
         if rule is OPEN:
             return Caller(ANONYMOUS, secure=False, certificate=b"")
         self._admit(context)
+        return await self.authenticate(context, rule)
+
+    async def authenticate(self, context: Context, rule: tuple[Role, ...]) -> Caller:
+        """Return the caller if it has one of the roles in ``rule``. Raises ServiceError.
+
+        A 401 is the same whatever is wrong, and is delayed after repeated failures.
+        """
         peer = context.peer()
         # A certificate cannot be guessed: failures of other callers at a node's address must not lock out the node.
         by_certificate = rule == NODES and bool(peer_pem(context.auth_context()))

@@ -50,6 +50,7 @@ class Guard:
         self._failures: OrderedDict[str, _Failures] = OrderedDict()
         self._waiting: Counter[str] = Counter()
         self._trusted: OrderedDict[str, None] = OrderedDict()
+        self.refused: Counter[str] = Counter()  # by reason, since the start
 
     def check(self, peer: str) -> None:
         """Check whether a token from this peer may be looked at. Raises RateLimited."""
@@ -74,6 +75,7 @@ class Guard:
 
     async def failed(self, peer: str, refused: Refused) -> None:
         """Log a failure, and return when it may be answered."""
+        self.refused[refused.reason] += 1
         self._trusted.pop(peer, None)
         address = host_of(peer)
         delay_s = self._delay_s(address)

@@ -1,4 +1,4 @@
-"""The standard gRPC health service (grpc/doc/health-checking.md): SERVING while this node does the work of its role.
+"""Liveness and readiness of this node, and the standard gRPC health service (grpc/doc/health-checking.md) for them.
 
 It needs no authentication, because health checks have no token.
 """
@@ -6,32 +6,58 @@ It needs no authentication, because health checks have no token.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 
+from replicad.core.effects import State
+from replicad.core.worker import Worker
 from replicad.errors import NotFound
+from replicad.node.runtime import Runtime
 from replicad.transport.gate import Context
 from replicad.wire.parsing import parse_request
 from replicad.wire.v1 import health_pb2 as pb
 
-SERVICES = ("", "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
+POSTS = "replicad.posts"
+SERVICES = ("", POSTS, "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
+WATCH_S = 0.1  # between two looks of a Watch: readiness also ends without an event, when the master falls silent
+
 _STATUS = pb.HealthCheckResponse
 
 
+def why_no_posts(runtime: Runtime) -> str:
+    """Return why this node can neither accept a post nor forward it to a master; "" if it can.
+
+    Callers without a token see the text, so it has no names and no paths.
+    """
+    machine = runtime.machine
+    if runtime.is_turning:
+        return "the node is changing its role"
+    if isinstance(machine, Worker):
+        return "" if machine.known_master(asyncio.get_running_loop().time()) else "the node hears no master"
+    if runtime.no_space or machine.state is State.READ_ONLY:
+        return "the master's disk is full"
+    if machine.state is not State.OPEN:
+        return f"the master is {machine.state.value}"
+    return "" if machine.reachable >= machine.settings.min_nodes else "the master reaches fewer voters than min_nodes"
+
+
 class Health:
-    """1. "" (the node) and each service always have the same status; other services are unknown."""
+    """1. POSTS is readiness. The other services are liveness: SERVING until the node stops."""
 
-    def __init__(self) -> None:
-        self._serving = False
-        self._changed = asyncio.Event()  # a new one after each change
+    def __init__(self, why_no_posts: Callable[[], str]) -> None:
+        self._why_no_posts = why_no_posts
+        self.stopping = False
 
-    def set_serving(self, serving: bool) -> None:
-        if serving != self._serving:
-            self._serving = serving
-            self._changed.set()
-            self._changed = asyncio.Event()
+    def why_not_serving(self, service: str) -> str:
+        """Return why one of SERVICES is NOT_SERVING; "" if it is SERVING."""
+        if self.stopping:
+            return "the node is stopping"
+        return self._why_no_posts() if service == POSTS else ""
 
-    def _status(self) -> int:
-        return _STATUS.SERVING if self._serving else _STATUS.NOT_SERVING
+    def _response(self, service: str) -> bytes:
+        if service not in SERVICES:
+            return _STATUS(status=_STATUS.SERVICE_UNKNOWN).SerializeToString()
+        status = _STATUS.NOT_SERVING if self.why_not_serving(service) else _STATUS.SERVING
+        return _STATUS(status=status).SerializeToString()
 
     async def check(self, request: bytes, author: str) -> bytes:
         """Handle Check."""
@@ -39,16 +65,13 @@ class Health:
         service = parse_request(pb.HealthCheckRequest, request).service
         if service not in SERVICES:
             raise NotFound(f"this node has no service {service[:64]!r}")
-        return _STATUS(status=self._status()).SerializeToString()  # type: ignore[arg-type]
+        return self._response(service)
 
     async def watch(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
         """Handle Watch: send the status now and at each change. The protocol also allows unknown services here."""
         del context, author
-        service = parse_request(pb.HealthCheckRequest, request).service
-        if service not in SERVICES:
-            yield _STATUS(status=_STATUS.SERVICE_UNKNOWN).SerializeToString()
-            await asyncio.get_running_loop().create_future()  # never: the services do not change
+        service, sent = parse_request(pb.HealthCheckRequest, request).service, b""
         while True:
-            changed = self._changed
-            yield _STATUS(status=self._status()).SerializeToString()  # type: ignore[arg-type]
-            await changed.wait()
+            if (response := self._response(service)) != sent:
+                yield (sent := response)
+            await asyncio.sleep(WATCH_S)

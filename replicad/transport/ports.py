@@ -9,14 +9,17 @@ from __future__ import annotations
 import asyncio
 import os
 import resource
+import socket
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from replicad.errors import PortError
+from replicad.config.values import join_address
+from replicad.errors import BusyError, PortError
 from replicad.telemetry.log import Logger
 
 OWN_FILES = 512  # for the log, links to other nodes, and gRPC itself
+BACKLOG = 1000  # connections that wait for accept() at an HTTP port
 
 LOOK_S = 1.0
 # Checks in a row without an accept until a port counts as stuck. gRPC accepts within milliseconds, in its own threads.
@@ -41,9 +44,25 @@ def max_connections(sockets: int) -> int:
     return min(sockets, max(files - OWN_FILES, files // 2) // 2)
 
 
-async def watch(journal: Logger) -> None:
-    """Check this process's listening sockets until cancelled. Raises PortError if one no longer accepts connections."""
+def listening_socket(host: str, port: int, *, key: str) -> socket.socket:
+    """Return a socket that listens at the host's first address. Raises BusyError, which names the setting ``key``."""
+    try:
+        family, _, _, _, address = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)[0]
+        server = socket.create_server(address, family=family, backlog=BACKLOG, dualstack_ipv6=host == "::")
+    except OSError as exc:
+        raise BusyError(f"cannot listen on {join_address(host, port)}: {exc.strerror}; change {key}") from exc
+    server.setblocking(False)
+    return server
+
+
+async def watch(journal: Logger, *, besides: socket.socket | None = None) -> None:
+    """Check this process's listening sockets until cancelled. Raises PortError if one no longer accepts connections.
+
+    ``besides`` is not checked: Python accepts there, so slowly that a flood could look like a stuck port.
+    """
     own = set(_own_files())
+    if besides is not None:
+        own.discard(f"socket:[{os.fstat(besides.fileno()).st_ino}]")
     looks: defaultdict[str, deque[int]] = defaultdict(lambda: deque(maxlen=LOOKS))
     has_files = True
     while True:

@@ -7,6 +7,7 @@ which they are done.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from dataclasses import replace
@@ -25,6 +26,7 @@ from replicad.node.rate_limit import BURST_S, Rate, Rates
 from replicad.node.runtime import Runtime
 from replicad.transport.addresses import redirect
 from replicad.transport.gate import Context
+from replicad.transport.post_counts import PostCounts
 from replicad.wire.posts import (
     FrameError,
     PostFrame,
@@ -48,6 +50,7 @@ class PostMethods:
     def __init__(self, runtime: Runtime, live: LiveConfig, rate_of: Callable[[str], Rate]) -> None:
         self._runtime, self._live, self._rate_of = runtime, live, rate_of
         self.stopping = False
+        self.counts = PostCounts()
         self._rates = Rates()
         self._newest_call: object = None  # the task of the unary post that began last
         self._more_until = 0.0  # until then, its message is expected
@@ -75,9 +78,15 @@ class PostMethods:
             timeout_s = frame.timeout_ms / 1000 or concern.timeout_s
             deadline = asyncio.get_running_loop().time() + min(timeout_s, MAX_TIMEOUT_S)
         except ServiceError as exc:
-            results.refused(frame.sequence, exc)
+            self._refuse(results, frame.sequence, exc, messages=len(frame.messages))
             return 0
-        answered = results.expect(frame.sequence)
+        put, messages, began = results.expect(frame.sequence), len(frame.messages), time.monotonic()
+        label = str(nodes) if wanted.isdigit() else wanted  # a number has many spellings
+
+        def answered(result: FrameResult) -> None:
+            self.counts.answered(result, messages=messages, write_concern=label, duration_s=time.monotonic() - began)
+            put(result)
+
         return self._runtime.submit(
             frame.messages,
             author=author,
@@ -87,6 +96,10 @@ class PostMethods:
             expected_size=frame.expected_size,
             more_until=self._more_until,
         )
+
+    def _refuse(self, results: PostResults, sequence: int, error: ServiceError, *, messages: int) -> None:
+        self.counts.by_code[error.code] += messages
+        results.refused(sequence, error)
 
     def check_master(self) -> None:
         """Raise NotMaster or Unavailable unless this node is the master and has opened its epoch."""
@@ -158,11 +171,12 @@ class PostMethods:
                 try:
                     frame = decode(data)
                 except FrameError as exc:
-                    results.refused(exc.sequence, exc.error)
+                    self._refuse(results, exc.sequence, exc.error, messages=1)
                     continue
                 if results.full:
                     text = f"this stream has {STREAM_FRAMES} unanswered frames, the maximum"
-                    results.refused(frame.sequence, RateLimited(text, retry_after_s=0.1))
+                    error = RateLimited(text, retry_after_s=0.1)
+                    self._refuse(results, frame.sequence, error, messages=len(frame.messages))
                     continue
                 # The next frame must not overtake this one while its ids are looked up on disk.
                 await self._runtime.wait_for_admission(self.submit(frame, author, results), queue_bytes=QUEUE_BYTES)
@@ -190,8 +204,12 @@ class PostMethods:
         for _ in range(ACCEPT_TURNS):  # let a call begin that gRPC has already accepted
             await asyncio.sleep(0)
         results = PostResults(1)
-        # The frame gets no name, so that its payload can be freed while the post waits.
-        self.submit(decode(request, payload_bytes=self._live.config.limits.payload_bytes), author, results)
+        try:
+            # The frame gets no name, so that its payload can be freed while the post waits.
+            self.submit(decode(request, payload_bytes=self._live.config.limits.payload_bytes), author, results)
+        except ServiceError as exc:
+            self.counts.by_code[exc.code] += 1
+            raise
         [result] = await results.next()
         return result
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -21,7 +22,7 @@ from replicad.telemetry.log import Logger
 from replicad.transport.control import ControlMethods
 from replicad.transport.forwarding import Forwarder
 from replicad.transport.gate import ErrorEncoder, Gate, StreamingMethod, UnaryMethod, options
-from replicad.transport.health import Health
+from replicad.transport.health import Health, why_no_posts
 from replicad.transport.peers import Acceptor
 from replicad.transport.posting import FRAME_BYTES, PostMethods, only_outcome
 from replicad.transport.public import PUBLIC, PublicMethods
@@ -62,8 +63,9 @@ class Server:
         self._live, self._runtime, self._called, self._log, self._tls = live, runtime, called, log, tls
         for logger in ("grpc._cython.cygrpc", "asyncio"):  # older releases of gRPC log through asyncio
             logging.getLogger(logger).addFilter(_is_relevant)
-        self.health = Health()
+        self.health = Health(partial(why_no_posts, runtime))
         self._gate = Gate(live, log=log, admit=tls.admit if tls else lambda _: None)
+        self.authenticate = self._gate.authenticate
         self.posting = PostMethods(runtime, live, self._gate.access.rate_of)
         self._reading = ReadMethods(runtime, live)
         self._status = StatusMethods(runtime, live, node_state)
@@ -86,6 +88,16 @@ class Server:
     def is_open(self) -> bool:
         """Return whether no principals are configured. Without TLS every caller is then accepted, with TLS none."""
         return self._gate.access.book.is_open
+
+    @property
+    def refused_logins(self) -> Counter[str]:
+        """The failed authentications since the start, by reason."""
+        return self._gate.refused_logins
+
+    @property
+    def connections(self) -> int:
+        """The number of clients' connections with open calls."""
+        return self._gate.connections
 
     def _methods(self) -> dict[str, Callable[[Rule], Any]]:
         """Return by path a function that creates the method's handler for a rule."""
@@ -163,8 +175,7 @@ class Server:
 
     async def stop(self, grace_s: float) -> None:
         """Answer open calls for up to ``grace_s`` seconds, then end all calls."""
-        self.posting.stopping = self._forwarder.stopping = True
-        self.health.set_serving(False)
+        self.posting.stopping = self._forwarder.stopping = self.health.stopping = True
         await self._runtime.drain(grace_s)
         await self._server.stop(STOP_CALLS_S)
         await self._forwarder.close()

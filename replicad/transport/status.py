@@ -64,9 +64,7 @@ class StatusMethods:
             master = machine.known_master(now)
             heard_ms = max(0, int((now - machine.last_heard) * 1000)) if machine.last_heard else None
         else:
-            voters = machine.settings.voter_list
-            ready = sum(worker.is_ready for name, worker in machine.workers.items() if name in voters)
-            spare = 1 + ready - machine.settings.commit_quorum
+            spare = spare_voters(machine)
         return pb.StatusResponse(
             cluster=config.cluster,
             node=config.node,
@@ -175,6 +173,13 @@ class StatusMethods:
                 return leaf
         text = f"{self._live.config.node} has truncated uncommitted records since, including {message_id!r}"
         raise Unavailable(f"{text}; ask the master")
+
+
+def spare_voters(master: Master) -> int:
+    """Return how many voters may still fail; negative if the master has no majority."""
+    voters = master.settings.voter_list
+    ready = sum(worker.is_ready for name, worker in master.workers.items() if name in voters)
+    return 1 + ready - master.settings.commit_quorum
 
 
 def rss_bytes() -> int:

@@ -52,6 +52,7 @@ def running_cluster(
     *,
     nodes: int = 3,
     tls: bool = False,
+    metrics: bool = False,
     settings: Mapping[str, object] | None = None,
     start: Sequence[str] | None = None,
     mark: bool = True,
@@ -62,10 +63,17 @@ def running_cluster(
     Without ``mark``, no node has a data directory, and none begins a log.
     At the end all are stopped, and their logs are looked through: see :func:`check_logs`.
     """
-    ports = free_ports(2 * nodes)
-    mutual_ports = ports[nodes:] if tls else []
+    ports = free_ports(3 * nodes)
     keys, constants = without_constants(settings)
-    made = create(folder, ports=ports[:nodes], mutual_ports=mutual_ports, token=TOKEN, settings=keys, mark=mark)
+    made = create(
+        folder,
+        ports=ports[:nodes],
+        mutual_ports=ports[nodes : 2 * nodes] if tls else [],
+        metrics_ports=ports[2 * nodes :] if metrics else [],
+        token=TOKEN,
+        settings=keys,
+        mark=mark,
+    )
     cluster = DevCluster(made, command=NODE_PROGRAM)
     for node in cluster.nodes:
         set_constants(node.config_file, constants)

@@ -1,0 +1,27 @@
+"""The time of a node's last backup: a file in the data directory, which the backup writes and the daemon reads."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from replicad.files import read_with_stat, replace_whole
+
+LAST_BACKUP_NAME = "last-backup"
+
+
+def record_backup(data_dir: Path, began_s: float) -> None:
+    """Record a complete backup that began at ``began_s``, in seconds since 1970. Raises OSError.
+
+    Root may call this: the file goes to the directory's owner, and a link that the owner has put there is not followed.
+    """
+    folder, content = data_dir.stat(), b"%d\n" % began_s
+    owner = (folder.st_uid, folder.st_gid)
+    replace_whole(data_dir / LAST_BACKUP_NAME, content, mode=0o644, owner=owner, follow_link=False)
+
+
+def last_backup_s(data_dir: Path) -> int | None:
+    """Return when the last complete backup began, in seconds since 1970; None if there is no readable record of it."""
+    try:
+        return int(read_with_stat(data_dir / LAST_BACKUP_NAME, at_most=32)[1])
+    except (OSError, ValueError):
+        return None
