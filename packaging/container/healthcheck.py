@@ -1,5 +1,5 @@
 #!/usr/bin/python3 -I
-"""Exit with 0 if this container's node serves, as its gRPC health service reports: healthcheck.py [CONFIG]."""
+"""Exit with 0 if this container's node is live, as its gRPC health service reports: healthcheck.py [CONFIG]."""
 
 import sys
 from pathlib import Path

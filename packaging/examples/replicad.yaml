@@ -165,6 +165,13 @@ timeouts:
 #  # The node logs a warning every six hours if a certificate expires within these days. Default: 7.
 #  warn_days: 7
 
+# An HTTP port with /metrics for Prometheus, and /livez and /readyz for probes. Without this section the node has no such
+# port. Adding or removing the section needs a restart.
+metrics:
+  # HOST:PORT to listen on; each node of a host needs its own port. On a loopback address the port has plain HTTP and needs
+  # no token. On another address it has TLS with the node's certificate, and /metrics needs the role monitor.
+  listen: 127.0.0.1:9469
+
 # The daemon's own log, on standard error. Each event is one line.
 log:
   # The lowest level that is logged: debug, info, warning or error. Default: info.

@@ -2,7 +2,8 @@
 # Made by: replicad-cli tokens create NAME --role ROLE --file FILE. A reload (SIGHUP) takes it; what is withdrawn ends then.
 #
 #   name         the author of what is posted; several entries may have one name, while a new token follows an old one
-#   roles        reader (list, tail, outcome, status), writer (post), admin (move the master; status), node (replicate)
+#   roles        reader (list, tail, outcome, status), writer (post), admin (move the master; status),
+#                monitor (metrics, status; only if all nodes run release 0.3 or later), node (replicate)
 #   hash         of its token, as `tokens create` writes it; never the token itself. Or:
 #   certificate  the DNS name in its client certificate. A node's own certificate needs no entry.
 #   expires      ISO 8601, UTC; without it, never

@@ -46,6 +46,8 @@ def command(session: Session, *, config_file: Path, out: Path) -> None:
     Run the command on the node's host, as root or as the daemon's user. Choose the node with the smallest lag: the
     backup has only the records of this node. All records are verified. The file appears when it is complete, with mode
     0600. It does not contain the quarantine, the keys and the config. To use it, see replicad-cli restore.
+
+    The time of the backup is recorded in the data directory, and the node reports it in its metrics.
     """
     from replicad.storage.backup import back_up  # noqa: PLC0415 - slow to import
     from replicad.wire.records import decode_records  # noqa: PLC0415

@@ -251,7 +251,7 @@ def _node_env(env: Mapping[str, str], *, token: str) -> dict[str, str]:
 
 def _check_ports(node: DevNode) -> None:
     """Raise OperatorError if a port is in use, with the options of this command as the remedy."""
-    for address in filter(None, (node.address, node.mutual_address)):
+    for address in filter(None, (node.address, node.mutual_address, node.metrics_address)):
         host, _, port = address.rpartition(":")
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -136,7 +136,7 @@ paths:
     get:
       operationId: status
       summary: Read the state of the node that the gateway uses
-      description: Needs the role reader or admin.
+      description: Needs the role reader, admin or monitor.
       responses:
         "200":
           description: The state.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import Coroutine, Mapping, Sequence
 from concurrent.futures import CancelledError
 from functools import lru_cache
@@ -16,6 +17,7 @@ from replicad.monitoring import exposition
 from replicad.monitoring.catalog import Values
 from replicad.monitoring.http import HttpServer, Request, Response, server_context
 from replicad.monitoring.meter import Meter
+from replicad.security.certificates import Identity
 from replicad.security.roles import METRICS_RULE
 from replicad.telemetry.log import Logger
 from replicad.transport.guard import AUTH_DELAY_S
@@ -39,10 +41,18 @@ class MetricsPort:
         self._meter, self._server, self._log = meter, server, log
         self._loop = asyncio.get_running_loop()
         self._is_local = config.is_local
-        context_of = lru_cache(maxsize=1)(server_context)
+        context_of = lru_cache(maxsize=1)(self._context)
         context = (lambda: context_of(tls.identity)) if tls and not config.is_local else None
         listener = listening_socket(*split_address(config.listen) or ("", 0), key="metrics.listen")
         self.http = HttpServer(listener, self._answer, context)
+
+    def _context(self, identity: Identity) -> ssl.SSLContext:
+        try:
+            return server_context(identity)
+        except ssl.SSLError as exc:  # the system's OpenSSL may be stricter than the library of gRPC
+            text = f"the metrics port cannot use the certificate: {exc.reason}; issue one with a stronger key or hash"
+            self._log.error("certificate_refused", text)
+            return ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # without a certificate, every handshake fails
 
     def _answer(self, request: Request) -> Response:
         try:
