@@ -34,6 +34,7 @@ from tests.storage_log import other_program_reading
 from tests.support.ledger import Ledger
 from tests.support.nodes import TOKEN, all_level, events, raw_logs, running_cluster, verified
 from tests.support.rawlog import Posted, RawLog, new_id
+from tests.support.scraping import PATIENT_PORT, get, samples_in
 from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount the small disk that these tests fill")
@@ -77,12 +78,12 @@ def failover() -> str:
 def cluster(tmp_path: Path, reserve: str | int, failover: str) -> Iterator[DevCluster]:
     with ExitStack() as stack:
         settings = {
-            "constants": {"transport.reading.READ_WAIT_S": 2.0, "transport.status.READ_WAIT_S": 2.0},
+            "constants": {"transport.reading.READ_WAIT_S": 2.0, "transport.status.READ_WAIT_S": 2.0, **PATIENT_PORT},
             "limits": {"disk_reserve": reserve},
             "failover": failover,
             "timeouts": {"failover": "3s", "suspect": "1m", "unhealthy": "2m"},
         }
-        made = stack.enter_context(running_cluster(tmp_path, start=(), settings=settings, mark=False))
+        made = stack.enter_context(running_cluster(tmp_path, start=(), metrics=True, settings=settings, mark=False))
         for name in ("node-1", "node-2"):
             stack.enter_context(small_disk(made.node(name).data_dir))
         mark_new_cluster(made.master.data_dir, cluster=CLUSTER, node="node-1")
@@ -147,7 +148,7 @@ async def judge(ledger: Ledger, logs: Logs) -> None:
 async def test_a_master_whose_disk_is_full_refuses_posts_serves_reads_and_comes_back_by_itself(
     cluster: DevCluster, logs: Logs
 ) -> None:
-    master, ledger = logs["node-1"], Ledger()
+    master, ledger, port = logs["node-1"], Ledger(), cluster.master.metrics_address
     for round_ in range(2):
         fill(cluster.master)
         await post_until_full(master, ledger)
@@ -158,6 +159,11 @@ async def test_a_master_whose_disk_is_full_refuses_posts_serves_reads_and_comes_
         assert caught.value.applied is Applied.NO
         ledger.failed(refused, caught.value)
         assert (await master.status()).state == "read-only"
+        assert get(port, "/livez")[0] == 200
+        assert get(port, "/readyz") == (503, "the master's disk is full\n")
+        found = samples_in(get(port, "/metrics")[1])
+        assert (found["disk_full"], found["accepts_posts"], found["is_master"]) == (1, 0, 1)
+        assert found['posts_total{code="507"}'] > round_
         seen = {record.id for record in (await master.list(level="local")).records}
         assert ledger.at.keys() <= seen, "what was acknowledged can be read"
         assert (await master.list()).records

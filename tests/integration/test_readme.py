@@ -58,8 +58,9 @@ class Terminal:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        ports = free_ports(6)
-        self.cluster = DevCluster(create(directory / "replicad-dev", ports=ports[:3], mutual_ports=ports[3:]))
+        ports = free_ports(9)
+        made = create(directory / "replicad-dev", ports=ports[:3], mutual_ports=ports[3:6], metrics_ports=ports[6:])
+        self.cluster = DevCluster(made)
         self._env = programs_env(directory / "bin") | {"PYTHONUNBUFFERED": "1"}
         self._home = directory
         self.dev = self.start("replicad dev", at_work=lambda said: "Ctrl-C stops all nodes" in said)

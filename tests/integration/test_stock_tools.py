@@ -15,6 +15,7 @@ import pytest
 from grpc import aio
 
 from replicad.dev import DevCluster
+from replicad.transport.health import POSTS
 from replicad.wire.v1 import health_pb2 as pb
 from tests.support import rawlog
 from tests.support.nodes import TOKEN, running_cluster
@@ -60,18 +61,17 @@ async def test_a_watch_tells_when_a_master_opens_and_when_it_stops(
     await asyncio.to_thread(cluster.start, "node-1", wait=False)
     async with aio.insecure_channel(cluster.master.address, options=rawlog.OPTIONS) as channel:
         watch: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream("/grpc.health.v1.Health/Watch")
-        call = watch(b"", wait_for_ready=True, timeout=CALL_S)
+        call = watch(pb.HealthCheckRequest(service=POSTS).SerializeToString(), wait_for_ready=True, timeout=CALL_S)
         seen = [pb.HealthCheckResponse.FromString(await call.read()).status]  # type: ignore[arg-type]
         await asyncio.to_thread(cluster.start, "node-2")
         await asyncio.to_thread(cluster.wait_open)
-        for _ in ("opening", "open"):
-            seen.append(pb.HealthCheckResponse.FromString(await call.read()).status)  # type: ignore[arg-type]
+        seen.append(pb.HealthCheckResponse.FromString(await call.read()).status)  # type: ignore[arg-type]
         # A post that waits keeps the node there, so that the watch sees it stop.
         waiting = asyncio.create_task(logs["node-1"].post(b"for all", w=3, timeout_s=3600))
         await logs["node-1"].post(b"behind it", w=1)
         cluster.send_signal("node-1", signal.SIGTERM)
         seen.append(pb.HealthCheckResponse.FromString(await call.read()).status)  # type: ignore[arg-type]
-        assert seen == [SERVING, NOT_SERVING, SERVING, NOT_SERVING]  # at first it is a worker, which serves reads
+        assert seen == [NOT_SERVING, SERVING, NOT_SERVING]
         await asyncio.wait([waiting])
         waiting.exception()
     await eventually(lambda: _gone(cluster), what="the master leaves")

@@ -13,7 +13,7 @@ import pytest
 
 from replicad import __version__
 from tests.packaging.user import DIST, readme_command, run, start
-from tests.support.ports import free_ports
+from tests.support.ports import free_base_port
 from tests.support.waiting import eventually_true
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(600)]
@@ -54,7 +54,7 @@ def folder(tmp_path: Path) -> Path:
 
 def try_cluster(dev: str, folder: Path, *, post: str = "replicad-cli post -w all hello") -> None:
     """Post and list a message with the cluster that the command starts, and stop it with Ctrl-C."""
-    first, *_ = free_ports(1)
+    first = free_base_port(9)
     cluster = start(f"exec {dev} --base-port {first}", folder)
     env = folder / "replicad-dev/env"
     eventually_true(lambda: env.exists() or cluster.poll() is not None, what="start of the cluster")

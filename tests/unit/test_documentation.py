@@ -26,6 +26,7 @@ DEBIAN_12 = {
     "click": "8.1.3",
     "rich": "13.3.1",
     "uvloop": "0.17.0",
+    "prometheus-client": "0.16.0",
 }
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benchmarks/*.md")])
 TROUBLESHOOTING = "docs/operate/troubleshooting.md"

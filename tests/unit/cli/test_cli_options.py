@@ -161,7 +161,7 @@ def test_a_usage_error_is_one_object_wherever_json_is_asked_for(
         (["verify", "data", "--cluster", "c"], "Missing public keys"),
         (["verify", "data", "--cluster", "c", "--key", "foo"], "--key number 1: "),
         (["verify", "--config", "f", "--cluster", "c"], "omit --key and --cluster"),
-        (["tokens", "create", "x", "--file", "f"], "Choose from: reader, writer, admin, node\n"),
+        (["tokens", "create", "x", "--file", "f"], "Choose from: reader, writer, admin, monitor, node\n"),
         (["completion", "tcsh"], "'tcsh' is not one of"),
     ],
 )

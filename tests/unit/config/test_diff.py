@@ -67,6 +67,7 @@ def values() -> dict[str, Any]:
         ".".join(map(str, path)): key
         for path, key in walk_keys(Config)
         if not isinstance(key.kind, Section | Sections) and path[0] not in ("nodes", "former_nodes", "node", "tls")
+        if path[0] != "metrics"
     }
 
 
@@ -82,6 +83,17 @@ def test_a_key_is_taken_or_told_as_it_is_declared(key: str) -> None:
     if values()[key].kind.live:
         assert (made.config, [change.key for change in made.taken], made.need_restart) == (wanted, [key], ())
     else:
+        assert (made.config, made.taken, [change.key for change in made.need_restart]) == (running, (), [key])
+
+
+def test_the_metrics_port_changes_only_at_a_restart() -> None:
+    one, other = (config(metrics={"listen": f"127.0.0.1:{port}"}) for port in (9469, 9470))
+    for running, wanted, key in (
+        (config(), one, "metrics"),
+        (one, config(), "metrics"),
+        (one, other, "metrics.listen"),
+    ):
+        made = plan(running, wanted)
         assert (made.config, made.taken, [change.key for change in made.need_restart]) == (running, (), [key])
 
 

@@ -307,6 +307,16 @@ FAULTS: dict[str, tuple[object, str, str]] = {
         "timeouts.suspect: 20s is not below timeouts.unhealthy (10s)",
         "lower it",
     ),
+    "metrics without TLS": (
+        sample(metrics={"listen": "0.0.0.0:9469"}),
+        "metrics.listen: '0.0.0.0' is not a loopback address",
+        "add the section tls",
+    ),
+    "metrics on the port of gRPC": (
+        sample(metrics={"listen": sample()["listen"]}),
+        "metrics.listen: is the same as listen",
+        "use another port",
+    ),
     "log level": (sample(log={"level": "warn"}), "log.level: is 'warn'", "did you mean warning?"),
     "token": (sample(auth_token="hunter2hunter2"), "auth_token: a token (not shown)", "set AUTH_TOKEN"),
     "token in a section": (sample(log={"token": "hunter2hunter2"}), "log.token: a token (not shown)", "set AUTH_TOKEN"),

@@ -12,7 +12,7 @@ from typing import IO
 import pytest
 
 from replicad.dev import DevCluster, create, load, main
-from tests.support.ports import free_ports
+from tests.support.ports import free_base_port, free_ports
 
 STAND_IN = [sys.executable, str(Path(__file__).with_name("stand_in_node.py"))]
 RUN_DEV = (
@@ -82,20 +82,21 @@ def test_a_stop_signal_stops_all_nodes_and_is_no_error(
 def test_the_first_run_makes_as_many_nodes_as_asked_from_the_base_port_on(
     dev: Callable[..., Dev], tmp_path: Path
 ) -> None:
-    (base_port,) = free_ports(1)
+    base_port = free_base_port(3)
 
     process = dev("--nodes", "1", "--base-port", str(base_port))
 
     output = read_until(process.stdout, "Ctrl-C stops all nodes.")
     assert f"node-1  127.0.0.1:{base_port}" in output
     assert f"REPLICAD_ADDRESS=127.0.0.1:{base_port}\n" in (tmp_path / "env").read_text()
+    assert f"REPLICAD_METRICS=127.0.0.1:{base_port + 2}\n" in (tmp_path / "env").read_text()
 
 
 @pytest.mark.parametrize(("option", "with_tls"), [([], True), (["--tls"], True), (["--no-tls"], False)])
 def test_a_new_cluster_has_tls_unless_told_otherwise(
     dev: Callable[..., Dev], tmp_path: Path, option: list[str], with_tls: bool
 ) -> None:
-    (base_port,) = free_ports(1)
+    base_port = free_base_port(3)
     process = dev("--nodes", "1", "--base-port", str(base_port), *option)
     read_until(process.stdout, "Ctrl-C stops all nodes.")
     assert (tmp_path / "pki" / "ca.crt").exists() is with_tls

@@ -141,14 +141,23 @@ def test_a_missing_role_is_named_and_over_tls_no_token_makes_a_node() -> None:
         judge(node, NODES, now_s=0.0, secure=True)
 
 
-def test_an_admin_may_see_how_the_nodes_are_and_read_no_record() -> None:
-    admin = Principal("operator", frozenset({Role.ADMIN}), hash=HASHES[0])
+def methods_of(role: Role) -> set[str]:
+    """Return the methods that the role may call, without those that everyone may."""
+    principal = Principal("operator", frozenset({role}), hash=HASHES[0])
     may = set()
     for path, rule in RULES.items():
         with contextlib.suppress(Forbidden):
-            judge(admin, rule or tuple(Role), now_s=0.0, secure=False)
+            judge(principal, rule or tuple(Role), now_s=0.0, secure=False)
             may.add(path.rpartition("/")[2])
-    assert may - {"Check", "Watch", "ServerReflectionInfo"} == {"Promote", "Switchover", "Status"}
+    return may - {"Check", "Watch", "ServerReflectionInfo"}
+
+
+def test_a_monitor_may_see_how_the_nodes_are_and_nothing_else() -> None:
+    assert methods_of(Role.MONITOR) == {"Status"}
+
+
+def test_an_admin_may_see_how_the_nodes_are_and_read_no_record() -> None:
+    assert methods_of(Role.ADMIN) == {"Promote", "Switchover", "Status"}
     with pytest.raises(Forbidden, match="shop lacks the role reader or admin, which"):
         judge(SHOP, (Role.READER, Role.ADMIN), now_s=0.0, secure=False)
 

@@ -1,0 +1,23 @@
+"""Write the table of metrics in docs/operate/metrics.md from replicad/monitoring/catalog.py."""
+
+import re
+from pathlib import Path
+
+from replicad.monitoring.catalog import METRICS, PREFIX
+
+PAGE = Path(__file__).resolve().parents[1] / "docs/operate/metrics.md"
+HEAD = "| metric | type | meaning |\n|---|---|---|\n"
+
+
+def with_current_table(page: str) -> str:
+    """Return the text of the page with the table of all metrics."""
+    rows = (
+        f"| `{PREFIX}{each.name}{f'{{{each.label}}}' if each.label else ''}` | {each.kind} | {each.help} |\n"
+        for each in METRICS
+    )
+    before, after = re.split(rf"{re.escape(HEAD)}(?:\|.*\n)*", page)
+    return "".join((before, HEAD, *rows, after))
+
+
+if __name__ == "__main__":
+    PAGE.write_text(with_current_table(PAGE.read_text()))
