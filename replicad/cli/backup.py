@@ -13,6 +13,7 @@ from replicad.cli.output import Output
 from replicad.config.file import load_config
 from replicad.node.missing_keys import require_keys
 from replicad.security.keyring import keyring_of
+from replicad.storage.last_backup import record_backup
 
 
 @click.command(
@@ -45,6 +46,8 @@ def command(session: Session, *, config_file: Path, out: Path) -> None:
     Run the command on the node's host, as root or as the daemon's user. Choose the node with the smallest lag: the
     backup has only the records of this node. All records are verified. The file appears when it is complete, with mode
     0600. It does not contain the quarantine, the keys and the config. To use it, see replicad-cli restore.
+
+    The time of the backup is recorded in the data directory, and the node reports it in its metrics.
     """
     from replicad.storage.backup import back_up  # noqa: PLC0415 - slow to import
     from replicad.wire.records import decode_records  # noqa: PLC0415
@@ -54,7 +57,7 @@ def command(session: Session, *, config_file: Path, out: Path) -> None:
     require_keys(config, config_file)
     if out.is_dir():
         out /= f"{config.cluster}-{config.node}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.backup"
-    began = time.monotonic()
+    began, began_s = time.monotonic(), time.time()
     with output.busy(f"backing up {config.data_dir} ..."):
         made = back_up(
             Path(config.data_dir),
@@ -62,6 +65,13 @@ def command(session: Session, *, config_file: Path, out: Path) -> None:
             cluster=config.cluster,
             keyring=keyring_of(config),
             decode_records=decode_records,
+        )
+    try:
+        record_backup(Path(config.data_dir), began_s)
+    except OSError as exc:
+        output.note(
+            f"the backup is complete, but the node's metrics do not show it: cannot write to {config.data_dir}: "
+            f"{exc.strerror}; check the free space, and run the command as root or as the daemon's user"
         )
     output.show_completed(
         f"{made.file}: node {made.node} of cluster {made.cluster}: size {made.size}, commit size {made.commit_size}, "

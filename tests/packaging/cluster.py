@@ -199,5 +199,5 @@ class ThreeHosts:
         tls = {"certificate": "/etc/replicad/tls.crt", "key": key, "ca": "/etc/replicad/ca.crt"}
         settings = {"listen": "0.0.0.0:50052", "tls": tls | {"mutual_listen": "0.0.0.0:50152"}}
         settings |= {"data_dir": "/var/lib/replicad", "key": "/etc/replicad/node.key"}
-        settings |= {"tokens_file": "/etc/replicad/tokens.yaml"}
+        settings |= {"tokens_file": "/etc/replicad/tokens.yaml", "metrics": {"listen": "0.0.0.0:9469"}}
         self.by_name[name].write("/etc/replicad.yaml", config(name, list(self.nodes.values()), **settings))

@@ -127,6 +127,45 @@ def test_secrets_belong_to_who_needs_them_and_to_nobody_else(three: ThreeHosts) 
             assert host.says("stat -c '%U %a' /etc/replicad/tls.key") == "replicad 600"
 
 
+def test_doctor_finds_a_healthy_node_and_a_file_that_only_the_unit_cannot_read(three: ThreeHosts) -> None:
+    def findings(host: Host, user: str = "root") -> set[tuple[str, str]]:
+        report = host.says(f"runuser -u {user} -- replicad-cli doctor --timeout 30s --output json; true")
+        return {(each["check"], each["result"]) for each in map(json.loads, report.splitlines())}
+
+    def failed(found: set[tuple[str, str]]) -> set[str]:
+        return {check for check, result in found if result == "failed"}
+
+    host = three.by_name[WITH_CREDENTIAL]
+    as_root, as_daemon = findings(host), findings(host, "replicad")
+    assert {(check, "ok") for check in ("key", "certificate", "service", "outbound", "inbound")} <= as_root
+    assert ("key", "skipped") in as_daemon
+    assert failed(as_root | as_daemon) == set()
+    host.ssh("chgrp root /etc/replicad/tokens.yaml")
+    try:
+        assert "service" in failed(findings(host))
+    finally:
+        host.ssh("chgrp replicad /etc/replicad/tokens.yaml")
+
+
+def test_the_unit_serves_metrics_with_the_time_of_a_backup_by_root(three: ThreeHosts) -> None:
+    host, token = three.by_name[MASTER], three.make_token("prometheus", "--role monitor")
+    three.hand_out_tokens(MASTER)
+    reload(host)
+    host.ssh("replicad-cli backup --out /root/metrics.backup")
+
+    def get(path: str, options: str = "") -> str:
+        url = f"https://{HOST_ADDRESSES[MASTER].replace('50052', '9469')}{path}"
+        return three.desk.says(f"curl -sS --cacert pki/ca.crt {options} {url}")
+
+    def metrics() -> str:
+        text = get("/metrics", f"-H 'Authorization: Bearer {token}'")
+        return text if "\nreplicad_last_backup_timestamp_seconds " in text else ""
+
+    assert "\nprocess_resident_memory_bytes " in eventually_true(metrics, what="the time of the backup")
+    assert get("/livez") == "ok"
+    assert "missing or invalid token" in get("/metrics")
+
+
 def test_the_gateway_is_set_up_as_its_page_says_and_reloads_its_certificate(three: ThreeHosts) -> None:
     page = (ROOT / "docs/operate/gateway.md").read_text()
     issue, install, settings, start, curl, *_ = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)

@@ -39,7 +39,9 @@ def host_and_port(address: str) -> tuple[str, int]:
 
 def listen_addresses(config: Config) -> dict[str, str]:
     """Return the addresses that the node listens on, by config key."""
-    return {"listen": config.listen} | ({"tls.mutual_listen": config.tls.mutual_listen} if config.tls else {})
+    mutual = {"tls.mutual_listen": config.tls.mutual_listen} if config.tls else {}
+    metrics = {"metrics.listen": config.metrics.listen} if config.metrics else {}
+    return {"listen": config.listen, **mutual, **metrics}
 
 
 async def resolve_all(config: Config, *, timeout_s: float) -> Targets:
@@ -74,7 +76,7 @@ def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Fin
     findings = []
     for key, address in addresses.items():
         finding = _port(key, address, errors[key], runs=runs)
-        if is_spread and errors[key] and _is_loopback(targets[address]):
+        if is_spread and key != "metrics.listen" and errors[key] and _is_loopback(targets[address]):
             remedy = f"set `{key}` to 0.0.0.0:{host_and_port(address)[1]}, unless a proxy forwards the port"
             finding = warning("listen", f"{address} ({key}) is a loopback address: no other host reaches it", remedy)
         findings.append(finding)
