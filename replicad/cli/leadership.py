@@ -15,8 +15,9 @@ from replicad.cli.errors import Failure
 from replicad.cli.options import Session
 from replicad.cli.output import Output, escape_text
 from replicad.cli.status import show_rows
-from replicad.cli.survey import Row, open_master, survey
+from replicad.cli.survey import survey
 from replicad.client import AsyncClient, Leading
+from replicad.client.survey import Row, open_master
 from replicad.errors import ExitCode
 from replicad.log.voters import commit_quorum
 

@@ -11,8 +11,9 @@ from replicad.cli.connect import make_client, node_addresses, run
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output, columns_text, count_text, escape_text
-from replicad.cli.survey import SHORT_ROOT, Row, open_master, survey
+from replicad.cli.survey import SHORT_ROOT, survey
 from replicad.client import Status
+from replicad.client.survey import Row, failover_text, why_no_posts
 from replicad.errors import ExitCode
 
 MIB = 1 << 20
@@ -75,79 +76,9 @@ def command(session: Session, timeout_s: float) -> None:
         raise no_posts(rows)
 
 
-def failover_text(rows: Sequence[Row]) -> str:
-    """Return whether another node takes over if the master fails, and how many more nodes may fail."""
-    voters, master = [row for row in rows if row.voter], open_master(rows)
-    if len(voters) < 3:
-        add = "a third voter" if len(voters) == 2 else "two voters"
-        return f"manual, {count_text(len(voters), 'voter')}: posts stop if one fails, no node can take over; add {add}"
-    if not any(row.own and row.own.failover == "automatic" for row in voters):
-        return "manual: if the master fails, run replicad-cli promote NODE"
-    if master is None or master.own is None:
-        return "NONE, no master accepts posts"
-    return _tolerance_text(master.own, [row for row in voters if row is not master])
-
-
-def _tolerance_text(master: Status, workers: Sequence[Row]) -> str:
-    spare = master.spare
-    if spare is None:
-        return f"unknown, the master {master.node} runs release {master.version}"
-    ready = [row for row in workers if row.seen and row.seen.ready]
-    if spare <= 0:
-        causes = "".join(f", {row.name} is {_unready(row)}" for row in workers if row not in ready)
-        return f"NONE{causes}: {'there is no majority' if spare else 'posts stop if one more node fails'}"
-    obstacles = [_obstacle(row, ready, master.commit_quorum) for row in ready]
-    if all(obstacles):
-        return f"NONE, no node can take over: {'; '.join(dict.fromkeys(obstacles))}"
-    return f"automatic, {'one more node' if spare == 1 else f'{spare} more nodes'} may fail"
-
-
-def _unready(row: Row) -> str:
-    """Return why the master does not count on a worker."""
-    if row.own is None:
-        return "unreachable"
-    if row.partial:
-        return "partial"
-    if row.own.damage:
-        return "damaged"
-    is_connected = row.own.state == "following" and row.health == "HEALTHY"
-    return "out of disk space, starting or stopping" if is_connected else "not following the master"
-
-
-def _obstacle(row: Row, ready: Sequence[Row], quorum: int) -> str:
-    """Return why the ``ready`` workers cannot elect this one of them; "" if they can."""
-    if row.priority == 0:
-        return f"{row.name} has priority 0"
-    if row.own and row.own.failover == "manual":
-        return f"{row.name} has failover: manual"
-    cut = [each.name for each in ready if each.name in row.links_down]
-    old = [each.name for each in ready if each.own and not each.own.failover]
-    if row.name not in old and len(ready) - len({*cut, *old}) >= quorum:
-        return ""
-    return f"{row.name} has no connection to {', '.join(cut)}" if cut else f"upgrade {', '.join(old)}"
-
-
 def no_posts(rows: Sequence[Row]) -> Failure:
     """Return why the cluster accepts no posts, and what to do."""
-    own = [row.own for row in rows if row.own is not None]
-    master = max((each for each in own if each.role == "master"), key=lambda each: each.epoch, default=None)
-    known = next((each.master for each in own if each.master), "")
-    silent = ", ".join(row.name for row in rows if row.own is None)
-    if master is not None:
-        why = f"the master {master.node} is {master.state}: {master.detail}"
-        remedy = f"start {silent}" if silent else f"wait; if the state does not change, check the log of {master.node}"
-        if master.state == "read-only":
-            remedy = f"free disk space on {master.node}, or move the master: replicad-cli switchover"
-    else:
-        # The node with the most records knows best what is missing; in a new cluster, any node does.
-        best = max(own, key=lambda each: each.size)
-        why = f"the master {known} does not answer" if known else f"no node is the master; {best.node}: {best.detail}"
-        if any(each.failover == "automatic" for each in own) or not best.size:
-            remedy = f"start {silent}" if silent else "wait a few seconds; then follow the notes of the nodes"
-        elif silent:
-            remedy = f"start {silent}; if the master is lost, promote another node: replicad-cli promote NODE"
-        else:
-            remedy = "replicad-cli promote NODE"
+    why, remedy = why_no_posts(rows)
     return Failure(f"the cluster accepts no posts: {why}", exit_code=ExitCode.NO_POSTS, remedy=remedy)
 
 

@@ -8,7 +8,7 @@ from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Any, Self
+from typing import Self
 
 from replicad.client import control
 from replicad.client.bulk import post_async_iterable, post_iterable
@@ -41,8 +41,9 @@ from replicad.client.settings import (
     checked_timeout,
     make_settings,
 )
+from replicad.client.survey import status_of
 from replicad.client.tls import ClientTls
-from replicad.client.types import Leading, NodeKey, NodeStatus, Outcome, Posted, Record, RecordBatches, Status
+from replicad.client.types import Leading, Outcome, Posted, Record, RecordBatches, Status
 from replicad.errors import BadRequest, IdConflict, NotFound, ServiceError, TooLarge, Unavailable
 from replicad.net import forking
 from replicad.wire.parsing import parse_peer
@@ -417,11 +418,7 @@ class AsyncClient:
         """Return the status of the node at ``address``, or of the first node that answers."""
         if address:
             checked_address(address)
-        response = await self._reader.ask(STATUS, b"", address=address)
-        message = parse_peer(log_pb2.StatusResponse, response)
-        same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields if name != "nodes"}
-        same |= {name: None for name in ("spare", "heard_ms") if not message.HasField(name)}
-        return Status(**same, nodes=tuple(map(_node_status, message.nodes)))
+        return status_of(await self._reader.ask(STATUS, b"", address=address))
 
     async def promote(self, address: str, *, accept_data_loss: bool = False, timeout_s: float | None = None) -> Leading:
         """Make the node at ``address`` the master of a cluster without one. Returns once it accepts posts.
@@ -462,24 +459,6 @@ class AsyncClient:
 
     def _timeout(self, timeout_s: float | None) -> float:
         return self._settings.timeout_s if timeout_s is None else checked_timeout(timeout_s)
-
-
-def _node_status(node: log_pb2.NodeStatus) -> NodeStatus:
-    return NodeStatus(
-        node.name,
-        node.address,
-        node.role,
-        node.health,
-        node.size,
-        node.lag,
-        node.detail,
-        keys=tuple(NodeKey(key.key_id, key.until if key.HasField("until") else None) for key in node.keys),
-        voter=not node.no_vote,
-        priority=node.priority if node.HasField("priority") else 1,
-        partial=node.partial,
-        link_down=node.link_down,
-        ready=node.ready,
-    )
 
 
 async def _flatten(batches: RecordBatches) -> AsyncGenerator[Record, None]:

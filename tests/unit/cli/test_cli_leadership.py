@@ -8,8 +8,8 @@ import pytest
 
 from replicad.cli.errors import Failure
 from replicad.cli.leadership import plan_promotion, plan_switchover
-from replicad.cli.survey import Row, open_master
 from replicad.client import NodeStatus, Status
+from replicad.client.survey import Row, open_master
 from replicad.errors import ExitCode
 
 

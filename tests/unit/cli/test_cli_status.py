@@ -8,9 +8,10 @@ import pytest
 
 from replicad.cli.options import Session
 from replicad.cli.output import Output
-from replicad.cli.status import failover_text, no_posts, show_rows
-from replicad.cli.survey import Answer, Row, certificate_note, no_answer, rows_of
+from replicad.cli.status import no_posts, show_rows
+from replicad.cli.survey import no_answer
 from replicad.client import NodeStatus, Status
+from replicad.client.survey import Answer, Row, certificate_note, failover_text, rows_of
 from replicad.errors import ExitCode, Unauthorized, Unavailable
 
 NAMES = ("n1", "n2", "n3")
