@@ -29,8 +29,8 @@ POLL_S = 1.0  # how often to check which nodes run
 
 _DESCRIPTION = """\
 Run a cluster on this machine for development and tests: node-1, node-2, ...
-on consecutive ports of 127.0.0.1, and the HTTP gateway on port 8080 or a
-free one. Ctrl-C stops all nodes.
+on consecutive ports of 127.0.0.1, and the HTTP gateway with its status page
+on port 8080 or a free one. Ctrl-C stops all nodes.
 
 The first run creates keys, certificates, configurations and a token in DIR.
 Later runs continue with the data in DIR."""
@@ -223,13 +223,19 @@ def _open_or_create(
 
 def _welcome(cluster: DevCluster, running: dict[str, int]) -> str:
     width = max(len(node.name) for node in cluster.nodes)
-    http = f"The HTTP gateway is at {cluster.layout.http}; the token is in {_shell_path(cluster)}/token"
+    folder, last = _shell_path(cluster), cluster.nodes[-1].name
+    page = (
+        f"Open the status page of the HTTP gateway: {cluster.layout.http}/",
+        f"  to get its token:        cat {folder}/token",
+        f"  to see a node turn red:  kill -9 $(cat {folder}/{last}/pid)",
+        f"  to see it come back:     . {folder}/env && {_start_command(cluster, last)}",
+    )
     return "\n".join(
         (
             "all nodes are ready:",
             *(f"  {node.name:{width}}  {node.address}  pid {running.get(node.name, '-')}" for node in cluster.nodes),
-            *([http] if cluster.layout.http else []),
-            f"To use them from another terminal: . {_shell_path(cluster)}/env && replicad-cli status",
+            f"To use them from another terminal: . {folder}/env && replicad-cli status",
+            *(page if cluster.layout.http else ()),
             "Ctrl-C stops all nodes.",
         )
     )

@@ -19,7 +19,9 @@ from replicad.gateway import requests
 from replicad.gateway.command import Settings
 from replicad.gateway.logins import Logins
 from replicad.gateway.nodes import TIMEOUT_S, Nodes
+from replicad.gateway.page import page_files
 from replicad.gateway.problems import HEADERS, MethodNotAllowed, RequestTimeout, json_response, problem, problem_json
+from replicad.gateway.status import status_fields
 from replicad.log.record import ENCRYPTION_HEADER
 from replicad.security.roles import hash_of
 from replicad.telemetry.log import get_logger
@@ -30,6 +32,7 @@ from replicad.wire.records import Record
 
 BODY_S = 20.0  # for a body to arrive: the largest payload of 64 MiB at 30 Mbit/s
 SEND_S = 60.0  # for the client to read a response, or a part of a stream
+STATUS_S = 3.0  # to prove a token for the status: its caller wants to know soon that no node answers
 WRITE_BYTES = 64 << 10  # of a stream at a time: aiohttp and the transport keep copies
 BODIES_BYTES = 64 << 20  # of all posts and pages in flight; in memory they take several times as much
 TOKEN_BODIES_BYTES = BODIES_BYTES // 4
@@ -56,7 +59,9 @@ class Api:
         document = yaml.safe_load(files("replicad.gateway").joinpath("openapi.yaml").read_text())
         document["info"]["version"] = __version__
         self._document = to_json(document)
+        self._files = page_files()
         self._routes: dict[str, tuple[str, Endpoint]] = {
+            **dict.fromkeys(self._files, ("GET", self._page)),
             "/v1/messages": ("POST", self._post),
             "/v1/records": ("GET", self._list),
             _RECORD: ("GET", self._record),
@@ -169,15 +174,12 @@ class Api:
     async def _status(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token = requests.token_of(request)
         requests.no_query(request)
-        async with self._admitted(token, peer):
-            status = await self._nodes.status(token)
-        names = ("cluster", "node", "version", "detail", "size", "commit_size", "master")
-        fields = {name: getattr(status, name) for name in names}
-        nodes = [
-            {"name": node.name, "address": node.address, "role": _role(node.role), "voter": node.voter}
-            for node in status.nodes
-        ]
-        return await _send(request, json_response(to_json({**fields, "role": _role(status.role), "nodes": nodes})))
+        async with self._admitted(token, peer, timeout_s=STATUS_S):
+            answers = await self._nodes.survey(token)
+        return await _send(request, json_response(to_json(status_fields(answers))))
+
+    async def _page(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
+        return await _send(request, self._files[request.rel_url.raw_path].response())
 
     async def _live(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
         return await _send(request, json_response('{"status":"ok"}'))
@@ -208,6 +210,9 @@ class Api:
 
 async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
     """Send a response, or the end of a stream."""
+    if response.status == 401 and not request.headers.get("Authorization", "").lower().startswith("bearer"):
+        # For the status page, which sends Bearer, this would make the browser show its own password dialog.
+        response.headers.add("WWW-Authenticate", 'Basic realm="replicad"')
     if not request.content.is_eof():
         response.force_close()  # the client may or may not send the rest of its body
     await _write(request, response, None)
@@ -254,7 +259,3 @@ def _record_json(record: pb.Record) -> str:
             encrypted=ENCRYPTION_HEADER in headers,
         )
     )
-
-
-def _role(role: int) -> str:
-    return "master" if role == pb.ROLE_MASTER else "worker"

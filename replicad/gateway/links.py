@@ -10,7 +10,9 @@ from typing import cast
 import grpc
 from grpc import aio
 
-from replicad.errors import OutcomeUnknown, Unavailable
+from replicad.client.connection import STATUS, service_error
+from replicad.client.survey import Answer, status_of
+from replicad.errors import OutcomeUnknown, ServiceError, Unavailable
 from replicad.net.calls import is_cancelled, next_message
 from replicad.net.dial import Dial, plain
 from replicad.telemetry.log import get_logger
@@ -42,6 +44,7 @@ class Link:
         self.fault = f"{address}: not connected yet"  # "" while the node answers
         self._channels: dict[bool, aio.Channel] = {}  # by whether their tokens are proven
         self._calls: set[aio.Call] = set()
+        self._tried = asyncio.Event()  # the first attempt to connect has ended
 
     async def run(self) -> None:
         """Keep the connections open until cancelled."""
@@ -50,6 +53,7 @@ class Link:
             if fault != self.fault:
                 _log.warning("gateway_disconnected", fault, peer=self.address)
             self.fault = fault
+            self._tried.set()
             await asyncio.sleep(CONNECT_AGAIN_S)
 
     async def _connect_and_watch(self) -> str:
@@ -64,6 +68,7 @@ class Link:
             except (ConnectionError, TimeoutError):
                 return dial.obstacle
             self.fault = ""
+            self._tried.set()
             _log.info("gateway_connected", f"connected to {self.address}", peer=self.address)
             try:
                 while not (reason := await self._check(ca)):  # noqa: ASYNC110 - each check asks the node
@@ -96,6 +101,21 @@ class Link:
         unary: aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channel(proven).unary_unary(f"{_LOG}/{method}")
         with self._watching(call := unary(request, metadata=_metadata(token), timeout=timeout_s)):
             return await call
+
+    async def status(self, *, token: str, timeout_s: float) -> Answer:
+        """Return the status that ``replicad-cli status`` gets, for a proven token; or why there is none."""
+        await self._tried.wait()
+        if self.fault:
+            return Unavailable(self.fault)
+        unary: aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channel(proven=True).unary_unary(STATUS)
+        try:
+            with self._watching(call := unary(b"", metadata=_metadata(token), timeout=timeout_s)):
+                try:
+                    return status_of(await call)
+                except aio.AioRpcError as exc:  # the internal service has another trailer than the public one
+                    return service_error(exc, self.address)
+        except ServiceError:
+            return Unavailable(self.fault)
 
     async def tail(self, request: bytes, *, token: str) -> AsyncGenerator[bytes, None]:
         """Yield the responses of Tail for a proven token. Always ends with a ServiceError."""

@@ -9,7 +9,11 @@ import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 
-from replicad.errors import Applied, Forbidden, OutcomeUnknown, ServiceError, Unavailable
+from replicad.client.settings import stays_here
+from replicad.client.survey import Answer
+from replicad.client.types import Status
+from replicad.config.model import MAX_NODES
+from replicad.errors import Applied, Forbidden, OutcomeUnknown, ServiceError, Unauthorized, Unavailable
 from replicad.gateway.links import Link
 from replicad.net.backoff import backoff_s
 from replicad.transport.guard import AUTH_DELAY_S, LOCKED_OUT
@@ -18,23 +22,28 @@ from replicad.v1 import log_pb2 as pb
 TIMEOUT_S = 20.0  # for all attempts of a call: several elections, and less than the 30 s of many HTTP clients
 ANSWER_S = 1.0  # more for the last attempt, so that the master's own timeout is reported
 IDLE_PAGES = 5  # empty responses of a Tail in a row, after which the stream moves: its node may be cut off
+STRAGGLER_S = 1.0  # a node whose status comes this much later than the first one counts as unreachable
 PAUSE_LOW_S, PAUSE_HIGH_S = 0.02, 0.5  # between two attempts
 
 _RANDOM = random.SystemRandom()
 
 
 class Nodes:
-    """1. Calls go to one node until it fails. That node forwards them to the master if necessary."""
+    """1. Calls go to one node until it fails. That node forwards them to the master if necessary.
+    2. Nodes that the gateway only knows from other nodes are asked for their status, and for nothing else.
+    """
 
     def __init__(self, addresses: Sequence[str], *, ca: bytes) -> None:
         self.ca = ca  # empty for no TLS; a new one closes all connections
         self._links = [Link(address, ca=lambda: self.ca) for address in addresses]
+        self._learned: dict[Link, asyncio.Task[None]] = {}
+        self._tasks = asyncio.TaskGroup()
 
     async def run(self) -> None:
         """Stay connected to all nodes until cancelled."""
-        async with asyncio.TaskGroup() as tasks:
+        async with self._tasks:
             for link in self._links:
-                tasks.create_task(link.run())
+                self._tasks.create_task(link.run())
 
     @property
     def any_answers(self) -> bool:
@@ -77,9 +86,30 @@ class Nodes:
         """Return a page of records. Raises ServiceError."""
         return pb.ListResponse.FromString(await self._read("List", request.SerializeToString(), token))
 
-    async def status(self, token: str) -> pb.StatusResponse:
-        """Return the status of a node. Raises ServiceError."""
-        return pb.StatusResponse.FromString(await self._read("Status", b"", token))
+    async def survey(self, token: str) -> dict[str, Answer]:
+        """Return the status of all nodes by address, the node in use first. Raises ServiceError if there is none."""
+        answers = await _statuses([*self._links, *self._learned], token)
+        if not (found := [each for each in answers.values() if isinstance(each, Status)]):
+            errors = [each for each in answers.values() if isinstance(each, ServiceError)]
+            text = f"no node answers: {'; '.join(error.message for error in errors)}"
+            refusals = (error for error in errors if isinstance(error, Unauthorized | Forbidden))
+            raise next(refusals, Unavailable(text, retry_after_s=1))
+        nodes = {node.address: node.name for each in found for node in each.nodes}
+        for link in [link for link in self._learned if link.address not in nodes]:
+            self._learned.pop(link).cancel()
+            answers.pop(link.address, None)
+        asked = {each.node for each in found}
+        missing = [address for address, name in nodes.items() if name not in asked and address not in answers]
+        return answers | await _statuses(self._learn(missing), token, have_answer=True)
+
+    def _learn(self, addresses: Sequence[str]) -> list[Link]:
+        """Return links to these nodes, which ``--address`` does not name. Without TLS, only to those on this host."""
+        known = {link.address for link in self._learned}
+        for address in addresses:
+            if address not in known and len(self._learned) < MAX_NODES and (self.ca or stays_here(address)):
+                link = Link(address, ca=lambda: self.ca)
+                self._learned[link] = self._tasks.create_task(link.run())
+        return [link for link in self._learned if link.address in addresses]
 
     async def tail(self, token: str, request: pb.TailRequest) -> AsyncGenerator[Sequence[pb.Record], None]:
         """Yield each record once, in order, and an empty list about once a second. Raises ServiceError.
@@ -139,6 +169,24 @@ class Nodes:
         if time.monotonic() + pause_s >= deadline:
             raise error
         await asyncio.sleep(pause_s)
+
+
+async def _statuses(links: Sequence[Link], token: str, *, have_answer: bool = False) -> dict[str, Answer]:
+    """Ask all nodes at once. After the first status, wait at most STRAGGLER_S for the others."""
+    answers: dict[str, Answer] = {
+        link.address: Unavailable(f"{link.address}: no answer within {STRAGGLER_S:g} s") for link in links
+    }
+
+    async def ask(link: Link, limit: asyncio.Timeout) -> None:
+        # A node delays its refusal of a revoked token.
+        answers[link.address] = answer = await link.status(token=token, timeout_s=2 * AUTH_DELAY_S)
+        if isinstance(answer, Status) and limit.when() is None:
+            limit.reschedule(asyncio.get_running_loop().time() + STRAGGLER_S)
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(STRAGGLER_S if have_answer else None) as limit:
+            await asyncio.gather(*(ask(link, limit) for link in links))
+    return answers
 
 
 async def _follow(link: Link, token: str, request: pb.TailRequest) -> AsyncGenerator[Sequence[pb.Record], None]:

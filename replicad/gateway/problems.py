@@ -58,6 +58,5 @@ def problem(error: ServiceError, *, is_post: bool = False) -> web.Response:
     if isinstance(error, MethodNotAllowed):
         response.headers["Allow"] = error.allowed
     if isinstance(error, Unauthorized):
-        for scheme in ("Bearer", "Basic"):
-            response.headers.add("WWW-Authenticate", f'{scheme} realm="replicad"')
+        response.headers["WWW-Authenticate"] = 'Bearer realm="replicad"'
     return response

@@ -67,7 +67,7 @@ def test_on_a_terminal_the_cluster_stays_up_until_ctrl_c(cluster: DevCluster, tm
         eventually_true(lambda: "Ctrl-C stops all nodes" in output.read_text(), what="the tour's end")
         assert tour.poll() is None
         assert len(cluster.running()) == len(cluster.nodes)
-        [(url, token_file)] = re.findall(r"gateway is at (\S+); the token is in (\S+)", output.read_text())
+        [(url, token_file)] = re.findall(r"HTTP gateway: (\S+)/\n.* token: +cat (\S+)", output.read_text())
         assert Path(token_file).read_text().strip() == cluster.layout.token
         assert f"export REPLICAD_HTTP={url}\n" in cluster.layout.env_file.read_text()
         os.killpg(tour.pid, signal.SIGINT)

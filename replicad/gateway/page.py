@@ -1,0 +1,44 @@
+"""The files of the status page (docs/operate/status-page.md). They need no token: the page asks for one."""
+
+from __future__ import annotations
+
+from importlib.resources import files
+from typing import NamedTuple
+
+from aiohttp import web
+
+from replicad.gateway.problems import HEADERS
+
+#: Records are hostile. Only the page's own files may run, and no script can turn a text into HTML.
+POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none';"
+    " form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+)
+
+_HEADERS = {
+    **HEADERS,
+    "Content-Security-Policy": POLICY,
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Referrer-Policy": "no-referrer",
+}
+_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
+
+
+class File(NamedTuple):
+    content_type: str
+    content: bytes
+
+    def response(self) -> web.Response:
+        """Return a response with this file."""
+        return web.Response(body=self.content, content_type=self.content_type, charset="utf-8", headers=_HEADERS)
+
+
+def page_files() -> dict[str, File]:
+    """Return the files by the path of their URL."""
+    found = {
+        f"/static/{file.name}": File(content_type, file.read_bytes())
+        for file in files("replicad.gateway").joinpath("static").iterdir()
+        if (content_type := _TYPES.get(file.name.rpartition(".")[2]))
+    }
+    found["/"] = found.pop("/static/index.html")
+    return found

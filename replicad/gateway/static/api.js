@@ -1,0 +1,93 @@
+// Calls of the gateway. All URLs are relative, so the page also works below a path of a reverse proxy.
+
+const ANSWER_MS = 25_000; // the gateway gives up after 20 s
+const SILENT_MS = 15_000; // of a stream, which has a comment about once a second
+const TOKEN_KEY = `replicad token ${location.pathname}`;
+// In JSON text, a quote inside a string follows a backslash, so this matches only fields.
+const COUNTS = /([{,]"(?:offset|next_offset|size|commit_size|lag|epoch)":)(\d+)/g;
+
+let token = stored((storage) => storage.getItem(TOKEN_KEY));
+
+/** An error of a call. `status` is that of the gateway's problem details; 0 if the gateway did not answer. */
+export class Problem extends Error {
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** Use the storage of this tab. A browser may forbid that; then the token lasts until the page is loaded again. */
+function stored(use) {
+  try {
+    return use(sessionStorage);
+  } catch {
+    return null;
+  }
+}
+
+export const hasToken = () => Boolean(token);
+
+/** Use this token from now on; null forgets it. */
+export function setToken(value) {
+  token = value;
+  stored((storage) => (value ? storage.setItem(TOKEN_KEY, value) : storage.removeItem(TOKEN_KEY)));
+}
+
+/** Parse a response. Offsets and sizes become BigInt: they have 64 bits, and a Number has 53. */
+export function parse(text) {
+  const exact = (_, value) => (Array.isArray(value?.$count) ? BigInt(value.$count[0]) : value);
+  return JSON.parse(text.replace(COUNTS, '$1{"$$count":["$2"]}'), exact);
+}
+
+/** Return the JSON of a path. Throws Problem. */
+export async function get(path, query, signal, timeoutMs = ANSWER_MS) {
+  try {
+    const response = await call(path, query, AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]));
+    return parse(await response.text());
+  } catch (error) {
+    throw problemOf(error);
+  }
+}
+
+/** Yield the records from an offset on, as lists of JSON texts; about once a second, an empty one. Throws Problem. */
+export async function* stream(from, signal) {
+  const end = new AbortController();
+  let silence = setTimeout(() => end.abort(), ANSWER_MS);
+  try {
+    const response = await call("v1/stream", { from, include_system: true }, AbortSignal.any([signal, end.signal]));
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    for (let rest = "", part; !(part = await reader.read()).done; ) {
+      clearTimeout(silence);
+      silence = setTimeout(() => end.abort(), SILENT_MS);
+      const lines = part.value.split("\n");
+      lines[0] = rest + lines[0];
+      rest = lines.pop();
+      // An event named `problem` ends the stream. The next call gets the same problem as its response.
+      yield lines.filter((line) => line.startsWith('data: {"offset"')).map((line) => line.slice("data: ".length));
+    }
+  } catch (error) {
+    throw problemOf(error);
+  } finally {
+    clearTimeout(silence);
+    end.abort();
+  }
+}
+
+async function call(path, query, signal) {
+  const search = new URLSearchParams(query).toString();
+  const response = await fetch(search ? `${path}?${search}` : path, {
+    headers: { Authorization: `Bearer ${token}` },
+    cache: "no-store",
+    redirect: "error",
+    signal,
+  });
+  if (response.ok) return response;
+  if (response.headers.get("Content-Type")?.startsWith("application/problem+json")) {
+    throw new Problem(response.status, (await response.json()).detail);
+  }
+  throw new Problem(0, `a proxy answers with the status ${response.status}`);
+}
+
+function problemOf(error) {
+  return error instanceof Problem ? error : new Problem(0, "the gateway does not answer");
+}

@@ -1,0 +1,100 @@
+// The latest records, as they come.
+//
+// A stream has all records, which may be far more than anybody can read. So it ends when it exceeds a budget, and the
+// next status opens a new one near the end of the log. This bounds the work of both the browser and the gateway.
+
+import { parse, stream } from "./api.js";
+import { rowOf, setUpTable } from "./record.js";
+import { $, countText, setText, visible } from "./text.js";
+
+const ROWS = 25;
+const BUDGET_RECORDS = 200; // between two statuses, which are a second apart
+const BUDGET_CHARS = 4 << 20; // of JSON, in the same time
+const DRAW_MS = 200;
+
+const body = $("live-rows");
+let logId = null;
+let next = 0n; // the offset after the newest record that was read
+let shown = 0n; // the same, of the table
+let waiting = []; // rows that are not in the table yet, oldest first
+let spent = { records: 0, chars: 0 };
+let following = null; // the AbortController of the open stream
+let trouble = "Connecting…";
+let isPaused = false;
+let isForbidden = false;
+
+setUpTable(body);
+setInterval(draw, DRAW_MS);
+$("pause").addEventListener("click", () => {
+  isPaused = !isPaused;
+  setText($("pause"), isPaused ? "Resume" : "Pause");
+  draw();
+});
+
+/** Renew the budget, and open a stream if there is none. `committed` is the size of the log. */
+export function followLog(id, committed) {
+  // A hidden tab gives its stream back: a browser has only six connections to one host.
+  if (id !== logId || document.hidden || $("live").hidden) stopFollowing("Connecting…");
+  if (id !== logId) {
+    [logId, next, shown, waiting] = [id, 0n, 0n, []];
+    body.replaceChildren();
+  }
+  spent = { records: 0, chars: 0 };
+  if (following || isForbidden || document.hidden || $("live").hidden) return;
+  if (committed - next > ROWS) next = committed - BigInt(ROWS);
+  follow((following = new AbortController()));
+}
+
+/** Close the stream, and show why. */
+export function stopFollowing(why) {
+  following?.abort();
+  [following, trouble] = [null, why];
+}
+
+async function follow(own) {
+  try {
+    for await (const texts of stream(next, own.signal)) {
+      if (own.signal.aborted) break;
+      trouble = "";
+      for (const record of texts.slice(-ROWS).map(parse)) {
+        waiting.push(rowOf(record));
+        next = record.offset + 1n;
+      }
+      waiting = waiting.slice(-ROWS);
+      spent.records += texts.length;
+      spent.chars += texts.reduce((sum, text) => sum + text.length, 0);
+      if (spent.records > BUDGET_RECORDS || spent.chars > BUDGET_CHARS) break;
+    }
+  } catch (error) {
+    if (error.status === 403) showForbidden();
+    if (!own.signal.aborted) trouble = `Not live: ${visible(error.message)}`;
+  }
+  if (following === own) following = null;
+}
+
+function showForbidden() {
+  isForbidden = true;
+  $("views").hidden = $("live").hidden = $("search").hidden = true;
+  $("no-records").hidden = false;
+}
+
+/** Return whether somebody is reading the table: it has the focus, the mouse or a selection, or a record is open. */
+function isInUse() {
+  const selection = getSelection();
+  const isPointedAt = matchMedia("(hover: hover)").matches && body.matches(":hover");
+  const isSelected = !selection.isCollapsed && body.contains(selection.anchorNode);
+  return body.contains(document.activeElement) || isPointedAt || isSelected || $("record").open;
+}
+
+function draw() {
+  const isHeld = isPaused || isInUse();
+  if (!isHeld && waiting.length) {
+    body.prepend(...waiting.reverse());
+    [waiting, shown] = [[], next];
+    while (body.children.length > ROWS) body.lastElementChild.remove();
+  }
+  const news = waiting.length ? `: ${countText(next - shown, "new record")}` : "";
+  const held = `${isPaused ? "Paused" : "Held while you are in the list"}${news}`;
+  setText($("live-state"), trouble || (isHeld ? held : "Live, newest first"));
+  $("live-state").classList.toggle("is-live", !trouble && !isHeld);
+}

@@ -1,0 +1,104 @@
+// Sign in and out, and ask for the status once a second.
+
+import { get, hasToken, setToken } from "./api.js";
+import { committedOf, showNoStatus, showStatus } from "./cluster.js";
+import { followLog, stopFollowing } from "./live.js";
+import "./search.js";
+import { $, setText } from "./text.js";
+
+const POLL_MS = 1000;
+const STALE_MS = 5000; // a request for the status that takes longer ends the claim that the last one is current
+const STATUS_MS = 15_000; // the refusal of a wrong token may be delayed by 10 s
+const REFUSALS = {
+  401: "The cluster does not accept this token. Check that it is complete, and not expired or revoked.",
+  403: "This token may not see the status. Use one with the role monitor, reader or admin.",
+};
+
+let isSignedIn = false;
+let answeredMs = 0;
+
+$("sign-in").addEventListener("submit", (event) => {
+  event.preventDefault();
+  const token = $("token").value.trim();
+  if (hasToken()) return; // the last one is still being checked
+  if (!/^[!-~]{1,4096}$/.test(token)) return setText($("refusal"), "A token has only ASCII characters, and no spaces.");
+  setText($("refusal"), "");
+  setToken(token);
+  watch();
+});
+$("sign-out").addEventListener("click", () => signOut(""));
+for (const view of ["live", "search"]) $(`show-${view}`).addEventListener("click", () => showView(view));
+// A browser slows the timers of a hidden tab down, or stops them.
+document.addEventListener("visibilitychange", () => isSignedIn && Date.now() - answeredMs > STALE_MS && showWaiting());
+
+if (hasToken()) watch();
+else askForToken(REFUSALS[history.state?.refused] ?? "");
+history.replaceState(null, "");
+
+/** Show the status, until the token is refused. */
+async function watch() {
+  for (const never = new AbortController().signal; ; ) {
+    const stale = setTimeout(showWaiting, STALE_MS);
+    const answer = await get("v1/status", {}, never, STATUS_MS).catch((problem) => problem);
+    clearTimeout(stale);
+    answeredMs = Date.now();
+    if (answer.status in REFUSALS) return isSignedIn ? signOut(answer.status) : askForToken(REFUSALS[answer.status]);
+    showBoard();
+    if (answer instanceof Error) {
+      showProblem(answer);
+    } else {
+      showStatus(answer);
+      followLog(answer.log_id, committedOf(answer));
+    }
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+  }
+}
+
+function showWaiting() {
+  showBoard();
+  showNoStatus("unknown", "Waiting for the gateway", "the state of the cluster is unknown");
+  stopFollowing("Not live: waiting for the gateway");
+}
+
+function showProblem({ status, message }) {
+  if (status === 503) {
+    const reason = message.replace(/^no node answers: /, "");
+    showNoStatus("critical", "No node answers the gateway", reason, "check that the nodes run, and that the gateway can reach them");
+  } else if (status) {
+    showNoStatus("unknown", "The gateway reports an error", message);
+  } else {
+    showNoStatus("unknown", "No connection to the gateway", "the state of the cluster is unknown", "check that replicad-gateway runs, and your network");
+  }
+  stopFollowing(`Not live: ${status === 503 ? "no node answers" : "there is no status"}`);
+}
+
+function showBoard() {
+  if (isSignedIn) return;
+  const hadForm = !$("sign-in").hidden;
+  isSignedIn = $("sign-in").hidden = true;
+  $("board").hidden = $("sign-out").hidden = false;
+  $("token").value = "";
+  if (hadForm) $("verdict").focus();
+}
+
+function showView(chosen) {
+  for (const view of ["live", "search"]) {
+    $(view).hidden = view !== chosen;
+    $(`show-${view}`).setAttribute("aria-pressed", view === chosen);
+  }
+}
+
+function askForToken(refusal) {
+  setToken(null);
+  $("sign-in").hidden = false;
+  setText($("refusal"), refusal);
+  $("token").focus();
+  $("token").select();
+}
+
+/** Forget the token. Loading the page again also forgets all that was read with it. */
+function signOut(refused) {
+  setToken(null);
+  history.replaceState({ refused }, "");
+  location.reload();
+}

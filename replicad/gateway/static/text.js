@@ -1,0 +1,50 @@
+// Turn values into text, and put it on the page. Nothing here or elsewhere makes HTML of a text.
+
+// Characters that are invisible, or that reorder or break the text around them; but not tab and newline.
+const HIDDEN = /(?![\t\n])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu;
+const NUMBERS = new Intl.NumberFormat("en-US");
+
+export const $ = (id) => document.getElementById(id);
+
+/** Set the text of an element if it differs: a change ends a selection, and a screen reader may announce it. */
+export function setText(target, text) {
+  if (target.textContent !== text) target.textContent = text;
+}
+
+/** Return a new element with these texts and elements in it. */
+export function element(tag, className, ...children) {
+  const made = document.createElement(tag);
+  if (className) made.className = className;
+  made.append(...children);
+  return made;
+}
+
+const hex = (value, digits) => value.toString(16).padStart(digits, "0");
+const codePoint = (character) => `‹U+${hex(character.codePointAt(0), 4).toUpperCase()}›`;
+
+/** Return untrusted text with the code points of its hidden characters in their place. */
+export const visible = (text) => text.replace(HIDDEN, codePoint);
+
+/** The same, for text that must stay on one line. */
+export const oneLine = (text) => visible(text).replace(/[\t\n]/g, codePoint);
+
+export const numberText = (value) => (value === null ? "–" : NUMBERS.format(value));
+
+export const countText = (count, noun) => `${numberText(count)} ${noun}${Number(count) === 1 ? "" : "s"}`;
+
+export function durationText(ms) {
+  if (ms === null) return "–";
+  const [unit, unitMs] = [["d", 86_400_000], ["h", 3_600_000], ["min", 60_000]].find(([, each]) => ms >= 2 * each) ?? ["s", 1000];
+  return `${Math.floor(ms / unitMs)} ${unit}`;
+}
+
+/** Return bytes as lines with their position, their values, and those that are printable ASCII. */
+export function hexDump(bytes, width) {
+  const lines = [];
+  for (let start = 0; start < bytes.length; start += width) {
+    const line = [...bytes.subarray(start, start + width)];
+    const ascii = String.fromCharCode(...line).replace(/[^ -~]/g, ".");
+    lines.push(`${hex(start, 6)}  ${line.map((byte) => hex(byte, 2)).join(" ").padEnd(3 * width)} ${ascii}`);
+  }
+  return lines.join("\n");
+}

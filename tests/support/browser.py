@@ -1,0 +1,80 @@
+"""The system's Chromium, driven by selenium."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from selenium import webdriver
+from selenium.webdriver.common.by import By
+from selenium.webdriver.remote.webelement import WebElement
+
+from tests.support.waiting import PATIENCE_S, eventually_true
+
+CHROMIUM, DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
+_FLAGS = (
+    *("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking"),
+    *("--disable-component-update", "--disable-sync", "--no-proxy-server", "--window-size=1200,900"),
+)
+
+
+class Browser:
+    """One tab. Elements are named by CSS selectors."""
+
+    def __init__(self, driver: webdriver.Chrome) -> None:
+        self.driver = driver
+
+    def find(self, selector: str) -> WebElement:
+        return self.driver.find_element(By.CSS_SELECTOR, selector)
+
+    def value(self, expression: str, *arguments: object) -> Any:
+        """Return the value of an expression of JavaScript."""
+        return self.driver.execute_script(f"return {expression}", *arguments)
+
+    def texts(self, selector: str) -> list[str]:
+        """Return the texts of the matching elements that are displayed, all at one moment."""
+        found = "[...document.querySelectorAll(arguments[0])].filter((each) => each.checkVisibility())"
+        return list(self.value(f"{found}.map((each) => each.textContent)", selector))
+
+    def wait_for(self, selector: str, text: str = "") -> None:
+        """Wait until a matching element is displayed, with this text in it."""
+        try:
+            eventually_true(lambda: any(text in each for each in self.texts(selector)), what=f"{selector} has {text!r}")
+        except AssertionError as error:
+            error.add_note(self.value("document.body.innerText")[:4000])
+            raise
+
+    def press(self, *keys: str) -> None:
+        """Send keys to the element that has the focus."""
+        webdriver.ActionChains(self.driver).send_keys(*keys).perform()
+
+    def emulate(self, *, width: int, height: int, scheme: str = "light") -> None:
+        """Set the size of the screen, and the preferred colour scheme."""
+        screen = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600}
+        self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", screen)
+        features = [{"name": "prefers-color-scheme", "value": scheme}]
+        self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
+
+    def errors(self) -> list[str]:
+        """Return the script errors and violations of policies since the last call. Failed requests are not errors."""
+        entries = self.driver.execute("getLog", {"type": "browser"})["value"]
+        return [each["message"] for each in entries if each["level"] == "SEVERE" and each["source"] != "network"]
+
+
+@contextmanager
+def running_browser(folder: Path) -> Iterator[Browser]:
+    """Run Chromium with its files in ``folder``. With both programs named, selenium downloads nothing."""
+    assert CHROMIUM
+    options = webdriver.ChromeOptions()
+    options.binary_location = CHROMIUM
+    for flag in (*_FLAGS, f"--user-data-dir={folder / 'profile'}", *(["--no-sandbox"] if os.geteuid() == 0 else [])):
+        options.add_argument(flag)
+    options.add_argument("--disable-dev-shm-usage")  # it is small in containers
+    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
+    options.timeouts = {"script": int(PATIENCE_S * 1000)}
+    with webdriver.Chrome(options, webdriver.ChromeService(DRIVER)) as driver:
+        yield Browser(driver)
