@@ -102,14 +102,14 @@ class Link:
         with self._watching(call := unary(request, metadata=_metadata(token), timeout=timeout_s)):
             return await call
 
-    async def status(self, *, token: str, timeout_s: float) -> Answer:
+    async def status(self, *, token: str) -> Answer:
         """Return the status that ``replicad-cli status`` gets, for a proven token; or why there is none."""
         await self._tried.wait()
         if self.fault:
             return Unavailable(self.fault)
         unary: aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channel(proven=True).unary_unary(STATUS)
         try:
-            with self._watching(call := unary(b"", metadata=_metadata(token), timeout=timeout_s)):
+            with self._watching(call := unary(b"", metadata=_metadata(token))):
                 try:
                     return status_of(await call)
                 except aio.AioRpcError as exc:  # the internal service has another trailer than the public one

@@ -88,7 +88,8 @@ class Nodes:
 
     async def survey(self, token: str) -> dict[str, Answer]:
         """Return the status of all nodes by address, the node in use first. Raises ServiceError if there is none."""
-        answers = await _statuses([*self._links, *self._learned], token)
+        # A node delays its refusal of a revoked token.
+        answers = await _statuses([*self._links, *self._learned], token, within_s=2 * AUTH_DELAY_S)
         if not (found := [each for each in answers.values() if isinstance(each, Status)]):
             errors = [each for each in answers.values() if isinstance(each, ServiceError)]
             text = f"no node answers: {'; '.join(error.message for error in errors)}"
@@ -97,10 +98,9 @@ class Nodes:
         nodes = {node.address: node.name for each in found for node in each.nodes}
         for link in [link for link in self._learned if link.address not in nodes]:
             self._learned.pop(link).cancel()
-            answers.pop(link.address, None)
         asked = {each.node for each in found}
         missing = [address for address, name in nodes.items() if name not in asked and address not in answers]
-        return answers | await _statuses(self._learn(missing), token, have_answer=True)
+        return answers | await _statuses(self._learn(missing), token, within_s=STRAGGLER_S)
 
     def _learn(self, addresses: Sequence[str]) -> list[Link]:
         """Return links to these nodes, which ``--address`` does not name. Without TLS, only to those on this host."""
@@ -171,21 +171,18 @@ class Nodes:
         await asyncio.sleep(pause_s)
 
 
-async def _statuses(links: Sequence[Link], token: str, *, have_answer: bool = False) -> dict[str, Answer]:
+async def _statuses(links: Sequence[Link], token: str, *, within_s: float) -> dict[str, Answer]:
     """Ask all nodes at once. After the first status, wait at most STRAGGLER_S for the others."""
-    answers: dict[str, Answer] = {
-        link.address: Unavailable(f"{link.address}: no answer within {STRAGGLER_S:g} s") for link in links
-    }
+    answers: dict[str, Answer] = {link.address: Unavailable(f"{link.address}: no answer in time") for link in links}
 
-    async def ask(link: Link, limit: asyncio.Timeout) -> None:
-        # A node delays its refusal of a revoked token.
-        answers[link.address] = answer = await link.status(token=token, timeout_s=2 * AUTH_DELAY_S)
-        if isinstance(answer, Status) and limit.when() is None:
-            limit.reschedule(asyncio.get_running_loop().time() + STRAGGLER_S)
+    async def ask(link: Link) -> None:
+        answers[link.address] = answer = await link.status(token=token)
+        if isinstance(answer, Status) and not limit.expired():
+            limit.reschedule(min(limit.when() or math.inf, asyncio.get_running_loop().time() + STRAGGLER_S))
 
     with suppress(TimeoutError):
-        async with asyncio.timeout(STRAGGLER_S if have_answer else None) as limit:
-            await asyncio.gather(*(ask(link, limit) for link in links))
+        async with asyncio.timeout(within_s) as limit:
+            await asyncio.gather(*map(ask, links))
     return answers
 
 

@@ -135,8 +135,10 @@ paths:
   /v1/status:
     get:
       operationId: status
-      summary: Read the state of the node that the gateway uses
-      description: Needs the role reader or admin.
+      summary: Read the state of the cluster and of each node
+      description: >-
+        Needs the role monitor, reader or admin. The gateway asks all nodes, and judges their answers as `replicad-cli
+        status` does. The status is 200 whatever the `condition`; 503 if no node answers.
       responses:
         "200":
           description: The state.
@@ -240,9 +242,25 @@ components:
         has_more: {type: boolean, description: False if this page reaches the end of the log.}
     Status:
       type: object
-      required: [cluster, node, version, role, detail, size, commit_size, master, nodes]
+      description: The fields from `cluster` to `master` are those of one node; the one that the gateway uses, if it answers.
+      required:
+        [condition, summary, remedy, accepts_posts, failover, spare, cluster, log_id, node, version, role, detail, size,
+         commit_size, master, nodes]
       properties:
+        condition:
+          type: string
+          enum: [ok, warning, critical]
+          description: "critical: the cluster accepts no posts. warning: it does, but a node or failover needs attention."
+        summary: {type: string, description: The condition as one sentence for people.}
+        remedy: {type: string, description: What to do; empty if the condition is ok.}
+        accepts_posts: {type: boolean, description: True if `replicad-cli status` would exit with 0.}
+        failover: {type: string, description: Whether another node can take over; for people.}
+        spare:
+          type: integer
+          nullable: true
+          description: How many more voters may fail; negative without a majority; null if no master reports it.
         cluster: {type: string}
+        log_id: {type: string, description: It changes when the log is restored from a backup.}
         node: {type: string}
         version: {type: string}
         role: {$ref: "#/components/schemas/Role"}
@@ -250,16 +268,34 @@ components:
         size: {type: integer, format: int64, description: The number of records on its disk.}
         commit_size: {type: integer, format: int64, description: The number of records that it knows to be committed.}
         master: {type: string, description: Empty if the node has no contact with a master.}
-        nodes:
-          type: array
-          items:
-            type: object
-            required: [name, address, role, voter]
-            properties:
-              name: {type: string}
-              address: {type: string}
-              role: {$ref: "#/components/schemas/Role"}
-              voter: {type: boolean}
+        nodes: {type: array, items: {$ref: "#/components/schemas/Node"}}
+    Node:
+      type: object
+      description: A field is null if its value is unknown.
+      required:
+        [name, address, role, voter, condition, state, health, lag, epoch, size, commit_size, version, uptime_ms, note]
+      properties:
+        name: {type: string, description: '"?" for an address of the gateway that does not answer and that no node knows.'}
+        address: {type: string}
+        role: {type: string, nullable: true, enum: [master, worker, null]}
+        voter: {type: boolean}
+        condition:
+          type: string
+          enum: [ok, warning, critical]
+          description: "critical: unreachable or UNHEALTHY. warning: not HEALTHY, or `note` names a problem."
+        state:
+          type: string
+          description: >-
+            open: a master that accepts posts. following: a worker that is connected to it. unreachable: it does not
+            answer the gateway. For other states, see `note`.
+        health: {type: string, enum: [HEALTHY, SUSPECTED, UNHEALTHY, unknown], description: As the master reports it.}
+        lag: {type: integer, format: int64, nullable: true, description: The number of the master's records that it lacks.}
+        epoch: {type: integer, format: int64, nullable: true}
+        size: {type: integer, format: int64, nullable: true}
+        commit_size: {type: integer, format: int64, nullable: true}
+        version: {type: string, nullable: true}
+        uptime_ms: {type: integer, format: int64, nullable: true}
+        note: {type: string, description: What the operator should know or do; empty for a healthy voter.}
     Problem:
       type: object
       description: Problem details (RFC 9457).

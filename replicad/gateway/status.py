@@ -47,7 +47,7 @@ def _verdict(rows: Sequence[Row]) -> tuple[str, str, str]:
         return WARNING, f"{', '.join(troubled)} {verb} attention: {_STILL}", "follow the notes of the nodes"
     if failover_text(rows).startswith("NONE"):
         return WARNING, f"There is no failover: {_STILL}", "see the reason under failover"
-    others = "the only node" if len(rows) == 1 else "all nodes are healthy"
+    others = "the only node" if len(rows) == 1 else f"all {len(rows)} nodes are healthy"
     return OK, f"All is well: {master.name} is the master, and {others}", ""
 
 

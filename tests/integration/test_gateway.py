@@ -165,6 +165,9 @@ async def test_who_may_call(http: Http, cluster: DevCluster, tokens: Path) -> No
     for headers in (basic("wrong"), {"Authorization": "Basic !"}, {"Authorization": f"Digest {TOKEN}"}):
         refused = await http.post(headers=headers)
         assert (refused.verdict, "WWW-Authenticate" in refused.headers) == ("401 UNAUTHORIZED no", True)
+    for token, schemes in (("", ["Bearer", "Basic"]), ("wrong", ["Bearer"])):  # Basic makes a browser show a dialog
+        challenges = (await http.get("/v1/status", token=token)).headers.items()
+        assert [value.split()[0] for name, value in challenges if name.lower() == "www-authenticate"] == schemes
     for path in ("/livez", "/readyz", "/openapi.json"):
         assert (await http.get(path, token="")).status == 200
     status = (await http.get("/v1/status", token=reader)).json
@@ -180,6 +183,19 @@ async def test_who_may_call(http: Http, cluster: DevCluster, tokens: Path) -> No
         event = await events.next()
         assert (event["event"], json.loads(event["data"])["status"]) == ("problem", 401)
         assert await events.next() == {}
+
+
+async def test_the_status_has_all_nodes_and_does_not_wait_for_one_that_hangs(http: Http, cluster: DevCluster) -> None:
+    async def has(*states: str) -> bool:
+        return [node["state"] for node in (await http.get("/v1/status")).json["nodes"]] == list(states)
+
+    await eventually(lambda: has("open", "following", "following"), what="the gateway has found all nodes")
+    cluster.send_signal("node-3", signal.SIGSTOP)
+    try:
+        await eventually(lambda: has("open", "following", "unreachable"), what="an answer without node-3")
+    finally:
+        cluster.send_signal("node-3", signal.SIGCONT)
+    await eventually(lambda: has("open", "following", "following"), what="node-3 is back")
 
 
 async def test_sighup_reloads_the_certificate_and_the_ca(cluster: DevCluster, tmp_path: Path) -> None:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+import pytest
 from selenium import webdriver
+from selenium.common import JavascriptException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 
@@ -42,11 +44,22 @@ class Browser:
 
     def wait_for(self, selector: str, text: str = "") -> None:
         """Wait until a matching element is displayed, with this text in it."""
+
+        def look() -> bool:
+            with suppress(JavascriptException):  # the page is being loaded again
+                return any(text in each for each in self.texts(selector))
+            return False
+
         try:
-            eventually_true(lambda: any(text in each for each in self.texts(selector)), what=f"{selector} has {text!r}")
+            eventually_true(look, what=f"{selector} has {text!r}")
         except AssertionError as error:
             error.add_note(self.value("document.body.innerText")[:4000])
             raise
+
+    def enter(self, text: str) -> None:
+        """Paste a text where the focus is, and press Enter."""
+        self.driver.execute_cdp_cmd("Input.insertText", {"text": text})
+        self.press(webdriver.Keys.ENTER)
 
     def press(self, *keys: str) -> None:
         """Send keys to the element that has the focus."""
@@ -76,5 +89,8 @@ def running_browser(folder: Path) -> Iterator[Browser]:
     options.add_argument("--disable-dev-shm-usage")  # it is small in containers
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
     options.timeouts = {"script": int(PATIENCE_S * 1000)}
-    with webdriver.Chrome(options, webdriver.ChromeService(DRIVER)) as driver:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("no_proxy", "*")
+        driver = webdriver.Chrome(options, webdriver.ChromeService(DRIVER))
+    with driver:
         yield Browser(driver)

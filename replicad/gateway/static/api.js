@@ -40,9 +40,9 @@ export function parse(text) {
 }
 
 /** Return the JSON of a path. Throws Problem. */
-export async function get(path, query, signal, timeoutMs = ANSWER_MS) {
+export async function get(path, query, signal) {
   try {
-    const response = await call(path, query, AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]));
+    const response = await call(path, query, AbortSignal.any([signal, AbortSignal.timeout(ANSWER_MS)]));
     return parse(await response.text());
   } catch (error) {
     throw problemOf(error);
@@ -74,6 +74,7 @@ export async function* stream(from, signal) {
 }
 
 async function call(path, query, signal) {
+  if (!token) throw new Problem(0, "you have signed out");
   const search = new URLSearchParams(query).toString();
   const response = await fetch(search ? `${path}?${search}` : path, {
     headers: { Authorization: `Bearer ${token}` },

@@ -7,7 +7,9 @@ const MARKS = { ok: "✓", warning: "!", critical: "✕", unknown: "?" };
 let last = null; // of the latest status: { committed, atMs, time }
 
 /** Return the number of committed records, as the node knows it that is furthest ahead. */
-export const committedOf = (status) => status.nodes.reduce((most, { commit_size: size }) => (size > most ? size : most), 0n);
+export function committedOf(nodes) {
+  return nodes.reduce((most, { commit_size: size }) => (size > most ? size : most), 0n);
+}
 
 export function showStatus(status) {
   const [headline, ...reason] = status.summary.split(": ");
@@ -24,12 +26,13 @@ export function showStatus(status) {
 }
 
 /** Show that there is no current status. The last one stays, without its colours. */
-export function showNoStatus(condition, headline, reason = "", remedy = "") {
+export function showNoStatus(condition, headline, reason, remedy = "") {
   showVerdict(condition, headline, reason, remedy);
   $("facts").hidden = !last;
   $("facts").classList.add("stale");
   setText($("as-of"), last ? `Last known state, from ${last.time} UTC. This page keeps trying.` : "");
   setText($("rate"), "");
+  setText($("reachable"), "");
   for (const card of $("nodes").children) {
     card.dataset.condition = "unknown";
     setText(card.querySelector("[data-field=state]"), "unknown");
@@ -38,10 +41,10 @@ export function showNoStatus(condition, headline, reason = "", remedy = "") {
 
 function showVerdict(condition, headline, reason, remedy) {
   $("verdict").dataset.condition = condition;
-  setText($("headline"), visible(headline));
-  setText($("reason"), visible(reason));
+  setText($("headline"), `${visible(headline)}:`);
+  setText($("reason"), `${visible(reason)}.`);
   setText($("remedy"), remedy && `What to do: ${visible(remedy)}`);
-  document.title = `${MARKS[condition]} ${$("headline").textContent} · ${$("cluster").textContent || "replicad"}`;
+  document.title = `${MARKS[condition]} ${visible(headline)} · ${$("cluster").textContent || "replicad"}`;
 }
 
 function showFigures({ nodes, spare, failover }) {
@@ -53,7 +56,7 @@ function showFigures({ nodes, spare, failover }) {
   setText($("failover"), `failover: ${visible(failover)}`);
   setText($("reachable"), `${reachable.length} of ${nodes.length} reachable`);
 
-  const now = { committed: committedOf({ nodes }), atMs: performance.now(), time: new Date().toISOString().slice(11, 19) };
+  const now = { committed: committedOf(nodes), atMs: performance.now(), time: new Date().toISOString().slice(11, 19) };
   const rate = last ? (1000 * Number(now.committed - last.committed)) / (now.atMs - last.atMs) : 0;
   setText($("committed"), numberText(now.committed));
   setText($("rate"), `${countText(Math.max(0, Math.round(rate)), "record")} a second`);
@@ -61,11 +64,11 @@ function showFigures({ nodes, spare, failover }) {
 }
 
 function showNode(card, node) {
-  const isWell = ["open", "following"].includes(node.state) && node.health !== "unknown";
+  const isJudged = ["open", "following"].includes(node.state) && node.health !== "unknown";
   const fields = {
     name: node.name,
     role: node.state === "unreachable" ? "" : node.role,
-    state: isWell ? node.health.toLowerCase() : node.state,
+    state: isJudged ? node.health.toLowerCase() : node.state,
     where: [node.address, node.version].filter(Boolean).join(" · "),
     size: numberText(node.size),
     lag: numberText(node.lag),

@@ -49,6 +49,7 @@ export function followLog(id, committed) {
 export function stopFollowing(why) {
   following?.abort();
   [following, trouble] = [null, why];
+  draw();
 }
 
 async function follow(own) {

@@ -16,6 +16,7 @@ const REFUSALS = {
 
 let isSignedIn = false;
 let answeredMs = 0;
+let hasProblem = false; // the page shows why there is no status
 
 $("sign-in").addEventListener("submit", (event) => {
   event.preventDefault();
@@ -23,38 +24,43 @@ $("sign-in").addEventListener("submit", (event) => {
   if (hasToken()) return; // the last one is still being checked
   if (!/^[!-~]{1,4096}$/.test(token)) return setText($("refusal"), "A token has only ASCII characters, and no spaces.");
   setText($("refusal"), "");
+  setText($("submit"), "Checking…");
   setToken(token);
   watch();
 });
 $("sign-out").addEventListener("click", () => signOut(""));
 for (const view of ["live", "search"]) $(`show-${view}`).addEventListener("click", () => showView(view));
 // A browser slows the timers of a hidden tab down, or stops them.
-document.addEventListener("visibilitychange", () => isSignedIn && Date.now() - answeredMs > STALE_MS && showWaiting());
+document.addEventListener("visibilitychange", () => {
+  if (isSignedIn && Date.now() - answeredMs > STALE_MS) showWaiting();
+});
 
 if (hasToken()) watch();
 else askForToken(REFUSALS[history.state?.refused] ?? "");
 history.replaceState(null, "");
 
-/** Show the status, until the token is refused. */
+/** Show the status, until the token is refused or forgotten. */
 async function watch() {
-  for (const never = new AbortController().signal; ; ) {
+  while (hasToken()) {
     const stale = setTimeout(showWaiting, STALE_MS);
-    const answer = await get("v1/status", {}, never, STATUS_MS).catch((problem) => problem);
+    const answer = await get("v1/status", {}, AbortSignal.timeout(STATUS_MS)).catch((problem) => problem);
     clearTimeout(stale);
     answeredMs = Date.now();
     if (answer.status in REFUSALS) return isSignedIn ? signOut(answer.status) : askForToken(REFUSALS[answer.status]);
     showBoard();
-    if (answer instanceof Error) {
+    hasProblem = answer instanceof Error;
+    if (hasProblem) {
       showProblem(answer);
     } else {
       showStatus(answer);
-      followLog(answer.log_id, committedOf(answer));
+      followLog(answer.log_id, committedOf(answer.nodes));
     }
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
 function showWaiting() {
+  if (hasProblem || !$("sign-in").hidden) return;
   showBoard();
   showNoStatus("unknown", "Waiting for the gateway", "the state of the cluster is unknown");
   stopFollowing("Not live: waiting for the gateway");
@@ -63,11 +69,13 @@ function showWaiting() {
 function showProblem({ status, message }) {
   if (status === 503) {
     const reason = message.replace(/^no node answers: /, "");
-    showNoStatus("critical", "No node answers the gateway", reason, "check that the nodes run, and that the gateway can reach them");
+    const remedy = "check that the nodes run, and that the gateway can reach them";
+    showNoStatus("critical", "No node answers the gateway", reason, remedy);
   } else if (status) {
     showNoStatus("unknown", "The gateway reports an error", message);
   } else {
-    showNoStatus("unknown", "No connection to the gateway", "the state of the cluster is unknown", "check that replicad-gateway runs, and your network");
+    const remedy = "check your network, and that replicad-gateway runs";
+    showNoStatus("unknown", "No connection to the gateway", "the state of the cluster is unknown", remedy);
   }
   stopFollowing(`Not live: ${status === 503 ? "no node answers" : "there is no status"}`);
 }
@@ -92,6 +100,7 @@ function askForToken(refusal) {
   setToken(null);
   $("sign-in").hidden = false;
   setText($("refusal"), refusal);
+  setText($("submit"), "Sign in");
   $("token").focus();
   $("token").select();
 }
@@ -99,6 +108,7 @@ function askForToken(refusal) {
 /** Forget the token. Loading the page again also forgets all that was read with it. */
 function signOut(refused) {
   setToken(null);
+  $("board").hidden = true;
   history.replaceState({ refused }, "");
   location.reload();
 }

@@ -60,7 +60,8 @@ async function openRecord(offset) {
 
 function showRecord(record) {
   const value = (text) => element("bdi", "", oneLine(text));
-  const headers = Object.entries(record.headers).map(([key, text]) => element("dd", "", value(key), " = ", value(text)));
+  const header = ([key, text]) => element("dd", "", value(key), " = ", value(text));
+  const headers = Object.entries(record.headers).map(header);
   const fields = { Id: record.id, Time: `${timeText(record)} UTC`, Author: record.author, Epoch: String(record.epoch) };
   $("record-fields").replaceChildren(
     ...Object.entries(fields).flatMap(([name, text]) => [element("dt", "", name), element("dd", "", value(text))]),
@@ -72,7 +73,7 @@ function showRecord(record) {
   URL.revokeObjectURL($("download").href);
   $("download").href = URL.createObjectURL(new Blob([bytes], { type: "application/octet-stream" }));
   $("download").download = `record-${record.offset}.bin`;
-  setText($("record-state"), record.encrypted ? "The writer has encrypted the payload, and the gateway has no keys." : "");
+  setText($("record-state"), record.encrypted ? "The writer has encrypted the payload; the gateway has no keys." : "");
   $("record-body").hidden = false;
   showPayload(record.text, bytes, FIRST_PART);
 }
@@ -80,7 +81,8 @@ function showRecord(record) {
 function showPayload(text, bytes, length) {
   const isText = text !== undefined;
   $("payload").classList.toggle("binary", !isText);
-  setText($("payload"), isText ? visible(text.slice(0, length)) : hexDump(bytes.subarray(0, length), innerWidth < 720 ? 8 : 16));
+  const width = innerWidth < 720 ? 8 : 16;
+  setText($("payload"), isText ? visible(text.slice(0, length)) : hexDump(bytes.subarray(0, length), width));
   const isWhole = length >= (text ?? bytes).length;
   if (isWhole && document.activeElement === $("payload-more")) $("payload").focus();
   $("payload-more").hidden = isWhole;

@@ -4,50 +4,61 @@ import { get } from "./api.js";
 import { rowOf, setUpTable } from "./record.js";
 import { $, countText, numberText, setText, visible } from "./text.js";
 
-const ROWS = 50; // a search pauses when it has found this many more
+const ROWS = 50; // of one page of results
 
 const body = $("found-rows");
 let query = {}; // the filters, and in `from` the offset at which the search continues
+let earlier = 0; // results on earlier pages
 let running = null; // the AbortController of the search
 
 setUpTable(body);
 $("filters").addEventListener("submit", (event) => {
   event.preventDefault();
   const filled = [...new FormData(event.target)].filter(([, value]) => value);
-  query = { ...Object.fromEntries(filled), include_system: true, from: 0n };
+  [query, earlier] = [{ ...Object.fromEntries(filled), include_system: true, from: 0n }, 0];
   body.replaceChildren();
+  setText($("search-progress"), "");
   search();
 });
 $("search-more").addEventListener("click", () => (running ? running.abort() : search()));
 
+/** Continue until the page is full, the log ends, or the reader stops it. */
 async function search() {
   running?.abort();
   const own = (running = new AbortController());
-  const before = body.children.length;
   let [hasMore, failure] = [true, ""];
+  let room = ROWS - (body.children.length % ROWS);
   showState("Searching…", "Stop");
   try {
-    while (hasMore && body.children.length < before + ROWS) {
-      const page = await get("v1/records", { ...query, limit: before + ROWS - body.children.length }, own.signal);
+    while (hasMore && room) {
+      const page = await get("v1/records", { ...query, limit: room }, own.signal);
       own.signal.throwIfAborted();
+      if (page.records.length && body.children.length === ROWS) {
+        earlier += ROWS;
+        body.replaceChildren();
+      }
       body.append(...page.records.map(rowOf));
-      [query.from, hasMore] = [page.next_offset, page.has_more];
-      setText($("search-progress"), `Searched ${countText(query.from, "record")}.`);
+      [query.from, hasMore, room] = [page.next_offset, page.has_more, room - page.records.length];
+      setText($("search-progress"), hasMore ? `Searched ${countText(query.from, "record")} so far.` : "");
     }
   } catch (error) {
     if (!own.signal.aborted) failure = `The search failed: ${visible(error.message)}.`;
   }
   if (running !== own) return;
   running = null;
-  if (document.activeElement === $("search-more")) (body.children[before]?.querySelector("button") ?? (hasMore ? null : $("show-search")))?.focus();
-  const found = body.children.length;
-  const result = found ? `Found ${numberText(found)}${hasMore ? " so far" : ""}, oldest first.` : `No match${hasMore ? " so far" : ""}.`;
-  showState(failure || result, hasMore ? "Continue" : "");
+  showState(failure || resultText(hasMore), hasMore ? "Continue" : "");
+}
+
+function resultText(hasMore) {
+  const found = earlier + body.children.length;
+  if (!found) return hasMore ? "No match yet." : "No record matches.";
+  if (!earlier && !hasMore) return `Found ${countText(found, "record")}, oldest first.`;
+  return `Matches ${numberText(earlier + 1)} to ${numberText(found)}${hasMore ? "." : ", the last ones."}`;
 }
 
 function showState(text, action) {
+  if (!action && document.activeElement === $("search-more")) $("search-start").focus();
   setText($("search-state"), text);
-  if (!query.from) setText($("search-progress"), "");
   setText($("search-more"), action);
   $("search-more").hidden = !action;
 }

@@ -2,6 +2,7 @@
 
 // Characters that are invisible, or that reorder or break the text around them; but not tab and newline.
 const HIDDEN = /(?![\t\n])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu;
+const UNITS = [["d", 86_400_000], ["h", 3_600_000], ["min", 60_000]];
 const NUMBERS = new Intl.NumberFormat("en-US");
 
 export const $ = (id) => document.getElementById(id);
@@ -34,7 +35,7 @@ export const countText = (count, noun) => `${numberText(count)} ${noun}${Number(
 
 export function durationText(ms) {
   if (ms === null) return "–";
-  const [unit, unitMs] = [["d", 86_400_000], ["h", 3_600_000], ["min", 60_000]].find(([, each]) => ms >= 2 * each) ?? ["s", 1000];
+  const [unit, unitMs] = UNITS.find(([, each]) => ms >= 2 * each) ?? ["s", 1000];
   return `${Math.floor(ms / unitMs)} ${unit}`;
 }
 

@@ -13,6 +13,7 @@ from replicad.cli.survey import no_answer
 from replicad.client import NodeStatus, Status
 from replicad.client.survey import Answer, Row, certificate_note, failover_text, rows_of
 from replicad.errors import ExitCode, Unauthorized, Unavailable
+from replicad.gateway.status import status_fields
 
 NAMES = ("n1", "n2", "n3")
 
@@ -315,3 +316,41 @@ def test_a_certificate_that_ends_soon_is_noted() -> None:
     assert certificate_note(int((now_s + 31 * 86_400) * 1000), now_s=now_s) == ""
     assert certificate_note(int((now_s + 2.5 * 86_400) * 1000), now_s=now_s) == "certificate expires in 2.5 days"
     assert certificate_note(int((now_s - 1) * 1000), now_s=now_s) == "certificate has expired"
+
+
+def with_nodes(status: Status, **changes: Any) -> Status:
+    """The status, with these changes in what it tells of n2 and n3."""
+    return status._replace(nodes=(status.nodes[0], *(node._replace(**changes) for node in status.nodes[1:])))
+
+
+@pytest.mark.parametrize(
+    ("answers", "conditions", "summary"),
+    [
+        (whole(), "ok: ok ok ok", "All is well: n1 is the master, and all 3 nodes are healthy"),
+        (whole(n1=with_nodes(account("n1", role="master"), voter=False)), "ok: ok ok ok", "All is well"),
+        (whole(n3=Unavailable("gone")), "warning: ok ok critical", "n3 is unreachable: the cluster still accepts"),
+        (whole(n9=Unavailable("gone")), "warning: ok ok ok critical", "127.0.0.1:59 is unreachable"),
+        (whole(n2=account("n2")._replace(quarantined=1)), "warning: ok warning ok", "n2 needs attention"),
+        (
+            whole(n1=with_nodes(account("n1", role="master"), health="UNHEALTHY")),
+            "warning: ok critical critical",
+            "n2, n3 need attention",
+        ),
+        (whole(n1=account("n1", role="master")._replace(spare=0)), "warning: ok ok ok", "There is no failover"),
+        (
+            whole(n1=Unavailable("gone")),
+            "critical: critical warning warning",
+            "The cluster accepts no posts: the master n1 does not answer",
+        ),
+    ],
+)
+def test_the_gateway_sums_up_the_same_facts(answers: dict[str, Answer], conditions: str, summary: str) -> None:
+    fields: Any = status_fields(answers)
+    assert f"{fields['condition']}: {' '.join(node['condition'] for node in fields['nodes'])}" == conditions
+    assert fields["summary"].startswith(summary)
+    rows = rows_of(answers)
+    assert (fields["accepts_posts"], fields["failover"]) == (any(row.takes_posts for row in rows), failover_text(rows))
+    for node, line in zip(fields["nodes"], text_of(rows, json=True).splitlines(), strict=True):
+        printed = json.loads(line)
+        same = node.keys() - {"name", "condition", "state", "voter"}
+        assert {name: node[name] for name in same} == {name: printed[name] for name in same}

@@ -1,0 +1,267 @@
+"""The gateway's status page in Chromium, below a path of a reverse proxy. One browser and one cluster."""
+
+from __future__ import annotations
+
+import http.client
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import chain
+from typing import NamedTuple
+
+import pytest
+
+pytest.importorskip("selenium", reason="only in the environment for development")
+
+from cryptography.fernet import Fernet
+from selenium.webdriver import Keys
+
+from replicad.client import Client, Encryption, NewMessage
+from replicad.config.principals import Role
+from replicad.dev import DevCluster
+from replicad.wire.json_text import time_text
+from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
+from tests.support.gateway import TOKEN, Gateway, add_token, running_gateway
+from tests.support.nodes import PATIENT
+from tests.support.rawlog import new_id
+from tests.support.shared_clusters import SharedClusters, statuses
+from tests.support.waiting import PATIENCE_S, eventually_true
+
+pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="install chromium and chromium-driver")
+
+PREFIX = "/below/a/path"
+WELL = ("[data-condition=ok] #summary", "All is well")
+
+
+class Proxy(ThreadingHTTPServer):
+    """Serves the gateway below PREFIX, and remembers all URLs."""
+
+    def __init__(self, port: int) -> None:
+        super().__init__(("127.0.0.1", 0), Forward)
+        self.port, self.urls, self.is_cut_off = port, list[str](), False
+        self.url = f"http://127.0.0.1:{self.server_port}{PREFIX}/"
+
+
+class Forward(BaseHTTPRequestHandler):
+    server: Proxy
+
+    def do_GET(self) -> None:
+        self.server.urls.append(self.path)
+        with suppress(OSError, http.client.HTTPException):  # either side may leave
+            if self.server.is_cut_off or not self.path.startswith(PREFIX):
+                self.send_error(502)
+                return
+            with closing(http.client.HTTPConnection("127.0.0.1", self.server.port)) as gateway:
+                gateway.request("GET", self.path.removeprefix(PREFIX), headers=dict(self.headers))
+                response = gateway.getresponse()
+                self.send_response_only(response.status)
+                for name, value in response.getheaders():
+                    if name.lower() not in ("transfer-encoding", "connection"):
+                        self.send_header(name, value)
+                self.end_headers()
+                while part := response.read1():
+                    self.wfile.write(part)
+
+
+class Site(NamedTuple):
+    cluster: DevCluster
+    gateway: Gateway
+    proxy: Proxy
+    admin_token: str  # it may see the status, but no records
+
+
+@pytest.fixture(scope="module")
+def site(clusters: SharedClusters, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    folder = tmp_path_factory.mktemp("page")
+    admin_token = add_token(folder / "tokens.yaml", "operator", Role.ADMIN)
+    cluster = clusters.take(tls=True, settings={**PATIENT, "tokens_file": str(folder / "tokens.yaml")})
+    with running_gateway(folder, cluster.client_env()) as gateway, Proxy(gateway.port) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        yield Site(cluster, gateway, proxy, admin_token)
+        proxy.shutdown()
+
+
+@pytest.fixture(scope="module")
+def browser(site: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+    with running_browser(tmp_path_factory.mktemp("browser")) as running:
+        yield running
+
+
+@pytest.fixture
+def page(browser: Browser, site: Site) -> Iterator[Browser]:
+    """The page, signed in. A script error, a violation of its policy, or a token in a URL fails the test."""
+    browser.emulate(width=1200, height=900)
+    browser.driver.get(site.proxy.url)
+    if browser.texts("#sign-in"):
+        browser.enter(TOKEN)
+    browser.wait_for(*WELL)
+    yield browser
+    assert browser.errors() == []
+    assert [url for url in site.proxy.urls if TOKEN in url or not url.startswith(PREFIX)] == []
+
+
+def client_of(site: Site, encryption: Encryption | None = None) -> Client:
+    env = site.cluster.client_env()
+    return Client(
+        env["REPLICAD_ADDRESS"], token=TOKEN, ca=env["REPLICAD_CA"], timeout_s=PATIENCE_S, encryption=encryption
+    )
+
+
+def row(offset: int) -> str:
+    return f"tr[data-offset='{offset}']"
+
+
+def open_record(page: Browser, offset: int) -> None:
+    page.wait_for(row(offset))
+    page.value("document.querySelector(arguments[0]).focus()", f"{row(offset)} button")
+    page.press(Keys.ENTER)
+    page.wait_for("#record-title", f"Record {offset}")
+    page.wait_for("#payload-kind")
+
+
+def search(page: Browser, **filters: str) -> None:
+    fill = "document.querySelectorAll('#filters input').forEach((each) => each.value = arguments[0][each.name] ?? '')"
+    page.value(fill, filters)
+    page.find("[name=id]").send_keys(Keys.ENTER)
+
+
+def test_sign_in_and_out(page: Browser, site: Site) -> None:
+    page.find("#sign-out").click()
+    page.wait_for("#sign-in")
+    assert page.value("sessionStorage.length + localStorage.length + document.cookie.length") == 0
+    assert page.value("document.querySelectorAll('tbody tr, #nodes li').length") == 0
+    assert page.texts("#refusal") == [""]
+
+    page.enter("wrong")
+    page.wait_for("#refusal", "does not accept this token")
+    assert page.value("[...new FormData(document.getElementById('sign-in'))]") == []
+
+    page.enter(site.admin_token)  # the wrong one is selected
+    page.wait_for("#no-records", "may see the status, but not the records")
+    page.wait_for("#reachable", "3 of 3")
+    page.driver.refresh()
+    page.wait_for("#no-records")
+    page.find("#sign-out").click()
+    page.wait_for("#sign-in")
+
+
+def test_hostile_records_are_only_text(page: Browser, site: Site) -> None:
+    html = '<img src=x onerror="throw 1">'
+    with client_of(site) as client, client_of(site, Encryption(Fernet.generate_key())) as encrypting:
+        marked = client.post(f"{html}\u202e\x1b", id=html + new_id(), headers={"offset": "1", "<b>": "\u2066"}).offset
+        binary = client.post(b"\xff\x00ab").offset
+        secret = encrypting.post("secret").offset
+        large = client.post("x" * ((1 << 20) - 3) + "end").offset
+    page.wait_for(row(large))
+    page.emulate(width=360, height=740, scheme="dark")
+    assert page.value("document.documentElement.scrollWidth") <= 360
+    assert page.texts(f"{row(binary)} .payload") == ["binary, 4 bytes"]
+    assert page.texts(f"{row(secret)} .payload")[0].startswith("encrypted, ")
+    assert len(page.texts(row(large))[0]) < 500
+
+    open_record(page, marked)
+    assert (
+        page.texts("#payload")
+        == page.texts(f"{row(marked)} .payload")
+        == [f"{html}\u2039U+202E\u203a\u2039U+001B\u203a"]
+    )
+    assert page.texts("#record-fields dd")[-2:] == ["<b> = \u2039U+2066\u203a", "offset = 1"]
+    assert page.value("document.querySelectorAll('main img, dialog img, b').length") == 0
+    page.press(Keys.ESCAPE)
+    assert page.value("document.activeElement.ariaLabel") == f"Open record {marked}"
+
+    open_record(page, binary)
+    assert page.texts("#payload")[0].split() == ["000000", "ff", "00", "61", "62", "..ab"]
+    page.press(Keys.ESCAPE)
+    open_record(page, large)
+    assert len(page.texts("#payload")[0]) < 10_000
+    while page.texts("#payload-more"):
+        page.find("#payload-more").send_keys(Keys.ENTER)
+    assert page.value("document.getElementById('payload').textContent.slice((1 << 20) - 4)") == "xend"
+
+    exact = "import('./static/api.js').then((api) => String(api.parse(arguments[0]).offset + 1n))"
+    assert page.value(exact, f'{{"offset":{2**63 - 2}}}') == str(2**63 - 1)
+    assert page.errors() == []
+    attempt = "(() => { try { document.body.innerHTML = 'x' } catch (error) { return error.name } })()"
+    assert page.value(attempt) == "TypeError"
+    assert "TrustedHTML" in "".join(page.errors())
+
+
+def test_the_latest_records_are_bounded_and_stay_under_the_focus(page: Browser, site: Site) -> None:
+    with client_of(site) as client:
+        first = client.post("first").offset
+        page.wait_for(row(first))
+        page.value("document.querySelector(arguments[0]).focus()", f"{row(first)} button")
+        held = page.texts("#live-rows tr")
+        last = max(each.offset for each in chain(*client.post_many(["more"] * 2000)))
+    page.wait_for("#live-state", "new record")
+    assert page.texts("#live-rows tr") == held
+    page.value("document.activeElement.blur()")
+    page.wait_for(row(last))
+    assert len(page.texts("#live-rows tr")) == 25
+
+
+def test_a_search_continues_to_the_end_of_the_log(page: Browser, site: Site) -> None:
+    mark = new_id()
+    with client_of(site) as client:
+        first = client.post("first", headers={"mark": mark})
+        for _ in range(3):  # more than a node reads for one request
+            client.post(bytes(600_000))
+        last = max(each.offset for each in chain(*client.post_many([NewMessage("", headers={"mark": mark})] * 59)))
+        record = next(iter(client.list(first.offset, limit=1, level="linearizable")))
+    eventually_true(lambda: all(each.commit_size > last for each in statuses(site.cluster)), what="all nodes have it")
+    page.find("#show-search").click()
+
+    search(page, header=f"mark={mark}", author=record.author, since=time_text(record.time_ms))
+    page.wait_for("#search-state", "Matches 1 to 50.")
+    assert sum(mark in url for url in site.proxy.urls) > 1
+    assert page.texts("#found-rows .offset")[0] == str(first.offset)
+    page.find("#search-more").send_keys(Keys.ENTER)
+    page.wait_for("#search-state", "Matches 51 to 60, the last ones.")
+    assert page.texts("#found-rows .offset")[-1] == str(last)
+
+    search(page, id=first.id)
+    page.wait_for("#search-state", "Found 1 record")
+    search(page, id=first.id, until=time_text(record.time_ms))
+    page.wait_for("#search-state", "No record matches")
+    search(page, since="yesterday")
+    page.wait_for("#search-state", "is not a time")
+
+
+def test_a_killed_node_turns_red_and_comes_back(page: Browser, site: Site) -> None:
+    for name in ("node-3", "node-1"):  # a worker, and the master
+        site.cluster.kill(name)
+        page.wait_for("#nodes [data-condition=critical]", name)
+        page.wait_for("[data-condition=warning] #summary", f"{name} is unreachable: the cluster still accepts posts")
+        page.wait_for("#spare", "0")
+        site.cluster.start(name, timeout_s=PATIENCE_S)
+        page.wait_for(*WELL)
+        page.wait_for("#spare", "1")
+
+
+def test_the_page_says_what_is_away_and_recovers(page: Browser, site: Site) -> None:
+    def is_away(text: str) -> None:
+        page.wait_for("#summary", text)
+        assert page.texts("[data-condition=ok], .is-live") == []
+
+    site.proxy.is_cut_off = True
+    is_away("No connection to the gateway")
+    site.proxy.is_cut_off = False
+    page.wait_for(*WELL)
+
+    site.gateway.process.send_signal(signal.SIGSTOP)
+    try:
+        is_away("the state of the cluster is unknown")
+    finally:
+        site.gateway.process.send_signal(signal.SIGCONT)
+
+    site.cluster.kill("node-1", "node-2")
+    page.wait_for("[data-condition=critical] #summary", "The cluster accepts no posts")
+    site.cluster.kill("node-3")
+    is_away("No node answers the gateway")
+    site.cluster.start(timeout_s=PATIENCE_S)
+    page.wait_for(*WELL)
+    with client_of(site) as client:
+        page.wait_for(row(client.post("again").offset))
