@@ -185,17 +185,21 @@ async def test_who_may_call(http: Http, cluster: DevCluster, tokens: Path) -> No
         assert await events.next() == {}
 
 
-async def test_the_status_has_all_nodes_and_does_not_wait_for_one_that_hangs(http: Http, cluster: DevCluster) -> None:
-    async def has(*states: str) -> bool:
-        return [node["state"] for node in (await http.get("/v1/status")).json["nodes"]] == list(states)
+async def test_the_status_has_all_nodes_and_waits_for_none_that_hangs(cluster: DevCluster, tmp_path: Path) -> None:
+    env = cluster.client_env() | {"REPLICAD_ADDRESS": cluster.node("node-2").address}
+    with running_gateway(tmp_path, env, links__SILENT_S=3600, nodes__AUTH_DELAY_S=3600) as gateway:
+        async with gateway.client() as http:
 
-    await eventually(lambda: has("open", "following", "following"), what="the gateway has found all nodes")
-    cluster.send_signal("node-3", signal.SIGSTOP)
-    try:
-        await eventually(lambda: has("open", "following", "unreachable"), what="an answer without node-3")
-    finally:
-        cluster.send_signal("node-3", signal.SIGCONT)
-    await eventually(lambda: has("open", "following", "following"), what="node-3 is back")
+            async def has(*states: str) -> bool:
+                return [node["state"] for node in (await http.get("/v1/status")).json["nodes"]] == list(states)
+
+            await eventually(lambda: has("open", "following", "following"), what="the gateway has found all nodes")
+            cluster.send_signal("node-3", signal.SIGSTOP)
+            try:
+                await eventually(lambda: has("open", "following", "unreachable"), what="an answer without node-3")
+            finally:
+                cluster.send_signal("node-3", signal.SIGCONT)
+            await eventually(lambda: has("open", "following", "following"), what="node-3 is back")
 
 
 async def test_sighup_reloads_the_certificate_and_the_ca(cluster: DevCluster, tmp_path: Path) -> None:
