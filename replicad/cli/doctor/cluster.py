@@ -11,9 +11,9 @@ from replicad.cli.doctor.files import Site
 from replicad.cli.doctor.finding import Finding, failed, ok, skipped, warning
 from replicad.cli.doctor.host import SYNCHRONIZE, host_and_port
 from replicad.cli.doctor.probe import Probe
-from replicad.cli.status import failover_text, no_posts
-from replicad.cli.survey import NORMAL_STATES, rows_of
+from replicad.cli.status import no_posts
 from replicad.client import NodeStatus, Status
+from replicad.client.survey import NORMAL_STATES, failover_text, rows_of
 from replicad.config.model import Config
 from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.security.keyring import keys_of

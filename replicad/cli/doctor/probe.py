@@ -18,8 +18,8 @@ from grpc import aio
 from replicad.cli.doctor.files import Site
 from replicad.cli.doctor.host import Targets, host_and_port
 from replicad.client import Status
-from replicad.client.aio import status_of
 from replicad.client.connection import STATUS, service_error
+from replicad.client.survey import status_of
 from replicad.config.model import Config, Node
 from replicad.errors import BadRequest, Forbidden, PeerError, ServiceError, Unauthorized, Unavailable
 from replicad.net.dial import Dial, first_of
