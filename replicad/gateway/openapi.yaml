@@ -250,7 +250,7 @@ components:
         condition:
           type: string
           enum: [ok, warning, critical]
-          description: "critical: the cluster accepts no posts. warning: it does, but a node or failover needs attention."
+          description: "critical: the cluster commits no posts. warning: it does, but a node or failover needs attention."
         summary: {type: string, description: The condition as one sentence for people.}
         remedy: {type: string, description: What to do; empty if the condition is ok.}
         accepts_posts: {type: boolean, description: True if `replicad-cli status` would exit with 0.}

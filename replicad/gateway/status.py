@@ -22,7 +22,7 @@ def status_fields(answers: Mapping[str, Answer]) -> dict[str, object]:
         "condition": condition,
         "summary": summary,
         "remedy": remedy,
-        "accepts_posts": condition != CRITICAL,
+        "accepts_posts": any(row.takes_posts for row in rows),
         "failover": failover_text(rows),
         "spare": master.own.spare if master and master.own else None,
         **{name: getattr(first, name) for name in names},
@@ -34,9 +34,13 @@ def status_fields(answers: Mapping[str, Answer]) -> dict[str, object]:
 def _verdict(rows: Sequence[Row]) -> tuple[str, str, str]:
     """Return the condition of the cluster, one sentence about it, and what to do."""
     master = open_master(row for row in rows if row.takes_posts)
-    if master is None:
+    if master is None or master.own is None:
         why, remedy = why_no_posts(rows)
         return CRITICAL, f"The cluster accepts no posts: {why}", remedy
+    lost = [row.name for row in rows if row.voter and row.health == "UNHEALTHY"]
+    if sum(row.voter for row in rows) - len(lost) < master.own.commit_quorum:
+        summary = f"The master has no majority: {master.name} accepts posts, but cannot commit them"
+        return CRITICAL, summary, f"start {', '.join(lost)}, or follow the notes of the nodes"
     silent = [_name(row) for row in rows if row.own is None]
     troubled = [row.name for row in rows if row.own and _condition(row) != OK]
     if silent:  # the notes of the others mostly follow from this

@@ -69,17 +69,17 @@ class Site(NamedTuple):
     cluster: DevCluster
     gateway: Gateway
     proxy: Proxy
-    admin_token: str  # it may see the status, but no records
+    monitor_token: str  # it may see the status, but no records
 
 
 @pytest.fixture(scope="module")
 def site(clusters: SharedClusters, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     folder = tmp_path_factory.mktemp("page")
-    admin_token = add_token(folder / "tokens.yaml", "operator", Role.ADMIN)
+    monitor_token = add_token(folder / "tokens.yaml", "wallboard", Role.MONITOR)
     cluster = clusters.take(tls=True, settings={**PATIENT, "tokens_file": str(folder / "tokens.yaml")})
     with running_gateway(folder, cluster.client_env()) as gateway, Proxy(gateway.port) as proxy:
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
-        yield Site(cluster, gateway, proxy, admin_token)
+        yield Site(cluster, gateway, proxy, monitor_token)
         proxy.shutdown()
 
 
@@ -138,7 +138,7 @@ def test_sign_in_and_out(page: Browser, site: Site) -> None:
     page.wait_for("#refusal", "does not accept this token")
     assert page.value("[...new FormData(document.getElementById('sign-in'))]") == []
 
-    page.enter(site.admin_token)  # the wrong one is selected
+    page.enter(site.monitor_token)  # the wrong one is selected
     page.wait_for("#no-records", "may see the status, but not the records")
     page.wait_for("#reachable", "3 of 3")
     page.driver.refresh()

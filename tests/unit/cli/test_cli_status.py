@@ -333,7 +333,12 @@ def with_nodes(status: Status, **changes: Any) -> Status:
         (whole(n2=account("n2")._replace(quarantined=1)), "warning: ok warning ok", "n2 needs attention"),
         (
             whole(n1=with_nodes(account("n1", role="master"), health="UNHEALTHY")),
-            "warning: ok critical critical",
+            "critical: ok critical critical",
+            "The master has no majority: n1 accepts posts, but cannot commit them",
+        ),
+        (
+            whole(n1=with_nodes(account("n1", role="master"), health="SUSPECTED")),
+            "warning: ok warning warning",
             "n2, n3 need attention",
         ),
         (whole(n1=account("n1", role="master")._replace(spare=0)), "warning: ok ok ok", "There is no failover"),
