@@ -327,7 +327,11 @@ def with_nodes(status: Status, **changes: Any) -> Status:
     ("answers", "conditions", "summary"),
     [
         (whole(), "ok: ok ok ok", "All is well: n1 is the master, and all 3 nodes are healthy"),
-        (whole(n1=with_nodes(account("n1", role="master"), voter=False)), "ok: ok ok ok", "All is well"),
+        (
+            whole(n1=with_nodes(account("n1", role="master")._replace(commit_quorum=1), voter=False)),
+            "ok: ok ok ok",
+            "All is well",
+        ),
         (whole(n3=Unavailable("gone")), "warning: ok ok critical", "n3 is unreachable: the cluster still accepts"),
         (whole(n9=Unavailable("gone")), "warning: ok ok ok critical", "127.0.0.1:59 is unreachable"),
         (whole(n2=account("n2")._replace(quarantined=1)), "warning: ok warning ok", "n2 needs attention"),
