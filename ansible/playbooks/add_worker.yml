@@ -76,3 +76,6 @@
 
 - name: Add the node to the gateways' settings
   ansible.builtin.import_playbook: parts/gateways.yml
+
+- name: Add the node to the targets of Prometheus
+  ansible.builtin.import_playbook: prometheus.yml

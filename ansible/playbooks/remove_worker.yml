@@ -72,6 +72,11 @@
   vars:
     replicad_gateway_pattern: "gateways:!{{ worker }}" # its host may be down
 
+- name: Remove the node from the targets of Prometheus
+  ansible.builtin.import_playbook: prometheus.yml
+  vars:
+    replicad_prometheus_pattern: "scrapers:!{{ worker }}"
+
 - name: Show what is left to do
   hosts: master
   any_errors_fatal: true

@@ -84,3 +84,6 @@
 
 - name: Deploy the gateways
   ansible.builtin.import_playbook: parts/gateways.yml
+
+- name: Write the files for Prometheus
+  ansible.builtin.import_playbook: prometheus.yml

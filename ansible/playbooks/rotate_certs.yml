@@ -50,6 +50,9 @@
   vars:
     replicad_gateway_renews: "{{ replicad_pki_ca_stage | default('issue') == 'issue' }}"
 
+- name: Give Prometheus the current CA
+  ansible.builtin.import_playbook: prometheus.yml
+
 - name: Show the next step
   hosts: master
   any_errors_fatal: true

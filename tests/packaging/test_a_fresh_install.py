@@ -59,6 +59,8 @@ def test_manual_examples_and_the_page_that_the_installation_names_are_there(fres
     for example in (ROOT / "packaging/examples").iterdir():
         there = fresh.ssh(f"cat /usr/share/doc/replicad/examples/{example.name}").stdout
         assert there == example.read_text()
+    for file in (ROOT / "packaging/monitoring").iterdir():
+        assert fresh.ssh(f"cat /usr/share/replicad/{file.name}").stdout == file.read_text()
     for page in (
         "README.md",
         "docs/understand/semantics.md",

@@ -13,12 +13,14 @@ from tests.packaging.lab import Lab, ssh_options
 from tests.packaging.labctl import root_of
 from tests.packaging.repository import README_URL, serve
 from tests.packaging.user import DIST, readme_command, run
+from tests.support.programs import ROOT
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(1800)]
 
 LAB_NUMBER = 15  # of the network, among those of all labs on this machine
 RELEASES = {"log-1": "bookworm", "log-2": "trixie", "log-3": "trixie"}
-EXAMPLE = "home/collections/ansible_collections/replicad/cluster/inventories/example/hosts.yml"
+INSTALLED = "home/collections/ansible_collections/replicad/cluster"
+EXAMPLE = f"{INSTALLED}/inventories/example/hosts.yml"
 
 
 @pytest.fixture
@@ -45,6 +47,8 @@ def test_the_collection_deploys_a_cluster_without_the_checkout(bare: Lab, tmp_pa
     run("python3 -m venv venv", tmp_path)
     for beginning in ("pip install ansible", "ansible-galaxy collection install"):
         run(f". venv/bin/activate; {readme_command(beginning)}", tmp_path)
+    for file in (ROOT / "packaging/monitoring").iterdir():
+        assert (tmp_path / INSTALLED / "roles/replicad_prometheus/files" / file.name).read_text() == file.read_text()
 
     with serve(tmp_path / "apt", f"{bare.subnet}.1") as repository:
         repository.publish_release()

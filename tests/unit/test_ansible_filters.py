@@ -61,6 +61,16 @@ def test_the_master_is_first_and_a_node_is_called_and_reached_as_its_host_unless
 def test_the_ports_are_those_of_the_roles_defaults() -> None:
     defaults = yaml.safe_load((ROLE / "defaults/main.yml").read_text())
     assert (defaults["replicad_port"], defaults["replicad_mutual_port"]) == (filters.PORT, filters.MUTUAL_PORT)
+    assert defaults["replicad_metrics_port"] == filters.METRICS_PORT
+
+
+def test_only_metrics_that_listen_on_the_network_are_targets(tmp_path: Path) -> None:
+    found = peers(
+        tmp_path,
+        log_2={"replicad_metrics_listen_address": "::1"},
+        log_3={"replicad_metrics_listen_address": "::", "replicad_metrics_port": 9500},
+    )
+    assert [each["metrics_address"] for each in found] == ["", "", "log-3:9500"]
 
 
 def test_a_node_is_known_by_the_fleets_folder_and_not_by_its_host(tmp_path: Path) -> None:

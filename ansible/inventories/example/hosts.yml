@@ -35,3 +35,8 @@ replicad:
 # gateways:
 #   hosts:
 #     log-2:
+
+# Optional: hosts that run Prometheus. See "Monitoring" in README.md.
+# scrapers:
+#   hosts:
+#     prometheus-1: {ansible_host: prometheus-1.example.org}

@@ -2,6 +2,18 @@
 - name: Check the running cluster
   ansible.builtin.import_playbook: ../shared/verify.yml
 
+- name: Check the metrics
+  hosts: replicad
+  gather_facts: false
+  tasks:
+    - name: Read the node's metrics on its host
+      ansible.builtin.uri:
+        url: http://127.0.0.1:9469/metrics
+        use_proxy: false
+        return_content: true
+      register: verify_metrics
+      failed_when: ('replicad_node_info{name="' ~ inventory_hostname ~ '"} 1') not in verify_metrics.content
+
 - name: Check the gateways
   hosts: gateways
   gather_facts: false

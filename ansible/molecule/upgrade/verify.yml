@@ -2,11 +2,16 @@
 - name: Check the running cluster
   ansible.builtin.import_playbook: ../shared/verify.yml
 
-- name: Check that deploy changes nothing except for one new message
+- name: Check that a second deploy changes nothing except for one new message
   hosts: master
   gather_facts: false
   tasks:
-    - name: Deploy
+    - name: Deploy, which turns the metrics on
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy
+
+    - name: Deploy again
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: deploy

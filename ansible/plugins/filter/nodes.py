@@ -11,6 +11,7 @@ import yaml
 # As in the role's defaults, which hostvars do not contain.
 PORT = 50052
 MUTUAL_PORT = 50152
+METRICS_PORT = 9469
 PRIORITY = 1
 
 EXAMPLE = "+PUT-THE-LINE-OF-"  # in packaging/examples
@@ -21,7 +22,7 @@ def peers(groups, hostvars, fleet_dir):
 
     ``public_key`` is "" if the fleet directory does not have it. ``stage`` is "joining" or "leaving" while a node is
     added or removed; it has no vote then. ``rotating``: its signing key is being replaced. ``source_addresses``: the
-    addresses from which it calls the others.
+    addresses from which it calls the others. ``metrics_address`` is "" if other hosts cannot read its metrics.
     """
     found = [
         _peer(host, role, hostvars[host], Path(fleet_dir))
@@ -35,12 +36,14 @@ def _peer(host, role, variables, fleet_dir):
     name = variables.get("replicad_node", host)
     address = bracketed(variables.get("replicad_address", variables.get("ansible_host", host)))
     known = fleet_node(fleet_dir, name)
+    has_metrics = on_network(variables.get("replicad_metrics_listen_address", ""))
     return {
         "host": host,
         "name": name,
         "role": role,
         "address": f"{address}:{variables.get('replicad_port', PORT)}",
         "mutual_address": f"{address}:{variables.get('replicad_mutual_port', MUTUAL_PORT)}",
+        "metrics_address": f"{address}:{variables.get('replicad_metrics_port', METRICS_PORT)}" if has_metrics else "",
         "voter": _is_true(variables.get("replicad_voter", True)) and not known.get("stage"),
         "priority": int(variables.get("replicad_priority", PRIORITY)),
         "public_key": known.get("public_key", ""),
@@ -125,6 +128,14 @@ def bracketed(host):
     return f"[{host}]" if ":" in host and not host.startswith("[") else host
 
 
+def on_network(host):
+    """Return whether other hosts can reach a port that listens on this address; False for ""."""
+    try:
+        return not ipaddress.ip_address(host.strip("[]")).is_loopback
+    except ValueError:
+        return host not in ("", "localhost")
+
+
 def alternative_names(hosts):
     """Return subject alternative names without duplicates, as DNS:log-1 or IP:192.0.2.1."""
     found = []
@@ -173,6 +184,7 @@ class FilterModule:
             "rekeyed": rekeyed,
             "closed": closed,
             "bracketed": bracketed,
+            "on_network": on_network,
             "debs": debs,
             "refused": refused,
             "alternative_names": alternative_names,

@@ -49,11 +49,13 @@ replicad_timeouts: {}
 replicad_tls_options: {}
 replicad_log: {}
 replicad_reflection: false
+replicad_audit_events: []
 
 # Firewall.
 replicad_firewall: false
 replicad_node_networks: []
 replicad_client_networks: []
+replicad_metrics_networks: []
 
 # Timeouts in seconds.
 replicad_ready_timeout: 120
@@ -65,6 +67,8 @@ replicad_roll_anyway: false
 replicad_spare_timeout: 60
 
 # Monitoring.
+replicad_metrics_listen_address: 127.0.0.1
+replicad_metrics_port: 9469
 replicad_disk_free_percent: 10
 
 # Backups.

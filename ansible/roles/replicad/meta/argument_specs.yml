@@ -177,10 +177,10 @@ argument_specs:
             type: str
             required: true
           roles:
-            description: Roles of the client.
+            description: Roles of the client. Use monitor only after all nodes were upgraded from release 0.2.
             type: list
             elements: str
-            choices: [reader, writer, admin]
+            choices: [reader, writer, admin, monitor]
             required: true
           token:
             description: The token. Set one of token, hash and certificate.
@@ -233,22 +233,48 @@ argument_specs:
         description: Whether to enable gRPC server reflection.
         type: bool
         default: false
+      replicad_audit_events:
+        description: >-
+          Events that the nodes record in the log; see the section audit in replicad.yaml(5). Set this only after all
+          nodes were upgraded from release 0.2.
+        type: list
+        elements: str
+        choices: [master, nodes, keys, tokens, logins]
+        default: []
+      replicad_metrics_listen_address:
+        description: >-
+          Address on which the node serves /metrics, /livez and /readyz; empty for none. On an address other than
+          loopback, the node uses TLS, and /metrics needs the role monitor. Release 0.2 has no metrics.
+        type: str
+        default: 127.0.0.1
+      replicad_metrics_port:
+        description: Port for the metrics.
+        type: int
+        default: 9469
       replicad_firewall:
         description: >-
-          Whether to limit access to both ports with nftables. The rules are in a table of their own, loaded by
+          Whether to limit access to the node's ports with nftables. The rules are in a table of their own, loaded by
           replicad-firewall.service. Other rules are not changed.
         type: bool
         default: false
       replicad_node_networks:
         description: >-
-          With replicad_firewall, additional addresses and networks that may connect to both ports. The nodes' own
-          addresses are always included. Set this if the nodes connect through NAT, or if clients use certificates.
+          With replicad_firewall, additional addresses and networks that may connect to replicad_port and
+          replicad_mutual_port. The nodes' own addresses are always included. Set this if the nodes connect through NAT, or
+          if clients use certificates.
         type: list
         elements: str
         default: []
       replicad_client_networks:
         description: >-
           With replicad_firewall, networks of the clients that may connect to replicad_port. An empty list allows all.
+        type: list
+        elements: str
+        default: []
+      replicad_metrics_networks:
+        description: >-
+          With replicad_firewall, the only addresses and networks that may connect to replicad_metrics_port, such as
+          those of Prometheus and of load balancers. Required if the metrics listen on the network.
         type: list
         elements: str
         default: []

@@ -2,6 +2,14 @@
 - name: Install the packages
   ansible.builtin.include_tasks: install.yml
 
+- name: Check that the installed version knows the settings
+  ansible.builtin.assert:
+    that: not replicad_is_0_2 or (replicad_audit_events == [] and 'monitor' not in replicad_tokens | map(attribute='roles') | flatten)
+    quiet: true
+    fail_msg: >-
+      {{ inventory_hostname }} has replicad {{ replicad_installed_version }}, which knows neither the role monitor in
+      replicad_tokens nor replicad_audit_events. Run replicad.cluster.upgrade first
+
 - name: Create the signing key
   ansible.builtin.include_tasks: keys.yml
 

@@ -37,6 +37,10 @@
         ({{ replicad_tls_days }}). Otherwise every run renews all certificates
     - that: "{{ replicad_port != replicad_mutual_port }}"
       fail_msg: replicad_port and replicad_mutual_port are both {{ replicad_port }}. Set two different ports
+    - that: "{{ not (replicad_firewall | bool and replicad_metrics_on_network) or replicad_metrics_networks != [] }}"
+      fail_msg: >-
+        The firewall would let nobody connect to port {{ replicad_metrics_port }}. Set replicad_metrics_networks to the
+        addresses of Prometheus
     - that: "{{ 'operator' not in replicad_tokens | map(attribute='name') }}"
       fail_msg: The name operator in replicad_tokens is reserved for the cluster's own token. Choose another name
     - that: "{{ replicad_weak_tokens == [] }}"

@@ -1,4 +1,8 @@
 ---
+- name: Read the installed version, on which the configuration depends
+  ansible.builtin.include_tasks: installed.yml
+  when: replicad_installed_version is not defined
+
 - name: Write the configuration
   ansible.builtin.include_tasks: config.yml
 

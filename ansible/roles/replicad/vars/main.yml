@@ -19,6 +19,12 @@ replicad_own_address: "{{ replicad_address | replicad.cluster.bracketed }}:{{ re
 # Whether check mode runs on a host without packages. Steps that need the packages are skipped there.
 replicad_is_bare: "{{ ansible_check_mode and (replicad_absent | default([])) != [] }}"
 
+# Release 0.2 refuses the keys and roles that it does not know.
+replicad_is_0_2: "{{ replicad_installed_version is match('0[.]2[.]') }}"
+
+replicad_metrics_listen: "{{ replicad_metrics_listen_address | replicad.cluster.bracketed }}:{{ replicad_metrics_port }}"
+replicad_metrics_on_network: "{{ replicad_metrics_listen_address | replicad.cluster.on_network }}"
+
 replicad_operator_token: "{{ lookup('ansible.builtin.file', replicad_operator_token_file) | trim }}"
 
 replicad_config:
@@ -44,6 +50,8 @@ replicad_config_options:
   timeouts: "{{ replicad_timeouts }}"
   log: "{{ replicad_log }}"
   reflection: "{{ replicad_reflection | bool }}"
+  metrics: "{{ {'listen': replicad_metrics_listen} if replicad_metrics_listen_address and not replicad_is_0_2 else {} }}"
+  audit: "{{ {'events': replicad_audit_events} if replicad_audit_events and not replicad_is_0_2 else {} }}"
 
 # The master, the voters and their health in the status that was read last.
 replicad_votes: "{{ replicad_status | replicad.cluster.votes }}"

@@ -1,0 +1,3 @@
+---
+- name: Write the files for Prometheus
+  ansible.builtin.import_playbook: replicad.cluster.prometheus

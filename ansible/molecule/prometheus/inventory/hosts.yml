@@ -1,0 +1,26 @@
+---
+all:
+  children:
+    replicad: # never contacted
+      vars:
+        replicad_cluster: prod
+        replicad_metrics_listen_address: 0.0.0.0
+        replicad_tokens:
+          - {name: shop, roles: [writer, monitor], token: rpcd_the-token-of-the-shop-0123456789}
+          - {name: prometheus, roles: [monitor], token: rpcd_the-token-of-prometheus-0123456789}
+      children:
+        master:
+          hosts:
+            log-1: {ansible_host: log-1.example.org}
+        workers:
+          hosts:
+            log-2: {replicad_address: "2001:db8::2", replicad_metrics_port: 9500}
+    scrapers:
+      hosts:
+        scraper:
+          ansible_connection: local
+          ansible_become: false
+          ansible_python_interpreter: "{{ ansible_playbook_python }}"
+          replicad_prometheus_dir: "{{ lab_dir }}/replicad"
+          replicad_prometheus_group: "{{ lookup('ansible.builtin.pipe', 'id --group') }}"
+          replicad_prometheus_service: ""

@@ -1,0 +1,28 @@
+---
+- name: Check the files for Prometheus
+  hosts: scrapers
+  gather_facts: false
+  roles:
+    - role: replicad.cluster.replicad_prometheus
+  tasks:
+    - name: Make a prometheus.yml of the printed lines
+      ansible.builtin.copy:
+        content: "{{ replicad_prometheus_lines.msg }}"
+        dest: "{{ lab_dir }}/prometheus.yml"
+        mode: "0644"
+
+    # promtool only warns of a missing file of targets.
+    - name: Check it and the files that it names
+      ansible.builtin.command: promtool check config {{ lab_dir }}/prometheus.yml
+      changed_when: false
+      register: verify_config
+      failed_when: verify_config.rc != 0 or 'WARNING' in verify_config.stdout or 'rules found' not in verify_config.stdout
+
+    - name: Check the targets and the token
+      ansible.builtin.assert:
+        that:
+          - >-
+            lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.targets.yml') | from_yaml
+            == [{'targets': ['log-1.example.org:9469', '[2001:db8::2]:9500']}]
+          - lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.token') is search('of-prometheus')
+        quiet: true

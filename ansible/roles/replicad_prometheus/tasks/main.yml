@@ -1,0 +1,59 @@
+---
+- name: Check that the nodes serve their metrics on the network
+  ansible.builtin.assert:
+    that: replicad_prometheus_closed == []
+    quiet: true
+    fail_msg: >-
+      Prometheus cannot reach the metrics of {{ replicad_prometheus_closed | join(', ') }}. Set
+      replicad_metrics_listen_address to 0.0.0.0 in the inventory, and run replicad.cluster.deploy
+  vars:
+    replicad_prometheus_closed: "{{ replicad_prometheus_nodes | rejectattr('metrics_address') | map(attribute='name') }}"
+
+- name: Check that Prometheus has a token
+  ansible.builtin.assert:
+    that: replicad_prometheus_token | length > 0
+    quiet: true
+    fail_msg: >-
+      Prometheus has no token. Add an entry with a token and only the role monitor to replicad_tokens, and run
+      replicad.cluster.deploy. If the entry has a hash, set replicad_prometheus_token
+
+- name: Create the directory
+  ansible.builtin.file:
+    path: "{{ replicad_prometheus_dir }}"
+    state: directory
+    mode: "0755"
+
+# Prometheus notices changes of the next three files without a reload.
+- name: Write the token
+  ansible.builtin.copy:
+    content: "{{ replicad_prometheus_token }}\n"
+    dest: "{{ replicad_prometheus_prefix }}.token"
+    group: "{{ replicad_prometheus_group }}"
+    mode: "0640"
+  no_log: true
+
+- name: Install the CA's certificate
+  ansible.builtin.copy:
+    src: "{{ replicad_prometheus_fleet_dir }}/ca.crt"
+    dest: "{{ replicad_prometheus_prefix }}.ca.crt"
+    mode: "0644"
+  # Check mode does not create the CA of a new cluster.
+  when: not ansible_check_mode or (replicad_prometheus_fleet_dir ~ '/ca.crt') is exists
+
+- name: Write the targets
+  ansible.builtin.template:
+    src: targets.yml.j2
+    dest: "{{ replicad_prometheus_prefix }}.targets.yml"
+    mode: "0644"
+
+- name: Install the alerting rules
+  ansible.builtin.copy:
+    src: prometheus-rules.yml
+    dest: "{{ replicad_prometheus_dir }}/rules.yml"
+    mode: "0644"
+  notify: Reload Prometheus
+
+- name: Show the lines for prometheus.yml
+  ansible.builtin.debug:
+    msg: "{{ lookup('ansible.builtin.template', 'scrape.yml.j2') }}"
+  register: replicad_prometheus_lines

@@ -1,0 +1,184 @@
+---
+# Prometheus alerting rules for replicad. docs/operate/alerts.md explains them.
+#
+# Scrape each cluster as one job whose name contains "replicad".
+#
+# The order matters: causes come before their effects, and "unless ALERTS" omits an effect while its cause is pending or firing.
+groups:
+  - name: replicad
+    rules:
+      # If only Prometheus cannot reach the master, the workers still hear it, and ReplicadNodeDown is the alert.
+      - alert: ReplicadAcceptsNoPosts
+        expr: |
+          group by (job) (up{job=~".*replicad.*"})
+          unless on (job) replicad_accepts_posts == 1
+          unless on (job) (replicad_has_master == 1 unless on (job) replicad_is_master == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No node of {{ $labels.job }} accepts posts.
+          description: Run `replicad-cli status`. It shows which nodes answer, and what each of them waits for.
+
+      - alert: ReplicadNodeDown
+        expr: up{job=~".*replicad.*"} == 0 and on (job) up == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prometheus cannot scrape the node at {{ $labels.instance }}.
+          description: >-
+            Run `systemctl status replicad` on its host. If the node runs, the Targets page of Prometheus shows the error.
+
+      - alert: ReplicadDiskFull
+        expr: replicad_disk_full == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The disk of {{ $labels.instance }} is full, and the node stores no records.
+          description: >-
+            Run `df -h /var/lib/replicad` on its host, and enlarge the file system. Delete nothing in the data directory.
+            The node recovers automatically.
+
+      - alert: ReplicadDiskLow
+        expr: |
+          replicad_disk_free_bytes / replicad_disk_size_bytes < 0.2
+          unless replicad_disk_full == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Only {{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free.
+          description: Run `df -h /var/lib/replicad` on its host, and enlarge the file system. The log only grows.
+
+      # A node usually repairs itself within seconds.
+      - alert: ReplicadLogDamaged
+        expr: replicad_damaged == 1
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: The log of {{ $labels.instance }} is damaged, and the node has not repaired it.
+          description: >-
+            Run `replicad-cli status` for the reason, and check the disk. If another node has an intact log, stop this node and
+            run `replicad-cli rebuild` on its host.
+
+      # The master reports its workers by name. The alert gets the worker's own labels, so it outlasts a change of the master.
+      - alert: ReplicadWorkerUnreachable
+        expr: |
+          replicad_node_info
+          and on (job, name) label_replace(replicad_worker_up == 0, "name", "$1", "worker", "(.*)")
+          unless on (job, instance) ALERTS{alertname=~"ReplicadDiskFull|ReplicadLogDamaged"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.name }} of {{ $labels.job }} runs, but the master does not replicate to it."
+          description: Run `replicad-cli status` for the reason. Check the addresses, the firewall and the certificates of both nodes.
+
+      - alert: ReplicadWorkerBehind
+        expr: |
+          replicad_node_info
+          and on (job, name) label_replace(replicad_worker_lag_seconds > 60, "name", "$1", "worker", "(.*)")
+          unless on (job, instance) ALERTS{alertname=~"ReplicadDiskFull|ReplicadLogDamaged|ReplicadWorkerUnreachable"}
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.name }} of {{ $labels.job }} is more than a minute behind the master."
+          description: >-
+            Run `replicad-cli status` twice. If the lag does not fall, check the worker's disk and network, and
+            limits.catch_up_rate on the master.
+
+      # With one or two voters, no node may ever fail.
+      - alert: ReplicadNoSpareVoter
+        expr: |
+          max by (job) (replicad_spare_voters and replicad_voters >= 3) < 1
+          unless on (job) ALERTS{alertname=~"Replicad(AcceptsNoPosts|NodeDown|DiskFull|LogDamaged|Worker.*)"}
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Posts to {{ $labels.job }} stop if one more node fails.
+          description: Run `replicad-cli status`, and repair the node that its last line names. Add that node to the targets of Prometheus.
+
+      - alert: ReplicadRecordsInQuarantine
+        expr: replicad_quarantined_records > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} records in quarantine that the log may lack."
+          description: >-
+            Run `replicad-cli quarantine list` on its host. Post the records again with `replicad-cli quarantine resubmit ENTRY`,
+            then delete the entry's files.
+
+      # In the next three rules, "for" is longer than the range, so that one burst, such as a rolling restart, is no alert.
+      - alert: ReplicadPostsFail
+        expr: |
+          sum by (job) (rate(replicad_posts_total{code=~"5.."}[2m])) / sum by (job) (rate(replicad_posts_total[2m])) > 0.05
+          unless on (job) ALERTS{alertname="ReplicadAcceptsNoPosts"}
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the posts to {{ $labels.job }} fail."
+          description: Run `replicad-cli status`. Posts time out if their write concern needs a node that is down or slow.
+
+      - alert: ReplicadMasterUnstable
+        expr: max by (job) (increase(replicad_master_changes_total[15m])) > 2.5
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The master of {{ $labels.job }} changes again and again.
+          description: >-
+            Run `journalctl -u replicad EVENT=campaigns EVENT=stood_still` on the nodes. Check the network and the load of the
+            hosts, or raise timeouts.failover.
+
+      - alert: ReplicadLoginsRefused
+        expr: sum by (job) (rate(replicad_authentication_failures_total[5m])) > 0.1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} keeps refusing callers without a valid token or certificate."
+          description: Run `journalctl -u replicad EVENT=unauthorized` on the nodes. It shows the callers' addresses and the reasons.
+
+      # One alert for the cluster, because its certificates usually expire together.
+      - alert: ReplicadCertificateExpires
+        expr: min by (job) (replicad_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: A certificate of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
+          description: Run `replicad-cli pki renew` and copy the new files to the nodes, or run the Ansible playbook rotate_certs.
+
+      # The first line gives a new cluster two days. max_over_time remembers the backups of a node that is down.
+      - alert: ReplicadBackupOverdue
+        expr: |
+          group by (job) (last_over_time(replicad_node_info[1d] offset 2d))
+          and on (job) up
+          unless on (job) time() - max_over_time(replicad_last_backup_timestamp_seconds[2d]) < 2 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: No node of {{ $labels.job }} was backed up in the last two days.
+          description: Run `replicad-cli backup --out /var/backups` on a worker's host, and check the job that should do this.
+
+      # The week is for the scrub itself: at the default rate, it verifies about 600 GB in that time.
+      - alert: ReplicadScrubOverdue
+        expr: |
+          time() - (replicad_last_scrub_timestamp_seconds or process_start_time_seconds) - replicad_scrub_interval_seconds > 7 * 86400
+          unless replicad_damaged == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has not verified its whole log for more than a week."
+          description: >-
+            Run `journalctl -u replicad EVENT=scrubbed EVENT=scrub_ended` on its host. If the log has grown, raise
+            limits.scrub_rate.
