@@ -109,7 +109,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} records in quarantine that the log may lack."
+          summary: "{{ $labels.instance }} has records in quarantine, which the log may lack."
           description: >-
             Run `replicad-cli quarantine list` on its host. Post the records again with `replicad-cli quarantine resubmit ENTRY`,
             then delete the entry's files.

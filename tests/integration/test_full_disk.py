@@ -7,16 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import os
-import subprocess
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
 import pytest
 
 from replicad.client import AsyncClient
-from replicad.dev import DevCluster, DevNode
+from replicad.dev import DevCluster
 from replicad.dev.layout import CLUSTER
 from replicad.errors import (
     Applied,
@@ -34,31 +33,16 @@ from tests.storage_log import other_program_reading
 from tests.support.ledger import Ledger
 from tests.support.nodes import TOKEN, all_level, events, raw_logs, running_cluster, verified
 from tests.support.rawlog import Posted, RawLog, new_id
+from tests.support.small_disk import LEFT_BYTES, fill, free_bytes, make_room, small_disk
 from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount the small disk that these tests fill")
 
-DISK_BYTES = 16 << 20
-LEFT_BYTES = 1 << 20  # a disk with less than this is as good as full to the payloads here
 RESERVE_BYTES = 4 << 20
 PAYLOAD = bytes(64 << 10)
 LONG_S = 3600.0  # whoever waited for this would be found out by the time limit of the test
 
 Logs = dict[str, RawLog]
-
-
-@contextmanager
-def small_disk(folder: Path) -> Iterator[None]:
-    """A file system of DISK_BYTES at ``folder``."""
-    folder.mkdir(mode=0o700)
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES},mode=700", "replicad-test", str(folder)]
-    done = subprocess.run(mount, capture_output=True, text=True, check=False)
-    if done.returncode:
-        pytest.skip(f"no tmpfs can be mounted here: {done.stderr.strip()}")
-    try:
-        yield
-    finally:
-        subprocess.run(["umount", "--lazy", str(folder)], check=True)
 
 
 @pytest.fixture
@@ -98,25 +82,6 @@ async def logs(cluster: DevCluster) -> AsyncIterator[Logs]:
     async with raw_logs(cluster) as connections:
         await all_level(connections)
         yield connections
-
-
-def ballast(node: DevNode) -> Path:
-    return node.data_dir / "ballast"
-
-
-def fill(node: DevNode, *, left: int = LEFT_BYTES) -> None:
-    """Leave so many bytes on the node's disk."""
-    with ballast(node).open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, free_bytes(node) - left)
-
-
-def free_bytes(node: DevNode) -> int:
-    stats = os.statvfs(node.data_dir)
-    return stats.f_bavail * stats.f_frsize
-
-
-def make_room(node: DevNode) -> None:
-    ballast(node).unlink()
 
 
 async def post_until_full(log: RawLog, ledger: Ledger) -> ServiceError:

@@ -82,15 +82,20 @@ def commands(page: Path) -> Iterator[list[str]]:
 def test_every_command_on_a_page_has_valid_options(page: Path) -> None:
     """Commands are parsed here; tests/integration/test_readme.py runs those that need one machine only."""
     for arguments in commands(page):
-        command: click.Command = cli
-        context = click.Context(cli)
-        while isinstance(command, click.Group):
-            _, arguments, _ = command.make_parser(context).parse_args(arguments)  # noqa: PLW2901
-            name, *arguments = arguments  # noqa: PLW2901
-            found = command.get_command(context, name)
-            assert found is not None, name
-            command, context = found, click.Context(found, info_name=name, parent=context)
-        command.parse_args(context, arguments)
+        parse_command(arguments)
+
+
+def parse_command(arguments: list[str]) -> None:
+    """Check that replicad-cli has this command with these options."""
+    command: click.Command = cli
+    context = click.Context(cli)
+    while isinstance(command, click.Group):
+        _, arguments, _ = command.make_parser(context).parse_args(arguments)
+        name, *arguments = arguments
+        found = command.get_command(context, name)
+        assert found is not None, name
+        command, context = found, click.Context(found, info_name=name, parent=context)
+    command.parse_args(context, arguments)
 
 
 def test_the_table_of_codes_is_that_of_the_errors() -> None:

@@ -1,0 +1,49 @@
+"""A small tmpfs as a node's data directory, which a test can fill. Only root can mount it."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from replicad.dev import DevNode
+
+DISK_BYTES = 16 << 20
+LEFT_BYTES = 1 << 20  # a disk with less than this is as good as full for large payloads
+
+
+@contextmanager
+def small_disk(folder: Path, size_bytes: int = DISK_BYTES) -> Iterator[None]:
+    """A file system of this size at ``folder``."""
+    folder.mkdir(mode=0o700)
+    mount = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes},mode=700", "replicad-test", str(folder)]
+    done = subprocess.run(mount, capture_output=True, text=True, check=False)
+    if done.returncode:
+        pytest.skip(f"no tmpfs can be mounted here: {done.stderr.strip()}")
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "--lazy", str(folder)], check=True)
+
+
+def ballast(node: DevNode) -> Path:
+    return node.data_dir / "ballast"
+
+
+def fill(node: DevNode, *, left: int = LEFT_BYTES) -> None:
+    """Leave so many bytes on the node's disk."""
+    with ballast(node).open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, free_bytes(node) - left)
+
+
+def free_bytes(node: DevNode) -> int:
+    stats = os.statvfs(node.data_dir)
+    return stats.f_bavail * stats.f_frsize
+
+
+def make_room(node: DevNode) -> None:
+    ballast(node).unlink()

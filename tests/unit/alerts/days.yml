@@ -1,0 +1,66 @@
+# For `promtool test rules`: the alerts that take days to cause. Time begins at 0, and each series has a value an hour.
+rule_files: [../../../packaging/monitoring/prometheus-rules.yml]
+evaluation_interval: 1h
+tests:
+  - name: certificates that expire on day 15 and 16 are renewed on day 3
+    interval: 1h
+    input_series:
+      - {series: 'replicad_certificate_expiry_timestamp_seconds{job="replicad",instance="a"}', values: 1296000x71 31536000x1}
+      - {series: 'replicad_certificate_expiry_timestamp_seconds{job="replicad",instance="b"}', values: 1382400x71 31536000x1}
+    alert_rule_test:
+      - {eval_time: 1d, alertname: ReplicadCertificateExpires}
+      - eval_time: 60h
+        alertname: ReplicadCertificateExpires
+        exp_alerts:
+          - exp_labels: {job: replicad, severity: warning}
+            exp_annotations:
+              summary: A certificate of replicad expires in 12d 12h 0m 0s.
+              description: Run `replicad-cli pki renew` and copy the new files to the nodes, or run the Ansible playbook rotate_certs.
+      - {eval_time: 3d, alertname: ReplicadCertificateExpires}
+
+  - name: a new cluster has its first backup on day 3
+    interval: 1h
+    input_series:
+      - {series: 'up{job="replicad",instance="a"}', values: 1x72}
+      - {series: 'replicad_node_info{job="replicad",instance="a"}', values: 1x72}
+      - {series: 'replicad_accepts_posts{job="replicad",instance="a"}', values: 1x72}
+      - {series: 'replicad_last_backup_timestamp_seconds{job="replicad",instance="a"}', values: _x72 259200}
+    promql_expr_test:
+      - {eval_time: 47h, expr: ALERTS}
+      - eval_time: 49h
+        expr: &firing count by (alertname, instance) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="ReplicadBackupOverdue"}', value: 1}]
+      - {eval_time: 3d, expr: ALERTS}
+
+  - name: the newest backup counts, of day 1, although its node is gone; the cluster is removed on day 4
+    interval: 1h
+    input_series:
+      - {series: 'up{job="replicad",instance="a"}', values: 1x95}
+      - {series: 'replicad_node_info{job="replicad",instance="a"}', values: 1x95}
+      - {series: 'replicad_accepts_posts{job="replicad",instance="a"}', values: 1x95}
+      - {series: 'replicad_last_backup_timestamp_seconds{job="replicad",instance="a"}', values: 0x95}
+      - {series: 'replicad_last_backup_timestamp_seconds{job="replicad",instance="b"}', values: _x24 86400x1}
+    promql_expr_test:
+      - {eval_time: 71h, expr: ALERTS}
+      - {eval_time: 73h, expr: *firing, exp_samples: [{labels: '{alertname="ReplicadBackupOverdue"}', value: 1}]}
+      - {eval_time: 4d, expr: ALERTS}
+
+  - name: a completes its first scrub on day 10, b completes one on day 1 and one on day 10, c does not scrub
+    interval: 1h
+    input_series:
+      - {series: 'process_start_time_seconds{job="replicad",instance="a"}', values: 0x240}
+      - {series: 'process_start_time_seconds{job="replicad",instance="b"}', values: 0x240}
+      - {series: 'process_start_time_seconds{job="replicad",instance="c"}', values: 0x240}
+      - {series: 'replicad_scrub_interval_seconds{job="replicad",instance="a"}', values: 86400x240}
+      - {series: 'replicad_scrub_interval_seconds{job="replicad",instance="b"}', values: 86400x240}
+      - {series: 'replicad_last_scrub_timestamp_seconds{job="replicad",instance="a"}', values: _x240 864000}
+      - {series: 'replicad_last_scrub_timestamp_seconds{job="replicad",instance="b"}', values: _x24 86400x215 864000}
+    promql_expr_test:
+      - {eval_time: 8d, expr: ALERTS}
+      - {eval_time: 9d, expr: *firing, exp_samples: [{labels: '{alertname="ReplicadScrubOverdue",instance="a"}', value: 1}]}
+      - eval_time: 9d2h
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="ReplicadScrubOverdue",instance="a"}', value: 1}
+          - {labels: '{alertname="ReplicadScrubOverdue",instance="b"}', value: 1}
+      - {eval_time: 10d, expr: ALERTS}

@@ -1,0 +1,47 @@
+# For `promtool test rules`: what must cause no alert, or only one, with the real durations. Each series has a value a minute.
+rule_files: [../../../packaging/monitoring/prometheus-rules.yml]
+evaluation_interval: 1m
+tests:
+  - name: a rolling restart with three switchovers, during which posts are refused
+    interval: 1m
+    input_series:
+      - {series: 'up{job="replicad",instance="a"}', values: 1x5 0x1 1x52}
+      - {series: 'up{job="replicad",instance="b"}', values: 1x8 0x1 1x49}
+      - {series: 'replicad_accepts_posts{job="replicad",instance="a"}', values: 1x3 0 stale _x2 1x1 0 1x49}
+      - {series: 'replicad_accepts_posts{job="replicad",instance="b"}', values: _x5 1x2 stale}
+      - {series: 'replicad_master_changes_total{job="replicad",instance="c"}', values: 0x4 1x2 2x2 3x49}
+      - {series: 'replicad_posts_total{job="replicad",instance="a",code="201"}', values: 0+100x60}
+      - {series: 'replicad_posts_total{job="replicad",instance="a",code="503"}', values: 0x3 50x5 100x50}
+    promql_expr_test:
+      - {eval_time: 1h, expr: &fired 'count by (alertname) (last_over_time(ALERTS{alertstate="firing"}[1h]))'}
+
+  - name: Prometheus cannot reach the master, but a worker hears it
+    interval: 1m
+    input_series:
+      - {series: 'up{job="replicad",instance="a"}', values: 0x10}
+      - {series: 'up{job="replicad",instance="b"}', values: 1x10}
+      - {series: 'replicad_has_master{job="replicad",instance="b"}', values: 1x10}
+      - {series: 'replicad_is_master{job="replicad",instance="b"}', values: 0x10}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadNodeDown"}', value: 1}]}
+
+  - name: a master refuses all posts
+    interval: 1m
+    input_series:
+      - {series: 'up{job="replicad",instance="a"}', values: 1x30}
+      - {series: 'replicad_has_master{job="replicad",instance="a"}', values: 1x30}
+      - {series: 'replicad_is_master{job="replicad",instance="a"}', values: 1x30}
+      - {series: 'replicad_accepts_posts{job="replicad",instance="a"}', values: 0x30}
+      - {series: 'replicad_voters{job="replicad",instance="a"}', values: 3x30}
+      - {series: 'replicad_spare_voters{job="replicad",instance="a"}', values: -1x30}
+      - {series: 'replicad_posts_total{job="replicad",instance="a",code="503"}', values: 0+100x30}
+    promql_expr_test:
+      - {eval_time: 30m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadAcceptsNoPosts"}', value: 1}]}
+
+  - name: another program is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="node",instance="a"}', values: 0x10}
+      - {series: 'up{job="node",instance="b"}', values: 1x10}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired}

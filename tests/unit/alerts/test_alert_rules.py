@@ -1,0 +1,51 @@
+"""The alerting rules are tested and documented, and their advice works."""
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+
+from replicad.config.limits import Limits, Timeouts
+from replicad.config.sections import keys_of
+from replicad.telemetry.events import EVENTS
+from tests.support.programs import ROOT
+from tests.support.prometheus import RULES
+from tests.unit.test_documentation import parse_command, rows
+
+HERE = Path(__file__).parent
+ALERTS = {rule["alert"]: rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]}
+
+
+@pytest.mark.skipif(shutil.which("promtool") is None, reason="prometheus is not installed")
+@pytest.mark.parametrize("file", ["days.yml", "minutes.yml"])
+def test_the_rules_pass_promtools_tests(file: str) -> None:
+    ran = subprocess.run(["promtool", "test", "rules", file], cwd=HERE, capture_output=True, text=True, check=False)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+
+
+def test_every_alert_is_seen_firing_in_a_test() -> None:
+    faults = re.findall(r"wait_for_alerts\((.*)", (ROOT / "tests/integration/test_alerts.py").read_text())
+    days = re.findall(r'alertname="\w+"|alertname: \w+\n +exp_alerts', (HERE / "days.yml").read_text())
+    assert set(re.findall(r"Replicad\w+", " ".join(faults + days))) == set(ALERTS)
+
+
+@pytest.mark.parametrize("name", ALERTS)
+def test_every_alert_begins_with_a_command_and_names_only_what_exists(name: str) -> None:
+    advice = ALERTS[name]["annotations"]["description"]
+    assert advice.startswith("Run `")
+    for program, *arguments in map(str.split, re.findall(r"`(.+?)`", advice)):
+        assert program in ("replicad-cli", "systemctl", "journalctl", "df")
+        if program == "replicad-cli":
+            parse_command(arguments)
+    assert set(re.findall(r"EVENT=(\w+)", advice)) <= set(EVENTS)
+    assert set(re.findall(r"limits\.(\w+)", advice)) <= {key.name for key in keys_of(Limits)}
+    assert set(re.findall(r"timeouts\.(\w+)", advice)) <= {key.name for key in keys_of(Timeouts)}
+    assert all((ROOT / f"ansible/playbooks/{each}.yml").exists() for each in re.findall(r"playbook (\w+)", advice))
+
+
+def test_the_page_lists_the_alerts_as_they_are() -> None:
+    documented = [(row[0], row[1], row[2]) for row in rows("docs/operate/alerts.md", "alert")]
+    assert documented == [(f"`{name}`", rule["labels"]["severity"], rule["for"]) for name, rule in ALERTS.items()]
