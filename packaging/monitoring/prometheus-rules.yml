@@ -117,7 +117,7 @@ groups:
       # In the next three rules, "for" is longer than the range, so that one burst, such as a rolling restart, is no alert.
       - alert: ReplicadPostsFail
         expr: |
-          sum by (job) (rate(replicad_posts_total{code=~"5.."}[2m])) / sum by (job) (rate(replicad_posts_total[2m])) > 0.05
+          sum by (job) (rate(replicad_posts_total{code=~"5.."}[3m])) / sum by (job) (rate(replicad_posts_total[3m])) > 0.05
           unless on (job) ALERTS{alertname="ReplicadAcceptsNoPosts"}
         for: 5m
         labels:
