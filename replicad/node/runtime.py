@@ -607,7 +607,7 @@ class Runtime:
     def _read_batches(self, effect: ReadBatches) -> None:
         bucket = self._catch_up if isinstance(self.machine, Master) else None
         if bucket is not None and (wait_s := bucket.wait_s(1, self._loop.time())):
-            self._later(wait_s, effect)
+            self._later(min(wait_s, RETRY_S), effect)  # a reload may raise the rate meanwhile
             return
 
         def read() -> Event:

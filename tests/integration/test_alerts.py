@@ -147,7 +147,6 @@ def test_a_worker_catches_up_too_slowly(prometheus: Prometheus, three: DevCluste
     three.start("node-1", "node-3", wait=False)
     (alert,) = prometheus.wait_for_alerts("ReplicadWorkerBehind")
     assert alert["labels"]["name"] == "node-3"
-    three.kill("node-1")  # a reload would not end the pause that the old rate has begun
 
 
 def test_a_workers_disk_fills_up(prometheus: Prometheus, three: DevCluster, client: Client) -> None:
