@@ -48,7 +48,8 @@ class Scene:
     async def state(self) -> log_pb2.StatusResponse:
         """What must not change: the status without what is of the moment."""
         state = await self.worker.status()
-        for name in ("uptime_ms", "rss_bytes", "state", "detail", "nodes", "heard_ms", "master", "master_address"):
+        measured = ("time_ms", "uptime_ms", "heard_ms", "rss_bytes")
+        for name in (*measured, "state", "detail", "nodes", "master", "master_address"):
             state.ClearField(name)
         return state
 
