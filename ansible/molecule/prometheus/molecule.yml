@@ -6,4 +6,5 @@ ansible:
     prepare: prepare.yml
 scenario:
   name: prometheus
-  test_sequence: [prepare, converge, idempotence, verify]
+  # Without destroy, Molecule would skip prepare in the next run.
+  test_sequence: [destroy, prepare, converge, idempotence, verify, destroy]
