@@ -319,7 +319,7 @@ def test_a_certificate_that_ends_soon_is_noted() -> None:
 
 
 def with_nodes(status: Status, **changes: Any) -> Status:
-    """The status, with these changes in what it tells of n2 and n3."""
+    """Return the status with these changes to its entries for n2 and n3."""
     return status._replace(nodes=(status.nodes[0], *(node._replace(**changes) for node in status.nodes[1:])))
 
 
