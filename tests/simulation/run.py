@@ -144,7 +144,8 @@ def _stays_calm(cluster: Cluster) -> None:
 
     def is_settled() -> bool:
         workers = [node.machine for node in cluster.running if isinstance(node.machine, Worker)]
-        return cluster.in_sync() and not any(worker.election.request for worker in workers)
+        has_candidate = len(workers) < len(cluster.running) - 1
+        return cluster.in_sync() and not has_candidate and not any(worker.election.request for worker in workers)
 
     if not is_settled():
         cluster.world.run(cluster.world.now + CALM_S, is_settled)
