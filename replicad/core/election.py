@@ -252,8 +252,9 @@ class Election:
         """Return how long to wait once a majority has granted, so that usually only the best node campaigns."""
         own, most = replies[self.settings.node], max(reply.size for reply in replies.values())
         rivals = [reply for reply in replies.values() if reply.granted and reply.priority]
-        if any(r.promised_to == r.node and r.promised_epoch > own.promised_epoch for r in replies.values()):
-            return self.settings.heartbeat_s * (_spread(own) + RANK_HEARTBEATS)  # that node campaigns already
+        campaigning = any(r.promised_to == r.node and r.promised_epoch > own.promised_epoch for r in replies.values())
+        if campaigning or _yields_after_tie(own, replies):
+            return self.settings.heartbeat_s * (_spread(own) + RANK_HEARTBEATS)
         if len(rivals) == 1 and replies.keys() >= set(self.settings.voter_list):
             return 0.0
         first = min(
@@ -313,6 +314,16 @@ class Election:
 
 def _whole(replies: Replies) -> set[str]:
     return {name for name, reply in replies.items() if not reply.partial}
+
+
+def _yields_after_tie(own: PreVoteReply, replies: Replies) -> bool:
+    """Return whether this node took the same epoch as a node that it cannot reach and whose name sorts first.
+
+    The two cannot compare their ranks. Each learns the other's name from a voter that promised it the epoch.
+    """
+    rivals = {reply.promised_to for reply in replies.values() if reply.promised_epoch == own.promised_epoch}
+    took_epoch = not own.promised_to
+    return took_epoch and any(rival and rival < own.node and rival not in replies for rival in rivals)
 
 
 def _spread(own: PreVoteReply) -> float:

@@ -518,7 +518,7 @@ def a_voter_that_cannot_receive_the_log_counts_as_heard() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=2, weather="two-sites", nodes=5)
 def all_nodes_campaign_after_the_same_delay() -> list[Replacement]:
-    return [(election, "_spread", lambda own: 0.0)]
+    return [(election, "_spread", lambda own: 0.0), (election, "_yields_after_tie", lambda own, replies: False)]
 
 
 @breakage(within_seeds=200, seed=3, weather="unknown-key", nodes=5)

@@ -66,6 +66,8 @@ RARE_SEEDS = {
     "added again just before it stops": 2006472,
     "a read ends while a paused node changes its role": 2011399,
     "a switchover refuses the new part of a retry": 2063006,
+    "two candidates that cannot reach each other tie": 4089388,
+    "a promotion begins just as the other nodes are in sync": 4096504,
 }
 
 

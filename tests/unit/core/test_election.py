@@ -131,6 +131,26 @@ def test_it_waits_longer_for_a_node_that_campaigns_already() -> None:
     assert campaigns(script)
 
 
+@pytest.mark.parametrize(
+    ("promised_epoch", "promised_to", "waits"),
+    [(5, "n1", True), (5, "n4", False), (5, "n2", False), (5, "", False), (4, "n1", False)],
+)
+def test_after_a_tie_with_an_unreachable_node_the_first_name_campaigns_first(
+    promised_epoch: int, promised_to: str, waits: bool
+) -> None:
+    script = last_master(promised=5, automatic=True)
+    tied_at = script.now
+    assert campaigns(script, promised_epoch=promised_epoch, promised_to=promised_to)
+    assert (script.now - tied_at >= 2 * HEARTBEAT_S) == waits
+
+
+def test_after_a_tie_with_a_node_that_answers_the_rank_decides() -> None:
+    script = last_master(promised=5, automatic=True)
+    script.tick()
+    reply(script, "n1", promised_epoch=5, promised_to="")
+    assert campaigns(script, within_s=HEARTBEAT_S, promised_epoch=5, promised_to="n1")
+
+
 def test_a_worker_asks_after_two_heartbeats_of_silence_and_names_its_master_only_while_it_hears_it() -> None:
     script = follower()
     assert script.tick(HEARTBEAT_S) == []
