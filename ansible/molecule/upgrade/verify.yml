@@ -2,11 +2,11 @@
 - name: Check the running cluster
   ansible.builtin.import_playbook: ../shared/verify.yml
 
-- name: Check that a second deploy changes nothing except for one new message
+- name: Check that a second deploy changes nothing
   hosts: master
   gather_facts: false
   tasks:
-    - name: Deploy, which turns the metrics on
+    - name: Deploy, which turns the metrics on and posts a new message
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: deploy
@@ -16,9 +16,9 @@
       vars:
         playbook: deploy
 
-    - name: Check that only the message was new
+    - name: Check that nothing has changed
       ansible.builtin.assert:
-        that: played.changes == [1, 0, 0]
+        that: played.changes == [0, 0, 0]
         fail_msg: "{{ played.text }}"
         quiet: true
 
