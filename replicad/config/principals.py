@@ -82,6 +82,9 @@ class San(Text):
         return "a DNS name in lower case"
 
 
+_LAST_MOMENT_S = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC).timestamp()  # time_text cannot show a later one
+
+
 class Moment(Key):
     """A time, in seconds since 1970; 0 for none. See :func:`replicad.config.units.parse_time`."""
 
@@ -94,7 +97,7 @@ class Moment(Key):
             raise Bad(f"is {shown(value)}, not a time", str(exc)) from exc
         if moment.year < 1971:
             raise Bad(f"is in the year {moment.year}", "write a time in the future")
-        return moment.timestamp()
+        return min(moment.timestamp(), _LAST_MOMENT_S)
 
     def show(self, value: Any) -> str:
         return time_text(value) if value else "none"

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from replicad.config.principals import TOKEN_PREFIX, Principal, Role, parse_tokens
+from replicad.config.principals import TOKEN_PREFIX, Principal, Role, parse_tokens, time_text
 from replicad.config.sections import InvalidError
 from replicad.errors import Forbidden
 from replicad.security.roles import (
@@ -43,6 +43,12 @@ def test_a_good_entry_is_read_with_all_that_it_says() -> None:
     [found] = parse_tokens({"principals": [entry(**text)]})
     assert found == Principal("shop", frozenset({Role.WRITER}), HASHES[0], "", 1801396800.0, 10, 1 << 20)
     assert parse_tokens({"principals": []}) == ()
+
+
+@pytest.mark.parametrize("never", ["9999-12-31T23:59:59-05:00", "9999-12-31T23:59:59.999999Z"])
+def test_an_expiry_at_the_end_of_the_calendar_can_be_shown(never: str) -> None:
+    [found] = parse_tokens({"principals": [entry(expires=never)]})
+    assert time_text(found.expires_at) == "9999-12-31T23:59:59Z"
 
 
 FAULTS = {
