@@ -81,7 +81,7 @@ def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = F
     partial = [each.name for each in voters if each.own is not None and each.partial]
     missing = [each.name for each in voters if each.own is None]
     needed = commit_quorum(len(voters))
-    if master is not None and not master.takes_posts:
+    if master is not None and not master.is_open:
         remedy = "replicad-cli switchover" + ("" if row is master else f" --to {name}")
         raise _failure(f"{master.name} is the master and read-only; promote is for a failed master", remedy)
     if master is not None and row is not master:

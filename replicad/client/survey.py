@@ -55,24 +55,34 @@ class Row:
         return next((node for node in (self.own.nodes if self.own else ()) if node.name == self.name), self.seen)
 
     @property
-    def takes_posts(self) -> bool:
-        """Whether the node is a master that accepts posts."""
+    def is_open(self) -> bool:
+        """Whether the node is a master in the state ``open``."""
         return self.own is not None and (self.own.role, self.own.state) == ("master", "open")
 
     @property
+    def refusal(self) -> str:
+        """Why the node refuses posts although it is open; "" otherwise."""
+        return self.own.refusal if self.own and self.is_open else ""
+
+    @property
+    def takes_posts(self) -> bool:
+        """Whether the node is a master that accepts posts."""
+        return self.is_open and not self.refusal
+
+    @property
     def health(self) -> str:
-        """The health that the master reports; the master itself is healthy while it accepts posts."""
+        """The health that the master reports; the master itself is healthy while it is open."""
         if not self.seen_by_master or self.seen is None:
             return "unknown"
         if self.seen.health != "self":
             return self.seen.health
-        return "HEALTHY" if self.takes_posts else "UNHEALTHY"
+        return "HEALTHY" if self.is_open else "UNHEALTHY"
 
     @property
     def note(self) -> str:
         """What the operator should know or do; "" for a healthy node."""
         seen = self.seen.detail if self.seen_by_master and self.seen is not None else ""
-        own = self.own.detail if self.own is not None and self.own.state not in NORMAL_STATES else ""
+        own = self.own.detail if self.own is not None and self.own.state not in NORMAL_STATES else self.refusal
         certificate = certificate_note(self.own.certificate_expires_ms, now_s=time.time()) if self.own else ""
         vote = "" if self.seen is None or self.seen.voter else NO_VOTER
         damage, missing_keys = (self.own.damage, self.own.missing_keys) if self.own else ("", "")
@@ -223,7 +233,10 @@ def why_no_posts(rows: Sequence[Row]) -> tuple[str, str]:
     master = max((each for each in own if each.role == "master"), key=lambda each: each.epoch, default=None)
     known = next((each.master for each in own if each.master), "")
     silent = ", ".join(row.name for row in rows if row.own is None)
-    if master is not None:
+    if master is not None and master.state == "open":
+        why = f"{master.node} refuses them: {master.refusal}"
+        remedy = f"start {silent}" if silent else "follow the notes of the nodes"
+    elif master is not None:
         why = f"the master {master.node} is {master.state}: {master.detail}"
         remedy = f"start {silent}" if silent else f"wait; if the state does not change, check the log of {master.node}"
         if master.state == "read-only":

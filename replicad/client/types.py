@@ -105,3 +105,4 @@ class Status(NamedTuple):
     heard_ms: int | None = None  # how long ago this worker last heard from a master
     log_id: str = ""  # in hex; nodes with different ids have different logs
     time_ms: int = 0  # its clock, in ms since 1970 UTC; 0 from an earlier release
+    refusal: str = ""  # only from the master: why it refuses posts, even if it is open

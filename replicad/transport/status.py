@@ -18,6 +18,7 @@ from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
 from replicad.node.runtime import Runtime, read_contents, role_of
 from replicad.security.keyring import keys_of
 from replicad.transport.addresses import address_for_caller, address_of
+from replicad.transport.health import why_no_posts
 from replicad.transport.reading import READ_WAIT_S, confirm_master
 from replicad.wire.parsing import parse_request
 from replicad.wire.records import decode_records
@@ -58,13 +59,13 @@ class StatusMethods:
         root = log.known_root(size)
         if root is None:
             root = await runtime.read(lambda: runtime.store.root_at(size))
-        master, heard_ms, spare = config.node, None, None
+        master, heard_ms, spare, refusal = config.node, None, None, ""
         if isinstance(machine, Worker):
             now = asyncio.get_running_loop().time()
             master = machine.known_master(now)
             heard_ms = max(0, int((now - machine.last_heard) * 1000)) if machine.last_heard else None
         else:
-            spare = spare_voters(machine)
+            spare, refusal = spare_voters(machine), why_no_posts(runtime)
         return pb.StatusResponse(
             cluster=config.cluster,
             node=config.node,
@@ -85,6 +86,7 @@ class StatusMethods:
             quarantined=runtime.quarantined,
             failover="automatic" if machine.settings.elects else "manual",
             spare=spare,
+            refusal=refusal,
             changes=runtime.master_changes,
             heard_ms=heard_ms,
             log_id=f"{log.membership.log_id:016x}",

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 import pytest
 
+from replicad.client.survey import rows_of, status_of, why_no_posts
 from replicad.dev import DevCluster
 from replicad.errors import Applied, Unavailable
 from tests.support.nodes import all_level
@@ -40,12 +41,17 @@ async def test_with_a_majority_out_of_reach_posts_are_refused_unapplied_and_read
         assert (caught.value.code, caught.value.applied) == (503, Applied.NO)
     state = await master.status()
     assert (state.size, state.root) == (level.size, level.root)
+    rows = rows_of({cluster.master.address: status_of(state.SerializeToString())})
+    assert not any(row.takes_posts for row in rows)
+    why = "node-1 refuses them: the master reaches fewer voters than min_nodes"
+    assert why_no_posts(rows) == (why, "start node-2, node-3")
     assert (await master.list(posted.offset)).records[0].payload == b"with all"
 
     await asyncio.to_thread(cluster.start, "node-3")
     await eventually(lambda: in_reach(master, 2), what="one is back")
     accepted = await eventually(lambda: _accepted(master, refused), what="posts are taken again")
     assert (accepted.offset, accepted.duplicate) == (level.size, False)
+    assert not (await master.status()).refusal
 
 
 async def test_with_one_of_three_out_of_reach_posts_go_on(cluster: DevCluster, logs: Logs) -> None:

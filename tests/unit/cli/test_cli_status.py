@@ -347,6 +347,11 @@ def with_nodes(status: Status, **changes: Any) -> Status:
         ),
         (whole(n1=account("n1", role="master")._replace(spare=0)), "warning: ok ok ok", "There is no failover"),
         (
+            whole(n1=account("n1", role="master")._replace(refusal="the master's disk is full")),
+            "critical: warning ok ok",
+            "The cluster accepts no posts: n1 refuses them: the master's disk is full",
+        ),
+        (
             whole(n1=Unavailable("gone")),
             "critical: critical warning warning",
             "The cluster accepts no posts: the master n1 does not answer",
