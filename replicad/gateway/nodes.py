@@ -37,6 +37,7 @@ class Nodes:
         self.ca = ca  # empty for no TLS; a new one closes all connections
         self._links = [Link(address, ca=lambda: self.ca) for address in addresses]
         self._learned: dict[Link, asyncio.Task[None]] = {}
+        self._surveys: dict[str, asyncio.Task[dict[str, Answer]]] = {}  # those that are running, by token
         self._tasks = asyncio.TaskGroup()
 
     async def run(self) -> None:
@@ -87,7 +88,23 @@ class Nodes:
         return pb.ListResponse.FromString(await self._read("List", request.SerializeToString(), token))
 
     async def survey(self, token: str) -> dict[str, Answer]:
-        """Return the status of all nodes by address, the node in use first. Raises ServiceError if there is none."""
+        """Return the status of all nodes by address, the node in use first. Raises ServiceError if there is none.
+
+        Concurrent calls with one token share a survey. A node that does not know the token delays each answer, and
+        would lock the gateway out if many of them waited.
+        """
+
+        def forget(task: asyncio.Task[dict[str, Answer]]) -> None:
+            del self._surveys[token]
+            if not task.cancelled():
+                task.exception()  # or asyncio logs it if all callers have left
+
+        if token not in self._surveys:
+            self._surveys[token] = asyncio.create_task(self._survey(token))
+            self._surveys[token].add_done_callback(forget)
+        return await asyncio.shield(self._surveys[token])
+
+    async def _survey(self, token: str) -> dict[str, Answer]:
         # A node delays its refusal of a revoked token.
         answers = await _statuses([*self._links, *self._learned], token, within_s=2 * AUTH_DELAY_S)
         if not (found := [each for each in answers.values() if isinstance(each, Status)]):

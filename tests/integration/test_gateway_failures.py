@@ -11,7 +11,7 @@ from replicad.config.principals import Role
 from replicad.dev import DevCluster
 from replicad.security import tokens_file
 from replicad.security.roles import new_token
-from replicad.transport.guard import AUTH_FAILURES, AUTH_WAITING
+from replicad.transport.guard import AUTH_FAILURES, AUTH_WAITING, LOCKED_OUT
 from tests.support.gateway import TOKEN, Http, add_token, running_gateway
 from tests.support.nodes import PATIENT, edit, reload
 from tests.support.ports import free_ports
@@ -121,4 +121,29 @@ async def test_a_flood_of_wrong_tokens_locks_out_nobody_else(cluster: DevCluster
                     task.cancel()
     assert answers.keys() <= {401, 429, 503}
     assert "event=unauthorized peer=127.0.0.9" in gateway.log_file.read_text()
+    await asyncio.to_thread(cluster.kill)  # the nodes would delay the wrong tokens of later tests
+
+
+async def test_a_token_that_only_one_node_knows_locks_out_nobody_else(clusters: SharedClusters, tmp_path: Path) -> None:
+    tokens = tmp_path / "tokens.yaml"
+    revoked, valid = add_token(tokens, "revoked", Role.READER), add_token(tokens, "valid", Role.READER)
+    cluster = await asyncio.to_thread(clusters.take, settings={**PATIENT, "tokens_file": str(tokens)})
+
+    async def ask_three_times(http: Http) -> None:
+        for _ in range(3):
+            assert (await http.get("/v1/status", token=revoked)).status == 200
+
+    with running_gateway(tmp_path, cluster.client_env()) as gateway:
+        await gateway.connected(3)
+        async with gateway.client("127.0.0.9") as holder, gateway.client() as other:
+            assert (await holder.get("/v1/status", token=revoked)).status == 200
+            tokens_file.remove(tokens, "revoked")
+            await reload(cluster, "node-1")
+            await reload(cluster, "node-2")
+            flood = asyncio.gather(*(ask_three_times(holder) for _ in range(2 * AUTH_WAITING)))
+            notes: set[str] = set()
+            while not flood.done():
+                notes |= {node["note"] for node in (await other.get("/v1/status", token=valid)).json["nodes"]}
+            await flood
+    assert not [note for note in notes if LOCKED_OUT in note]
     await asyncio.to_thread(cluster.kill)  # the nodes would delay the wrong tokens of later tests
