@@ -38,6 +38,7 @@ class AuditQueue:
         self.dropped = 0  # since the start of the process
         self._unreported = Counter[str]()  # dropped events by name
         self._version = self._saved_version = 0
+        self._write_failed = False
         self._thread = ThreadPoolExecutor(1, "audit")  # only one: a cancelled write goes on, and must end first
         self._saving = asyncio.Lock()
         self._changed = asyncio.Event()
@@ -94,17 +95,20 @@ class AuditQueue:
         return self._saved_version == self._version
 
     async def save(self) -> None:
-        """Write the file if it is out of date. An error is logged, and the next change tries again."""
+        """Write the file if it is out of date. An error is logged once, and the next call tries again."""
         async with self._saving:
-            if self.is_saved:
+            if self.is_saved and not self._write_failed:
                 return
             version = self._version
             content = {"events": list(self.events), "dropped": dict(self._unreported), "known": self.known}
             try:
                 await asyncio.get_running_loop().run_in_executor(self._thread, self._write, content)
+                self._write_failed = False
             except OSError as exc:
                 text = f"{self._path} cannot be written: {exc.strerror}; a restart can lose or repeat audit events"
-                self._log.warning("audit_file", text)
+                if not self._write_failed:
+                    self._log.warning("audit_file", text)
+                self._write_failed = True
             self._saved_version = version
 
     def _write(self, content: Mapping[str, object]) -> None:

@@ -160,6 +160,15 @@ async def test_without_the_section_nothing_is_recorded_or_written(config: Config
     assert not (tmp_path / FILE_NAME).exists()
 
 
+async def test_a_failed_write_of_the_queue_is_repeated(host: Host, tmp_path: Path) -> None:
+    (tmp_path / FILE_NAME).mkdir()  # no file can replace it
+    host.queue.add("promote", {})
+    await host.queue.save()
+    (tmp_path / FILE_NAME).rmdir()
+    await host.auditor.close()
+    assert Host(host.live.config).queue.events == host.queue.events
+
+
 def test_a_replaced_token_is_recorded_without_its_hash(host: Host) -> None:
     host.reload(principals=(replace(SHOP, hash=hash_of("second")),), auth_token="shared")
     shared = {"name": "token", "roles": sorted(Role)}
