@@ -67,12 +67,13 @@ def hash_of(token: str) -> str:
 REFUSAL = "missing or invalid token: set AUTH_TOKEN, or send `authorization: Bearer TOKEN`"
 #: The same text for every caller that is not a node, over TLS.
 NODE_REFUSAL = "this call requires the certificate of a node; use tls.mutual_listen"
-REASONS = ("missing", "wrong", "unknown", "expired", "revoked")
+#: Why a call is refused. A revoked token is "wrong": the node no longer knows it.
+REASONS = ("missing", "wrong", "unknown", "expired")
 
 
 class Refused(Unauthorized):
-    """401. ``reason`` (one of REASONS) and ``principal`` (for an unknown certificate: its names) are only for the
-    node's own log and metrics."""
+    """401. ``reason`` (one of REASONS, or "revoked" for an open stream) and ``principal`` (for an unknown certificate:
+    its names) are only for the node's own log and metrics."""
 
     def __init__(self, reason: str, principal: str = "", *, text: str = REFUSAL) -> None:
         super().__init__(text)
