@@ -418,6 +418,7 @@ class Node:
     async def _stop(self, fault: BaseException | None) -> None:
         """Refuse new posts, answer those under way, flush, and stop."""
         self._supervision.stopping()
+        self._server.health.stopping = True
         _log.info("stopping", "answering the calls under way" if fault is None else "after an error")
         deadline = time.monotonic() + STOP_S
         if fault is None:

@@ -184,7 +184,7 @@ class Server:
         """Send waiting audit events and answer open calls for up to ``grace_s`` seconds, then end all calls."""
         deadline = time.monotonic() + grace_s
         await self.auditing.flush(grace_s)
-        self.posting.stopping = self._forwarder.stopping = self.health.stopping = True
+        self.posting.stopping = self._forwarder.stopping = True
         await self._runtime.drain(deadline - time.monotonic())
         await self._server.stop(STOP_CALLS_S)
         await self._forwarder.close()
