@@ -81,6 +81,7 @@ class Node:
         self.platter = Platter()
         self.life = 0
         self.was_removed = False  # the last process stopped because it was missing in the others' configs
+        self.was_asked_to_lead = False  # its last campaign came from a promotion or a switchover
         self.turns = 0  # machines of all lives: what was asked of the disk by one before comes to nothing
         self.machine: Machine | None = None
         self.disk: Disk | None = None
@@ -155,6 +156,7 @@ class Node:
         """Another machine takes this one's place, once the disk has done what it was asked before."""
         if isinstance(effect, Lead) and isinstance(self.machine, Worker):
             self.checks.campaigns(effect)
+            self.was_asked_to_lead = self.machine.election.request is not None
         self._held = []
         if self.is_master:
             for stream in self.outbound.values():

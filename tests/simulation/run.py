@@ -144,8 +144,9 @@ def _stays_calm(cluster: Cluster) -> None:
 
     def is_settled() -> bool:
         workers = [node.machine for node in cluster.running if isinstance(node.machine, Worker)]
-        has_candidate = len(workers) < len(cluster.running) - 1
-        return cluster.in_sync() and not has_candidate and not any(worker.election.request for worker in workers)
+        candidates = [node for node in cluster.running if node.is_master and node is not cluster.master]
+        has_command = any(w.election.request for w in workers) or any(node.was_asked_to_lead for node in candidates)
+        return cluster.in_sync() and not has_command
 
     if not is_settled():
         cluster.world.run(cluster.world.now + CALM_S, is_settled)

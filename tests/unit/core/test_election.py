@@ -144,6 +144,16 @@ def test_after_a_tie_with_an_unreachable_node_the_first_name_campaigns_first(
     assert (script.now - tied_at >= 2 * HEARTBEAT_S) == waits
 
 
+def test_each_attempt_waits_for_another_part_of_a_heartbeat() -> None:
+    delays_s = set()
+    for epoch in range(5, 10):
+        script = last_master(promised=epoch, automatic=True)
+        began = script.now
+        assert campaigns(script, within_s=HEARTBEAT_S)
+        delays_s.add(round(script.now - began, 3))
+    assert len(delays_s) == 5
+
+
 def test_after_a_tie_with_a_node_that_answers_the_rank_decides() -> None:
     script = last_master(promised=5, automatic=True)
     script.tick()
