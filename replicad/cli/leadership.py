@@ -86,9 +86,9 @@ def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = F
         raise _failure(f"{master.name} is the master and read-only; promote is for a failed master", remedy)
     if master is not None and row is not master:
         remedy = f"replicad-cli switchover --to {name}"
-        raise _failure(f"{master.name} is the master and accepts posts; promote is for a failed master", remedy)
+        raise _failure(f"{master.name} is still the master; promote is for a failed master", remedy)
     if row is master and not (accept_data_loss and partial and len(sizes) < needed):
-        return Plan(name, None, f"{name} is already the master and accepts posts; nothing to do")
+        return Plan(name, None, f"{name} is already the master; nothing to do")
     if accept_data_loss:
         return Plan(name, row.address, _data_loss_text(voters, missing))
     if partial and len(sizes) < needed:
@@ -155,7 +155,7 @@ def plan_switchover(rows: Sequence[Row], to: str) -> Plan:
     if master is None:
         raise _failure("no master accepts posts", f"replicad-cli promote {to or 'NODE'}")
     if chosen is master:
-        return Plan(to, None, f"{to} is already the master and accepts posts; nothing to do")
+        return Plan(to, None, f"{to} is already the master; nothing to do")
     if chosen is None:
         able = [each for each in rows if each is not master and _can_take_over(each)]
         if not able:

@@ -283,7 +283,7 @@ class Election:
     ) -> list[Effect]:
         settings, waited_s = self.settings, now - self._requested_at
         if leading := [reply.node for reply in replies.values() if reply.leads]:
-            return self.drop_request(f"{leading[0]} is the master and accepts posts; use `replicad-cli switchover`")
+            return self.drop_request(f"{leading[0]} is still the master; use `replicad-cli switchover`")
         if isinstance(request, Promote) and request.accept_data_loss:
             self.obstacle = self._missing_voters(replies, "--accept-data-loss")
             longest = max(replies.values(), key=lambda reply: reply.size)

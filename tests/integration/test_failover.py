@@ -275,11 +275,11 @@ async def test_a_master_that_was_only_cut_off_is_deposed_and_follows(cluster: De
 async def test_what_promote_finds_and_refuses(cluster: DevCluster) -> None:
     cli = CommandLine.of(cluster)
     error = await asyncio.to_thread(cli.fails, 7, "promote", "node-2")
-    assert error["message"].startswith("node-1 is the master and accepts posts")
+    assert error["message"].startswith("node-1 is still the master")
     assert error["remedy"] == "replicad-cli switchover --to node-2"
     assert (await cli_of(cluster, "promote", "node-1"))["done"] is True  # it is the master already
     async with client_of(cluster) as client:
-        with pytest.raises(Unavailable, match="node-1 is the master and accepts posts"):
+        with pytest.raises(Unavailable, match="node-1 is still the master"):
             await client.promote(cluster.node("node-2").address)
     await asyncio.to_thread(cluster.kill, "node-1")
     plan = await cli_of(cluster, "promote", "node-2", "--dry-run")

@@ -128,7 +128,7 @@ def test_the_master_needs_no_promotion() -> None:
 def test_a_promotion_past_an_open_master_is_a_switchover() -> None:
     assert refusal(lambda: plan_promotion(fleet(), "n2")) == (
         ExitCode.TRY_AGAIN,
-        "n1 is the master and accepts posts; promote is for a failed master",
+        "n1 is still the master; promote is for a failed master",
         "replicad-cli switchover --to n2",
     )
 

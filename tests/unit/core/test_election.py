@@ -320,7 +320,7 @@ def test_no_request_replaces_an_open_master(event: Promote | FrameArrived, write
     if writes:
         sends(script, master_log(3).add().batch)
     assert (reply(script, granted=False), reply(script, "n1", leads=True, granted=False)) == (None, None)
-    assert "n1 is the master and accepts posts" in script.machine.election.request_failure
+    assert "n1 is still the master" in script.machine.election.request_failure
 
 
 def test_a_promoted_node_gives_up_if_too_few_voters_answer() -> None:
