@@ -20,7 +20,6 @@ from tests.support.commandline import CommandLine
 from tests.support.daemon import run as daemon
 from tests.support.nodes import TOKEN, all_level, edit, events, raw_logs, reload
 from tests.support.rawlog import RawLog, new_id
-from tests.support.shared_clusters import SharedClusters
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
 RECORDS, BATCH = 1500, 100
@@ -100,12 +99,10 @@ async def payload_on(node: DevNode, offset: int) -> bytes:
     raise AssertionError(f"{node.name} has nothing at {offset}")
 
 
-async def test_a_scrub_finds_a_flipped_bit_and_another_nodes_copy_repairs_it(
-    cluster: DevCluster, clusters: SharedClusters, scene: Scene
-) -> None:
+async def test_a_scrub_finds_a_flipped_bit_and_another_nodes_copy_repairs_it(cluster: DevCluster, scene: Scene) -> None:
     offsets, numbers = await scene.fill(), (3, 634, 635, 1245)
-    clusters.take(settings={"failover": "manual", "timeouts": TIMEOUTS, "limits": {"scrub_rate": "64MiB"}})
     for node in (cluster.node("node-2"), cluster.master):
+        edit(node, limits={"scrub_rate": "64MiB"})
         await scene.flip(node, *numbers)
         eventually_true(lambda node=node: scene.logged(node, "repaired") == 3, what=f"{node.name} has repaired itself")  # type: ignore[misc]
         for number in numbers:

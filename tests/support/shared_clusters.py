@@ -24,6 +24,7 @@ from replicad.config.file import load_config
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.errors import ConfigError, ServiceError
+from replicad.storage import quarantine
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.nodes import events, running_cluster, verified, without_constants
 from tests.support.tuned_node import set_constants
@@ -62,10 +63,10 @@ class SharedClusters:
                 stack.push(each.end)
 
     def take(self, *, nodes: int = 3, tls: bool = False, settings: Mapping[str, object] | None = None) -> DevCluster:
-        """Return a cluster in which node-1 is the master, and all other nodes are in sync.
+        """Return a cluster in which node-1 is the master, all other nodes are in sync, and none needs an operator.
 
         ``settings`` are additional keys for every node's configuration. The log contains the messages of earlier tests,
-        and the epoch may be any.
+        and the epoch may be any. A later call may stop this cluster, and return a new one.
         """
         shared = self._shared.pop((nodes, tls), None)
         if shared is not None and (shared.cluster.master.data_dir / "log.db").stat().st_size > MOST_BYTES:
@@ -156,11 +157,14 @@ def _in_order(cluster: DevCluster) -> bool:
     except grpc.RpcError:  # one was about to stop
         return False
     if (first.role, first.state) == ("master", "open") and all(each.state == "following" for each in others):
-        return all(each.ready for each in first.nodes) and (
-            len({(each.size, each.commit_size, each.epoch, each.root) for each in found})
-            == 1
-            == len({first.size, first.commit_size})
-        )
+        logs = {(each.size, each.commit_size, each.epoch, each.root) for each in found}
+        if len(logs) > 1 or first.commit_size != first.size or not all(each.ready for each in first.nodes):
+            return False
+        # A master that was killed under load leaves records there. Now that all are in sync, no node writes to it.
+        files = [file for node in cluster.nodes for file in (node.data_dir / quarantine.DIRECTORY_NAME).glob("*")]
+        for file in files:
+            file.unlink()
+        return not files and not any(each.quarantined or each.damage or each.missing_keys for each in found)
     masters = [each.node for each in found if each.role == "master"]
     if masters != [first.node] and all(each.state != "opening" for each in found):
         env = cluster.client_env()
