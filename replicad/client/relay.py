@@ -43,7 +43,7 @@ class Helper:
 
     def __init__(self) -> None:
         """Start the process. Raises OSError."""
-        env = {**os.environ, forking.FORK_SUPPORT: "0"}
+        env = {**os.environ, grpc_tuning.FORK_SUPPORT: "0"}
         grpc_tuning.tune(env)
         with forking.NO_FORK:
             ours, theirs = socket.socketpair()

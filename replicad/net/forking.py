@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary, WeakSet
 
-T = TypeVar("T")
+from replicad.net.grpc_tuning import FORK_SUPPORT
 
-FORK_SUPPORT = "GRPC_ENABLE_FORK_SUPPORT"
+T = TypeVar("T")
 
 #: A fork waits for this lock. Hold it while a descriptor is open that a child must not keep, but could not find.
 NO_FORK = threading.RLock()

@@ -14,7 +14,7 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from replicad.dev import DevCluster
-from replicad.net.forking import FORK_SUPPORT
+from replicad.net.grpc_tuning import FORK_SUPPORT
 from tests.support.host import Host, host_of
 from tests.support.waiting import PATIENCE_S, eventually_true
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from replicad.client import Client, Record
 from replicad.dev import DevCluster
-from replicad.net.forking import FORK_SUPPORT
+from replicad.net.grpc_tuning import FORK_SUPPORT
 from tests.support.programs import programs_env
 from tests.support.waiting import PATIENCE_S
 

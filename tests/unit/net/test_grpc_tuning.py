@@ -6,30 +6,33 @@ import sys
 
 import pytest
 
-from replicad.net.grpc_tuning import WITHOUT_EVENT_ENGINE, tune
+from replicad.net.grpc_tuning import FORK_SUPPORT, WITHOUT_EVENT_ENGINE, tune
+
+COMMANDS = ["replicad.__main__", "replicad.cli.main", "replicad.gateway.command"]
 
 
 def test_what_somebody_has_set_stays() -> None:
-    env = {"GRPC_EXPERIMENTS": "theirs", "GRPC_VERBOSITY": "DEBUG"}
+    env = {"GRPC_EXPERIMENTS": "theirs", "GRPC_VERBOSITY": "DEBUG", FORK_SUPPORT: "1"}
     tune(env)
-    assert env == {"GRPC_EXPERIMENTS": "theirs", "GRPC_VERBOSITY": "DEBUG"}
+    assert env == {"GRPC_EXPERIMENTS": "theirs", "GRPC_VERBOSITY": "DEBUG", FORK_SUPPORT: "1"}
 
 
-@pytest.mark.parametrize("module", ["replicad.__main__", "replicad.cli.main"])
+@pytest.mark.parametrize("module", COMMANDS)
 def test_a_command_can_set_it_before_anything_imports_grpc(module: str) -> None:
     """gRPC reads the environment while it is imported: what is set later has no effect, and nobody is told."""
     program = f"import sys, {module}; sys.exit('grpc' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
 
 
-@pytest.mark.parametrize("module", ["replicad.__main__", "replicad.cli.main"])
+@pytest.mark.parametrize("module", COMMANDS)
 def test_a_command_runs_with_it(module: str) -> None:
     program = (
         f"import os, sys; sys.argv[1:] = ['--help']\n"
         f"import {module} as command\n"
         f"try:\n    command.main()\nexcept SystemExit:\n    pass\n"
-        f"sys.exit(os.environ.get('GRPC_EXPERIMENTS') != '{WITHOUT_EVENT_ENGINE}')"
+        f"assert os.environ['GRPC_EXPERIMENTS'] == '{WITHOUT_EVENT_ENGINE}'\n"
+        f"assert os.environ['GRPC_ENABLE_FORK_SUPPORT'] == '0'"
     )
-    env = {name: value for name, value in os.environ.items() if name != "GRPC_EXPERIMENTS"}
+    env = {name: value for name, value in os.environ.items() if not name.startswith("GRPC_")}
     run = subprocess.run([sys.executable, "-c", program], env=env, capture_output=True, check=False)
     assert run.returncode == 0, run.stderr
