@@ -2,7 +2,7 @@
 # packaging/build-collection.sh builds the archive. tests/unit/test_packaging.py checks the version.
 namespace: replicad
 name: cluster
-version: 0.3.0
+version: 0.4.0
 description: Deploy and operate a cluster of replicad, a durable, replicated and signed message log
 authors:
   - replicad maintainers

@@ -28,6 +28,7 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     node = {"name": MASTER, "address": ADDRESS, "public_key": public_key}
     text = config(MASTER, [node], listen=ADDRESS, data_dir="/var/lib/replicad", key=KEY)
     host.write("/etc/replicad.yaml", text)
+    host.ssh("replicad-cli init --config /etc/replicad.yaml")
     host.ssh("systemctl enable --now replicad && seq 1000 | replicad-cli post --lines")
     before = host.says("replicad-cli list"), host.says("replicad --version")
 
