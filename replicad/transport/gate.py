@@ -301,6 +301,8 @@ def options(config: Config, *, message_bytes: int) -> list[tuple[str, Any]]:
     return [
         ("grpc.max_receive_message_length", message_bytes),
         ("grpc.max_send_message_length", -1),
+        # No compression: gRPC 1.51 inflates a message before it checks its size, so 1 MB can cost 1 GB.
+        ("grpc.compression_enabled_algorithms_bitset", 1),
         ("grpc.max_concurrent_streams", CALLS),
         ("grpc.max_allowed_incoming_connections", max_connections(limits.sockets)),
         ("grpc.max_metadata_size", METADATA_BYTES),
