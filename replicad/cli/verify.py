@@ -32,9 +32,9 @@ _COMPARE = "do not change the directory; run `replicad-cli verify` on the other 
 JSON fields: ok, data_dir, cluster, node, records, batches, epochs,
   last_epoch, root, commit_size, bad_offset (null if no record is damaged),
   reason.
-Exit code 10: verification failed, the log is damaged or truncated, or the
-  config lacks a public key; 3: it is neither a data directory nor a backup,
-  belongs to another cluster, or is in use; 11: the disk could not be read.""",
+Exit code 10: verification failed, the log is damaged, or the config lacks a
+  public key; 3: it is neither a data directory nor a backup, belongs to
+  another cluster, or is in use; 11: the disk could not be read.""",
         """\
 Examples:
   # Verify the log of this host's node, which must be stopped
@@ -81,6 +81,9 @@ def command(
     DATA_DIR is the data directory of a stopped node, a copy of one, or a backup file. The command checks every record,
     every Merkle root and every signature. It needs only public keys, and changes nothing. If verification fails, it
     reports the first bad offset.
+
+    It cannot find that the last records were removed, or that the log was rewritten with a node's key. To find that,
+    compare the printed root with one that you have kept elsewhere.
     """
     output = Output(session)
     if config_file is not None and (key_lines or cluster):
