@@ -9,7 +9,6 @@ import os
 import warnings
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -201,7 +200,7 @@ def may_serve(certificate: x509.Certificate) -> bool:
 
 def dns_names(certificate: x509.Certificate) -> frozenset[str]:
     """Return the DNS names in the subject alternative names (RFC 5280, section 4.2.1.6), in lower case."""
-    return frozenset(name.lower() for name in _san(certificate).get_values_for_type(x509.DNSName))
+    return frozenset(name.value.lower() for name in _san(certificate) if isinstance(name, x509.DNSName))
 
 
 def alternative_names(certificate: x509.Certificate) -> list[str]:
@@ -298,11 +297,12 @@ def is_ca(certificate: x509.Certificate) -> bool:
     return constraints is not None and constraints.ca
 
 
-def _san(certificate: x509.Certificate) -> x509.SubjectAlternativeName:
-    with suppress(ValueError):
-        if (names := _extension(certificate, x509.SubjectAlternativeName)) is not None:
-            return names
-    return x509.SubjectAlternativeName([])
+def _san(certificate: x509.Certificate) -> list[x509.GeneralName]:
+    """Return the subject alternative names, or none if the extension is missing or not valid."""
+    try:
+        return list(_extension(certificate, x509.SubjectAlternativeName) or ())
+    except ValueError:
+        return []
 
 
 def _extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extension | None:

@@ -185,6 +185,15 @@ def test_a_certificate_is_of_the_node_only_by_a_dns_name(shown: Shown) -> None:
     assert "is not for 127.0.0.1" in fault
 
 
+def test_a_certificate_without_alternative_names_is_of_no_node(shown: Shown) -> None:
+    key = ec.generate_private_key(ec.SECP256R1())
+    bare = certificate(ca_name("node-1"), key, ca_name("node-1"), key.public_key(), ca=False)
+    paths(shown)[0].write_bytes(bare.public_bytes(Encoding.PEM))
+    assert any("is not for node-1: its DNS names are none" in fault for fault in faults(shown))
+    assert certificates.names_in(bare.public_bytes(Encoding.PEM)) == frozenset()
+    assert certificates.alternative_names(bare) == []
+
+
 def test_before_and_after_its_days_a_certificate_is_refused(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki", at=now() - timedelta(days=50))
     (fault,) = faults(node_of(ca, "node-1", days=1, at=now() - timedelta(days=2)))
