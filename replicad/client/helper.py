@@ -82,7 +82,7 @@ def _exit() -> NoReturn:
 async def _serve(parent_pid: int) -> None:
     requests = Requests()
     await asyncio.get_running_loop().create_unix_connection(lambda: requests.link, sock=socket.socket(fileno=0))
-    # The socket stays open after the end of the parent if that has forked again.
+    # The socket stays open after the end of the parent if that has forked without Python's fork handlers.
     while os.getppid() == parent_pid:  # noqa: ASYNC110 - there is no event for it
         await asyncio.sleep(PARENT_CHECK_S)
     _exit()

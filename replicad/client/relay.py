@@ -59,6 +59,7 @@ class Helper:
                 except OSError:
                     ours.close()
                     raise
+            forking.reset_in_child(ours, _close_in_child)
         self.end = ""
         self.has_answered = False
         self._waiters: dict[int, asyncio.Future[Any]] = {}
@@ -109,6 +110,12 @@ class Helper:
         transport, _ = await self._opening
         transport.abort()
         self._lost()
+
+
+def _close_in_child(link: socket.socket) -> None:
+    """Close the socket to the parent's helper: a child that drops its rights could run code there through it."""
+    if link.fileno() >= 0:
+        os.close(link.detach())  # close() would only mark a socket that uvloop uses
 
 
 class RelayedStream:

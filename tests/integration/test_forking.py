@@ -60,7 +60,7 @@ def serving(host: Host, *arguments: str, listener: socket.socket | None = None) 
 
 
 @pytest.mark.parametrize(
-    "program", ["children", "with_asyncio", "garbage", "unused_parent", "killed_helper", "no_python"]
+    "program", ["children", "with_asyncio", "garbage", "unused_parent", "killed_helper", "hostile_child", "no_python"]
 )
 def test_each_post_of_parent_and_children_is_in_the_log_once(host: Host, program: str) -> None:
     done = host.run("-m", "tests.support.forking_programs", program)

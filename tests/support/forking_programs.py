@@ -10,13 +10,16 @@ import asyncio
 import gc
 import multiprocessing
 import os
+import pickle
 import signal
+import socket
 import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from stat import S_ISSOCK
 
 from replicad.client import Applied, AsyncClient, Client, Encryption, IdConflict, Posted, ServiceError, Unavailable
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -202,7 +205,8 @@ def killed_helper() -> None:
         (successor,) = helpers()
         assert successor != helper
         os.write(writer, str(successor).encode())
-        if os.fork() == 0:  # this one keeps the helper's socket open
+        copies = unix_sockets()  # they keep the helper's socket open, as a fork in C code would
+        if copies and os.fork() == 0:
             eventually_true(lambda: has_ended(successor), what="the helper has ended")
             os._exit(0)
         os.kill(os.getpid(), signal.SIGKILL)
@@ -210,6 +214,42 @@ def killed_helper() -> None:
     in_child(child, exit_code=-signal.SIGKILL)
     last = int(os.read(reader, 20))
     eventually_true(lambda: has_ended(last), what="the helper has ended")
+
+
+def unix_sockets() -> list[socket.socket]:
+    """Return copies of all Unix sockets of this process."""
+    found = []
+    for number in [int(path.name) for path in Path("/proc/self/fd").iterdir()]:
+        with suppress(OSError):  # the directory itself, closed by now
+            if S_ISSOCK(os.fstat(number).st_mode):
+                found.append(socket.socket(fileno=os.dup(number)))
+    return [each for each in found if each.family == socket.AF_UNIX]
+
+
+def hostile_child() -> None:
+    """A child may drop its rights, so it must not reach its parent's helper, which runs what a pickle says."""
+    say(client.post("parent"))
+    proof = Path("created by the helper")
+
+    class Attack:
+        def __reduce__(self) -> tuple[object, ...]:
+            return os.mkdir, (str(proof),)
+
+    def attack() -> None:
+        request = pickle.dumps((0, "cancel", Attack()))
+        for each in unix_sockets():
+            with suppress(OSError):
+                each.send(len(request).to_bytes(4, "big") + request)
+
+    def child() -> None:
+        say(client.post("child"))
+        before = helpers()
+        in_child(attack)
+        say(client.post("child"))  # the helper reads its requests in order
+        assert not proof.exists()
+        assert helpers() == before != []
+
+    in_child(child)
 
 
 def has_ended(pid: int) -> bool:
