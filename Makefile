@@ -23,6 +23,7 @@ PY := $(VENV)/bin/python
 # ARGS="-n 0" runs the tests in one process.
 PYTEST := -m pytest -n auto
 READY := $(VENV)/.ready
+RUN_READY := $(VENV)/.ready-to-run
 DEBIAN_READY := $(DEBIAN_VENV)/.ready
 ANSIBLE_READY := $(ANSIBLE_VENV)/.ready
 RELEASE_READY := $(RELEASE_VENV)/.ready
@@ -35,23 +36,29 @@ help:  ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # The stamp is written last, so that an interrupted setup is repeated.
-$(READY): requirements-dev.txt pyproject.toml scripts/make_venv.sh
-	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV)
+$(READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
+	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV) --requirement requirements/dev.txt
+	@$(PY) -m pip install -qq --no-deps --no-build-isolation --editable .
+	@touch $(RUN_READY) $@
+
+# Only what the product needs. A target that needs the tools replaces this environment.
+$(RUN_READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
+	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV) --constraint requirements/dev.txt --editable ".[gateway]"
 	@touch $@
 
-$(DEBIAN_READY): requirements-test.txt scripts/make_debian_venv.sh
+$(DEBIAN_READY): requirements/test.txt scripts/make_debian_venv.sh
 	@scripts/make_debian_venv.sh $(DEBIAN_VENV)
 	@touch $@
 
-$(ANSIBLE_READY): requirements-ansible.txt scripts/make_venv.sh
-	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(ANSIBLE_VENV) requirements-ansible.txt
+$(ANSIBLE_READY): requirements/ansible.txt scripts/make_venv.sh
+	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(ANSIBLE_VENV) --requirement requirements/ansible.txt
 	@touch $@
 
-$(RELEASE_READY): requirements-release.txt scripts/make_venv.sh
-	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(RELEASE_VENV) requirements-release.txt
+$(RELEASE_READY): requirements/release.txt scripts/make_venv.sh
+	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(RELEASE_VENV) --requirement requirements/release.txt
 	@touch $@
 
-run: $(READY)  ## start a cluster of three nodes and show its main features; Ctrl-C stops it
+run: $(RUN_READY)  ## start a cluster of three nodes and show its main features; Ctrl-C stops it
 	@$(PY) scripts/tour.py
 
 test: $(READY)  ## run the quick tests, under three minutes (ARGS="..." for pytest)
@@ -136,7 +143,7 @@ fuzz: $(READY)  ## fuzz the parsers: SECONDS=60 [TARGET="wire.*"] [SEED=8123]; T
 audit: $(READY)  ## check the pinned requirements for conflicts and known vulnerabilities
 	scripts/audit.sh $(VENV)
 
-lock:  ## update requirements-*.txt to the newest compatible releases
+lock:  ## update requirements/*.txt to the newest compatible releases
 	PYTHON="$(PYTHON)" scripts/lock.sh
 
 clean:  ## remove all build products and environments

@@ -8,7 +8,7 @@
 #   FILE.cdx.json                                                 software bill of materials of FILE (CycloneDX)
 #   SHA256SUMS                                                    checksums of all files
 #
-# Needs root, and the tools of requirements-release.txt on PATH. KEY is the OpenPGP key that signs the repository and the
+# Needs root, and the tools of requirements/release.txt on PATH. KEY is the OpenPGP key that signs the repository and the
 # checksums. Without it, they are unsigned. Two builds of one commit are equal, except for the signatures.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -30,7 +30,7 @@ packaging/container/build.sh "$dist/$image"
 
 # The components of the wheel are its dependencies with those of the gateway, in the versions that the tests use.
 python3 -m venv --without-pip "$work/venv"
-python3 -m pip --python "$work/venv/bin/python" install --quiet --constraint requirements-dev.txt "$dist/${wheel}[gateway]"
+python3 -m pip --python "$work/venv/bin/python" install --quiet --constraint requirements/dev.txt "$dist/${wheel}[gateway]"
 sed -i "s/^dynamic = .*/version = \"$version\"/" "$work/source/pyproject.toml"
 cyclonedx-py environment --output-reproducible --pyproject "$work/source/pyproject.toml" \
     --output-file "$dist/$wheel.cdx.json" "$work/venv/bin/python"

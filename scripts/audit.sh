@@ -9,7 +9,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 "$venv/bin/python" -m pip check
-"$venv/bin/python" -m pip install --quiet --no-deps --no-index --dry-run --requirement requirements-dev.txt
+"$venv/bin/python" -m pip install --quiet --no-deps --no-index --dry-run --requirement requirements/dev.txt
 
 "$venv/bin/python" -m venv "$work/venv" # separate, so that pip-audit's own requirements are not checked
 if ! "$work/venv/bin/python" -m pip install --quiet pip-audit 2>"$work/errors"; then
@@ -17,7 +17,7 @@ if ! "$work/venv/bin/python" -m pip install --quiet pip-audit 2>"$work/errors"; 
     exit 75
 fi
 status=0
-timeout 120 "$work/venv/bin/pip-audit" --requirement requirements-dev.txt --no-deps --disable-pip --format json \
+timeout 120 "$work/venv/bin/pip-audit" --requirement requirements/dev.txt --no-deps --disable-pip --format json \
     --output "$work/report.json" 2>"$work/errors" || status=$?
 if [ ! -s "$work/report.json" ]; then
     echo "audit: SKIPPED the check for vulnerabilities: no answer from the database; check the network" >&2

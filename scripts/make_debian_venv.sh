@@ -10,7 +10,7 @@ scripts/apt_install.sh python3-venv python3-grpcio python3-protobuf python3-cryp
     python3-sdnotify python3-click python3-rich python3-uvloop python3-aiohttp python3-prometheus-client
 rm -rf "$venv"
 /usr/bin/python3 -m venv --system-site-packages "$venv"
-"$venv/bin/python" -m pip install -qq --requirement requirements-test.txt
+"$venv/bin/python" -m pip install -qq --requirement requirements/test.txt
 # Fail if a pinned requirement has replaced one of Debian's libraries.
 "$venv/bin/python" - <<'PYTHON'
 import platform

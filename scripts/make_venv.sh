@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Create a virtual environment with the pinned requirements: make_venv.sh DIR [REQUIREMENTS]
+# Create a virtual environment, and run `pip install` in it: make_venv.sh DIR PIP-ARGUMENTS...
 #
-# Without REQUIREMENTS, it has requirements-dev.txt and this project (editable). PYTHON is the interpreter (default python3).
+# PYTHON is the interpreter (default python3).
 # Debian's python3 needs python3-venv for this. If it is missing, the script installs it as root, or uses an installed pip, or
 # unpacks pip from Debian's package.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 venv=$1
-requirements=${2:-requirements-dev.txt}
+shift
 python=${PYTHON:-python3}
 
 fail() {
@@ -52,7 +52,4 @@ elif ! venv_with_debians_pip; then
 fi
 
 # --no-compile saves time: most of Ansible's 16,000 files are never used.
-"$venv/bin/python" -m pip install -qq --no-compile --requirement "$requirements"
-[ "$requirements" = requirements-dev.txt ] || exit 0
-# The build backend is among the pinned requirements, so nothing is downloaded here.
-"$venv/bin/python" -m pip install -qq --no-deps --no-build-isolation --editable .
+"$venv/bin/python" -m pip install -qq --no-compile "$@"

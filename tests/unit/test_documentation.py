@@ -138,12 +138,12 @@ def test_every_decision_is_in_the_list_of_decisions() -> None:
     assert decisions == set(re.findall(r"\((\d{4}-[^)]+)\)", (ROOT / "docs/understand/adr/README.md").read_text()))
 
 
-@pytest.mark.parametrize("file", ["requirements-dev.txt", "requirements-test.txt"])
+@pytest.mark.parametrize("file", ["requirements/dev.txt", "requirements/test.txt"])
 def test_every_requirement_is_pinned(file: str) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     groups = project["dependency-groups"]
     wanted = [*groups["test"]]
-    if file == "requirements-dev.txt":
+    if file == "requirements/dev.txt":
         wanted += [*project["project"]["dependencies"], *(item for item in groups["dev"] if isinstance(item, str))]
     markers = {_name(item): Requirement(item).marker for item in wanted}
     pins = [line for line in (ROOT / file).read_text().splitlines() if not line.startswith("#")]
