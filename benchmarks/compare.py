@@ -109,9 +109,7 @@ def bench(tree: Path, options: Sequence[str]) -> dict[Key, float]:
     """Run the checkout's benchmarks. Raises CompareError."""
     # The nodes that bench starts must use the same checkout, too.
     env = os.environ | {"PYTHONPATH": str(tree)}
-    in_cli = (tree / "replicad/cli/bench").is_dir()  # up to release 0.2
-    program = ["replicad.cli", "bench"] if in_cli else ["benchmarks"]
-    command = [sys.executable, "-m", *program, "--output", "json", *options]
+    command = [sys.executable, "-m", "benchmarks", "--output", "json", *options]
     ran = subprocess.run(command, cwd=tree, env=env, stdout=subprocess.PIPE, text=True, check=False)
     if ran.returncode:
         raise CompareError(f"bench of {tree} ended with exit code {ran.returncode}")

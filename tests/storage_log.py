@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import random
-import sqlite3
-import struct
 import subprocess
 import sys
-import zlib
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 from cryptography.exceptions import InvalidSignature
@@ -107,15 +104,3 @@ sys.stdin.read()"""
         assert reader.stdout is not None
         assert reader.stdout.readline()
         yield reader.pid
-
-
-def to_schema_2(database: Path) -> None:
-    """Give a database the format of release 0.2."""
-    with closing(sqlite3.connect(database)) as connection, connection:
-        for column in ("log_id", "partial", "bootstrap", "checksum"):
-            connection.execute(f"ALTER TABLE state DROP COLUMN {column}")
-        _, epoch, master, commit_size = connection.execute("SELECT * FROM state").fetchone()
-        checksum = zlib.crc32(struct.pack(">qq", epoch, commit_size) + master.encode())
-        connection.execute("ALTER TABLE state ADD COLUMN checksum INTEGER")
-        connection.execute("UPDATE state SET checksum = ?", (checksum,))
-        connection.execute("UPDATE meta SET value = '2' WHERE key = 'schema_version'")

@@ -3,7 +3,7 @@
 #
 #   name         the author of what is posted; several entries may have one name, while a new token follows an old one
 #   roles        reader (list, tail, outcome, status), writer (post), admin (move the master; status),
-#                monitor (metrics, status; only if all nodes run release 0.3 or later), node (replicate)
+#                monitor (metrics, status), node (replicate)
 #   hash         of its token, as `tokens create` writes it; never the token itself. Or:
 #   certificate  the DNS name in its client certificate. A node's own certificate needs no entry.
 #   expires      ISO 8601, UTC; without it, never

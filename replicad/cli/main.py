@@ -48,7 +48,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "backup": ("backup", "Back up a node's log to a file while the node runs."),
     "restore": ("restore", "Restore a node's log from a backup, after all nodes of a cluster were lost."),
     "rebuild": ("rebuild", "Rebuild a damaged log with records from other nodes."),
-    "quarantine": ("quarantine", "List, export and resubmit quarantined records."),
+    "quarantine": ("quarantine", "List, show and resubmit quarantined records."),
     "keys": ("keys", "Create, show and rotate keys."),
     "tokens": ("tokens", "Create, list and revoke access tokens."),
     "pki": ("pki", "Create a CA and certificates for nodes and clients."),

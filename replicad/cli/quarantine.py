@@ -1,4 +1,4 @@
-"""``replicad-cli quarantine``: list, show, export and resubmit quarantined records.
+"""``replicad-cli quarantine``: list, show and resubmit quarantined records.
 
 :mod:`replicad.storage.quarantine` verifies them, and :mod:`replicad.cli.resubmit` posts them.
 """
@@ -12,10 +12,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from replicad.cli.errors import Failure, file_failure
+from replicad.cli.errors import Failure
 from replicad.cli.listing import KEY_FILE_HELP
 from replicad.cli.options import (
-    FilePath,
     Group,
     Session,
     common_options,
@@ -25,11 +24,11 @@ from replicad.cli.options import (
     output_option,
     write_concern_option,
 )
-from replicad.cli.output import Output, count_text
+from replicad.cli.output import Output
 from replicad.config.file import load_config
 from replicad.config.model import Config
-from replicad.errors import ExitCode
-from replicad.wire.json_text import record_json, time_text
+from replicad.errors import DamagedError, ExitCode
+from replicad.wire.json_text import time_text
 
 if TYPE_CHECKING:
     from replicad.storage.quarantine import QuarantineEntry
@@ -44,7 +43,7 @@ _config_option = config_option("Config of the node on this host.")
 @click.group("quarantine", cls=Group, no_args_is_help=False)
 @output_option
 def command() -> None:
-    """List, export and resubmit quarantined records.
+    """List, show and resubmit quarantined records.
 
     When a failed master returns, it may have records that no other node has. It moves them from its log to
     DATA/quarantine. No majority has acknowledged them, but posts with write concern 1 may be among them. replicad never
@@ -58,9 +57,9 @@ def command() -> None:
     "list",
     epilog=epilog(
         """\
-States: proven (signed by the node and intact), unsigned (intact; written by
-  a release that did not sign), damaged, unfinished (a crash interrupted the
-  move; the records are still in the log).
+States: proven (signed by the node and intact), damaged (changed, or without
+  a valid signature), unfinished (a crash interrupted the move; the records
+  are still in the log).
 JSON fields: entry, state, fault, node, epoch, first_offset, end, records,
   batches, time, reason, key_id.
 Exit code 10: an entry is damaged.""",
@@ -97,14 +96,16 @@ def list_(session: Session, *, config_file: Path) -> None:
     "show",
     epilog=epilog(
         """\
-The output formats are those of `replicad-cli list`.""",
+The output formats are those of `replicad-cli list`.
+Exit code 10: the entry is damaged. If only its signature is missing or
+  invalid, the records are printed, but anyone may have written them.""",
         """\
 Examples:
   # Show the records of an entry from `quarantine list`
   replicad-cli quarantine show 3-1207-1310-0
 
-  # Print only their ids
-  replicad-cli quarantine show 3-1207-1310-0 --output json | jq -r .id""",
+  # Save them, as one JSON object per line
+  replicad-cli quarantine show 3-1207-1310-0 --output json > lost.jsonl""",
     ),
 )
 @click.argument("entry")
@@ -117,54 +118,15 @@ def show(session: Session, *, entry: str, config_file: Path, key_file: Path | No
     from replicad.cli.connect import find_encryption  # noqa: PLC0415 - imports gRPC
 
     output, encryption = Output(session), find_encryption(key_file)
-    for records in _records(load_config(config_file, signs=False, dials=False), entry):
-        output.records(map(encryption.open, records) if encryption else records)
-
-
-@command.command(
-    "export",
-    epilog=epilog(
-        """\
-Each line of the file is an object as in `replicad-cli list --output json`.
-  Encrypted payloads stay encrypted. Records that replicad itself wrote, at
-  the start of an epoch, are omitted.
-JSON fields: file, entry, records.""",
-        """\
-Examples:
-  # Export the messages of an entry
-  replicad-cli quarantine export 3-1207-1310-0 --out lost.jsonl
-
-  # Print the payloads that the client "billing" posted
-  jq -r 'select(.author == "billing") | .payload | @base64d' lost.jsonl""",
-    ),
-)
-@click.argument("entry")
-@click.option(
-    "--out", type=FilePath(), required=True, metavar="FILE", help="New file; an existing one is never overwritten."
-)
-@_config_option
-@output_option
-@click.pass_obj
-def export(session: Session, *, entry: str, out: Path, config_file: Path) -> None:
-    """Write the messages of an entry to a file, as one JSON object per line."""
-    from replicad.security.signing_key import write_new  # noqa: PLC0415
-
-    messages, count = _messages(load_config(config_file, signs=False, dials=False), entry), 0
-
-    def lines() -> Iterator[bytes]:  # one at a time, because an entry may not fit into memory
-        nonlocal count
-        for each in messages:
-            count += 1
-            yield f"{record_json(each)}\n".encode()
-
+    config = load_config(config_file, signs=False, dials=False)
+    found = _entry(config, entry)
     try:
-        write_new(out, lines())
-    except OSError as exc:
-        raise file_failure(exc, str(out)) from exc
-    Output(session).show_completed(
-        f"{out}: {count_text(count, 'message')}",
-        {"file": str(out), "entry": entry, "records": count},
-    )
+        for records in _records(config, found):
+            output.records(map(encryption.open, records) if encryption else records)
+    except DamagedError:
+        _require_proven(found)
+        raise
+    _require_proven(found)
 
 
 @command.command(
@@ -199,7 +161,9 @@ def resubmit(session: Session, *, entry: str, config_file: Path, write_concern: 
     from replicad.cli.resubmit import post_again  # noqa: PLC0415 - imports gRPC
 
     config = load_config(config_file, signs=False, dials=False)
-    post_again(session, config, _messages(config, entry), write_concern=write_concern)
+    _require_proven(found := _entry(config, entry))
+    messages = (record for records in _records(config, found) for record in records if not record.is_system)
+    post_again(session, config, messages, write_concern=write_concern)
 
 
 def _entries(config: Config) -> list[QuarantineEntry]:
@@ -209,33 +173,33 @@ def _entries(config: Config) -> list[QuarantineEntry]:
     return entries(Path(config.data_dir), cluster=config.cluster, keys=keys_by_node(config))
 
 
-def _records(config: Config, name: str) -> Iterator[list[Record]]:
-    """Yield the records of an entry, one batch at a time. Raises Failure if it does not exist or is damaged."""
+def _entry(config: Config, name: str) -> QuarantineEntry:
+    """Return the entry with this name. Raises Failure if it does not exist."""
+    found = {entry.name: entry for entry in _entries(config)}
+    if name not in found:
+        raise Failure(
+            f"no entry {name} in {config.data_dir}/quarantine",
+            exit_code=ExitCode.NOT_FOUND,
+            remedy=f"check the name; existing entries: {', '.join(found) or 'none'}",
+        )
+    return found[name]
+
+
+def _require_proven(entry: QuarantineEntry) -> None:
+    if entry.state != "proven":
+        text = f"{entry.name}: {entry.fault}"
+        raise Failure(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see replicad-cli quarantine list")
+
+
+def _records(config: Config, entry: QuarantineEntry) -> Iterator[list[Record]]:
+    """Yield the records of an entry, one batch at a time. Raises DamagedError if they do not match its manifest."""
     from replicad.storage.quarantine import read_quarantine  # noqa: PLC0415
     from replicad.wire.frames import decode_batch  # noqa: PLC0415
     from replicad.wire.records import decode_list_response, encode_list_response  # noqa: PLC0415
 
-    found = {entry.name: entry for entry in _entries(config)}
-    if name not in found:
-        names = ", ".join(found) or "none"
-        raise Failure(
-            f"no entry {name} in {config.data_dir}/quarantine",
-            exit_code=ExitCode.NOT_FOUND,
-            remedy=f"check the name; existing entries: {names}",
-        )
-    entry = found[name]
-    if entry.manifest is None or entry.state == "damaged":
-        raise Failure(
-            f"{name}: {entry.fault}", exit_code=ExitCode.VERIFY_FAILED, remedy="see replicad-cli quarantine list"
-        )
-    for batch in read_quarantine(Path(config.data_dir), entry.manifest, decode=decode_batch):
-        _, bodies = decode_list_response(encode_list_response(0, [batch.body]))
-        yield from bodies
-
-
-def _messages(config: Config, name: str) -> Iterator[Record]:
-    """Yield the records of an entry that clients have posted."""
-    return (record for records in _records(config, name) for record in records if not record.is_system)
+    if entry.manifest is not None:
+        for batch in read_quarantine(Path(config.data_dir), entry.manifest, decode=decode_batch):
+            yield from decode_list_response(encode_list_response(0, [batch.body]))[1]
 
 
 def _row(entry: QuarantineEntry) -> tuple[str, ...]:

@@ -63,7 +63,7 @@ def post_again(session: Session, config: Config, records: Iterable[Record], *, w
         raise Failure(
             f"{count_text(count, 'message')} not posted: the log has the same id with different content",
             exit_code=ExitCode.CONFLICT,
-            remedy="export the entry with `replicad-cli quarantine export`, and post these messages with another id",
+            remedy="print the entry with `replicad-cli quarantine show`, and post these messages with another id",
         )
 
 

@@ -60,7 +60,7 @@ Examples:
   # Create a token for an application that posts messages
   replicad-cli tokens create shop --role writer --file /etc/replicad/tokens.yaml
 
-  # Create a token for Prometheus; all nodes must run release 0.3 or later
+  # Create a token for Prometheus
   replicad-cli tokens create prometheus --role monitor --file /etc/replicad/tokens.yaml
 
   # Create a token for 90 days and save it in a file

@@ -93,16 +93,16 @@ class Status(NamedTuple):
     nodes: tuple[NodeStatus, ...]
     commit_quorum: int
     detail: str  # the reason for the state, as text
-    key_id: str = ""  # of the key that it signs with, in hex; "" from an earlier release
+    key_id: str = ""  # of the key that it signs with, in hex
     quarantined: int = 0  # records in its quarantine
     damage: str = ""  # damaged data on its disk that is not repaired yet
     scrubbed_ms: int = 0  # when the last full scrub since its start ended; 0 if none has
     certificate_expires_ms: int = 0  # of its certificate or the CA's, whichever is first; 0 without TLS
     missing_keys: str = ""  # keys that signed its log and are not in its config, with the lines to add
-    failover: str = ""  # automatic | manual; "" from an earlier release
+    failover: str = ""  # automatic | manual
     spare: int | None = None  # only from the master: how many more voters may fail; negative without a majority
     changes: int = 0  # epochs that have begun since its start
     heard_ms: int | None = None  # how long ago this worker last heard from a master
     log_id: str = ""  # in hex; nodes with different ids have different logs
-    time_ms: int = 0  # its clock, in ms since 1970 UTC; 0 from an earlier release
+    time_ms: int = 0  # its clock, in ms since 1970 UTC
     refusal: str = ""  # only from the master: why it refuses posts, even if it is open

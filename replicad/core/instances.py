@@ -82,7 +82,7 @@ class Instances:
         peer, frame = event.peer, event.frame
         if peer not in self._processes:
             asks = isinstance(frame, PreVote) and election_rules.caller_refusal(settings, log, frame) is None
-            if isinstance(frame, (PreVote, PreVoteReply)) and frame.start_id and (asks or frame.node == peer):
+            if isinstance(frame, (PreVote, PreVoteReply)) and (asks or frame.node == peer):
                 log_id = frame.log_id if frame.size else None
                 process = _Process(frame.node, frame.start_id, now - frame.uptime_ms / 1000, log_id)
                 return self._meet(peer, process, deadline=now + PING_HEARTBEATS * settings.heartbeat_s)

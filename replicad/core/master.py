@@ -372,8 +372,7 @@ class Master:
         effects: list[Effect] = [Note("warning", "refused", f"{worker.name} refuses: {frame.text}", fields)]
         if frame.reason == "epoch" and frame.promised_epoch >= self.epoch:
             return effects + self._outdated(frame.promised_epoch, frame.promised_to)
-        if self._switchover is not None and self._switchover.to == worker.name and frame.reason != "busy":
-            # With "busy", a target of release 0.2 campaigns, as requested. It would miss posts that are accepted now.
+        if self._switchover is not None and self._switchover.to == worker.name:
             effects += self._end_switchover(self._switchover, f"{worker.name} refuses: {frame.text}")
         return [*effects, Hangup(worker.name, frame.reason)]
 

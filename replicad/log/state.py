@@ -17,9 +17,9 @@ class EpochRecord(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """Which log a node belongs to, and whether its vote counts. The defaults are those of a node of release 0.2."""
+    """Which log a node belongs to, and whether its vote counts."""
 
-    log_id: int = 0  # random, below 2**63; drawn for each new or restored cluster
+    log_id: int = 0  # random, below 2**63; drawn for each new or restored cluster; 0 in logs begun before 0.3
     partial: bool = False  # the data directory is new, and may lack records that this node once acknowledged
     bootstrap: bool = False  # an operator chose this node to begin the log of a new cluster
 

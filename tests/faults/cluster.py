@@ -35,9 +35,10 @@ COMMAND_S = 120.0
 SPARE = "spare"  # a host that no config names, for a second instance of a node
 FAKETIME = Path("/usr/lib") / f"{os.uname().machine}-linux-gnu/faketime/libfaketime.so.1"
 # Short patience, so that a fault of some seconds is longer than any of it.
-SETTINGS: dict[str, dict[str, object]] = {"timeouts": {"suspect": "1s", "unhealthy": "2s"}}
-#: What the previous release does not know.
-NEW_SETTINGS: dict[str, dict[str, object]] = {"limits": {"disk_reserve": "16MiB", "scrub_rate": "64MiB"}}
+SETTINGS: dict[str, dict[str, object]] = {
+    "timeouts": {"suspect": "1s", "unhealthy": "2s"},
+    "limits": {"disk_reserve": "16MiB", "scrub_rate": "64MiB"},
+}
 
 
 class FaultCluster:
@@ -97,14 +98,10 @@ class FaultCluster:
         self.nodes = {node.name: node for node in layout.load(self.folder).nodes}
         self.nodes[SPARE] = DevNode(SPARE, "worker", f"{self.network.ip[SPARE]}:{PORT}", self.folder / SPARE)
         self.nodes[SPARE].data_dir.mkdir(mode=0o700, parents=True)
-        for name in self.names:
-            if self._code[name] == ROOT:
-                self.configure(name, NEW_SETTINGS)
 
     def upgrade(self, name: str) -> None:
         """Use this checkout from the node's next start on."""
         self._code[name] = ROOT
-        self.configure(name, NEW_SETTINGS)
 
     def configure(self, name: str, settings: dict[str, dict[str, object]]) -> None:
         """Change keys in sections of the node's config file."""

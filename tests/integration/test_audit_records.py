@@ -138,7 +138,7 @@ async def test_each_event_is_recorded_once_and_nobody_else_can_write_its_record(
         await _a_switchover_and_a_killed_master(audited)
         waited = _an_outage_with_an_overflow(audited)
         _a_lost_answer_and_forgeries(audited, waited)
-        await _a_master_without_the_method(audited)
+        await _a_master_that_refuses_events(audited)
         await _a_stop_and_audit_switched_off(audited)
         _read_as_a_user(audited)
         cluster.stop(timeout_s=PATIENCE_S)
@@ -213,14 +213,14 @@ def _a_lost_answer_and_forgeries(audited: Audited, waited: list[AuditEvent]) -> 
     audited.expect()
 
 
-async def _a_master_without_the_method(audited: Audited) -> None:
+async def _a_master_that_refuses_events(audited: Audited) -> None:
     cluster, node = audited.cluster, audited.cluster.node("node-3")
     set_constants(node.config_file, CONSTANTS | {"transport.auditing.AUDIT": f"{AUDIT}NotInThisRelease"})
     now = datetime.now(UTC)
     authority, _ = pki.Authority.create(cluster.layout.pki, name="unused", days=pki.CA_DAYS, now=now)
     authority.issue(node.name, kind=pki.NODE, hosts=HOSTS, days=pki.LEAF_DAYS, now=now, force=True)
     await reload(cluster, node.name)
-    eventually_true(lambda: "upgrade it to release 0.3" in node.log_file.read_text(), what="node-3 says why it waits")
+    eventually_true(lambda: "audit events wait for" in node.log_file.read_text(), what="node-3 says why it waits")
     set_constants(node.config_file, CONSTANTS)
     await reload(cluster, node.name)
     audited.expect("keys", on=(node.name,))

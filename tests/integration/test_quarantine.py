@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import stat
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -77,9 +75,7 @@ def test_a_damaged_entry_is_told_of_and_nothing_of_it_is_posted(left: DevCluster
     file.write_bytes(whole)
 
 
-def test_what_a_left_behind_master_alone_had_is_listed_shown_exported_and_posted_again(
-    left: DevCluster, tmp_path: Path
-) -> None:
+def test_unreplicated_records_are_listed_shown_and_posted_again(left: DevCluster) -> None:
     cli = CommandLine.of(left)
     config = str(left.node("node-1").config_file)
     (entry,) = cli.objects("quarantine", "list", "--config", config)
@@ -98,13 +94,6 @@ def test_what_a_left_behind_master_alone_had_is_listed_shown_exported_and_posted
     assert [record.get("text") for record in shown[:LOST]] == [f"lost {n}" for n in range(LOST)]
     opened = cli.but(FERNET_KEY=KEY).objects("quarantine", "show", name, "--config", config)
     assert (opened[-1]["text"], opened[-1]["headers"]) == ("for us", {"a": "b"})
-
-    out = tmp_path / "lost.jsonl"
-    cli.good("quarantine", "export", name, "--config", config, "--out", str(out))
-    assert stat.S_IMODE(out.stat().st_mode) == 0o600
-    assert [json.loads(line) for line in out.read_text().splitlines()] == shown
-    again = cli.run("quarantine", "export", name, "--config", config, "--out", str(out), "--output", "json")
-    assert (again.code, again.error["exit_code"]) == (3, 3)
 
     stranger = cli.but(AUTH_TOKEN="wrong-token").run("quarantine", "resubmit", name, "--config", config)
     assert stranger.code == 4

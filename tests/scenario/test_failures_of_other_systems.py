@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from replicad.core.effects import FrameArrived, Promote, Switchover, Unfit
 from replicad.core.messages import Heartbeat, PreVoteReply, TimeoutNow
 from tests.support.builders import NODES
@@ -27,11 +29,12 @@ def test_nodes_with_different_epochs_answer_each_other() -> None:
     assert list(mesh.after(3).values()) == [3]
 
 
-def test_a_node_of_release_0_2_with_a_high_epoch_and_a_short_log_does_not_block_the_last_master() -> None:
+def test_a_node_with_a_high_epoch_and_a_short_log_does_not_block_the_last_master() -> None:
     """etcd-io/etcd#8501: during an upgrade to pre-votes, a high term and a long log blocked each other."""
     script = WorkerScript(node="n1", store=stored(master_log(5)), adjust=adjusted(**AUTOMATIC))
     script.start()
-    script.feed(FrameArrived("n2", PreVoteReply("n2", 9, "", 1, 1)))
+    asked_ms = script.machine.settings.uptime_ms(script.now)
+    script.feed(FrameArrived("n2", PreVoteReply("n2", 9, "", 1, 1, granted=True, asked_ms=asked_ms)))
     assert script.tick(0.25) == ["become master above e9"]
 
 
@@ -85,6 +88,7 @@ def test_a_heartbeat_does_not_undo_a_switchover() -> None:
     script.says("n1#1", TimeoutNow(1))
     script.says("n1#1", Heartbeat(0, 0))
     reply = PreVoteReply("n1", 1, "n1", 0, 0, granted=False)
+    reply = replace(reply, asked_ms=script.machine.settings.uptime_ms(script.now))
     assert script.feed(FrameArrived("n1", reply)) == ["hang up n1#1: campaigns", "become master above e1"]
 
 

@@ -79,7 +79,7 @@ class ScriptedServer:
         self.unary: Callable[[Any], Any] = lambda request: log_pb2.StatusResponse()
         self.refuse_streams: ServiceError | None = None
         self.receive_bytes = -1  # gRPC's limit on a message, from the next start on
-        self.epoch = 0  # in the greeting; release 0.2 sends none
+        self.epoch = 0  # in the greeting
         self.streams = 0  # PostStream calls, accepted or not
         self.greets = True  # with an empty response, as soon as it takes a stream
         self.on_frame: Callable[[PostCall, PostFrame], None] | None = None  # answers frames, in place of the test

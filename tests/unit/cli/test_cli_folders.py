@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import errno
 import json
-import os
 import subprocess
 import sys
 import tracemalloc
@@ -77,10 +75,9 @@ def into_full(config: Path, *arguments: str) -> tuple[int, str]:
 
 def test_where_a_copy_cannot_be_told_the_error_says_that_it_is_made(config: Path, tmp_path: Path) -> None:
     said = "error: standard output cannot be written: No space left on device; "
-    copy, lost, data = tmp_path / "copy", tmp_path / "lost", tmp_path / "data"
+    copy, data = tmp_path / "copy", tmp_path / "data"
     commands = {
         copy: ("backup", "--out", str(copy)),
-        lost: ("quarantine", "export", "1-1-3-0", "--out", str(lost)),
         data: ("restore", str(copy), "--yes"),
     }
     for made, command in commands.items():
@@ -89,35 +86,34 @@ def test_where_a_copy_cannot_be_told_the_error_says_that_it_is_made(config: Path
         code, error = into_full(config, *command)
         assert (code, error.startswith(f"{said}the command has completed: {made}: ")) == (11, True), error
     assert (data / "log.db").exists()
-    assert lost.read_text().count("\n") == 2
 
 
 @pytest.mark.slow
-def test_an_entry_that_is_larger_than_the_memory_is_exported_all_the_same(
-    config: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def test_a_quarantine_entry_is_shown_one_batch_at_a_time(
+    config: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    log, out = LogBuilder(NODE), tmp_path / "lost"
+    log = LogBuilder(NODE)
     for number in range(40):
-        log.add_messages(messages(f"m-{number}", payloads=[bytes(1 << 20)]))
+        log.add_messages(messages(f"m-{number}", payloads=[b"x" * (1 << 20)]))
     quarantine(tmp_path / "data", log.appends)
     tracemalloc.start()
     try:
-        assert main(["quarantine", "export", "1-0-40-0", "--out", str(out), "--config", str(config)]) == 0
+        assert main(["quarantine", "show", "1-0-40-0", "--output", "json", "--config", str(config)]) == 0
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
     assert peak < 24 << 20
-    assert capsys.readouterr().out == f"{out}: 40 messages\n"
-    assert [json.loads(line)["id"] for line in out.read_text().splitlines()] == [f"m-{number}" for number in range(40)]
+    shown = capfd.readouterr().out.splitlines()
+    assert [json.loads(line)["id"] for line in shown] == [f"m-{number}" for number in range(40)]
 
 
-@pytest.mark.parametrize(("number", "code"), [(errno.ENOSPC, 11), (errno.EIO, 11), (errno.EACCES, 3)])
-def test_an_export_that_a_disk_refuses_is_told_from_a_path_that_is_wrong(
-    config: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, code: int
+def test_a_quarantine_entry_without_a_signature_is_shown_but_never_posted(
+    config: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    def refuse(_: int) -> None:
-        raise OSError(number, os.strerror(number))
-
-    monkeypatch.setattr(os, "fsync", refuse)
-    assert main(["quarantine", "export", "1-1-3-0", "--out", str(tmp_path / "lost"), "--config", str(config)]) == code
-    assert not (tmp_path / "lost").exists()
+    """Anyone who can write to the data directory can create such an entry."""
+    manifest = tmp_path / "data/quarantine/1-1-3-0.json"
+    manifest.write_text(json.dumps(json.loads(manifest.read_text()) | {"signature": "", "key_id": ""}))
+    for command, lines in (("list",), 1), (("show", "1-1-3-0"), 2), (("resubmit", "1-1-3-0"), 0):
+        assert main(["quarantine", *command, "--output", "json", "--config", str(config)]) == 10
+        out, err = capfd.readouterr()
+        assert (len(out.splitlines()), "no valid signature" in err) == (lines, True)

@@ -11,7 +11,6 @@ import pytest
 from replicad.client import AsyncClient
 from replicad.client import posting as posting_module
 from replicad.errors import NotMaster, Unavailable
-from replicad.wire.v1 import log_pb2
 from tests.support.scripted_server import ScriptedServer, soon
 from tests.support.waiting import eventually
 
@@ -90,22 +89,6 @@ async def test_a_silent_master_is_waited_for_as_long_as_no_other_leads_a_higher_
         await is_asked_again(servers[2])
         call.accept(frame, first_offset=5)
         assert (await soon(posting)).offset == 5
-
-
-async def test_nodes_of_release_0_2_are_asked_for_their_status(servers: list[ScriptedServer]) -> None:
-    def says(server: ScriptedServer, role: str, state: str, epoch: int) -> None:
-        server.unary = lambda _: log_pb2.StatusResponse(role=role, state=state, epoch=epoch)
-
-    says(servers[0], "master", "open", 3)
-    leads(servers[1], 0)
-    async with client_of(servers[:2]) as client:
-        posting = asyncio.create_task(client.post(b"x"))
-        for status in [("worker", "following", 9), ("master", "opening", 9), ("master", "open", 3)]:
-            says(servers[1], *status)
-            await is_asked_again(servers[1])
-            assert not posting.done()
-        says(servers[1], "master", "open", 4)
-        await soon(posting)
 
 
 async def test_a_stream_without_a_post_on_it_asks_nobody(servers: list[ScriptedServer]) -> None:

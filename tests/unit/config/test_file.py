@@ -12,7 +12,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from replicad.config.file import FILE_BYTES, load_config
-from replicad.config.limits import REMOVED
 from replicad.config.model import Config
 from replicad.config.sections import KeyInfo, Section, path_text, walk_keys
 from replicad.errors import ConfigError
@@ -302,16 +301,6 @@ def test_the_example_half_filled_in_asks_for_the_other_keys_alone(tmp_path: Path
     faults = faults_in(write(tmp_path, text.replace("node-2+00000000+PUT-THE-LINE-OF-NODE-2-HERE", vkey("node-2"))))
     assert [fault.split(": ")[1] for fault in faults] == ["nodes[0].public_key", "nodes[2].public_key"]
     assert all("replicad-cli keys show" in fault for fault in faults)
-
-
-def test_the_example_of_release_0_2_is_valid_and_each_removed_key_gives_a_warning(tmp_path: Path) -> None:
-    example = Path(__file__).with_name("release_0_2.yaml")
-    config = load_config(write(tmp_path, example_with_keys(tmp_path, example)), {})
-    assert {fault.path for fault in config.ignored} == REMOVED.keys()
-    assert config.ignored[0].line("replicad.yaml") == (
-        "replicad.yaml: limits.batch: is no longer a config key: '1MiB' in the file has no effect, 1MiB is in force;"
-        " remove the line"
-    )
 
 
 @pytest.mark.parametrize("role", ["master", "worker"])

@@ -125,7 +125,7 @@ def test_every_key_that_is_given_reaches_its_field_in_the_fields_unit() -> None:
 @pytest.mark.parametrize(
     ("heartbeat", "suspect", "unhealthy", "failover_s"), [(0.5, 2, 10, 2), (0.05, 0.1, 0.3, 1.5), (5, 6, 7, 20)]
 )
-def test_timeouts_of_release_0_2_stay_valid(
+def test_the_default_failover_timeout_follows_the_heartbeat(
     heartbeat: float, suspect: float, unhealthy: float, failover_s: float
 ) -> None:
     config = parse(sample(timeouts={"heartbeat": heartbeat, "suspect": suspect, "unhealthy": unhealthy}), env={})
@@ -594,10 +594,13 @@ def test_the_hard_limit_of_a_payload_is_allowed() -> None:
     assert parse(sample(limits={"payload": "64MiB"}), env={}).limits.payload_bytes == 64 * MIB
 
 
-def test_a_removed_key_has_no_effect_whatever_its_value() -> None:
-    config = parse(sample(limits={"batch": "soon"}), env={})
-    assert config == parse(sample(), env={})
-    assert [fault.path for fault in config.ignored] == [("limits", "batch")]
+def test_a_key_that_release_0_3_ignored_is_an_error() -> None:
+    with pytest.raises(ConfigError) as caught:
+        parse(sample(limits={"batch": "1MiB"}, timeouts={"stop": "8s"}), env={})
+    assert [fault.split("; ")[0] for fault in caught.value.faults] == [
+        "limits.batch: no such key",
+        "timeouts.stop: no such key",
+    ]
 
 
 # --- whatever comes in ------------------------------------------------------------------------------------------

@@ -29,7 +29,6 @@ from tests.support.script import (
 
 UNHEALTHY_S = 10.0
 LEADS = "become master above e1"
-RELEASE_0_2: dict[str, Any] = {"start_id": 0, "asked_ms": 0, "granted": False, "priority": 0}
 
 
 def started(store: MemoryStore, **changes: Any) -> WorkerScript:
@@ -93,7 +92,7 @@ def test_a_master_that_falls_silent_is_replaced_after_the_election_timeout() -> 
     assert FAILOVER_S <= script.now - silent_at < FAILOVER_S + 1.0
 
 
-@pytest.mark.parametrize("answer", [{"granted": False}, {"leads": True}, RELEASE_0_2], ids=str)
+@pytest.mark.parametrize("answer", [{"granted": False}, {"leads": True}], ids=str)
 def test_it_stays_a_worker_while_another_voter_hears_a_master(answer: dict[str, Any]) -> None:
     script = follower()
     script.down("n1#1")
@@ -250,7 +249,6 @@ def test_a_voter_grants_its_pre_vote_when_it_hears_no_master(silent_s: float, gr
 # --- a restarted master -------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("old_voter", [False, True], ids=["manual", "release 0.2"])
 @pytest.mark.parametrize(
     ("own", "epoch", "to", "last_epoch", "above"),
     [
@@ -263,12 +261,10 @@ def test_a_voter_grants_its_pre_vote_when_it_hears_no_master(silent_s: float, gr
     ],
 )
 def test_the_last_master_returns_unless_a_voter_knows_a_later_one(
-    *, old_voter: bool, own: int, epoch: int, to: str, last_epoch: int, above: int | None
+    *, own: int, epoch: int, to: str, last_epoch: int, above: int | None
 ) -> None:
-    script = last_master(promised=own, automatic=old_voter)
-    lead = campaigns(
-        script, promised_epoch=epoch, promised_to=to, last_epoch=last_epoch, **RELEASE_0_2 if old_voter else {}
-    )
+    script = last_master(promised=own)
+    lead = campaigns(script, promised_epoch=epoch, promised_to=to, last_epoch=last_epoch)
     assert lead == (above and f"become master above e{above}")
 
 

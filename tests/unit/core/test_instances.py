@@ -72,8 +72,8 @@ def test_a_restarted_node_is_accepted_with_all_its_frames(silent: bool) -> None:
 
 @pytest.mark.parametrize(
     "frame",
-    [FIRST["old"], PreVote(CLUSTER, "n2"), replace(FIRST["young"], log_id=7), replace(FIRST["young"], cluster="other")],
-    ids=["same process", "release 0.2", "other log", "other cluster"],
+    [FIRST["old"], replace(FIRST["young"], log_id=7), replace(FIRST["young"], cluster="other")],
+    ids=["same process", "other log", "other cluster"],
 )
 def test_no_second_instance_is_seen_in(frame: PreVote) -> None:
     node = Observer("old")

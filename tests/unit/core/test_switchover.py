@@ -93,18 +93,6 @@ def test_a_target_that_refuses_ends_the_switchover_at_once() -> None:
     assert script.says("n3", Refused("cluster", "of another", 1, "n1")) == ["hang up n3: cluster"]
 
 
-def test_a_target_that_refuses_a_stream_because_it_campaigns_does_not_end_the_switchover() -> None:
-    """The master must not accept posts now: the target is about to lead, and would not have them."""
-    script = opened()
-    script.switchover(7, "n2")
-    script.down("n2", "takes another role")
-    script.up("n2")
-    assert script.says("n2", Refused("busy", "n2 is campaigning to be the master itself", 1, "n1")) == [
-        "hang up n2: busy"
-    ]
-    assert script.post("a") == ["answer #1: all UNAVAILABLE applied=no"]
-
-
 def test_a_target_that_is_lost_before_it_has_the_whole_log_ends_the_switchover() -> None:
     script = with_work()
     script.switchover(7, "n2")

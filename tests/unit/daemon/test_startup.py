@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from replicad.config.principals import Principal, Role
-from replicad.daemon import command, startup
+from replicad.daemon import startup
 from replicad.daemon.systemd import Notifier
 from replicad.errors import CertificateDateError, ConfigError
 from replicad.security import tokens_file
@@ -179,21 +179,3 @@ def test_a_start_does_not_wait_when_something_else_is_wrong_too(complete: Path) 
         startup.load_when_valid(complete, notifier=Told(), journal=Lines())
     assert type(caught.value) is not CertificateDateError
     assert len(caught.value.faults) == 2
-
-
-def test_a_key_that_has_no_effect_any_more_gives_a_warning_at_the_start_and_with_check_config(
-    complete: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    complete.write_text(complete.read_text() + "limits:\n  batch: 2MiB\n")
-    journal = Lines()
-    startup.load_when_valid(complete, notifier=Told(), journal=journal, clock=lambda: time.time() + 3600)
-    warning = (
-        f"{complete}: limits.batch: is no longer a config key: '2MiB' in the file has no effect, 1MiB is in force;"
-        " remove the line"
-    )
-    assert journal.texts == [f"key_ignored: {warning}"]
-    later = time.time() + 3600
-    monkeypatch.setattr(time, "time", lambda: later)
-    assert command.main(["--config", str(complete), "--check-config"]) == 0
-    out, err = capfd.readouterr()
-    assert (out.startswith(f"{complete}: valid: "), err) == (True, f"{warning}\n")

@@ -23,7 +23,7 @@ from replicad.storage.quarantine import quarantined_records, read_manifest, read
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.frames import decode_batch
 from replicad.wire.records import decode_records
-from tests.storage_log import CLUSTER, NODE, LogMaker, to_schema_2
+from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.builders import vkey
 
 OTHER = "node-2"
@@ -150,13 +150,10 @@ async def test_what_the_others_have_less_than_this_node_knew_of_a_majority_is_no
         await old.rebuilt(Others(old.common[:1]))
 
 
-@pytest.mark.parametrize("schema_version", [2, 3])
-async def test_a_rebuilt_log_keeps_its_membership(old: Old, schema_version: int) -> None:
-    if schema_version == 2:
-        to_schema_2(old.data_dir / "log.db")
+async def test_a_rebuilt_log_keeps_its_membership(old: Old) -> None:
     await old.rebuilt(Others(None))
     with closing(old.open()) as store:
-        assert store.load().membership == (MEMBERSHIP if schema_version == 3 else Membership())
+        assert store.load().membership == MEMBERSHIP
 
 
 # --- rebuild --follow ---------------------------------------------------------------------------------------------

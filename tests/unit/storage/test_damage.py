@@ -22,7 +22,7 @@ from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import NO_END
 from replicad.storage.verify import verify_folder
 from replicad.wire.records import decode_records
-from tests.storage_log import CLUSTER, NODE, LogMaker, to_schema_2
+from tests.storage_log import CLUSTER, NODE, LogMaker
 
 BATCHES, RECORDS = 6, 50
 BAD = 2 * RECORDS  # where the third batch begins
@@ -52,12 +52,10 @@ def damage(data_dir: Path, statement: str, *values: object) -> None:
 
 
 def without_checksums(data_dir: Path) -> None:
-    """The file as release 0.2 took it over from release 0.1: it has added the column, and changed no row."""
-    to_schema_2(data_dir / "log.db")
+    """Make the file as release 0.3 has it if release 0.1 wrote its batches: the column was added later."""
     with closing(sqlite3.connect(data_dir / "log.db")) as database, database:
-        for table in ("batches", "state"):
-            database.execute(f"ALTER TABLE {table} DROP COLUMN checksum")
-            database.execute(f"ALTER TABLE {table} ADD COLUMN checksum INTEGER")
+        database.execute("ALTER TABLE batches DROP COLUMN checksum")
+        database.execute("ALTER TABLE batches ADD COLUMN checksum INTEGER")
 
 
 @pytest.mark.parametrize(
@@ -206,16 +204,14 @@ def test_a_log_without_checksums_is_verified_by_its_signatures(data_dir: Path) -
     assert (data_dir / "log.db").read_bytes() == before
 
 
-def test_the_format_of_release_0_1_is_refused_with_the_remedy(data_dir: Path) -> None:
+@pytest.mark.parametrize("version", ["1", "2", "4"])
+def test_another_schema_version_is_refused_with_the_remedy(data_dir: Path, version: str) -> None:
     log = filled(data_dir)
-    with closing(sqlite3.connect(data_dir / "log.db")) as database, database:
-        for table in ("batches", "state"):
-            database.execute(f"ALTER TABLE {table} DROP COLUMN checksum")
-        database.execute("UPDATE meta SET value = '1' WHERE key = 'schema_version'")
+    damage(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
     before = (data_dir / "log.db").read_bytes()
-    with pytest.raises(DataFolderError, match=r"start the node once with release 0\.2, then upgrade"):
+    with pytest.raises(DataFolderError, match="run the release that wrote it"):
         opened(data_dir)
-    with pytest.raises(DataFolderError, match=r"start the node once with release 0\.2, then upgrade"):
+    with pytest.raises(DataFolderError, match="run the release that wrote it"):
         verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring, decode_records=decode_records)
     assert (data_dir / "log.db").read_bytes() == before
 

@@ -196,13 +196,13 @@ def test_a_manifest_of_a_key_that_is_not_the_nodes_does_not_prove(tmp_path: Path
     assert [each.state for each in entries(tmp_path, cluster=CLUSTER, keys={NODE: former})] == ["proven"]
 
 
-def test_what_an_earlier_release_put_aside_is_whole_and_not_signed(tmp_path: Path, batches: list[Batch]) -> None:
+def test_a_manifest_without_a_signature_is_damaged_but_readable(tmp_path: Path, batches: list[Batch]) -> None:
     put(tmp_path, batches)
     path = tmp_path / DIRECTORY_NAME / "3-7-310-0.json"
     old = {k: v for k, v in json.loads(path.read_text()).items() if k not in ("time_ms", "key_id", "signature")}
     path.write_text(json.dumps(old))
     (entry,) = found(tmp_path)
-    assert entry.state == "unsigned"
+    assert (entry.state, "no valid signature" in entry.fault) == ("damaged", True)
     assert entry.manifest is not None
     assert list(read_quarantine(tmp_path, entry.manifest, decode=decode)) == batches
 
