@@ -36,14 +36,14 @@ class ExitCode(IntEnum):
     UNKNOWN_OUTCOME = 9  # the message may or may not be in the log
     VERIFY_FAILED = 10  # verification of a log or backup failed
     STORAGE = 11  # the disk failed, or the data on it is damaged
-    NO_POSTS = 12  # the nodes answer, but none of them is a master that accepts posts
+    NO_POSTS = 12  # the nodes answer, but a post with the default write concern cannot commit
     CHECK_FAILED = 13  # a check of `replicad-cli doctor` failed
 
 
 class ReplicadError(Exception):
     """Base class of all exceptions of replicad. ``applied`` is whether a posted message is in the log."""
 
-    exit_code: ClassVar[ExitCode] = ExitCode.FAILED
+    exit_code: ExitCode = ExitCode.FAILED
     applied: Applied = Applied.NOT_A_POST
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -65,6 +65,14 @@ def invariant(condition: bool, text: str) -> None:
     """Raise InvariantError unless ``condition`` is true, also under ``python -O``."""
     if not condition:
         raise InvariantError(text)
+
+
+class CommandRefused(ReplicadError):
+    """An operator's command is not possible in the current state of the cluster, and has changed nothing."""
+
+    def __init__(self, message: str, *, remedy: str = "", exit_code: ExitCode = ExitCode.TRY_AGAIN) -> None:
+        super().__init__(message)
+        self.remedy, self.exit_code = remedy, exit_code
 
 
 # --- configuration, keys and data directory -------------------------------------------------------------------------

@@ -125,6 +125,11 @@ def unit_of(config_file: Path) -> str:
     return f"replicad@{found[1]}" if found[1] else "replicad"
 
 
+def has_dev_cluster(directory: Path) -> bool:
+    """Return whether ``replicad dev`` has created a cluster there. It writes the first node's configuration last."""
+    return (directory / "node-1" / "replicad.yaml").exists()
+
+
 def credential_file(env: Mapping[str, str] = os.environ, name: str = CREDENTIAL) -> str:
     """Return the path of a systemd credential (``LoadCredential=node.key:...``), or "" if there is none."""
     folder = env.get("CREDENTIALS_DIRECTORY", "")

@@ -15,6 +15,7 @@ import click
 
 from replicad.errors import (
     Applied,
+    CommandRefused,
     Forbidden,
     IdConflict,
     InvariantError,
@@ -228,6 +229,8 @@ def expected_failure(exc: BaseException) -> Failure | None:
             failure = exc
         case ServiceError():
             failure = service_failure(exc)
+        case CommandRefused():
+            failure = Failure(str(exc), exit_code=exc.exit_code, remedy=exc.remedy)
         case PeerError():
             failure = Failure(f"invalid answer from a node: {exc}", exit_code=Exit.FAILED, remedy=_remedy(exc))
         case ReplicadError() if not isinstance(exc, InvariantError):

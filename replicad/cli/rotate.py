@@ -1,4 +1,4 @@
-"""``replicad-cli keys rotate``: the command line. :mod:`replicad.cli.rotation` does the work."""
+"""``replicad-cli keys rotate``: the options. :mod:`replicad.cli.rotation` runs a step."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ Examples:
     def step(session: Session, config_file: Path, key_file: Path | None, timeout_s: float) -> None:
         from replicad.cli import rotation  # noqa: PLC0415 - imports gRPC
 
-        rotation.STEPS[name](session, rotation.look(session, config_file, key_file, timeout_s), timeout_s)
+        rotation.run_step(name, session, config_file, key_file, timeout_s)
 
 
 _add_step("status", "What is the next step?", "Show the state of the rotation and the next step. Changes nothing.")

@@ -1,289 +1,43 @@
-"""Replace a node's signing key: the steps of ``replicad-cli keys rotate``, and what to do between them.
-
-:mod:`replicad.security.key_rotation` changes the key files. :mod:`replicad.storage.signatures` finds up to which offset
-a key has signed.
-"""
+"""Run a step of ``replicad-cli keys rotate`` and print its result. :mod:`replicad.admin.rotation` has the steps."""
 
 from __future__ import annotations
 
-import asyncio
 import textwrap
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, replace
 from pathlib import Path
 
 import yaml
 
+from replicad.admin.rotation import STEPS, View, advice, delete_retired_keys, look
 from replicad.cli.connect import address_for, complete, make_client, run
-from replicad.cli.errors import Failure
 from replicad.cli.options import Session
 from replicad.cli.output import Output
-from replicad.client import Status
 from replicad.config.file import load_config
-from replicad.config.model import Config, Node
-from replicad.errors import ExitCode, Forbidden, ServiceError, Unauthorized
 from replicad.security.key_rotation import KeyFiles
-from replicad.security.keyring import node_key
-from replicad.security.signing_key import Signer
-from replicad.storage.signatures import last_signed
-
-POLL_INTERVAL_S = 0.05  # a worker lags by milliseconds
 
 
-@dataclass(frozen=True, slots=True)
-class View:
-    """The keys of a node, and the answers of all nodes.
-
-    1. ``old`` has the former keys that still have a file, by id. 2. Every node is in ``statuses`` or ``unreachable``.
-    """
-
-    config: Config
-    files: KeyFiles
-    current: Signer
-    following: Signer | None
-    old: Mapping[str, Path]
-    statuses: Mapping[str, Status]
-    unreachable: Mapping[str, str]  # the reasons by node
-    options: str  # --config and --key, for the next command
-
-    @property
-    def node(self) -> Node:
-        return self.config.this_node
-
-    @property
-    def newest(self) -> Signer:
-        return self.following or self.current
-
-    @property
-    def signs_with(self) -> str | None:
-        """The id of the key that the daemon signs with; None if unknown."""
-        own = self.statuses.get(self.node.name)
-        return own.key_id or None if own else None
-
-    @property
-    def old_lines(self) -> list[str]:
-        """The public keys of ``old``."""
-        return [self.files.old_signer(path).verifier.line for path in self.old.values()]
-
-    @property
-    def live(self) -> list[str]:
-        """The former public keys that are still valid without an end."""
-        return [line for line in self.node.signing_keys if line != self.current.verifier.line]
-
-    @property
-    def state(self) -> str:
-        if self.following:
-            return "prepared"
-        return "activated" if self.old or self.live else "steady"
-
-    @property
-    def unaware(self) -> list[str]:
-        """The nodes that answer, but whose config lacks the newest key of this node or one that is still valid."""
-        return self._without({(_key_id(line), None) for line in (self.newest.verifier.line, *self.node.signing_keys)})
-
-    @property
-    def late(self) -> list[str]:
-        """The nodes that answer, but whose config lacks the `until` of a former key of this node."""
-        return self._without({(_key_id(former.public_key), former.until) for former in self.node.former_keys})
-
-    def _without(self, wanted: set[tuple[str, int | None]]) -> list[str]:
-        """Return the nodes that answer, but whose config lacks one of these keys of this node."""
-        return [
-            name
-            for name, status in self.statuses.items()
-            if not wanted
-            <= {(key.key_id, key.until) for each in status.nodes if each.name == self.node.name for key in each.keys}
-        ]
-
-    @property
-    def set_keys(self) -> str:
-        """The instruction to edit the configs."""
-        return (
-            f"in every node's config, set public_key and former_keys of {self.node.name} as "
-            f"`replicad-cli keys rotate status {self.options}` shows them"
-        )
-
-    def again(self) -> View:
-        """Return the view after a change of the key files."""
-        files = self.files
-        return replace(self, current=files.current(), following=files.following(), old=files.old())
-
-    def entry(self, untils: Mapping[str, int]) -> dict[str, object]:
-        """Return public_key and former_keys for every node's config. ``untils``: new ends, by public key."""
-        newest, known = self.newest.verifier.line, {each.public_key: each.until for each in self.node.former_keys}
-        former_keys: list[dict[str, object]] = []
-        for line in dict.fromkeys([self.current.verifier.line, *self.old_lines, self.node.public_key, *known]):
-            until = untils.get(line, known.get(line))
-            if line != newest:
-                former_keys.append({"public_key": line} if until is None else {"public_key": line, "until": until})
-        return {"public_key": newest, "former_keys": former_keys}
-
-
-def look(session: Session, config_file: Path, key_file: Path | None, timeout_s: float) -> View:
-    """Read the config and the key files, and ask every node. Raises ServiceError if a node refuses the credentials."""
+def run_step(name: str, session: Session, config_file: Path, key_file: Path | None, timeout_s: float) -> None:
+    """Run the step with this name."""
     config = load_config(config_file, signs=key_file is None)
     files = KeyFiles(config.node, (key_file or Path(config.key_file)).resolve())  # replaces the target of a link
-    current, following, old = files.current(), files.following(), files.old()
-    session.addresses = [address_for(session, node) for node in config.nodes]
-    complete(session, config)
-    answers = run(_ask(session, config, timeout_s))
-    statuses = {name: answer for name, answer in answers.items() if isinstance(answer, Status)}
-    unreachable = {name: answer for name, answer in answers.items() if isinstance(answer, str)}
     options = f"--config {config_file}" + (f" --key {key_file}" if key_file else "")
-    return View(config, files, current, following, old, statuses, unreachable, options)
+    addresses = {node.name: address_for(session, node) for node in config.nodes}
+    session.addresses = list(addresses.values())
+    complete(session, config)
+
+    async def step() -> View:
+        async with make_client(session, timeout_s=timeout_s) as client:
+            view = await look(config, files, client.status, addresses, options=options, timeout_s=timeout_s)
+            return await STEPS[name](view)
+
+    view = run(step())
+    _show(view, Output(session))
+    if name == "retire":
+        delete_retired_keys(view)
 
 
-async def _ask(session: Session, config: Config, timeout_s: float) -> dict[str, Status | str]:
-    """Return the status of each node by name, or the reason why there is none."""
-
-    async def one(node: Node) -> Status | str:
-        address = address_for(session, node)
-        try:
-            status = await client.status(address)
-        except (Unauthorized, Forbidden):
-            raise
-        except ServiceError as error:
-            return error.message
-        if (status.cluster, status.node) == (config.cluster, node.name):
-            return status
-        return f"{address} is {status.node} of cluster {status.cluster}"
-
-    async with make_client(session, timeout_s=timeout_s) as client:
-        answers = await asyncio.gather(*map(one, config.nodes))
-    return dict(zip((node.name for node in config.nodes), answers, strict=True))
-
-
-def _has_all_records(session: Session, view: View, timeout_s: float) -> bool:
-    """Wait until this node has as many records as any other. Return whether it had them in time."""
-    size = max(status.size for status in view.statuses.values())
-
-    async def wait() -> bool:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s), make_client(session, timeout_s=timeout_s) as client:
-                while (await client.status(address_for(session, view.node))).size < size:  # noqa: ASYNC110 - another process changes it
-                    await asyncio.sleep(POLL_INTERVAL_S)
-                return True
-        return False
-
-    return run(wait())
-
-
-def advice(view: View) -> str:
-    """Return the next step for the operator."""
-    name, command = view.node.name, f"replicad-cli keys rotate {{}} {view.options}"
-    activate, retire = command.format("activate"), command.format("retire")
-    if view.following is not None:
-        if view.following.verifier.line not in view.node.signing_keys:
-            text = f"{view.set_keys}; reload every node; then run: {activate}"
-        elif unaware := view.unaware:
-            text = f"{view.set_keys}; reload {_and(unaware)}; then run: {activate}"
-        else:
-            text = f"all nodes that answer have the new key; run: {activate}"
-    elif view.state == "activated":
-        if view.signs_with is None:
-            text = f"start {name}; then run: {retire}"
-        elif view.signs_with != view.current.key_id:
-            text = f"reload {name}, or restart it if systemd provides its key as a credential; then run: {retire}"
-        else:
-            text = f"{name} signs with the new key; run: {retire}"
-    elif late := view.late:
-        text = f"{view.set_keys}; reload {_and(late)}; then the rotation is complete"
-    else:
-        text = f"nothing; to start a rotation, run: {command.format('prepare')}"
-    return text
-
-
-def _key_id(line: str) -> str:
-    return line.split("+")[1]
-
-
-def _and(names: Sequence[str]) -> str:
-    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
-
-
-def _status(session: Session, view: View, timeout_s: float) -> None:
-    # After `retire`, the old key file is deleted, but the configs may still lack `until`: show it again.
-    is_retired = view.state == "activated" and not view.old and view.signs_with == view.current.key_id
-    _show(session, view, _untils(view) if is_retired and _has_all_records(session, view, timeout_s) else None)
-
-
-def _prepare(session: Session, view: View, timeout_s: float) -> None:
-    if view.state == "steady":
-        view.files.prepare()
-    _show(session, view.again())
-
-
-def _activate(session: Session, view: View, timeout_s: float) -> None:
-    following = view.following
-    if following is None:
-        if view.state == "steady":
-            raise _refused("there is no next key", f"replicad-cli keys rotate prepare {view.options}")
-        _show(session, view)
-        return
-    if following.verifier.line not in view.node.signing_keys:
-        raise _refused(f"this node's config does not have the new key {following.key_id}", advice(view))
-    if view.unaware:
-        names = ", ".join(view.unaware)
-        raise _refused(
-            f"the new key {following.key_id}, or an older one, is not in the config of {names}", advice(view)
-        )
-    answering = sum(node.name in view.statuses for node in view.config.nodes if node.voter)
-    if answering < view.config.commit_quorum:
-        silent = "; ".join(f"{name}: {reason}" for name, reason in view.unreachable.items())
-        raise _refused(
-            f"only {answering} of {view.config.voters} voters answer, so it is unknown whether a majority has the new "
-            f"key ({silent})",
-            "start the other nodes or repair their network, then run this command again",
-        )
-    view.files.activate()
-    _show(session, view.again())
-
-
-def _retire(session: Session, view: View, timeout_s: float) -> None:
-    if view.following is not None:
-        raise _refused("the next key is not in use yet", f"replicad-cli keys rotate activate {view.options}")
-    if view.state == "steady":
-        _show(session, view)
-        return
-    if view.signs_with != view.current.key_id:
-        raise _refused(f"{view.node.name} may still sign with the old key", advice(view))
-    if not _has_all_records(session, view, timeout_s):
-        raise Failure(
-            f"{view.node.name} does not have all records yet, and the old key may have signed the "
-            "missing ones; nothing was changed",
-            exit_code=ExitCode.TRY_AGAIN,
-            remedy="wait until it is in sync, then run this command again",
-        )
-    _show(session, view, _untils(view))
-    for path in view.old.values():
-        view.files.remove(path)
-
-
-#: The steps by name. Each can be repeated safely.
-STEPS: dict[str, Callable[[Session, View, float], None]] = {
-    "status": _status,
-    "prepare": _prepare,
-    "activate": _activate,
-    "retire": _retire,
-}
-
-
-def _untils(view: View) -> dict[str, int]:
-    """Return for each old public key the end of the last batch that it has signed."""
-    settled = {former.public_key for former in view.node.former_keys if former.until is not None}
-    lines = [line for line in dict.fromkeys([*view.old_lines, *view.live]) if line not in settled]
-    keys = {line: node_key(line) for line in lines}
-    config = view.config
-    directory = Path(config.data_dir)
-    ends = last_signed(directory, cluster=config.cluster, node=config.node, keys=list(keys.values()))
-    return {line: ends[key.key_id] for line, key in keys.items()}
-
-
-def _show(session: Session, view: View, untils: dict[str, int] | None = None) -> None:
-    """Print the keys, the entry for the configs and the next step. ``untils``: see :meth:`View.entry`."""
-    entry = view.entry(untils or {})
-    step = advice(view) if untils is None else f"{view.set_keys}; reload every node; then the rotation is complete"
+def _show(view: View, output: Output) -> None:
+    """Print the keys, the entry for the configs and the next step."""
+    entry, step = view.entry, advice(view)
     text = [f"key file:    {view.files.path}, key {view.current.key_id}"]
     text += [f"next key:    {view.files.next_path}, key {view.following.key_id}"] if view.following else []
     text += [f"old key:     {path}" for path in view.old.values()]
@@ -305,10 +59,5 @@ def _show(session: Session, view: View, untils: dict[str, int] | None = None) ->
         "unreachable": list(view.unreachable),
         "next": step,
     }
-    output = Output(session)
     output.show("\n".join(text), fields)
     output.flush()
-
-
-def _refused(reason: str, remedy: str) -> Failure:
-    return Failure(f"{reason}; nothing was changed", exit_code=ExitCode.CONFIG, remedy=remedy)

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Sequence
+from dataclasses import asdict
 
 import click
 
+from replicad.admin.maintenance import Maintenance, maintenance_of
+from replicad.admin.status import Condition, Row, Verdict, failover_text, open_master, rows_of, survey, verdict_of
 from replicad.cli.connect import make_client, node_addresses, run
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output, columns_text, count_text, escape_text
-from replicad.cli.survey import SHORT_ROOT, survey
 from replicad.client import Status
-from replicad.client.survey import Row, failover_text, why_no_posts
 from replicad.errors import ExitCode
 
 MIB = 1 << 20
+SHORT_ROOT = 12  # hex digits: enough to see that two roots differ
 
 
 @click.command(
@@ -31,16 +33,17 @@ SIZE, COMMITTED: number of records on the node, and how many of them a
 LAG: number of records that the node lacks.
 ROOT: hash of the whole log; nodes of equal SIZE must have the same ROOT.
 HEALTH: as the master reports it.
-The last line shows whether another node can take over, and how many more
-  nodes may fail.
-Exit code 0: a master accepts posts; 12: nodes answer, but the cluster
-  accepts no posts; 7: no node answers.
+Below the table is the verdict: ok, warning or critical. The last line shows
+  whether another node can take over, and how many more nodes may fail.
+Exit code 0: ok or warning; 12: critical, a post with the default write
+  concern cannot commit; 7: no node answers.
 JSON fields, one object per node: cluster, node, address, reachable, error,
   role, state, epoch, size, commit_size, lag, root (hex), rss_bytes, health,
   voter, version, uptime_ms, master, commit_quorum, certificate_expires_ms,
   damage, missing_keys, quarantined (records), scrubbed_ms, detail, note,
-  failover, spare, changes, heard_ms, log_id, priority, partial, links_down;
-  null if unknown.""",
+  failover, spare, changes, heard_ms, log_id, priority, partial, links_down,
+  successor, condition, in_sync, can_restart, can_remove; null if unknown.
+  Each object also has verdict, with condition, reason, summary and remedy.""",
         """\
 Examples:
   # Show all nodes
@@ -63,23 +66,22 @@ def command(session: Session, timeout_s: float) -> None:
     """
     output = Output(session)
 
-    async def ask() -> list[Row]:
+    async def show() -> Verdict:
         async with make_client(session, timeout_s=timeout_s) as client:
-            return await survey(client, node_addresses(session))
+            rows = rows_of(await survey(client.status, node_addresses(session)))
+            if output.json:
+                show_json(rows, await maintenance_of(client.status, rows), output)
+            else:
+                show_table(rows, output)
+                output.write(_verdict_text(verdict_of(rows), output))
+                output.write(f"failover: {escape_text(failover_text(rows))}\n")
+        return verdict_of(rows)
 
-    rows = run(ask())
-    show_rows(rows, output)
-    if not output.json:
-        output.write(f"failover: {escape_text(failover_text(rows))}\n")
+    verdict = run(show())
     output.flush()
-    if not any(row.takes_posts for row in rows):
-        raise no_posts(rows)
-
-
-def no_posts(rows: Sequence[Row]) -> Failure:
-    """Return why the cluster accepts no posts, and what to do."""
-    why, remedy = why_no_posts(rows)
-    return Failure(f"the cluster accepts no posts: {why}", exit_code=ExitCode.NO_POSTS, remedy=remedy)
+    if not verdict.accepts_posts:
+        facts: dict[str, object] = {"reason": verdict.reason}
+        raise Failure(verdict.message, exit_code=ExitCode.NO_POSTS, remedy=verdict.remedy, facts=facts)
 
 
 #: The JSON field of each column.
@@ -93,24 +95,45 @@ _COLUMNS = {
 _OPTIONAL = ("RSS", "ROOT", "ADDRESS", "COMMITTED", "EPOCH", "HEALTH", "ROLE")
 
 _COLORS = {
-    **dict.fromkeys(("open", "following", "HEALTHY"), "green"),
-    **dict.fromkeys(("opening", "waiting", "read-only", "stopping", "SUSPECTED"), "yellow"),
-    **dict.fromkeys(("deposed", "unreachable", "UNHEALTHY"), "red"),
+    **dict.fromkeys(("open", "following", "HEALTHY", Condition.OK), "green"),
+    **dict.fromkeys(("opening", "waiting", "read-only", "stopping", "SUSPECTED", Condition.WARNING), "yellow"),
+    **dict.fromkeys(("deposed", "unreachable", "UNHEALTHY", Condition.CRITICAL), "red"),
 }
 
 
-def show_rows(rows: Sequence[Row], output: Output) -> None:
-    """Print the nodes as JSON objects or as a table."""
+def show_json(rows: Sequence[Row], maintenance: Maintenance, output: Output) -> None:
+    """Print an object for each node."""
+    verdict = asdict(verdict_of(rows))
+    for row in rows:
+        judged = {
+            "in_sync": row.name in maintenance.in_sync,
+            "can_restart": maintenance.can_restart(row.name),
+            "can_remove": maintenance.can_remove(row.name),
+            "verdict": verdict,
+        }
+        output.show("", _fields(row) | judged)
+
+
+def show_table(rows: Sequence[Row], output: Output) -> None:
+    """Print the nodes as a table."""
     if output.terminal:
         output.write(_terminal_text(rows, output, width=shutil.get_terminal_size().columns))
     else:
-        output.table(tuple(_COLUMNS), [(_cells(row), _fields(row)) for row in rows])
+        output.write(columns_text([tuple(_COLUMNS), *map(_cells, rows)]))
+
+
+def _verdict_text(verdict: Verdict, output: Output) -> str:
+    """Return the line of the verdict. The remedy of a critical one is in the error that follows."""
+    condition = output.style(verdict.condition, fg=_COLORS[verdict.condition])
+    remedy = f"; {verdict.remedy}" if verdict.condition is Condition.WARNING else ""
+    return f"{condition}: {escape_text(verdict.message + remedy)}\n"
 
 
 def _terminal_text(rows: Sequence[Row], output: Output, *, width: int) -> str:
     """Return a summary, a table that fits the terminal, and the notes, which may be longer than its lines."""
     own = [row.own for row in rows if row.own is not None]
-    master = next((f"master {row.name}" for row in rows if row.takes_posts), "no master accepts posts")
+    leader = open_master(rows) if verdict_of(rows).accepts_posts else None
+    master = f"master {leader.name}" if leader else "no master accepts posts"
     lines = [
         f"cluster {own[0].cluster}: {master}, {len(own)} of {count_text(len(rows), 'node')} reachable, "
         f"commit quorum {own[0].commit_quorum}\n"
@@ -149,6 +172,7 @@ def _cells(row: Row) -> tuple[str, ...]:
 _OWN_FIELDS = (
     *("cluster", "state", "epoch", "size", "commit_size", "rss_bytes", "version", "uptime_ms", "master"),
     *("commit_quorum", "damage", "missing_keys", "quarantined", "detail", "spare", "changes", "heard_ms"),
+    *("failover", "successor"),
 )
 
 
@@ -165,7 +189,6 @@ def _fields(row: Row) -> dict[str, object]:
         "root": own.root.hex() if own else None,
         "certificate_expires_ms": own_fields["certificate_expires_ms"] or None,
         "scrubbed_ms": own_fields["scrubbed_ms"] or None,
-        "failover": (own.failover or "manual") if own else None,
         "log_id": own_fields["log_id"] or None,
         "lag": row.lag,
         "health": row.health,
@@ -174,4 +197,5 @@ def _fields(row: Row) -> dict[str, object]:
         "partial": row.partial,
         "links_down": row.links_down if own else None,
         "note": row.note,
+        "condition": row.condition,
     }

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import click
 
+from replicad.admin.leadership import plan_switchover
 from replicad.cli.connect import DEFAULT_TIMEOUT
-from replicad.cli.leadership import Plan, execute, plan_switchover
+from replicad.cli.leadership import execute
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.client import AsyncClient, Leading
 
@@ -14,8 +15,8 @@ from replicad.client import AsyncClient, Leading
     "switchover",
     epilog=epilog(
         """\
-Requires a token with the role admin. You can repeat the command safely: it
-  does nothing if the node already is the master.
+Requires a token with the role admin. With --to, you can repeat the command
+  safely: it does nothing if the node already is the master.
 JSON fields: node, done, dry_run, epoch, size, took_s, plan.""",
         """\
 Examples:
@@ -26,7 +27,7 @@ Examples:
   replicad-cli switchover --to log-2""",
     ),
 )
-@click.option("--to", metavar="NODE", help="The new master.  [default: the healthy worker with the smallest lag]")
+@click.option("--to", metavar="NODE", help="The new master.  [default: the master chooses, by priority and records]")
 @click.option("--dry-run", is_flag=True, help="Show the plan and change nothing.")
 @timeout_option(DEFAULT_TIMEOUT, "How long posts may wait; after that, the old master continues.")
 @common_options
@@ -40,7 +41,7 @@ def command(session: Session, to: str | None, dry_run: bool, timeout_s: float) -
     if to == "":  # an unset shell variable must not mean "any node"
         raise click.BadParameter("the name is empty; give a node's name, or omit --to", param_hint="'--to'")
 
-    async def act(client: AsyncClient, plan: Plan, address: str) -> Leading:
-        return await client.switchover(plan.node, address=address, timeout_s=timeout_s)
+    async def act(client: AsyncClient, address: str) -> Leading:
+        return await client.switchover(to or "", address=address, timeout_s=timeout_s)
 
     execute(session, lambda rows: plan_switchover(rows, to or ""), act, dry_run=dry_run, timeout_s=timeout_s)

@@ -41,7 +41,7 @@ from replicad.client.settings import (
     checked_timeout,
     make_settings,
 )
-from replicad.client.survey import status_of
+from replicad.client.status import status_of
 from replicad.client.tls import ClientTls
 from replicad.client.types import Leading, Outcome, Posted, Record, RecordBatches, Status
 from replicad.errors import BadRequest, IdConflict, NotFound, ServiceError, TooLarge, Unavailable
@@ -445,7 +445,7 @@ class AsyncClient:
 
         **Parameters:**
 
-        * **to** - The name of the new master. Default: the worker with the longest log.
+        * **to** - The name of the new master. Default: the master chooses a worker, by priority and records.
         * **address** - The address of the current master. Default: the client finds it.
 
         Raises Unavailable if there is no master or the old master continues; BadRequest if ``to`` is not a worker with

@@ -105,4 +105,6 @@ class Status(NamedTuple):
     heard_ms: int | None = None  # how long ago this worker last heard from a master
     log_id: str = ""  # in hex; nodes with different ids have different logs
     time_ms: int = 0  # its clock, in ms since 1970 UTC
-    refusal: str = ""  # only from the master: why it refuses posts, even if it is open
+    refusal: str = ""  # ``obstacle`` as text
+    obstacle: str | None = None  # only from a master of 0.4 or later: why a default post cannot commit; "" if it can
+    successor: str = ""  # only from a master of 0.4 or later: the worker that it would choose in a switchover

@@ -175,6 +175,16 @@ class State(StrEnum):
     FOLLOWING = "following"  # worker: a master is connected
 
 
+class Obstacle(StrEnum):
+    """Why a master cannot commit a post with the default write concern."""
+
+    NOT_OPEN = "not_open"
+    DISK_FULL = "disk_full"
+    MIN_NODES = "min_nodes"
+    NO_MAJORITY = "no_majority"
+    WRITE_CONCERN = "write_concern"
+
+
 @dataclass(frozen=True, slots=True)
 class StateChanged:
     state: State
@@ -246,6 +256,7 @@ class Unfit:
     """Why this node must not become the master, unless an operator accepts data loss; "" if it may."""
 
     reason: str
+    no_space: bool = False  # the disk is full, whether or not a write has failed yet
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,6 +38,7 @@ from replicad.core.effects import (
     IdsFound,
     Lead,
     Note,
+    Obstacle,
     PeerDown,
     PeerUp,
     PromiseStored,
@@ -67,7 +68,7 @@ from replicad.core.messages import (
 )
 from replicad.core.opening import Opening
 from replicad.core.ownlog import OwnLog
-from replicad.core.progress import Health, Phase, Progress
+from replicad.core.progress import Phase, Progress
 from replicad.core.read_index import ReadIndex
 from replicad.core.replication import Replication
 from replicad.core.settings import CoreSettings
@@ -111,7 +112,7 @@ class Master:
             greatest_id=start.greatest_id,
             waiting_frames=settings.waiting_frames,
         )
-        self._replication = Replication(self.settings, self.log, self.epoch)
+        self._replication = Replication(self.settings, self.log, self.epoch, can_commit=lambda: not self.obstacle)
         self.workers = self._replication.workers
         self._sealer, self._keyring, self._decode = sealer, keyring, decode
         self._opening: Opening | None = Opening(
@@ -120,6 +121,7 @@ class Master:
         self._unstored: deque[Append] = deque()
         self._disk_moved_at = 0.0  # when the current write began
         self._no_space = ""  # the disk's error, while batches wait for free space
+        self._is_disk_full = False  # as the runtime has last checked it
         self._retry_store_at = self._hand_over_at = float("inf")
         self._commit_moved_at = float("inf")  # when the oldest commit size was reached that no batch has carried
         self._gather_until = float("inf")  # the next batch waits for an expected post until then; inf: it does not wait
@@ -147,7 +149,7 @@ class Master:
             Promote: self._promote,
             PromiseStored: lambda _: [],  # for the opening
             TailDropped: lambda _: [],  # for the opening
-            Unfit: lambda _: [],  # a master with a damaged record still serves all others, so it stays
+            Unfit: self._unfit,
         }
 
     def start(self, *, now: float, wall_ms: int) -> list[Effect]:
@@ -277,8 +279,26 @@ class Master:
     @property
     def reachable(self) -> int:
         """The number of reachable voters, this node included."""
-        whole = [worker for worker in self._replication.voting if not worker.partial]
-        return 1 + sum(w.phase is Phase.REPLICATING and w.health is not Health.UNHEALTHY for w in whole)
+        return 1 + sum(worker.is_reachable for worker in self._replication.voting)
+
+    @property
+    def obstacle(self) -> Obstacle | None:
+        """Why a post with the default write concern cannot commit now; None if it can.
+
+        This is the only place that decides it. Status, probes and metrics report it, and heartbeats carry it.
+        """
+        settings = self.settings
+        if self._is_disk_full or self.state is State.READ_ONLY:
+            return Obstacle.DISK_FULL
+        if self.state is not State.OPEN:
+            return Obstacle.NOT_OPEN
+        if self.reachable < settings.min_nodes:
+            return Obstacle.MIN_NODES
+        # A worker that refuses batches reconnects again and again; its fault remains meanwhile.
+        storing = 1 + sum(worker.is_reachable and not worker.fault for worker in self._replication.voting)
+        if storing < settings.commit_quorum:
+            return Obstacle.NO_MAJORITY
+        return Obstacle.WRITE_CONCERN if storing < settings.default_nodes else None
 
     def _build(self, effects: list[Effect]) -> None:
         """Make batches of queued messages, up to the limit of batches that are not on disk."""
@@ -335,6 +355,11 @@ class Master:
     def _refuse_queued(self, error: ServiceError) -> list[Effect]:
         """Refuse the queued messages. A post that has only duplicates left may then have its write concern."""
         return self.posts.refuse_queued(error, tip=self.log.tip) + self._reached()
+
+    def _unfit(self, event: Unfit) -> list[Effect]:
+        """Note a full disk. A master with a damaged record still serves all others, so it stays."""
+        self._is_disk_full = event.no_space
+        return []
 
     def _store_failed(self, event: StoreFailed) -> list[Effect]:
         """Handle a full disk: keep the batches, which workers may already have; refuse queued posts; retry later."""
@@ -441,7 +466,7 @@ class Master:
         return self._leave(text, Follow(epoch, self.settings.node, text))
 
     @property
-    def can_commit(self) -> bool:
+    def has_whole_majority(self) -> bool:
         """Whether the epoch is open, and a majority of the voters is not known to be partial."""
         whole = 1 + sum(not worker.partial for worker in self._replication.voting)
         return self.state is not State.OPENING and whole >= self.settings.commit_quorum
@@ -449,7 +474,7 @@ class Master:
     def _promote(self, event: Promote) -> list[Effect]:
         """Open a new epoch if only accepted data loss lets this master continue."""
         accepted = self._opening is not None and self._opening.lead.accept_data_loss
-        if not event.accept_data_loss or self.can_commit or accepted:
+        if not event.accept_data_loss or self.has_whole_majority or accepted:
             return []
         voters = self._next_voters or self.settings.voter_list
         return self._leave("an operator accepts data loss", Lead(self.epoch, voters, accept_data_loss=True))
@@ -481,6 +506,11 @@ class Master:
         """The worker that would take over if this master stopped now; "" for none."""
         is_open = self.state in (State.OPEN, State.READ_ONLY)
         return switchover.successor(self.settings, self._replication.voting) if is_open else ""
+
+    @property
+    def switchover_target(self) -> str:
+        """The worker that a switchover without a target would choose now; "" for none."""
+        return switchover.best(self.settings, self._replication.voting)
 
     def _hand_over(self) -> list[Effect]:
         """Start a switchover because the disk stays full, if the other voters can continue without this one."""

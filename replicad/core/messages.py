@@ -41,6 +41,7 @@ class Heartbeat:
     commit_size: int
     probe: int
     whole: bool = False
+    cannot_commit: bool = False
 
 
 @dataclass(frozen=True, slots=True)

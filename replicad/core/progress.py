@@ -90,6 +90,11 @@ class Progress:
         return 0.0 if self.partial else max(self.last_heard, self.asked_at)
 
     @property
+    def is_reachable(self) -> bool:
+        """Whether this worker gets the log, and its acknowledgements count."""
+        return self.phase is Phase.REPLICATING and self.health is not Health.UNHEALTHY and not self.partial
+
+    @property
     def is_ready(self) -> bool:
         """Whether this worker can take part in a new epoch at once."""
         return self.phase is Phase.REPLICATING and self.health is Health.HEALTHY and not (self.partial or self.unfit)
@@ -226,7 +231,8 @@ class Progress:
         while self.window and self.window[0][0] <= size:
             self.in_flight_bytes -= self.window.popleft()[1]
 
-    def heartbeat(self, log: OwnLog, *, probe: int, now: float) -> Effect:
+    def heartbeat(self, log: OwnLog, *, probe: int, now: float, cannot_commit: bool = False) -> Effect:
         self.last_sent = now
         self.commit_sent = log.commit_size if self.phase is Phase.REPLICATING else 0  # else the logs may still differ
-        return Send(self.name, Heartbeat(self.commit_sent, probe, whole=self.declared_whole and self.partial))
+        whole = self.declared_whole and self.partial
+        return Send(self.name, Heartbeat(self.commit_sent, probe, whole=whole, cannot_commit=cannot_commit))

@@ -7,6 +7,8 @@ knows of. It gets the log, and counts in no majority until the master tells it t
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from replicad.core.effects import BatchesRead, Effect, Hangup, Note, PeerDown, PeerUp, RootRead, Send
 from replicad.core.instances import IS_COPY
 from replicad.core.messages import Ack, Prepare, Promise, RootAnswer, Truncated, WorkerFrame
@@ -18,8 +20,8 @@ from replicad.core.settings import CoreSettings
 class Replication:
     """1. No Prepare is sent before the master's own promise is on disk."""
 
-    def __init__(self, settings: CoreSettings, log: OwnLog, epoch: int) -> None:
-        self.settings, self.log, self.epoch = settings, log, epoch
+    def __init__(self, settings: CoreSettings, log: OwnLog, epoch: int, *, can_commit: Callable[[], bool]) -> None:
+        self.settings, self.log, self.epoch, self._can_commit = settings, log, epoch, can_commit
         self.workers = {name: Progress(name, settings.window_bytes, settings.read_bytes) for name in settings.workers}
         self.voting = [worker for worker in self.workers.values() if worker.name not in settings.non_voters]
         self.is_promised = False
@@ -152,14 +154,17 @@ class Replication:
         if worker.declared_whole:
             return []
         worker.declared_whole = True
-        return [worker.heartbeat(self.log, probe=self.probe, now=now)]
+        return [self._heartbeat(worker, now)]
 
     # --- heartbeats --------------------------------------------------------------------------------
+
+    def _heartbeat(self, worker: Progress, now: float) -> Effect:
+        return worker.heartbeat(self.log, probe=self.probe, now=now, cannot_commit=not self._can_commit())
 
     def send_probe(self, now: float) -> list[Effect]:
         """Send a new probe to all workers that have promised."""
         self.probe += 1
-        return [w.heartbeat(self.log, probe=self.probe, now=now) for w in self.workers.values() if w.promise]
+        return [self._heartbeat(worker, now) for worker in self.workers.values() if worker.promise]
 
     def wake_at(self) -> float:
         """Return when the next heartbeat is due."""
@@ -183,5 +188,5 @@ class Replication:
                 effects.append(Note("warning", "suspected", f"{worker.name} does not answer", {"peer": worker.name}))
             outdated = announce and worker.phase is Phase.REPLICATING and worker.commit_sent < self.log.commit_size
             if outdated or now >= worker.last_sent + settings.heartbeat_s:  # the sum of wake_at(), to the last bit
-                effects.append(worker.heartbeat(self.log, probe=self.probe, now=now))
+                effects.append(self._heartbeat(worker, now))
         return effects

@@ -23,6 +23,7 @@ class CoreSettings:
     workers: tuple[str, ...]  # every other node of the config
     non_voters: frozenset[str] = frozenset()  # those of all nodes that have no vote
     min_nodes: int = 1
+    default_nodes: int = 1  # the default write concern, as a number of voters
     batch_bytes: int = BATCH_BYTES
     batch_records: int = BATCH_RECORDS
     window_bytes: int = 8 << 20

@@ -39,37 +39,42 @@ class OngoingSwitchover:
         return SwitchoverEnded(self.ticket, "", Unavailable(f"the switchover was interrupted: {why}"))
 
 
+def best(settings: CoreSettings, voting: Sequence[Progress]) -> str:
+    """Return the worker that is best suited as the next master; "" if none is ready, or all have priority 0.
+
+    As in an election, priority decides among the workers that have almost all records.
+    """
+    priority = {worker.name: settings.priorities.get(worker.name, 1) for worker in voting}
+    willing = [worker for worker in voting if worker.is_ready and priority[worker.name]]
+    if not willing:
+        return ""
+    enough = max(worker.acked_size for worker in willing) - RANK_RECORDS
+    return max(willing, key=lambda w: (w.acked_size >= enough, priority[w.name], w.acked_size)).name
+
+
 def successor(settings: CoreSettings, voting: Sequence[Progress]) -> str:
     """Return the worker that takes over from a master that stops or has a full disk; "" if none can.
 
     The other voters must be a majority without that master.
     """
-    ready = [worker for worker in voting if worker.is_ready]
-    if not settings.elects or len(ready) < settings.commit_quorum:
-        return ""
-    willing = [worker for worker in ready if settings.priorities.get(worker.name, 1)]
-    return _best(settings, willing) if willing else ""
-
-
-def _best(settings: CoreSettings, ready: Sequence[Progress]) -> str:
-    enough = max(worker.acked_size for worker in ready) - RANK_RECORDS
-    return max(ready, key=lambda w: (w.acked_size >= enough, settings.priorities.get(w.name, 1), w.acked_size)).name
+    has_majority = sum(worker.is_ready for worker in voting) >= settings.commit_quorum
+    return best(settings, voting) if settings.elects and has_majority else ""
 
 
 def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: int) -> str | ServiceError:
-    """Return the target of a switchover: ``to``, or for "" the best worker by priority and records; or an error."""
+    """Return the target of a switchover: ``to``, or for "" the :func:`best` worker; or an error."""
     wanted = [worker for worker in voting if to in ("", worker.name)]
     if not wanted:
         names = ", ".join(worker.name for worker in voting)
         return BadRequest(
             f"{to!r} is not a worker with a vote; use one of: {names}" if names else "no worker has a vote"
         )
-    ready = [w for w in wanted if w.is_ready]
+    ready = ", ".join(worker.name for worker in wanted if worker.is_ready)
     if not ready:
         subject = f"{to} is not" if to else "no worker with a vote is"
         why = "; ".join(f"{w.name} is {w.health}, {tip - w.acked_size} records behind: {_fault(w)}" for w in wanted)
         return Unavailable(f"{subject} connected and healthy ({why})")
-    return _best(settings, ready)
+    return to or best(settings, voting) or Unavailable(f"all healthy workers have priority 0; name one of: {ready}")
 
 
 def _fault(worker: Progress) -> str:

@@ -113,6 +113,7 @@ class Worker:
         self._truncating = False
         self._membership = start.membership  # as it is being written
         self.last_heard = 0.0
+        self.master_can_commit = True  # by the latest heartbeat; a master of release 0.3 never denies it
         self._now = 0.0
         self.election = Election(settings, self.log, gave_up=follow is not None and follow.gave_up)
         self._handlers: dict[type, Callable[..., list[Effect]]] = {
@@ -213,7 +214,7 @@ class Worker:
             effects.append(Hangup(self._session or "", "replaced by a newer stream"))
         self._session, self._promise_sent, self.last_heard = peer, False, self._now
         self.election.heard_master(prepare.master, self._now)
-        self._master_commit_size, self._probe, self._truncate_to = 0, 0, None
+        self._master_commit_size, self._probe, self._truncate_to, self.master_can_commit = 0, 0, None, True
         if prepare.epoch != self.epoch:
             effects += self.election.drop_request(f"{prepare.master} has become the master meanwhile")
         partial = self._membership.partial or self._membership.log_id != prepare.log_id
@@ -442,7 +443,7 @@ class Worker:
         return [StoreBatch(append, self.log.commit_size)]
 
     def _heartbeat(self, frame: Heartbeat) -> list[Effect]:
-        self._probe = max(self._probe, frame.probe)
+        self._probe, self.master_can_commit = max(self._probe, frame.probe), not frame.cannot_commit
         self._advance_commit(frame.commit_size)
         if frame.whole and self._membership.partial:
             self._membership = replace(self._membership, partial=False)

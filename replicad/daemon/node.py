@@ -479,6 +479,7 @@ def machine_settings(config: Config, *, start_id: int, started_at: float) -> Cor
         workers=tuple(node.name for node in config.nodes if node.name != config.node),
         non_voters=frozenset(node.name for node in config.nodes if not node.voter),
         min_nodes=resolve(config.min_nodes, voters=config.voters),
+        default_nodes=resolve(config.write_concern.default, voters=config.voters),
         window_bytes=limits.window_bytes,
         heartbeat_s=timeouts.heartbeat_s,
         suspect_s=timeouts.suspect_s,

@@ -20,6 +20,7 @@ from replicad.dev import layout, process
 from replicad.dev.cluster import DevCluster
 from replicad.dev.gateway import running_gateway
 from replicad.errors import ExitCode, OperatorError, ReplicadError
+from replicad.files import has_dev_cluster
 
 DEFAULT_DIR = Path("replicad-dev")
 DEFAULT_NODES = 3
@@ -196,7 +197,7 @@ def run(
 def _open_or_create(
     folder: Path, *, nodes: int | None, base_port: int | None, tls: bool | None, command: Sequence[str] | None
 ) -> DevCluster:
-    if not layout.exists(folder):
+    if not has_dev_cluster(folder):
         first, count = base_port or DEFAULT_BASE_PORT, nodes or DEFAULT_NODES
         ports = range(first, first + count)
         mutual_ports = range(ports.stop, ports.stop + (0 if tls is False else count))

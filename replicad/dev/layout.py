@@ -28,7 +28,7 @@ import yaml
 
 from replicad.config.file import load_config
 from replicad.errors import OperatorError
-from replicad.files import replace_whole
+from replicad.files import has_dev_cluster, replace_whole
 from replicad.security import pki, signing_key
 from replicad.storage.bootstrap import mark_new_cluster
 
@@ -113,11 +113,6 @@ class Layout:
         _write(self.env_file, "\n".join(lines) + "\n")
 
 
-def exists(folder: Path) -> bool:
-    """Return whether ``folder`` has a cluster. The first node's configuration is written last."""
-    return (folder / FIRST_NODE / "replicad.yaml").exists()
-
-
 def create(
     folder: Path,
     *,
@@ -191,7 +186,7 @@ def renew_certificates(folder: Path, names: Sequence[str]) -> None:
 def load(folder: Path) -> Layout:
     """Return the cluster in ``folder``. Raises OperatorError if there is none, ConfigError for a wrong config file."""
     folder = folder.resolve()
-    if not exists(folder):
+    if not has_dev_cluster(folder):
         raise OperatorError(
             f"{folder} contains no cluster; to create one: replicad dev --dir {shlex.quote(str(folder))}"
         )

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
 
+from replicad.admin.status import ask_all, open_master, rows_of, verdict_of
+from replicad.client import status
+from replicad.client.types import Status
 from replicad.dev.layout import DevNode, Layout
-from replicad.wire.v1.log_pb2 import StatusResponse
+from replicad.errors import Unavailable
 
 _TIMEOUT_S = 5.0
 # Without a pool of its own, a new channel inherits the pause that gRPC makes after a failed connection.
 _OPTIONS = (("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0))
 
 
-def status_of(cluster: Layout, node: DevNode) -> StatusResponse:
-    """Return the node's status. Unlike the client library, this makes only one attempt. Raises grpc.RpcError."""
+def status_of(cluster: Layout, node: DevNode) -> Status:
+    """Return the node's status. Unlike the client library, this makes one attempt. Raises grpc.RpcError, OSError."""
     if cluster.ca_file:
         credentials = grpc.ssl_channel_credentials(Path(cluster.ca_file).read_bytes())
         channel = grpc.secure_channel(node.address, credentials, options=_OPTIONS)
@@ -24,24 +29,29 @@ def status_of(cluster: Layout, node: DevNode) -> StatusResponse:
     metadata = (("authorization", f"Bearer {cluster.token}"),) if cluster.token else ()
     with channel:
         call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/replicad.wire.v1.Log/Status")
-        return StatusResponse.FromString(call(b"", metadata=metadata, timeout=_TIMEOUT_S))
+        return status.status_of(call(b"", metadata=metadata, timeout=_TIMEOUT_S))
 
 
 def why_not_open(cluster: Layout, nodes: list[DevNode], *, whole: bool) -> str:
     """Return why none of ``nodes`` is an open master, or with ``whole``, which of them the master does not count yet.
 
-    Returns "" if nothing is missing. Also returns "" if a node cannot be asked, because the user may have changed its
-    address, certificate or tokens.
+    Returns "" if nothing is missing. Also returns "" if a node cannot be asked and no master answers, because the user
+    may have changed its address, certificate or tokens.
     """
-    reasons = []
-    for node in nodes:
+    by_address = {node.address: node for node in nodes}
+
+    async def ask(address: str) -> Status:
         try:
-            status = status_of(cluster, node)
-        except (grpc.RpcError, OSError):
-            return ""
-        if status.role == "master" and status.state in ("open", "read-only"):
-            others = {each.name for each in nodes if whole and each is not node}
-            late = [n.name for n in status.nodes if n.name in others and (n.partial or n.health != "HEALTHY")]
-            return f"not in sync: {', '.join(late)}" if late else ""
-        reasons.append(f"{node.name}: {status.detail or status.state}")
-    return "; ".join(reasons)
+            return await asyncio.to_thread(status_of, cluster, by_address[address])
+        except (grpc.RpcError, OSError) as exc:
+            raise Unavailable(f"{address} cannot be asked") from exc
+
+    with ThreadPoolExecutor(1) as thread:  # the caller's thread may run an event loop
+        answers = thread.submit(asyncio.run, ask_all(ask, by_address)).result()
+    answered = [answer for answer in answers.values() if isinstance(answer, Status)]
+    rows = rows_of(answers) if answered else []
+    if open_master(rows) is None:
+        return verdict_of(rows).message if answered and len(answered) == len(nodes) else ""
+    waited_for = [row for row in rows if whole and row.own and row.own.role != "master"]
+    late = [row.name for row in waited_for if row.health != "HEALTHY" or (row.seen and row.seen.partial)]
+    return f"not in sync: {', '.join(late)}" if late else ""

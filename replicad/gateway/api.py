@@ -185,8 +185,8 @@ class Api:
         return await _send(request, json_response('{"status":"ok"}'))
 
     async def _ready(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        if not self._nodes.any_answers:
-            raise Unavailable("no node answers; see the gateway's log", retry_after_s=1)
+        if why := self._nodes.why_not_ready:
+            raise Unavailable(why, retry_after_s=1)
         return await self._live(request, peer)
 
     async def _openapi(self, request: web.BaseRequest, _: str) -> web.StreamResponse:

@@ -11,12 +11,15 @@ import grpc
 from grpc import aio
 
 from replicad.client.connection import STATUS, service_error
-from replicad.client.survey import Answer, status_of
+from replicad.client.status import status_of
+from replicad.client.types import Status
 from replicad.errors import OutcomeUnknown, ServiceError, Unavailable
 from replicad.net.calls import is_cancelled, next_message
 from replicad.net.dial import Dial, plain
 from replicad.telemetry.log import get_logger
+from replicad.transport.health import POSTS
 from replicad.wire.public_errors import error_of_call
+from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
 CONNECT_S = 10.0
 CONNECT_AGAIN_S = 0.5
@@ -27,6 +30,8 @@ TAIL_SILENT_S = 10.0  # a node sends a response about once a second
 #: gRPC would widen the window of each stream, and fill it with records that a slow client has not asked for.
 _OPTIONS = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
 _HEALTH = "/grpc.health.v1.Health/Check"
+_READINESS = HealthCheckRequest(service=POSTS).SerializeToString()
+_SERVING = HealthCheckResponse(status=HealthCheckResponse.SERVING).SerializeToString()
 _LOG = "/replicad.v1.Log"
 
 _log = get_logger("replicad.gateway")
@@ -42,6 +47,7 @@ class Link:
         """``ca`` returns the current CA bundle; empty for no TLS."""
         self.address, self._ca = address, ca
         self.fault = f"{address}: not connected yet"  # "" while the node answers
+        self.is_ready = False  # by the last health check: a default post that is sent to the node can commit
         self._channels: dict[bool, aio.Channel] = {}  # by whether their tokens are proven
         self._calls: set[aio.Call] = set()
         self._tried = asyncio.Event()  # the first attempt to connect has ended
@@ -67,12 +73,15 @@ class Link:
                         self._channels[proven] = await channels.enter_async_context(await dial.connect())
             except (ConnectionError, TimeoutError):
                 return dial.obstacle
+            if reason := await self._check(ca):
+                return f"{self.address}: {reason}"
             self.fault = ""
             self._tried.set()
             _log.info("gateway_connected", f"connected to {self.address}", peer=self.address)
             try:
-                while not (reason := await self._check(ca)):  # noqa: ASYNC110 - each check asks the node
+                while not reason:
                     await asyncio.sleep(CHECK_S)
+                    reason = await self._check(ca)
             finally:
                 self.fault = f"{self.address}: the connection was closed"
                 for call in self._calls:
@@ -80,7 +89,7 @@ class Link:
         return f"{self.address}: {reason}"
 
     async def _check(self, ca: bytes) -> str:
-        """Return why the connections must be closed, or ""."""
+        """Update ``is_ready``. Return why the connections must be closed, or ""."""
         if ca != self._ca():
             return "the CA bundle has changed"
         if self._channels[True].get_state(try_to_connect=True) is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
@@ -88,7 +97,7 @@ class Link:
         # On the other connection, the check could wait behind large messages.
         check: aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[False].unary_unary(_HEALTH)
         try:
-            await check(b"", timeout=SILENT_S)
+            self.is_ready = await check(_READINESS, timeout=SILENT_S) == _SERVING
         except aio.AioRpcError as exc:
             if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 return f"no answer within {SILENT_S:g} s"
@@ -102,20 +111,21 @@ class Link:
         with self._watching(call := unary(request, metadata=_metadata(token), timeout=timeout_s)):
             return await call
 
-    async def status(self, *, token: str) -> Answer:
-        """Return the status that ``replicad-cli status`` gets, for a proven token; or why there is none."""
+    async def status(self, *, token: str) -> Status:
+        """Return the status that ``replicad-cli status`` gets, for a proven token. Raises ServiceError."""
         await self._tried.wait()
         if self.fault:
-            return Unavailable(self.fault)
+            raise Unavailable(self.fault)
         unary: aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channel(proven=True).unary_unary(STATUS)
         try:
             with self._watching(call := unary(b"", metadata=_metadata(token))):
                 try:
                     return status_of(await call)
                 except aio.AioRpcError as exc:  # the internal service has another trailer than the public one
-                    return service_error(exc, self.address)
+                    error = service_error(exc, self.address)
         except ServiceError:
-            return Unavailable(self.fault)
+            error = Unavailable(self.fault)
+        raise error
 
     async def tail(self, request: bytes, *, token: str) -> AsyncGenerator[bytes, None]:
         """Yield the responses of Tail for a proven token. Always ends with a ServiceError."""

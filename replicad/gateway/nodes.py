@@ -9,11 +9,11 @@ import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 
+from replicad.admin.status import Answer, survey
 from replicad.client.settings import stays_here
-from replicad.client.survey import Answer
 from replicad.client.types import Status
 from replicad.config.model import MAX_NODES
-from replicad.errors import Applied, Forbidden, OutcomeUnknown, ServiceError, Unauthorized, Unavailable
+from replicad.errors import Applied, Forbidden, OutcomeUnknown, ServiceError, Unavailable
 from replicad.gateway.links import Link
 from replicad.net.backoff import backoff_s
 from replicad.transport.guard import AUTH_DELAY_S, LOCKED_OUT
@@ -47,8 +47,12 @@ class Nodes:
                 self._tasks.create_task(link.run())
 
     @property
-    def any_answers(self) -> bool:
-        return not self._link().fault
+    def why_not_ready(self) -> str:
+        """Why a post with the default write concern cannot commit, by the last health checks; "" if it can."""
+        if self._link().fault:
+            return "no node answers; see the gateway's log"
+        is_ready = any(link.is_ready and not link.fault for link in self._links)
+        return "" if is_ready else "the cluster accepts no posts; see /v1/status"
 
     async def prove(self, token: str, *, timeout_s: float) -> None:
         """Return if a node knows this token, whatever its roles. Raises Unauthorized or another ServiceError."""
@@ -105,28 +109,29 @@ class Nodes:
         return await asyncio.shield(self._surveys[token])
 
     async def _survey(self, token: str) -> dict[str, Answer]:
-        # A node delays its refusal of a revoked token.
-        answers = await _statuses([*self._links, *self._learned], token, within_s=2 * AUTH_DELAY_S)
-        if not (found := [each for each in answers.values() if isinstance(each, Status)]):
-            errors = [each for each in answers.values() if isinstance(each, ServiceError)]
-            text = f"no node answers: {'; '.join(error.message for error in errors)}"
-            refusals = (error for error in errors if isinstance(error, Unauthorized | Forbidden))
-            raise next(refusals, Unavailable(text, retry_after_s=1))
-        nodes = {node.address: node.name for each in found for node in each.nodes}
-        for link in [link for link in self._learned if link.address not in nodes]:
-            self._learned.pop(link).cancel()
-        asked = {each.node for each in found}
-        missing = [address for address, name in nodes.items() if name not in asked and address not in answers]
-        return answers | await _statuses(self._learn(missing), token, within_s=STRAGGLER_S)
+        async def ask(address: str) -> Status:
+            try:
+                async with asyncio.timeout(2 * AUTH_DELAY_S):  # a node delays its refusal of a revoked token
+                    return await self._link_to(address).status(token=token)
+            except TimeoutError:
+                raise Unavailable(f"{address}: no answer in time") from None
 
-    def _learn(self, addresses: Sequence[str]) -> list[Link]:
-        """Return links to these nodes, which ``--address`` does not name. Without TLS, only to those on this host."""
-        known = {link.address for link in self._learned}
-        for address in addresses:
-            if address not in known and len(self._learned) < MAX_NODES and (self.ca or stays_here(address)):
-                link = Link(address, ca=lambda: self.ca)
-                self._learned[link] = self._tasks.create_task(link.run())
-        return [link for link in self._learned if link.address in addresses]
+        addresses = [link.address for link in (*self._links, *self._learned)]
+        answers = await survey(ask, addresses, straggler_s=STRAGGLER_S)
+        named = {node.address for each in answers.values() if isinstance(each, Status) for node in each.nodes}
+        for link in [link for link in self._learned if link.address not in named]:
+            self._learned.pop(link).cancel()
+        return answers
+
+    def _link_to(self, address: str) -> Link:
+        """Return the link to a node, also if ``--address`` does not name it. Raises Unavailable."""
+        if link := next((link for link in (*self._links, *self._learned) if link.address == address), None):
+            return link
+        if len(self._learned) >= MAX_NODES or not (self.ca or stays_here(address)):
+            raise Unavailable(f"{address}: not asked; the gateway's --address does not name it")
+        link = Link(address, ca=lambda: self.ca)
+        self._learned[link] = self._tasks.create_task(link.run())
+        return link
 
     async def tail(self, token: str, request: pb.TailRequest) -> AsyncGenerator[Sequence[pb.Record], None]:
         """Yield each record once, in order, and an empty list about once a second. Raises ServiceError.
@@ -186,21 +191,6 @@ class Nodes:
         if time.monotonic() + pause_s >= deadline:
             raise error
         await asyncio.sleep(pause_s)
-
-
-async def _statuses(links: Sequence[Link], token: str, *, within_s: float) -> dict[str, Answer]:
-    """Ask all nodes at once. After the first status, wait at most STRAGGLER_S for the others."""
-    answers: dict[str, Answer] = {link.address: Unavailable(f"{link.address}: no answer in time") for link in links}
-
-    async def ask(link: Link) -> None:
-        answers[link.address] = answer = await link.status(token=token)
-        if isinstance(answer, Status) and not limit.expired():
-            limit.reschedule(min(limit.when() or math.inf, asyncio.get_running_loop().time() + STRAGGLER_S))
-
-    with suppress(TimeoutError):
-        async with asyncio.timeout(within_s) as limit:
-            await asyncio.gather(*map(ask, links))
-    return answers
 
 
 async def _follow(link: Link, token: str, request: pb.TailRequest) -> AsyncGenerator[Sequence[pb.Record], None]:

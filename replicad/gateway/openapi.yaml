@@ -156,7 +156,7 @@ paths:
   /readyz:
     get:
       operationId: ready
-      summary: Check that at least one node answers the gateway
+      summary: Check that a post with the default write concern can commit
       security: []
       responses:
         "200": {$ref: "#/components/responses/Healthy"}
@@ -244,13 +244,16 @@ components:
       type: object
       description: The fields from `cluster` to `master` are those of one node; the one that the gateway uses, if it answers.
       required:
-        [condition, summary, remedy, accepts_posts, failover, spare, cluster, log_id, node, version, role, detail, size,
-         commit_size, master, nodes]
+        [condition, reason, summary, remedy, accepts_posts, failover, spare, cluster, log_id, node, version, role, detail,
+         size, commit_size, master, nodes]
       properties:
         condition:
           type: string
           enum: [ok, warning, critical]
-          description: "critical: the cluster commits no posts. warning: it does, but a node or failover needs attention."
+          description: "critical: a post with the default write concern cannot commit. warning: something needs attention."
+        reason:
+          type: string
+          description: A stable name of the problem, such as no_majority; empty if the condition is ok. More may be added.
         summary: {type: string, description: The condition as one sentence for people.}
         remedy: {type: string, description: What to do; empty if the condition is ok.}
         accepts_posts: {type: boolean, description: True if `replicad-cli status` would exit with 0.}

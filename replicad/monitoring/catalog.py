@@ -35,7 +35,7 @@ METRICS = (
     Metric("node_info", "Always 1. The label has the name of this node.", label="name"),
     Metric("is_master", "1 if this node is the master, and has opened its epoch."),
     Metric("has_master", "1 if this node is the master, or hears one."),
-    Metric("accepts_posts", "1 if the master accepts posts. Only on the master."),
+    Metric("accepts_posts", "1 if a post with the default write concern can commit. Only on the master."),
     Metric("epoch", "The highest epoch that this node has promised."),
     Metric("elections_total", "Campaigns of this node, also for a switchover or a promotion.", "counter"),
     Metric("master_changes_total", "Epochs that began while this node ran.", "counter"),

@@ -141,7 +141,7 @@ class Runtime:
         self._decode, self._quarantine, self._damaged, self._log = decode, quarantine, damaged, log
         self._catch_up: Bucket | None = None
         self._unread_since: dict[int, float] = {}  # by ticket: since when its records have been damaged
-        self.unfit = ""  # why this node must not become the master; "" if it may
+        self._unfit = Unfit("")
         self.no_space = ""  # why the disk takes no records, as last checked
         self.quarantined = 0  # records in this node's quarantine, as last counted
         self._state_changed, self._fatal = state_changed, fatal
@@ -258,16 +258,16 @@ class Runtime:
             self._unread_since.clear()
             self._turned()
             self.start()
-            for event in (Unfit(self.unfit), *map(PeerUp, self.links), *held):
+            for event in (self._unfit, *map(PeerUp, self.links), *held):
                 self._step(event)
         except Exception as exc:  # as in feed(): without a machine the node would only seem to run
             self._stop_for(exc)
 
     def set_unfit(self, reason: str) -> None:
         """Set the reason why this node must not become the master; "" if it may."""
-        if reason != self.unfit:
-            self.unfit = reason
-            self.feed(Unfit(reason))
+        if (event := Unfit(reason, no_space=bool(self.no_space))) != self._unfit:
+            self._unfit = event
+            self.feed(event)
 
     async def switchover(self, to: str, timeout_s: float) -> str:
         """Make the node ``to`` the master and return its name; "" lets the master choose.

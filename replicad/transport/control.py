@@ -44,7 +44,7 @@ class ControlMethods:
                 runtime.store.check_room()  # the machine hears of a full disk only a second later
             except DiskFullError as exc:
                 raise Unavailable(f"{config.node} cannot become the master: {exc}; promote another node") from exc
-        if not _accepts_posts(runtime.machine):
+        if not _leads(runtime.machine):
             how = " with --accept-data-loss" if accept_data_loss else ""
             self._log.warning("promote", f"{author} promotes {config.node} to master{how}", principal=author)
             runtime.feed(Promote(accept_data_loss))
@@ -52,7 +52,7 @@ class ControlMethods:
             def ended() -> bool:
                 machine = runtime.machine
                 has_failed = isinstance(machine, Worker) and machine.election.request is None
-                return not runtime.is_turning and (has_failed or _accepts_posts(machine))
+                return not runtime.is_turning and (has_failed or _leads(machine))
 
             if not await runtime.sizes.wait_until(ended, timeout_s):
                 raise Unavailable(
@@ -83,8 +83,8 @@ class ControlMethods:
         return pb.SwitchoverResponse(master=master).SerializeToString()
 
 
-def _accepts_posts(machine: Machine) -> bool:
-    return isinstance(machine, Master) and machine.state is State.OPEN and machine.can_commit
+def _leads(machine: Machine) -> bool:
+    return isinstance(machine, Master) and machine.state is State.OPEN and machine.has_whole_majority
 
 
 def _timeout_s(timeout_ms: int) -> float:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 
-from replicad.core.effects import State
+from replicad.core.effects import Obstacle
 from replicad.core.worker import Worker
 from replicad.errors import NotFound
 from replicad.node.runtime import Runtime
@@ -22,22 +22,26 @@ WATCH_S = 0.1  # between two looks of a Watch: readiness also ends without an ev
 
 _STATUS = pb.HealthCheckResponse
 
+#: Callers without a token see these texts, so they have no names and no paths.
+_OBSTACLES = {
+    Obstacle.NOT_OPEN: "the master is {state}",
+    Obstacle.DISK_FULL: "the master's disk is full",
+    Obstacle.MIN_NODES: "the master reaches fewer voters than min_nodes",
+    Obstacle.NO_MAJORITY: "the master has no majority",
+    Obstacle.WRITE_CONCERN: "the master has fewer voters than write_concern.default",
+}
+
 
 def why_no_posts(runtime: Runtime) -> str:
-    """Return why this node can neither accept a post nor forward it to a master; "" if it can.
-
-    Callers without a token see the text, so it has no names and no paths.
-    """
+    """Return why a post with the default write concern cannot commit if it is sent to this node; "" if it can."""
     machine = runtime.machine
     if runtime.is_turning:
         return "the node is changing its role"
-    if isinstance(machine, Worker):
-        return "" if machine.known_master(asyncio.get_running_loop().time()) else "the node hears no master"
-    if runtime.no_space or machine.state is State.READ_ONLY:
-        return "the master's disk is full"
-    if machine.state is not State.OPEN:
-        return f"the master is {machine.state.value}"
-    return "" if machine.reachable >= machine.settings.min_nodes else "the master reaches fewer voters than min_nodes"
+    if not isinstance(machine, Worker):
+        return _OBSTACLES[obstacle].format(state=machine.state.value) if (obstacle := machine.obstacle) else ""
+    if not machine.known_master(asyncio.get_running_loop().time()):
+        return "the node hears no master"
+    return "" if machine.master_can_commit else "the master cannot commit posts"
 
 
 class Health:

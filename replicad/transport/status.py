@@ -59,14 +59,12 @@ class StatusMethods:
         root = log.known_root(size)
         if root is None:
             root = await runtime.read(lambda: runtime.store.root_at(size))
-        master, heard_ms, spare, refusal = config.node, None, None, ""
+        master, heard_ms = config.node, None
         if isinstance(machine, Worker):
             now = asyncio.get_running_loop().time()
             master = machine.known_master(now)
             heard_ms = max(0, int((now - machine.last_heard) * 1000)) if machine.last_heard else None
-        else:
-            spare, refusal = spare_voters(machine), why_no_posts(runtime)
-        return pb.StatusResponse(
+        response = pb.StatusResponse(
             cluster=config.cluster,
             node=config.node,
             version=__version__,
@@ -85,14 +83,16 @@ class StatusMethods:
             detail=machine.detail,
             quarantined=runtime.quarantined,
             failover="automatic" if machine.settings.elects else "manual",
-            spare=spare,
-            refusal=refusal,
             changes=runtime.master_changes,
             heard_ms=heard_ms,
             log_id=f"{log.membership.log_id:016x}",
             time_ms=int(time.time() * 1000),
             **self._node_state()._asdict(),
         )
+        if isinstance(machine, Master):
+            response.spare, response.successor = spare_voters(machine), machine.switchover_target
+            response.obstacle, response.refusal = machine.obstacle or "", why_no_posts(runtime)
+        return response
 
     def _nodes(self, machine: Master | Worker, master: str) -> list[pb.NodeStatus]:
         config = self._live.config

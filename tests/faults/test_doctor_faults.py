@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.cluster import MUTUAL_PORT, TOKEN, FaultCluster
+from tests.faults.cluster import MUTUAL_PORT, FaultCluster
 from tests.faults.network import run
 from tests.faults.release import previous_release
 from tests.faults.test_faults import root_only
@@ -61,11 +61,10 @@ def test_a_one_way_firewall_a_full_disk_and_an_unknown_name(tmp_path: Path) -> N
         expect(cluster, "node-1", full, "failed * names * cannot resolve log-2.invalid: *", timeout_s=3)
 
 
-def test_a_node_that_still_runs_the_previous_release_is_asked_with_the_token(tmp_path: Path) -> None:
+def test_a_node_that_still_runs_the_previous_release_is_checked_without_a_token(tmp_path: Path) -> None:
     if why := previous_release(tmp_path / "previous"):
         pytest.skip(why)
     with FaultCluster(tmp_path / "cluster", nodes=1, number=PREVIOUS, previous=tmp_path / "previous") as cluster:
         cluster.start("node-1")
         old = "warning * versions * node-1 runs *; * is installed"
-        expect(cluster, "node-1", "ok * log *", "ok * cluster *", "ok * nodes *", old, "* 0 failed, *", token=TOKEN)
-        expect(cluster, "node-1", "skipped * node-1 reports its status only with a token", "* 0 failed, *")
+        expect(cluster, "node-1", "ok * log *", "ok * cluster *", "ok * nodes *", old, "* 0 failed, *")

@@ -254,7 +254,8 @@ def test_status_shows_all_nodes_whichever_is_asked(cli: CommandLine, cluster: De
         assert [(row["spare"], row["heard_ms"] is None) for row in rows] == [(1, True), (None, False), (None, False)]
         assert len({row["log_id"] for row in rows}) == 1
 
-    *lines, last = cli.good("status").out.splitlines()
+    *lines, verdict, last = cli.good("status").out.splitlines()
+    assert verdict == "ok: all is well: node-1 is the master, and all 3 nodes are healthy"
     assert last == "failover: automatic, one more node may fail"
     assert [line.split()[0] for line in lines] == ["NODE", "node-1", "node-2", "node-3"]
     assert {len(line.split()) for line in lines} == {12}

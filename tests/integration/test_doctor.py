@@ -1,4 +1,4 @@
-"""`replicad-cli doctor` with running nodes. The faults of files: tests/unit/cli/test_cli_doctor.py."""
+"""`replicad-cli doctor` with running nodes. The faults of files: tests/unit/admin/test_doctor_checks.py."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 import yaml
 
-from replicad.cli.doctor import host
-from replicad.cli.doctor.diagnose import diagnose
-from replicad.cli.doctor.files import Site
-from replicad.cli.doctor.finding import Finding, Result
+from replicad.admin.doctor import host
+from replicad.admin.doctor.diagnose import diagnose
+from replicad.admin.doctor.files import Site
+from replicad.admin.doctor.finding import Finding, Result
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ExitCode
 from replicad.security import signing_key
@@ -88,7 +88,7 @@ async def test_a_healthy_cluster_passes_without_a_token_and_nothing_changes(clus
             "ok       node         node-2 runs as a worker, and follows node-1",
             "ok       outbound     this host reaches node-3 at *",
             "ok       inbound      node-3 reaches this node",
-            "ok       cluster      the master node-1 accepts posts; failover: automatic, one more node may fail",
+            "ok       cluster      all is well: node-1 is the master, *; failover: automatic, one more node may fail",
             "ok       clock        this host's clock is within * ms of node-1, node-3",
             "* 0 failed, *",
         ]

@@ -7,7 +7,8 @@ from collections.abc import Mapping
 
 import pytest
 
-from replicad.client.survey import rows_of, status_of, why_no_posts
+from replicad.admin.status import rows_of, verdict_of
+from replicad.client.status import status_of
 from replicad.dev import DevCluster
 from replicad.errors import Applied, Unavailable
 from tests.support.nodes import all_level
@@ -42,9 +43,10 @@ async def test_with_a_majority_out_of_reach_posts_are_refused_unapplied_and_read
     state = await master.status()
     assert (state.size, state.root) == (level.size, level.root)
     rows = rows_of({cluster.master.address: status_of(state.SerializeToString())})
-    assert not any(row.takes_posts for row in rows)
+    verdict = verdict_of(rows)
+    assert (verdict.accepts_posts, verdict.reason) == (False, "min_nodes")
     why = "node-1 refuses them: the master reaches fewer voters than min_nodes"
-    assert why_no_posts(rows) == (why, "start node-2, node-3")
+    assert (verdict.summary, verdict.remedy) == (f"The cluster accepts no posts: {why}", "start node-2, node-3")
     assert (await master.list(posted.offset)).records[0].payload == b"with all"
 
     await asyncio.to_thread(cluster.start, "node-3")

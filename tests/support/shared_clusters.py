@@ -18,14 +18,13 @@ from typing import Self
 import grpc
 import yaml
 
-from replicad.client import Client
+from replicad.client import Client, Status
 from replicad.config.diff import plan
 from replicad.config.file import load_config
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.errors import ConfigError, ServiceError
 from replicad.storage import quarantine
-from replicad.wire.v1 import log_pb2 as pb
 from tests.support.nodes import events, running_cluster, verified, without_constants
 from tests.support.tuned_node import set_constants
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -143,7 +142,7 @@ def _reload(cluster: DevCluster, node: DevNode) -> None:
     eventually_true(lambda: events(node).count("reloaded") > before, what=f"{node.name} has reloaded")
 
 
-def statuses(cluster: DevCluster) -> list[pb.StatusResponse]:
+def statuses(cluster: DevCluster) -> list[Status]:
     """Return each node's status in the order of the configuration. Raises RpcError if one does not answer."""
     return [status_of(cluster.layout, node) for node in cluster.nodes]
 

@@ -219,7 +219,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ["certificate_expires_ms", "changes", "cluster", "commit_quorum", "commit_size", "damage", "detail", "epoch", "failover", "heard_ms", "key_id", "log_id", "master", "master_address", "missing_keys", "node", "nodes", "quarantined", "refusal", "role", "root", "rss_bytes", "scrubbed_ms", "size", "spare", "state", "time_ms", "uptime_ms", "version"]
+    __slots__ = ["certificate_expires_ms", "changes", "cluster", "commit_quorum", "commit_size", "damage", "detail", "epoch", "failover", "heard_ms", "key_id", "log_id", "master", "master_address", "missing_keys", "node", "nodes", "obstacle", "quarantined", "refusal", "role", "root", "rss_bytes", "scrubbed_ms", "size", "spare", "state", "successor", "time_ms", "uptime_ms", "version"]
     CERTIFICATE_EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
@@ -237,6 +237,7 @@ class StatusResponse(_message.Message):
     MISSING_KEYS_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
+    OBSTACLE_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -246,6 +247,7 @@ class StatusResponse(_message.Message):
     SIZE_FIELD_NUMBER: _ClassVar[int]
     SPARE_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSOR_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     UPTIME_MS_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -266,6 +268,7 @@ class StatusResponse(_message.Message):
     missing_keys: str
     node: str
     nodes: _containers.RepeatedCompositeFieldContainer[NodeStatus]
+    obstacle: str
     quarantined: int
     refusal: str
     role: str
@@ -275,10 +278,11 @@ class StatusResponse(_message.Message):
     size: int
     spare: int
     state: str
+    successor: str
     time_ms: int
     uptime_ms: int
     version: str
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., damage: _Optional[str] = ..., scrubbed_ms: _Optional[int] = ..., missing_keys: _Optional[str] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., damage: _Optional[str] = ..., scrubbed_ms: _Optional[int] = ..., missing_keys: _Optional[str] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ...) -> None: ...
 
 class TailRequest(_message.Message):
     __slots__ = ["from_offset", "level"]

@@ -105,14 +105,16 @@ class Fetch(_message.Message):
     def __init__(self, from_offset: _Optional[int] = ..., max_bytes: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ["commit_size", "probe", "whole"]
+    __slots__ = ["cannot_commit", "commit_size", "probe", "whole"]
+    CANNOT_COMMIT_FIELD_NUMBER: _ClassVar[int]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
     WHOLE_FIELD_NUMBER: _ClassVar[int]
+    cannot_commit: bool
     commit_size: int
     probe: int
     whole: bool
-    def __init__(self, commit_size: _Optional[int] = ..., probe: _Optional[int] = ..., whole: bool = ...) -> None: ...
+    def __init__(self, commit_size: _Optional[int] = ..., probe: _Optional[int] = ..., whole: bool = ..., cannot_commit: bool = ...) -> None: ...
 
 class MasterFrame(_message.Message):
     __slots__ = ["append", "fetch", "heartbeat", "ping", "pre_vote", "prepare", "refused", "root_query", "timeout_now", "truncate"]

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
+from replicad.admin.maintenance import Maintenance
+from replicad.admin.status import Answer, Row, certificate_note, failover_text, rows_of, verdict_of
 from replicad.cli.options import Session
 from replicad.cli.output import Output
-from replicad.cli.status import no_posts, show_rows
-from replicad.cli.survey import no_answer
+from replicad.cli.status import show_json, show_table
 from replicad.client import NodeStatus, Status
-from replicad.client.survey import Answer, Row, certificate_note, failover_text, rows_of
-from replicad.errors import ExitCode, Unauthorized, Unavailable
+from replicad.errors import Unavailable
 from replicad.gateway.status import status_fields
 
 NAMES = ("n1", "n2", "n3")
@@ -70,7 +70,12 @@ def whole(**changes: Answer) -> dict[str, Answer]:
 
 def text_of(rows: list[Row], *, json: bool = False) -> str:
     stream = StringIO()
-    show_rows(rows, Output(Session(json=json), stream))
+    if json:
+        show_json(
+            rows, Maintenance(frozenset(NAMES), "n1", frozenset(NAMES), frozenset()), Output(Session(json=True), stream)
+        )
+    else:
+        show_table(rows, Output(Session(), stream))
     return stream.getvalue()
 
 
@@ -85,7 +90,7 @@ def table_of(rows: list[Row], *, width: int = 140) -> str:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("COLUMNS", str(width))
         patch.setenv("NO_COLOR", "1")
-        show_rows(rows, Output(Session(), stream))
+        show_table(rows, Output(Session(), stream))
     return stream.getvalue()
 
 
@@ -149,6 +154,17 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
         "priority": 1,
         "partial": False,
         "links_down": [],
+        "successor": "",
+        "condition": "ok",
+        "in_sync": True,
+        "can_restart": True,
+        "can_remove": True,
+        "verdict": {
+            "condition": "ok",
+            "reason": "",
+            "summary": "All is well: n1 is the master, and all 3 nodes are healthy",
+            "remedy": "",
+        },
     }
 
 
@@ -196,25 +212,25 @@ def test_a_master_that_takes_no_posts_is_not_healthy_and_the_reason_is_told(
     rows = rows_of(whole(n1=master, n3=Unavailable("gone")))
     assert [row.health for row in rows] == ["UNHEALTHY", "HEALTHY", "HEALTHY"]
     assert "no master accepts posts, 2 of 3 nodes reachable" in table_of(rows)
-    failure = no_posts(rows)
-    assert (failure.exit_code, failure.message) == (ExitCode.NO_POSTS, f"the cluster accepts no posts: {why}")
-    assert failure.remedy.startswith(remedy)
+    verdict = verdict_of(rows)
+    assert (verdict.accepts_posts, verdict.message) == (False, f"the cluster accepts no posts: {why}")
+    assert verdict.remedy.startswith(remedy)
 
 
 def test_without_a_master_the_error_names_the_one_that_is_gone_and_what_to_do() -> None:
-    failure = no_posts(rows_of(whole(n1=Unavailable("gone"))))
-    assert (failure.exit_code, failure.message) == (
-        ExitCode.NO_POSTS,
+    verdict = verdict_of(rows_of(whole(n1=Unavailable("gone"))))
+    assert (verdict.accepts_posts, verdict.message) == (
+        False,
         "the cluster accepts no posts: the master n1 does not answer",
     )
-    assert failure.remedy == "start n1"
+    assert verdict.remedy == "start n1"
 
 
 def test_without_a_master_the_error_has_the_reason_of_a_worker() -> None:
     waiting = account("n2")._replace(master="", failover="manual", detail="because")
-    failure = no_posts(rows_of(whole(n1=Unavailable("gone"), n2=waiting, n3=waiting._replace(node="n3"))))
-    assert failure.message.endswith("no node is the master; n2: because")
-    assert failure.remedy == "start n1; if the master is lost, promote another node: replicad-cli promote NODE"
+    verdict = verdict_of(rows_of(whole(n1=Unavailable("gone"), n2=waiting, n3=waiting._replace(node="n3"))))
+    assert verdict.message.endswith("no node is the master; n2: because")
+    assert verdict.remedy == "start n1; if the master is lost, promote another node: replicad-cli promote NODE"
 
 
 def seeing(status: Status, name: str, **changes: Any) -> Status:
@@ -233,7 +249,6 @@ FAILOVER: dict[str, dict[str, Answer]] = {
         "n2": seeing(N2, "n2", priority=0),
         "n3": seeing(N3, "n2", link_down=True),
     },
-    "NONE, no node can take over: upgrade n3": {"n3": N3._replace(failover="")},
     "NONE, no master accepts posts": {"n1": Unavailable("gone")},
     "manual, 2 voters: posts stop if one fails, no node can take over; add a third voter": {
         "n1": seeing(N1, "n3", voter=False)
@@ -291,17 +306,6 @@ def test_what_a_node_says_is_no_markup_and_steers_no_terminal() -> None:
         assert "[bold]x[/bold] \\x1b[31m" in text
 
 
-def test_when_no_node_answers_a_refusal_is_told_rather_than_a_silence() -> None:
-    failure = no_answer({"a:1": Unavailable("gone"), "b:1": Unauthorized("no token")})
-    assert failure.exit_code == ExitCode.DENIED
-
-
-def test_when_no_node_answers_every_reason_is_told() -> None:
-    failure = no_answer({"a:1": Unavailable("a:1: gone"), "b:1": Unavailable("b:1: lost")})
-    assert failure.exit_code == ExitCode.TRY_AGAIN
-    assert "a:1: gone; b:1: lost" in failure.message
-
-
 @pytest.mark.parametrize("state", ["opening", "deposed", "waiting", "read-only"])
 def test_a_node_that_does_not_do_what_it_is_for_says_why(state: str) -> None:
     troubled = account("n2")._replace(state=state, detail="because")
@@ -338,7 +342,7 @@ def with_nodes(status: Status, **changes: Any) -> Status:
         (
             whole(n1=with_nodes(account("n1", role="master"), health="UNHEALTHY")),
             "critical: ok critical critical",
-            "The master has no majority: n1 accepts posts, but cannot commit them",
+            "The master has no majority: n1 cannot commit posts",
         ),
         (
             whole(n1=with_nodes(account("n1", role="master"), health="SUSPECTED")),
@@ -363,8 +367,42 @@ def test_the_gateway_sums_up_the_same_facts(answers: dict[str, Answer], conditio
     assert f"{fields['condition']}: {' '.join(node['condition'] for node in fields['nodes'])}" == conditions
     assert fields["summary"].startswith(summary)
     rows = rows_of(answers)
-    assert (fields["accepts_posts"], fields["failover"]) == (any(row.takes_posts for row in rows), failover_text(rows))
+    assert (fields["accepts_posts"], fields["failover"]) == (not conditions.startswith("critical"), failover_text(rows))
     for node, line in zip(fields["nodes"], text_of(rows, json=True).splitlines(), strict=True):
         printed = json.loads(line)
-        same = node.keys() - {"name", "condition", "state", "voter"}
+        assert printed["verdict"] == {name: fields[name] for name in ("condition", "reason", "summary", "remedy")}
+        same = node.keys() - {"name", "state", "voter"}
         assert {name: node[name] for name in same} == {name: printed[name] for name in same}
+
+
+EMPTY = {each: account(each, epoch=0, size=0)._replace(master="") for each in NAMES}
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({}, "ok "),
+        ({"n1": Unavailable("gone")}, "critical no_master"),
+        (EMPTY, "critical new_cluster"),
+        (EMPTY | {"n3": EMPTY["n3"]._replace(size=1)}, "critical no_master"),
+        (EMPTY | {"n3": EMPTY["n3"]._replace(epoch=1)}, "critical no_master"),
+        (EMPTY | {"n3": Unavailable("gone")}, "critical no_master"),
+        ({"n1": N1._replace(obstacle="write_concern")}, "critical write_concern"),
+        ({"n1": N1._replace(obstacle="of_a_later_release")}, "critical of_a_later_release"),
+        ({"n1": with_nodes(N1, health="UNHEALTHY")._replace(obstacle="")}, "warning node_needs_attention"),
+        ({"n3": Unavailable("gone")}, "warning node_unreachable"),
+        ({"n1": N1._replace(spare=0)}, "warning no_failover"),
+        ({"n3": N3._replace(version="1.2.4")}, "warning mixed_versions"),
+        # A master of release 0.3 reports no obstacle.
+        ({"n1": N1._replace(state="opening")}, "critical not_open"),
+        ({"n1": N1._replace(state="read-only")}, "critical disk_full"),
+        ({"n1": N1._replace(refusal="the master's disk is full")}, "critical disk_full"),
+        ({"n1": N1._replace(refusal="the master reaches fewer voters than min_nodes")}, "critical min_nodes"),
+        ({"n1": with_nodes(N1, health="UNHEALTHY")}, "critical no_majority"),
+        ({"n2": seeing(N2, "n2", partial=True), "n3": seeing(N3, "n3", partial=True)}, "critical no_majority"),
+    ],
+)
+def test_each_problem_has_a_reason_for_programs_and_a_remedy(changes: dict[str, Answer], expected: str) -> None:
+    verdict = verdict_of(rows_of(whole(**changes)))
+    assert f"{verdict.condition} {verdict.reason}" == expected
+    assert bool(verdict.remedy) == bool(verdict.reason)

@@ -7,10 +7,12 @@ record.
 from __future__ import annotations
 
 from dataclasses import replace
+from unittest.mock import ANY
 
 import pytest
 
-from replicad.core.effects import IdsFound, Reconfigured
+from replicad.core.effects import IdsFound, Obstacle, Reconfigured, Unfit
+from replicad.core.messages import Heartbeat, Refused
 from replicad.core.progress import Health, Phase
 from replicad.errors import InvariantError
 from tests.support.builders import LogBuilder, keyring, messages
@@ -393,6 +395,52 @@ def test_with_min_nodes_1_a_master_alone_takes_posts() -> None:
     script.post("a", w=1)
     assert script.disk() == ["answer #1: [0]@1 new, on 1"]
     assert script.machine.log.commit_size == 1
+
+
+# --- whether a default post can commit ---------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("settings", "down", "obstacle"),
+    [
+        ({}, ["n3"], None),
+        ({}, ["n2", "n3"], Obstacle.NO_MAJORITY),
+        ({"voters": 2}, ["n2"], Obstacle.NO_MAJORITY),
+        ({"default_nodes": 3}, [], None),
+        ({"default_nodes": 3}, ["n3"], Obstacle.WRITE_CONCERN),
+        ({"min_nodes": 3}, ["n3"], Obstacle.MIN_NODES),
+    ],
+)
+def test_the_master_knows_why_a_default_post_cannot_commit(
+    settings: dict[str, int], down: list[str], obstacle: Obstacle | None
+) -> None:
+    script = opened(**settings)
+    for name in down:
+        script.down(name)
+    assert script.machine.obstacle is obstacle
+
+
+def test_a_worker_that_refuses_batches_does_not_count_while_it_reconnects() -> None:
+    script = opened(voters=2)
+    script.post("a")
+    script.disk()
+    script.says("n2", Refused("full", "the disk is full", 1))
+    script.down("n2")
+    script.up("n2")
+    script.says("n2", promise_up_to(script, "n2", 1))
+    script.settle()
+    assert (script.machine.reachable, script.machine.obstacle) == (2, Obstacle.NO_MAJORITY)
+    script.acks("n2", 2)
+    assert script.machine.obstacle is None
+
+
+def test_heartbeats_report_a_full_disk_before_a_write_has_failed() -> None:
+    script = opened()
+    for no_space in (True, False):
+        script.feed(Unfit("the disk is full" if no_space else "a record is damaged", no_space=no_space))
+        script.tick(script.machine.settings.heartbeat_s)
+        assert script.machine.obstacle is (Obstacle.DISK_FULL if no_space else None)
+        assert script.last_sent == Heartbeat(1, ANY, cannot_commit=no_space)
 
 
 # --- unexpected answers -----------------------------------------------------------------------------------------

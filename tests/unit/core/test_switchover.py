@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from replicad.core.effects import FrameArrived, State
-from replicad.core.messages import Prepare, PreVote, Refused, Truncated
+from replicad.core.messages import Ack, Prepare, PreVote, Refused, Truncated
 from tests.support.builders import CLUSTER
 from tests.support.script import MasterScript, opened, promise_up_to
 
@@ -140,6 +142,36 @@ def test_without_a_name_the_target_is_the_worker_with_the_most_records() -> None
     script.disk()
     script.acks("n3", 2)
     assert script.switchover(7) == ["state handing-over", "n3 < timeout now in e1"]
+
+
+@pytest.mark.parametrize(
+    ("priorities", "n3", "chosen"),
+    [
+        ({"n2": 100}, Ack(2, 0), "n2"),
+        ({}, Ack(2, 0), "n3"),
+        ({"n3": 0}, Ack(2, 0), "n2"),
+        ({"n3": 100}, Ack(2, 0, unfit=True), "n2"),
+    ],
+)
+def test_one_rule_chooses_the_successor_for_a_switchover_a_stop_and_the_status(
+    priorities: dict[str, int], n3: Ack, chosen: str
+) -> None:
+    """n2 lacks one record."""
+    script = opened(priorities=priorities, automatic_failover=True)
+    script.post("a")
+    script.disk()
+    script.says("n3", n3)
+    assert script.machine.switchover_target == chosen
+    assert script.machine.successor == ("" if n3.unfit else chosen)  # without n3, n2 has no majority
+    script.switchover(7)
+    assert script.machine.detail == f"switchover to {chosen} in progress"
+
+
+def test_a_worker_with_priority_0_takes_over_only_if_it_is_named() -> None:
+    script = opened(priorities={"n2": 0})
+    script.down("n3")
+    assert script.switchover(7) == ["switchover #7 failed: all healthy workers have priority 0; name one of: n2"]
+    assert script.switchover(8, "n2") == ["state handing-over", "n2 < timeout now in e1"]
 
 
 def test_invalid_targets_of_a_switchover() -> None:

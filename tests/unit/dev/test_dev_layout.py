@@ -10,6 +10,7 @@ import pytest
 from replicad.config.file import load_config
 from replicad.dev import layout
 from replicad.errors import ConfigError, OperatorError
+from replicad.files import has_dev_cluster
 from replicad.security.pki import Authority
 from replicad.transport.tls import load as load_identity
 from tests.support.certificates import node_of
@@ -39,7 +40,7 @@ def test_an_interrupted_creation_goes_on_with_the_keys_that_are_there(tmp_path: 
     layout.create(tmp_path, ports=[6001, 6002])
     key = (tmp_path / "node-2" / "key").read_bytes()
     (tmp_path / "node-1" / "replicad.yaml").unlink()  # the file that is written last
-    assert not layout.exists(tmp_path)
+    assert not has_dev_cluster(tmp_path)
 
     layout.create(tmp_path, ports=[6001, 6002])
 

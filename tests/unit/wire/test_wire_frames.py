@@ -41,7 +41,7 @@ BATCH = Batch(3, 100, 2, 1_700_000_000_000, ROOT, "node-1", b"s" * 64, b"body")
         Ping(0),
         Ping(3, is_answer=True),
         Refused("another_instance", "text", 0),
-        Heartbeat(5, 6, whole=True),
+        Heartbeat(5, 6, whole=True, cannot_commit=True),
         RootQuery(0),
         RootQuery(7),
         Truncate(0),

@@ -15,13 +15,13 @@ from functools import partial
 import grpc
 from grpc import aio
 
-from replicad.cli.doctor.files import Site
-from replicad.cli.doctor.host import Targets, host_and_port
+from replicad.admin.doctor.files import Site
+from replicad.admin.doctor.host import Targets, host_and_port
 from replicad.client import Status
 from replicad.client.connection import STATUS, service_error
-from replicad.client.survey import status_of
+from replicad.client.status import status_of
 from replicad.config.model import Config, Node
-from replicad.errors import BadRequest, Forbidden, PeerError, ServiceError, Unauthorized, Unavailable
+from replicad.errors import Forbidden, PeerError, ServiceError, Unauthorized, Unavailable
 from replicad.net.dial import Dial, first_of
 from replicad.transport.peers import token_metadata
 
@@ -74,8 +74,8 @@ class Prober:
             if for_nodes is not None and (config.tls or may_call):
                 await self._ask(probe, for_nodes, NODE_STATUS, with_token=not config.tls)
                 probe.is_stranger = bool(config.tls) and isinstance(probe.error, Unauthorized)
-            # BadRequest: release 0.2 lacks that method. Forbidden: the token is not a node's.
-            is_next = probe.error is None or probe.is_stranger or isinstance(probe.error, BadRequest | Forbidden)
+            # Forbidden: the token is not a node's.
+            is_next = probe.error is None or probe.is_stranger or isinstance(probe.error, Forbidden)
             if probe.status is None and for_clients is not None and may_call and is_next:
                 await self._ask(probe, for_clients, STATUS, with_token=True)
         return probe

@@ -12,13 +12,11 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from replicad.cli.doctor.finding import Finding, Result, failed, of_error, ok, skipped, warning
-from replicad.cli.output import count_text
+from replicad.admin.doctor.finding import Finding, Result, failed, of_error, ok, skipped, warning
 from replicad.config.file import load_config
 from replicad.config.model import Config, Tls
-from replicad.dev import layout
 from replicad.errors import ConfigError, DamagedError, DataFolderError, KeyFileError, StorageError
-from replicad.files import our_user, unit_of
+from replicad.files import has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
 from replicad.security import certificates, signing_key, tokens_file
 from replicad.security.certificates import Identity
@@ -65,7 +63,7 @@ def check_files(site: Site) -> Iterator[Finding]:
     path = site.config_file
     site.unit = unit_of(path) if SYSTEMD.exists() else ""
     with suppress(OSError):
-        site.is_dev = layout.exists(path.parent.parent)
+        site.is_dev = has_dev_cluster(path.parent.parent)
     if _is_denied(path):
         yield failed("config", f"user {our_user()} may not read {path}", _AS_ROOT)
         return
@@ -177,7 +175,7 @@ def _tokens(config: Config) -> list[Finding]:
     if expired := sorted({each.name for each in principals} - valid):
         remedy = "create a new token: replicad-cli tokens create NAME, or remove the entry: tokens revoke NAME"
         return [warning("tokens", f"{config.tokens_file}: expired: {', '.join(expired)}", remedy)]
-    return [ok("tokens", f"{config.tokens_file} has {count_text(len(valid), 'principal')}")]
+    return [ok("tokens", f"{config.tokens_file} has {len(valid)} principal{'' if len(valid) == 1 else 's'}")]
 
 
 def _data(config: Config) -> Finding:

@@ -13,8 +13,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 
-from replicad.cli.doctor.files import Site
-from replicad.cli.doctor.finding import Finding, failed, of_error, ok, skipped, warning
+from replicad.admin.doctor.files import Site
+from replicad.admin.doctor.finding import Finding, failed, of_error, ok, skipped, warning
 from replicad.config.model import Config
 from replicad.config.values import is_loopback, split_address
 from replicad.errors import DataFolderError, FolderInUseError

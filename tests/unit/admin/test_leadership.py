@@ -6,11 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from replicad.cli.errors import Failure
-from replicad.cli.leadership import plan_promotion, plan_switchover
+from replicad.admin.leadership import plan_promotion, plan_switchover
+from replicad.admin.status import Row, open_master
 from replicad.client import NodeStatus, Status
-from replicad.client.survey import Row, open_master
-from replicad.errors import ExitCode
+from replicad.errors import CommandRefused, ExitCode
 
 
 def row(
@@ -25,13 +24,12 @@ def row(
     lag: int = 0,
     voter: bool = True,
     partial: bool = False,
-    ready: bool = True,
-    priority: int = 1,
+    successor: str = "",
     reachable: bool = True,
     seen_by_master: bool = True,
 ) -> Row:
     seen = NodeStatus(name, f"{name}:1", role, "self" if role == "master" else health, size, lag, "", voter=voter)
-    seen = seen._replace(partial=partial, ready=ready, priority=priority)
+    seen = seen._replace(partial=partial)
     own = Status(
         cluster="c",
         node=name,
@@ -49,13 +47,14 @@ def row(
         nodes=(),
         commit_quorum=2,
         detail="",
+        successor=successor,
     )
     error = "" if reachable else "nobody takes connections"
     return Row(name, f"{name}:1", own if reachable else None, error, seen, seen_by_master, lag)
 
 
 def fleet(**changes: Row) -> list[Row]:
-    rows = {"n1": row("n1", role="master", state="open"), "n2": row("n2", lag=2), "n3": row("n3")}
+    rows = {"n1": row("n1", role="master", state="open", successor="n2"), "n2": row("n2", lag=2), "n3": row("n3")}
     return list((rows | changes).values())
 
 
@@ -70,9 +69,9 @@ def headless(**changes: Row) -> list[Row]:
 
 def refusal(plan: object) -> tuple[int, str, str]:
     assert callable(plan)
-    with pytest.raises(Failure) as caught:
+    with pytest.raises(CommandRefused) as caught:
         plan()
-    return caught.value.exit_code, caught.value.message, caught.value.remedy
+    return caught.value.exit_code, str(caught.value), caught.value.remedy
 
 
 def test_of_two_that_say_they_are_open_the_newer_one_is_the_master() -> None:
@@ -112,11 +111,6 @@ def test_a_master_with_a_full_disk_is_moved_by_a_switchover() -> None:
     rows = fleet(n1=row("n1", role="master", state="read-only"))
     assert refusal(lambda: plan_promotion(rows, "n2"))[2] == "replicad-cli switchover --to n2"
     assert plan_switchover(rows, "n2").address == "n1:1"
-
-
-def test_a_switchover_avoids_a_worker_that_is_partial_full_or_of_priority_0() -> None:
-    for n3 in (row("n3", partial=True), row("n3", ready=False), row("n3", priority=0)):
-        assert plan_switchover(fleet(n3=n3), "").node == "n2"
 
 
 def test_the_master_needs_no_promotion() -> None:
@@ -175,11 +169,16 @@ def test_a_node_that_does_not_answer_is_not_promoted() -> None:
     assert remedy == "start it, or promote another node"
 
 
-def test_a_switchover_takes_the_worker_that_lags_least_or_the_one_that_is_named() -> None:
+def test_the_plan_of_a_switchover_shows_the_masters_choice_or_the_named_worker() -> None:
     plan = plan_switchover(fleet(), "")
-    assert (plan.node, plan.address, plan.text) == ("n3", "n1:1", "switchover from n1 to n3, which is in sync")
-    plan = plan_switchover(fleet(), "n2")
-    assert (plan.node, plan.text) == ("n2", "switchover from n1 to n2, which is 2 records behind")
+    assert (plan.node, plan.address, plan.text) == ("n2", "n1:1", "switchover from n1 to n2, which is 2 records behind")
+    plan = plan_switchover(fleet(), "n3")
+    assert (plan.node, plan.text) == ("n3", "switchover from n1 to n3, which is in sync")
+
+
+def test_a_master_that_reports_no_successor_is_asked_anyway() -> None:
+    plan = plan_switchover(fleet(n1=row("n1", role="master", state="open")), "")
+    assert (plan.node, plan.address) == ("", "n1:1")
 
 
 def test_a_switchover_to_the_master_has_nothing_to_do() -> None:
@@ -194,18 +193,11 @@ def test_a_switchover_without_a_master_is_a_promotion() -> None:
     assert refusal(lambda: plan_switchover(headless(), ""))[2] == "replicad-cli promote NODE"
 
 
-def test_no_worker_is_chosen_that_is_unhealthy_damaged_or_no_voter() -> None:
-    """One that is named is asked for all the same: the master and the node itself know whether it can."""
-    damaged = row("n2")
-    assert damaged.own is not None
-    damaged = replace(damaged, own=damaged.own._replace(damage="offset 3"))
-    rows = fleet(n2=damaged, n3=row("n3", health="UNHEALTHY"))
-    assert refusal(lambda: plan_switchover(rows, ""))[1] == "n1 has no healthy worker that is a voter"
-    assert plan_switchover(rows, "n2").address == "n1:1"
-    assert plan_switchover([*rows, row("n4", voter=False), row("n5", lag=9)], "").node == "n5"
+def test_a_named_worker_is_left_to_the_master_even_if_it_is_unhealthy() -> None:
+    assert plan_switchover(fleet(n3=row("n3", health="UNHEALTHY")), "n3").address == "n1:1"
 
 
 def test_an_address_that_belongs_to_no_node_counts_for_nothing() -> None:
     stray = replace(row("?", reachable=False), seen=None)
-    assert plan_switchover([*fleet(), stray], "").node == "n3"
+    assert plan_switchover([*fleet(), stray], "").node == "n2"
     assert plan_promotion([*headless(), stray], "n2").address == "n2:1"

@@ -1,8 +1,4 @@
-"""``replicad-cli doctor``.
-
-The checks run in three steps: :mod:`.files` reads the node's files, :mod:`.host` and :mod:`.probe` look at this host
-and ask all nodes at the same time, and :mod:`.cluster` judges the answers.
-"""
+"""``replicad-cli doctor``. :mod:`replicad.admin.doctor` has the checks."""
 
 from __future__ import annotations
 
@@ -13,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from replicad.cli.doctor.finding import Finding, Result
+from replicad.admin.doctor.finding import Finding, Result
 from replicad.cli.options import Session, config_option, epilog, output_option, timeout_option
 from replicad.cli.output import Output, count_text, escape_text
 from replicad.errors import ExitCode
@@ -31,7 +27,8 @@ Checks:
   node, listen: the node runs, and has its ports
   names: the host names in the config resolve
   outbound, inbound: this host reaches each node, and each node reaches it
-  cluster, nodes: a master accepts posts; all nodes have the same `nodes`
+  cluster: the verdict of replicad-cli status
+  nodes: all nodes have the same `nodes`
   time-sync, clock: this host's clock is synchronized; its offset from others
   versions: all nodes run the version that is installed here
 Exit code 0: no check failed, but there may be warnings; 13: a check failed.
@@ -60,10 +57,10 @@ def command(session: Session, *, config_file: Path, timeout_s: float) -> int:
     nothing.
 
     With TLS, it asks the other nodes with this node's certificate, and needs no token. It uses AUTH_TOKEN without TLS,
-    for nodes of release 0.2, and if this node's certificate cannot be used.
+    and if this node's certificate cannot be used.
     """
+    from replicad.admin.doctor.diagnose import diagnose  # noqa: PLC0415
     from replicad.cli.connect import run  # noqa: PLC0415 - slow to import; --help does not need them
-    from replicad.cli.doctor.diagnose import diagnose  # noqa: PLC0415
 
     output = Output(session)
     with output.busy("checking ..."):

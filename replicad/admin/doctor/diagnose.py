@@ -10,11 +10,11 @@ from pathlib import Path
 from threading import Thread
 from typing import TypeVar
 
-from replicad.cli.doctor import host
-from replicad.cli.doctor.cluster import Cluster
-from replicad.cli.doctor.files import Site, check_files
-from replicad.cli.doctor.finding import Finding, Result, failed, skipped
-from replicad.cli.doctor.probe import Prober
+from replicad.admin.doctor import host
+from replicad.admin.doctor.cluster import Cluster
+from replicad.admin.doctor.files import Site, check_files
+from replicad.admin.doctor.finding import Finding, Result, failed, skipped
+from replicad.admin.doctor.probe import Prober
 from replicad.config.model import Config
 
 T = TypeVar("T")

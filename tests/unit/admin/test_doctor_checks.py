@@ -19,18 +19,20 @@ import pytest
 import yaml
 
 from replicad import __version__
-from replicad.cli.doctor import files, host
-from replicad.cli.doctor.cluster import Cluster
-from replicad.cli.doctor.diagnose import diagnose
-from replicad.cli.doctor.files import Site, check_files
-from replicad.cli.doctor.finding import Finding, Result
-from replicad.cli.doctor.probe import Probe, Prober
-from replicad.client import NodeStatus, Status
+from replicad.admin.doctor import files, host
+from replicad.admin.doctor.cluster import Cluster
+from replicad.admin.doctor.diagnose import diagnose
+from replicad.admin.doctor.files import Site, check_files
+from replicad.admin.doctor.finding import Finding, Result
+from replicad.admin.doctor.probe import Probe, Prober
+from replicad.client import NodeKey, NodeStatus, Status
 from replicad.config.file import load_config
+from replicad.config.model import Node
 from replicad.config.principals import Principal, Role
 from replicad.dev import DevNode, layout
 from replicad.files import unit_of
 from replicad.security import signing_key, tokens_file
+from replicad.security.keyring import keys_of
 from replicad.security.roles import hash_of
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, as_owner_of
 from replicad.storage.sqlite import SqliteStore
@@ -219,6 +221,10 @@ def test_the_kernels_maximum_error_shows_whether_the_clock_is_synchronized() -> 
     assert results == [Result.OK, Result.WARNING]
 
 
+def with_keys(entry: NodeStatus, node: Node) -> NodeStatus:
+    return entry._replace(keys=tuple(NodeKey(key.key_id, key.until) for key in keys_of(node)))
+
+
 def judged(node: DevNode, changes: dict[str, dict[str, Any]], *checks: str) -> list[str]:
     """Return node-1's problems if the nodes answer as healthy ones do, but for these fields."""
     config = load_config(node.config_file, env={})
@@ -233,13 +239,14 @@ def judged(node: DevNode, changes: dict[str, dict[str, Any]], *checks: str) -> l
             for other in config.nodes
         )
         status = Status("", each.name, "", role, state, 1, 1, 1, b"", "node-1", "", 0, 0, entries, 2, "")
+        status = status._replace(nodes=tuple(map(with_keys, entries, config.nodes)))
         probes.append(Probe(each, status=status._replace(failover="automatic", spare=1, log_id="a")._replace(**fields)))
     return lines(Cluster(Site(node.config_file, unit="replicad"), config, probes, runs=True).findings(), *checks)
 
 
 ANSWERS: dict[str, dict[str, dict[str, Any]]] = {
-    "warning versions: node-1 runs 0.2.9; * is installed -> systemctl restart replicad": {
-        "node-1": {"version": "0.2.9"}
+    "warning versions: node-1 runs 0.3.9; * is installed -> systemctl restart replicad": {
+        "node-1": {"version": "0.3.9"}
     },
     "warning versions: *the other nodes run * on node-2; 9.0 on node-3 -> upgrade *": {"node-3": {"version": "9.0"}},
     "failed nodes: *different logs, with the ids a on node-1, node-2; b on node-3 -> *": {"node-3": {"log_id": "b"}},
@@ -247,14 +254,15 @@ ANSWERS: dict[str, dict[str, dict[str, Any]]] = {
     "failed outbound: *but the running node has no connection to it -> *journalctl*": {"node-1": {"down": ["node-2"]}},
     "failed inbound: one-way connection: *": {"node-2": {"down": ["node-1"]}},
     "warning inbound: * -> a node has just started*": {"node-2": {"down": ["node-1"], "uptime_ms": 900}},
-    "skipped inbound: node-2 runs release *": {"node-2": {"failover": ""}},
     "failed node: *offset 7 is damaged -> *replicad-cli rebuild": {"node-1": {"damage": "offset 7 is damaged"}},
     "warning node: *replicad-cli quarantine list -> *": {"node-1": {"quarantined": 2}},
+    "failed cluster: the master has no majority: * -> *": {"node-1": {"obstacle": "no_majority"}},
+    "warning cluster: node-2 needs attention: *; node-2: 1 record in quarantine*": {"node-2": {"quarantined": 1}},
     "failed cluster: *the master node-1 is read-only* -> free disk space*": {"node-1": {"state": "read-only"}},
 }
 
 
 def test_the_answers_of_the_nodes_are_judged(node: DevNode) -> None:
-    assert judged(node, {}) == ["skipped clock: no other node reports its time -> "]
+    assert judged(node, {}) == []
     for expected, changes in ANSWERS.items():
         pytest.LineMatcher(judged(node, changes)).fnmatch_lines([expected])

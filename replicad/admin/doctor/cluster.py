@@ -7,15 +7,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from replicad import __version__
-from replicad.cli.doctor.files import Site
-from replicad.cli.doctor.finding import Finding, failed, ok, skipped, warning
-from replicad.cli.doctor.host import SYNCHRONIZE, host_and_port
-from replicad.cli.doctor.probe import Probe
-from replicad.cli.status import no_posts
+from replicad.admin.doctor.files import Site
+from replicad.admin.doctor.finding import Finding, failed, ok, skipped, warning
+from replicad.admin.doctor.host import SYNCHRONIZE, host_and_port
+from replicad.admin.doctor.probe import Probe
+from replicad.admin.status import NORMAL_STATES, Condition, failover_text, open_master, rows_of, verdict_of
 from replicad.client import NodeStatus, Status
-from replicad.client.survey import NORMAL_STATES, failover_text, rows_of
 from replicad.config.model import Config
-from replicad.errors import BadRequest, Forbidden, Unauthorized
+from replicad.errors import Forbidden, Unauthorized
 from replicad.security.keyring import keys_of
 
 SKEW_S = 1.0  # synchronized clocks differ by milliseconds
@@ -46,7 +45,7 @@ class Cluster:
             yield skipped("cluster", "no node reports its status", remedy)
             yield from (skipped(check, "no node reports its status") for check in ("nodes", "versions"))
         else:
-            yield self._posts()
+            yield self._verdict()
             yield from self._nodes()
             yield from self._versions()
         if self._others:
@@ -68,7 +67,7 @@ class Cluster:
             or probe.node_address in (*probe.unresolved, *probe.closed, *probe.rejected)
         ):
             return skipped(check, f"{name} cannot be asked")
-        if error is not None and not isinstance(error, Unauthorized | Forbidden | BadRequest):
+        if error is not None and not isinstance(error, Unauthorized | Forbidden):
             return skipped(check, f"{name} does not report its status: {error.message}")
         why = "refuses AUTH_TOKEN" if error and self._config.auth_token else "reports its status only with a token"
         return skipped(check, f"{name} {why}", "set AUTH_TOKEN to a token with the role reader or admin")
@@ -140,11 +139,11 @@ class Cluster:
         if probe.node_address not in closed:
             return warning("outbound", f"{text}; only clients need this port", allow)
         back, own = self._entry(of=self._name, at=name), self._answers.get(self._name)
-        if (back and not back.link_down and self._answers[name].failover) or (own and own.master == name):
+        if (back and not back.link_down) or (own and own.master == name):
             return failed("outbound", f"one-way connection: {name} reaches this node, but {text}", allow)
         entries = {other.node.name: self._entry(of=name, at=other.node.name) for other in self._others}
         for witness, entry in entries.items():
-            if entry and not entry.link_down and self._answers[witness].failover:
+            if entry and not entry.link_down:
                 return failed("outbound", f"{text}; {witness} reaches it", f"check its address in `nodes`; {allow}")
         return failed("outbound", text, f"start {name}; if it runs, {allow}")
 
@@ -157,8 +156,6 @@ class Cluster:
         entry = self._entry(of=self._name, at=name)
         if entry is None:
             return failed("inbound", f"{name} does not have this node in `nodes`", f"add it, and restart {name}")
-        if not status.failover:
-            return skipped("inbound", f"{name} runs release {status.version}, which does not report its connections")
         if not entry.link_down:
             return ok("inbound", f"{name} reaches this node")
         address = self._own.node_address
@@ -177,20 +174,19 @@ class Cluster:
 
     # --- all nodes --------------------------------------------------------------------------------------------------
 
-    def _posts(self) -> Finding:
+    def _verdict(self) -> Finding:
+        """Return the verdict of ``replicad-cli status``."""
         rows = rows_of(self._answers)
-        master = next((row for row in rows if row.takes_posts), None)
-        if master is not None:
-            failover = failover_text(rows)
-            text = f"the master {master.name} accepts posts; failover: {failover}"
-            if failover.startswith("NONE"):
-                return warning("cluster", text, "run replicad-cli doctor on the nodes that it names")
-            return ok("cluster", text)
-        heard = {each.master for each in self._answers.values()} - {"", *self._answers}
-        if heard:
+        verdict, master = verdict_of(rows), open_master(rows)
+        if master is None and (heard := {each.master for each in self._answers.values()} - {"", *self._answers}):
             return skipped("cluster", f"the master {min(heard)} cannot be asked")
-        failure = no_posts(rows)
-        return failed("cluster", failure.message, failure.remedy)
+        if not verdict.accepts_posts:
+            return failed("cluster", verdict.message, verdict.remedy)
+        text = f"{verdict.message}; failover: {failover_text(rows)}"
+        if verdict.condition is Condition.OK:
+            return ok("cluster", text)
+        notes = "".join(f"; {row.name}: {row.note}" for row in rows if row.own and row.condition is not Condition.OK)
+        return warning("cluster", text + notes, verdict.remedy)
 
     def _nodes(self) -> list[Finding]:
         findings = []
@@ -199,7 +195,7 @@ class Cluster:
                 text = f"{name} runs with other entries in `nodes` than this config has: {', '.join(differing)}"
                 apply = "restart it" if name == self._name else f"make `nodes` equal on all hosts, and restart {name}"
                 findings.append(warning("nodes", text, f"{apply}; for keys, a reload is enough"))
-        logs = _grouped({name: each.log_id for name, each in self._answers.items() if each.size and each.log_id})
+        logs = _grouped({name: each.log_id for name, each in self._answers.items() if each.size})
         if len(logs) > 1:
             text = f"the nodes have different logs, with the ids {'; '.join(logs)}"
             findings.append(failed("nodes", text, "delete nothing; choose one log: replicad-cli rebuild --help"))
@@ -214,7 +210,7 @@ class Cluster:
                 entry is None
                 or entry.address not in (node.address, node.mutual_address)
                 or entry.voter != node.voter
-                or [(key.key_id, key.until) for key in entry.keys] not in (keys, [])
+                or [(key.key_id, key.until) for key in entry.keys] != keys
             ):
                 differing.append(node.name)
         return [*differing, *theirs]
@@ -231,7 +227,7 @@ class Cluster:
         return findings or [ok("versions", f"{__version__} is installed, and runs on {', '.join(self._answers)}")]
 
     def _clock(self) -> Finding:
-        timed = [each for each in self._others if each.status and each.status.time_ms]
+        timed = [each for each in self._others if each.status]
         if not timed:
             return skipped("clock", "no other node reports its time")
         skewed = [each for each in timed if abs(each.ahead_s) - each.margin_s > SKEW_S]

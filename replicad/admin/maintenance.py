@@ -1,0 +1,62 @@
+"""Which nodes are in sync, and which may be restarted or removed now. ``replicad-cli status`` reports it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from replicad.admin.status import Ask, Row, open_master, reaches_size
+from replicad.log.voters import commit_quorum
+
+CATCH_UP_S = 0.5  # under load a worker is always some records behind, but not for this long
+
+
+@dataclass(frozen=True, slots=True)
+class Maintenance:
+    """The voters of a cluster, its open master ("" for none), and the nodes that are in sync or do not answer."""
+
+    voters: frozenset[str]
+    master: str
+    in_sync: frozenset[str]
+    unreachable: frozenset[str]
+
+    def can_restart(self, node: str) -> bool:
+        """Return whether a majority remains while ``node`` restarts; for the master, whether one is there afterwards.
+
+        While there is no master in sync, the running workers must stay.
+        """
+        if self.master not in self.in_sync:
+            return node == self.master or node in self.unreachable
+        if node not in self.voters & self.in_sync:
+            return True
+        remaining = len(self.voters & self.in_sync) - (node != self.master)
+        return remaining >= commit_quorum(len(self.voters))
+
+    def can_remove(self, node: str) -> bool:
+        """Return whether both the current voters and the voters without ``node`` have a majority that is in sync."""
+        lists = (self.voters, self.voters - {node})
+        has_majorities = all(len(voters & self.in_sync) >= commit_quorum(len(voters)) for voters in lists)
+        return self.master in self.in_sync and has_majorities
+
+
+async def maintenance_of(ask: Ask, rows: Sequence[Row]) -> Maintenance:
+    """Find the nodes that are in sync: they are healthy and whole, and have all that the master had in the survey.
+
+    A node that was behind is asked again for CATCH_UP_S.
+    """
+    master = open_master(rows)
+    size = master.own.size if master and master.own else 0
+
+    async def is_in_sync(row: Row) -> bool:
+        if row.own is None or row.health != "HEALTHY" or row.partial:
+            return False
+        return row.own.size >= size or await reaches_size(ask, row.address, size, within_s=CATCH_UP_S)
+
+    found = await asyncio.gather(*map(is_in_sync, rows))
+    return Maintenance(
+        voters=frozenset(row.name for row in rows if row.voter),
+        master=master.name if master else "",
+        in_sync=frozenset(row.name for row, in_sync in zip(rows, found, strict=True) if in_sync),
+        unreachable=frozenset(row.name for row in rows if row.own is None),
+    )

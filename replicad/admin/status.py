@@ -1,0 +1,392 @@
+"""The one survey of a cluster, and the one verdict on it.
+
+:func:`survey` asks all nodes. :func:`rows_of` combines their answers: each node reports its own state, and the master
+reports the health and the lag of the others. :func:`verdict_of` judges the rows. Whether posts can commit is the
+master's decision (:attr:`replicad.core.master.Master.obstacle`); the verdict adds what no single node knows.
+
+To report a new condition, write a function that returns its :class:`Verdict`, and add it to ``_CHECKS``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import StrEnum
+
+from replicad.client.types import NodeStatus, Status
+from replicad.core.effects import Obstacle
+from replicad.errors import Forbidden, ServiceError, Unauthorized, Unavailable
+
+DAY_S = 86_400
+NOTICE_DAYS = 30  # the default of tls.notice_days
+NORMAL_STATES = ("open", "following")
+NO_VOTER = "not a voter"  # the only note that is not a problem
+POLL_INTERVAL_S = 0.05  # a worker lags by milliseconds
+
+Answer = Status | ServiceError
+Ask = Callable[[str], Awaitable[Status]]  # returns the status of the node at an address; raises ServiceError
+
+
+class Condition(StrEnum):
+    OK = "ok"
+    WARNING = "warning"  # posts commit, but something needs attention
+    CRITICAL = "critical"  # of the cluster: a post with the default write concern cannot commit
+
+
+# --- the survey -----------------------------------------------------------------------------------------------------
+
+
+async def survey(ask: Ask, addresses: Iterable[str], *, straggler_s: float = math.inf) -> dict[str, Answer]:
+    """Return the answers of these addresses, in their order, and then those of the other nodes that they name.
+
+    ``straggler_s`` limits the wait after the first status, and the wait for the other nodes. Raises ServiceError if no
+    node answers; a refusal of the credentials is more useful to know than a lost connection.
+    """
+    answers = await ask_all(ask, addresses, straggler_s=straggler_s)
+    found = [each for each in answers.values() if isinstance(each, Status)]
+    if not found:
+        errors = [each for each in answers.values() if isinstance(each, ServiceError)]
+        refusals = (error for error in errors if isinstance(error, Unauthorized | Forbidden))
+        text = f"no node answers: {'; '.join(error.message for error in errors)}"
+        raise next(refusals, Unavailable(text, retry_after_s=1))
+    asked = {each.node for each in found}
+    named = [node.address for each in found for node in each.nodes if node.name not in asked]
+    return answers | await ask_all(ask, [each for each in named if each not in answers], within_s=straggler_s)
+
+
+async def ask_all(
+    ask: Ask, addresses: Iterable[str], *, within_s: float = math.inf, straggler_s: float = math.inf
+) -> dict[str, Answer]:
+    """Ask all addresses at once. Wait at most ``within_s``, and at most ``straggler_s`` after the first status."""
+    answers: dict[str, Answer] = {address: Unavailable(f"{address}: no answer in time") for address in addresses}
+
+    def wait_at_most(seconds: float) -> None:
+        deadline = asyncio.get_running_loop().time() + seconds
+        if deadline < (limit.when() or math.inf) and not limit.expired():
+            limit.reschedule(deadline)
+
+    async def ask_one(address: str) -> None:
+        try:
+            answers[address] = await ask(address)
+        except ServiceError as error:
+            answers[address] = error
+        else:
+            wait_at_most(straggler_s)
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(None) as limit:
+            wait_at_most(within_s)
+            await asyncio.gather(*map(ask_one, answers))
+    return answers
+
+
+async def reaches_size(ask: Ask, address: str, size: int, *, within_s: float) -> bool:
+    """Wait until a node has ``size`` records. Return whether it answers and has them in time."""
+    with suppress(TimeoutError, ServiceError):
+        async with asyncio.timeout(within_s):
+            while (await ask(address)).size < size:  # noqa: ASYNC110 - another process changes it
+                await asyncio.sleep(POLL_INTERVAL_S)
+            return True
+    return False
+
+
+# --- the nodes ------------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """A node. 1. ``own`` is its answer; if it is None, ``error`` has the reason."""
+
+    name: str
+    address: str
+    own: Status | None
+    error: str
+    seen: NodeStatus | None  # as the master reports it; without a master, as another node does
+    seen_by_master: bool
+    lag: int | None  # records; None if unknown
+    links_down: tuple[str, ...] = ()  # nodes that answer, and to which this node has no connection
+
+    @property
+    def voter(self) -> bool:
+        return self.seen is not None and self.seen.voter
+
+    @property
+    def priority(self) -> int | None:
+        return self._entry.priority if self._entry else None
+
+    @property
+    def partial(self) -> bool | None:
+        """Whether the node started with an empty disk and does not count yet; None if unknown."""
+        return self._entry.partial if self._entry and (self.own or self.seen_by_master) else None
+
+    @property
+    def _entry(self) -> NodeStatus | None:
+        """The node as it reports itself; if it does not answer, as another node does."""
+        return next((node for node in (self.own.nodes if self.own else ()) if node.name == self.name), self.seen)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the node is a master in the state ``open``."""
+        return self.own is not None and (self.own.role, self.own.state) == ("master", "open")
+
+    @property
+    def health(self) -> str:
+        """The health that the master reports; the master itself is healthy while it is open."""
+        if not self.seen_by_master or self.seen is None:
+            return "unknown"
+        if self.seen.health != "self":
+            return self.seen.health
+        return "HEALTHY" if self.is_open else "UNHEALTHY"
+
+    @property
+    def note(self) -> str:
+        """What the operator should know or do; "" for a healthy node."""
+        seen = self.seen.detail if self.seen_by_master and self.seen is not None else ""
+        own = "" if self.own is None else self.own.refusal if self.own.state in NORMAL_STATES else self.own.detail
+        certificate = certificate_note(self.own.certificate_expires_ms, now_s=time.time()) if self.own else ""
+        vote = "" if self.seen is None or self.seen.voter else NO_VOTER
+        damage, missing_keys = (self.own.damage, self.own.missing_keys) if self.own else ("", "")
+        quarantined = ""
+        if self.own and self.own.quarantined:
+            records = "1 record" if self.own.quarantined == 1 else f"{self.own.quarantined} records"
+            quarantined = f"{records} in quarantine; on {self.name}'s host, run: replicad-cli quarantine list"
+        # The master repeats a node's own reason for a refusal.
+        reported = "" if seen in own else f"the master reports: {seen}"
+        partial = "partial: does not count until it is in sync" if self.partial else ""
+        links = f"no connection to {', '.join(self.links_down)}" if self.links_down else ""
+        remarks = (self.error, damage, missing_keys, quarantined, vote, partial, links, own, reported, certificate)
+        return "; ".join(filter(None, remarks))
+
+    @property
+    def condition(self) -> Condition:
+        if self.own is None or self.health == "UNHEALTHY":
+            return Condition.CRITICAL
+        return Condition.OK if self.health == "HEALTHY" and self.note in ("", NO_VOTER) else Condition.WARNING
+
+
+def open_master(rows: Iterable[Row]) -> Row | None:
+    """Return the master that has opened its epoch, even if its disk is full. Of two, the one with the higher epoch."""
+    masters = [
+        (row.own.epoch, row)
+        for row in rows
+        if row.own and row.own.role == "master" and row.own.state in ("open", "read-only")
+    ]
+    return max(masters, key=lambda each: each[0], default=(0, None))[1]
+
+
+def certificate_note(expires_ms: int, *, now_s: float) -> str:
+    """Return a note for a certificate that expires soon; "" otherwise, and for 0, which means no TLS."""
+    left_days = (expires_ms / 1000 - now_s) / DAY_S
+    if not expires_ms or left_days > NOTICE_DAYS:
+        return ""
+    return f"certificate expires in {left_days:.1f} days" if left_days > 0 else "certificate has expired"
+
+
+def rows_of(by_address: Mapping[str, Answer]) -> list[Row]:
+    """Return a row for each node, from the answers by address. At least one of them must be a Status."""
+    own = {answer.node: answer for answer in by_address.values() if isinstance(answer, Status)}
+    # A deposed master may not know it yet; the one with the highest epoch is right.
+    masters = sorted((each for each in own.values() if each.role == "master"), key=lambda each: each.epoch)
+    reporter = masters[-1] if masters else next(iter(own.values()))
+    rows = []
+    for node in reporter.nodes:
+        answer = own.get(node.name)
+        failed = by_address.get(node.address)
+        rows.append(
+            Row(
+                name=node.name,
+                address=node.address,
+                own=answer,
+                error=failed.message if answer is None and isinstance(failed, ServiceError) else "",
+                seen=node,
+                seen_by_master=bool(masters),
+                lag=node.lag if masters else None,
+                links_down=tuple(each.name for each in answer.nodes if each.link_down and each.name in own)
+                if answer
+                else (),
+            )
+        )
+    known = {node.address for node in reporter.nodes}
+    rows += [
+        Row(name="?", address=address, own=None, error=answer.message, seen=None, seen_by_master=False, lag=None)
+        for address, answer in by_address.items()
+        if isinstance(answer, ServiceError) and address not in known
+    ]
+    return rows
+
+
+# --- failover -------------------------------------------------------------------------------------------------------
+
+
+def failover_text(rows: Sequence[Row]) -> str:
+    """Return whether another node takes over if the master fails, and how many more nodes may fail."""
+    voters, master = [row for row in rows if row.voter], open_master(rows)
+    if len(voters) < 3:
+        count, add = ("2 voters", "a third voter") if len(voters) == 2 else ("1 voter", "two voters")
+        return f"manual, {count}: posts stop if one fails, no node can take over; add {add}"
+    if not any(row.own and row.own.failover == "automatic" for row in voters):
+        return "manual: if the master fails, run replicad-cli promote NODE"
+    if master is None or master.own is None:
+        return "NONE, no master accepts posts"
+    return _tolerance_text(master.own, [row for row in voters if row is not master])
+
+
+def _tolerance_text(master: Status, workers: Sequence[Row]) -> str:
+    spare = master.spare or 0
+    ready = [row for row in workers if row.seen and row.seen.ready]
+    if spare <= 0:
+        causes = "".join(f", {row.name} is {_unready(row)}" for row in workers if row not in ready)
+        return f"NONE{causes}: {'there is no majority' if spare else 'posts stop if one more node fails'}"
+    obstacles = [_why_not_electable(row, ready, master.commit_quorum) for row in ready]
+    if all(obstacles):
+        return f"NONE, no node can take over: {'; '.join(dict.fromkeys(obstacles))}"
+    return f"automatic, {'one more node' if spare == 1 else f'{spare} more nodes'} may fail"
+
+
+def _unready(row: Row) -> str:
+    """Return why the master does not count on a worker."""
+    if row.own is None:
+        return "unreachable"
+    if row.partial:
+        return "partial"
+    if row.own.damage:
+        return "damaged"
+    is_connected = row.own.state == "following" and row.health == "HEALTHY"
+    return "out of disk space, starting or stopping" if is_connected else "not following the master"
+
+
+def _why_not_electable(row: Row, ready: Sequence[Row], quorum: int) -> str:
+    """Return why the ``ready`` workers cannot elect this one of them; "" if they can."""
+    if row.priority == 0:
+        return f"{row.name} has priority 0"
+    if row.own and row.own.failover == "manual":
+        return f"{row.name} has failover: manual"
+    cut = [each.name for each in ready if each.name in row.links_down]
+    return "" if len(ready) - len(cut) >= quorum else f"{row.name} has no connection to {', '.join(cut)}"
+
+
+# --- the verdict ----------------------------------------------------------------------------------------------------
+
+_NO_POSTS = "The cluster accepts no posts"
+_STILL = "the cluster still accepts posts"
+_NOTES = "follow the notes of the nodes"
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """1. ``reason`` is a stable name for programs; ``summary`` and ``remedy`` are for people.
+    2. ``reason`` and ``remedy`` are empty only if the condition is OK.
+    """
+
+    condition: Condition
+    reason: str
+    summary: str  # "Headline: details"
+    remedy: str
+
+    @property
+    def accepts_posts(self) -> bool:
+        """Whether a post with the default write concern can commit."""
+        return self.condition is not Condition.CRITICAL
+
+    @property
+    def message(self) -> str:
+        """The summary as a part of a line."""
+        return self.summary[0].lower() + self.summary[1:]
+
+
+def verdict_of(rows: Sequence[Row]) -> Verdict:
+    """Return the verdict on the cluster: its most serious problem."""
+    own = [row.own for row in rows if row.own]
+    master = max((each for each in own if each.role == "master"), key=lambda each: each.epoch, default=None)
+    if master is None:
+        return _no_master(rows, own)
+    others = "the only node" if len(rows) == 1 else f"all {len(rows)} nodes are healthy"
+    well = Verdict(Condition.OK, "", f"All is well: {master.node} is the master, and {others}", "")
+    return next(filter(None, (check(master, rows) for check in _CHECKS)), well)
+
+
+def _no_master(rows: Sequence[Row], own: Sequence[Status]) -> Verdict:
+    known, silent = next((each.master for each in own if each.master), ""), _silent(rows)
+    # The node with the most records knows best what is missing; in a new cluster, any node does.
+    best = max(own, key=lambda each: each.size)
+    why = f"the master {known} does not answer" if known else f"no node is the master; {best.node}: {best.detail}"
+    if any(each.failover == "automatic" for each in own) or not best.size:
+        remedy = f"start {silent}" if silent else f"wait a few seconds; then {_NOTES}"
+    elif silent:
+        remedy = f"start {silent}; if the master is lost, promote another node: replicad-cli promote NODE"
+    else:
+        remedy = "replicad-cli promote NODE"
+    is_new = not silent and not any(each.size or each.epoch for each in own)
+    return Verdict(Condition.CRITICAL, "new_cluster" if is_new else "no_master", f"{_NO_POSTS}: {why}", remedy)
+
+
+def _master_cannot_commit(master: Status, rows: Sequence[Row]) -> Verdict | None:
+    obstacle = _obstacle_of_0_3(master, rows) if master.obstacle is None else master.obstacle
+    if not obstacle:
+        return None
+    name, silent = master.node, _silent(rows)
+    why = f"{name} refuses them: {master.refusal}"
+    if master.state != "open":
+        why = f"the master {name} is {master.state}: {master.detail}"
+    summary, remedy = f"{_NO_POSTS}: {why}", f"start {silent}" if silent else _NOTES
+    if obstacle == Obstacle.NOT_OPEN and not silent:
+        remedy = f"wait; if the state does not change, check the log of {name}"
+    elif obstacle == Obstacle.DISK_FULL:
+        remedy = f"free disk space on {name}, or move the master: replicad-cli switchover"
+    elif obstacle == Obstacle.NO_MAJORITY:
+        summary = f"The master has no majority: {name} cannot commit posts"
+    elif obstacle == Obstacle.WRITE_CONCERN:
+        summary = f"Posts with the default write concern time out: {name} has fewer voters than write_concern.default"
+    return Verdict(Condition.CRITICAL, str(obstacle), summary, remedy)
+
+
+def _obstacle_of_0_3(master: Status, rows: Sequence[Row]) -> Obstacle | None:
+    """Derive the obstacle of a master of release 0.3. Its status does not show the default write concern."""
+    if master.state == "read-only" or "disk" in master.refusal:
+        return Obstacle.DISK_FULL
+    if "min_nodes" in master.refusal:
+        return Obstacle.MIN_NODES
+    if master.state != "open" or master.refusal:
+        return Obstacle.NOT_OPEN
+    counted = sum(row.voter and row.health != "UNHEALTHY" and not row.partial for row in rows)
+    return Obstacle.NO_MAJORITY if counted < master.commit_quorum else None
+
+
+def _node_unreachable(_: Status, rows: Sequence[Row]) -> Verdict | None:
+    if not (silent := _silent(rows)):
+        return None
+    summary = f"{silent} {'are' if ', ' in silent else 'is'} unreachable: {_STILL}"
+    return Verdict(Condition.WARNING, "node_unreachable", summary, f"start {silent}")
+
+
+def _node_needs_attention(_: Status, rows: Sequence[Row]) -> Verdict | None:
+    if not (names := [row.name for row in rows if row.condition is not Condition.OK]):
+        return None
+    summary = f"{', '.join(names)} {'needs' if len(names) == 1 else 'need'} attention: {_STILL}"
+    return Verdict(Condition.WARNING, "node_needs_attention", summary, _NOTES)
+
+
+def _no_failover(_: Status, rows: Sequence[Row]) -> Verdict | None:
+    if not failover_text(rows).startswith("NONE"):
+        return None
+    return Verdict(Condition.WARNING, "no_failover", f"There is no failover: {_STILL}", "see the reason under failover")
+
+
+def _mixed_versions(_: Status, rows: Sequence[Row]) -> Verdict | None:
+    if len(versions := sorted({row.own.version for row in rows if row.own})) == 1:
+        return None
+    summary = f"The nodes run the versions {', '.join(versions)}: {_STILL}"
+    return Verdict(Condition.WARNING, "mixed_versions", summary, "upgrade the older nodes, one at a time")
+
+
+#: The checks of a cluster with a master. The first problem is the verdict, so causes come before their effects.
+_CHECKS = (_master_cannot_commit, _node_unreachable, _node_needs_attention, _no_failover, _mixed_versions)
+
+
+def _silent(rows: Sequence[Row]) -> str:
+    """Return the names of the nodes that do not answer; the address, if no node knows it."""
+    return ", ".join(row.name if row.seen else row.address for row in rows if row.own is None)

@@ -1,0 +1,35 @@
+"""Parse the status of a node."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from replicad.client.types import NodeKey, NodeStatus, Status
+from replicad.wire.parsing import parse_peer
+from replicad.wire.v1 import log_pb2
+
+
+def status_of(response: bytes) -> Status:
+    """Return the status in a StatusResponse. Raises PeerError."""
+    message = parse_peer(log_pb2.StatusResponse, response)
+    same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields if name != "nodes"}
+    same |= {name: None for name in ("spare", "heard_ms", "obstacle") if not message.HasField(name)}
+    return Status(**same, nodes=tuple(map(_node_status, message.nodes)))
+
+
+def _node_status(node: log_pb2.NodeStatus) -> NodeStatus:
+    return NodeStatus(
+        node.name,
+        node.address,
+        node.role,
+        node.health,
+        node.size,
+        node.lag,
+        node.detail,
+        keys=tuple(NodeKey(key.key_id, key.until if key.HasField("until") else None) for key in node.keys),
+        voter=not node.no_vote,
+        priority=node.priority,
+        partial=node.partial,
+        link_down=node.link_down,
+        ready=node.ready,
+    )
