@@ -89,6 +89,17 @@ def listed(host: Host, name: str, *, at_least: int = 0) -> list[str]:
     return Caller(host, ADDRESSES).listed(name, at_least=at_least)
 
 
+def start_one_node(host: Host) -> str:
+    """Start a cluster of one node with the unit replicad.service, and return its configuration."""
+    key = "/etc/replicad/node.key"
+    public_key = host.says(f"replicad-cli keys generate {MASTER} --out {key}")
+    node = {"name": MASTER, "address": ADDRESSES[MASTER], "public_key": public_key}
+    text = config(MASTER, [node], listen=ADDRESSES[MASTER], data_dir="/var/lib/replicad", key=key)
+    host.write("/etc/replicad.yaml", text)
+    host.ssh("replicad-cli init --config /etc/replicad.yaml && systemctl enable --now replicad")
+    return text
+
+
 @dataclass(slots=True)
 class Instances:
     """The units replicad@node-1, -2 and -3 on one host."""

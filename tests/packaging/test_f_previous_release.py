@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.packaging.cluster import MASTER, config
+from tests.packaging.cluster import start_one_node
 from tests.packaging.conftest import BUILD
 from tests.packaging.lab import ReleaseLab, properties
 from tests.packaging.repository import Repository
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
-
-ADDRESS = "127.0.0.1:50052"
-KEY = "/etc/replicad/node.key"
 
 
 def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuration(
@@ -24,12 +21,8 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     repository.publish(previous, is_older=True)
     host = lab.boot("old")
     host.ssh(f"set -e; export DEBIAN_FRONTEND=noninteractive; {repository.install_commands()}")
-    public_key = host.says(f"replicad-cli keys generate {MASTER} --out {KEY}")
-    node = {"name": MASTER, "address": ADDRESS, "public_key": public_key}
-    text = config(MASTER, [node], listen=ADDRESS, data_dir="/var/lib/replicad", key=KEY)
-    host.write("/etc/replicad.yaml", text)
-    host.ssh("replicad-cli init --config /etc/replicad.yaml")
-    host.ssh("systemctl enable --now replicad && seq 1000 | replicad-cli post --lines")
+    text = start_one_node(host)
+    host.ssh("seq 1000 | replicad-cli post --lines")
     before = host.says("replicad-cli list"), host.says("replicad --version")
 
     repository.publish_release()

@@ -1,0 +1,60 @@
+"""The service of docs/operate/post-the-journal.md posts every journal entry once."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator
+
+import pytest
+
+from tests.packaging.cluster import ADDRESSES, MASTER, listed, start_one_node
+from tests.packaging.lab import Host, ReleaseLab
+from tests.packaging.user import ROOT, readme_command
+from tests.support.waiting import eventually_true
+
+pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
+
+PAGE = "docs/operate/post-the-journal.md"
+
+
+@pytest.fixture(scope="module")
+def host(lab: ReleaseLab, used: Host) -> Iterator[Host]:
+    """A host with one node, and the page's service."""
+    made = lab.boot("poster", on=used)
+    start_one_node(made)
+    (unit,) = re.findall(r"^```ini\n(.*?)^```$", (ROOT / PAGE).read_text(), re.DOTALL | re.MULTILINE)
+    made.write("/etc/systemd/system/post-journal.service", unit)
+    made.write("/etc/post-journal.env", f"REPLICAD_ADDRESS={ADDRESSES[MASTER]}\n", mode=0o600)
+    made.ssh(f"{readme_command('apt install', page=PAGE)} --yes")
+    made.ssh(readme_command("systemctl enable", page=PAGE))
+    yield made
+    made.die()
+
+
+def check_that_each_entry_is_posted_once(host: Host, *, last: str) -> list[str]:
+    """Write the entry ``last``, wait for it in the log, and compare log and journal. Return the entries' messages."""
+    host.ssh(f"echo {last} | systemd-cat")
+    eventually_true(
+        lambda: any(json.loads(text)["MESSAGE"] == last for text in listed(host, MASTER)), what=f"{last} in the log"
+    )
+    posted = Counter(json.loads(text)["__CURSOR"] for text in listed(host, MASTER))
+    journal = [json.loads(line) for line in host.says("journalctl --merge --all --output json").splitlines()]
+    messages = [entry["MESSAGE"] for entry in journal]
+    assert [entry["MESSAGE"] for entry in journal[: messages.index(last)] if posted[entry["__CURSOR"]] != 1] == []
+    return messages
+
+
+def test_the_service_starts_again_when_the_command_has_ended(host: Host) -> None:
+    check_that_each_entry_is_posted_once(host, last="before-the-kill")
+    host.ssh("pkill --signal KILL --exact replicad-cli")
+    check_that_each_entry_is_posted_once(host, last="after-the-kill")
+
+
+def test_the_last_entries_before_a_reboot_are_posted_after_it(host: Host, lab: ReleaseLab) -> None:
+    check_that_each_entry_is_posted_once(host, last="before-the-reboot")
+    host.ssh("systemctl stop post-journal && echo during-the-shutdown | systemd-cat && journalctl --sync")
+    host.shut_down()
+    host.boot(lab.bridge)
+    assert "during-the-shutdown" in check_that_each_entry_is_posted_once(host, last="after-the-reboot")
