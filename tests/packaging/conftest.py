@@ -7,6 +7,7 @@ the first.
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,6 +16,7 @@ import pytest
 from tests.packaging.cluster import Instances, ThreeHosts
 from tests.packaging.lab import NETWORKS, Host, ReleaseLab, running_lab
 from tests.packaging.repository import Repository, serve
+from tests.packaging.user import readme_command
 
 BUILD = Path(__file__).parents[2] / "build"
 
@@ -34,19 +36,18 @@ def lab(release: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rele
 
 @pytest.fixture(scope="session")
 def repository(lab: ReleaseLab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Repository]:
-    """The apt repository in dist/."""
+    """An apt repository. Each test publishes the packages that it needs."""
     with serve(tmp_path_factory.mktemp("apt"), f"{lab.subnet}.1") as made:
-        made.publish_release()
         yield made
 
 
 @pytest.fixture(scope="session")
-def fresh(lab: ReleaseLab, repository: Repository) -> Host:
-    """A host after the installation of the packages with the commands in the README, and of the gateway."""
+def fresh(lab: ReleaseLab) -> Host:
+    """A host after the installation of the packages with the command in the README."""
     host = lab.boot("fresh")
     host.ssh("apt-get autoremove --purge --yes")  # nothing that the packages depend on is there
-    said = host.says(f"set -e; export DEBIAN_FRONTEND=noninteractive; {repository.install_commands()}")
-    said += host.says("DEBIAN_FRONTEND=noninteractive apt-get install --yes replicad-gateway")
+    shutil.copytree(BUILD / "deb", host.root / "root/build/deb")
+    said = host.says(f"DEBIAN_FRONTEND=noninteractive {readme_command('apt install')} --yes")
     (host.folder / "install.log").write_text(said)
     return host
 

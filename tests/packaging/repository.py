@@ -15,10 +15,10 @@ from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from tests.packaging.lab import run
-from tests.packaging.user import DIST, ROOT
+from tests.packaging.lab import Host, run
+from tests.packaging.user import DIST, ROOT, readme_block
 
-README_URL = "https://deb.example.org"
+EXAMPLE_URL = "https://deb.example.org"
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,12 +46,10 @@ class Repository:
         run(*gpg, str(suite / "InRelease"), "--local-user", self.key, "--clearsign", str(suite / "Release"))
         run(*gpg, str(self.folder / "replicad.asc"), "--export", "--armor", self.key)
 
-    def install_commands(self) -> str:
-        """Return the README's commands that install replicad from this repository."""
-        blocks = re.finditer(r"^```sh\n(.*?)^```$", (ROOT / "README.md").read_text(), re.DOTALL | re.MULTILINE)
-        (block,) = (found[1] for found in blocks if "apt install replicad" in found[1])
-        assert README_URL in block
-        return block.replace(README_URL, self.url).replace("apt install", "apt install --yes")
+    def add_to(self, host: Host) -> None:
+        """Add this repository to the host's sources, with the documented commands."""
+        commands = readme_block(EXAMPLE_URL, page="docs/operate/packages.md")
+        host.ssh(f"set -e; {commands.replace(EXAMPLE_URL, self.url)}")
 
 
 @contextmanager

@@ -41,7 +41,8 @@ def test_an_upgrade_restarts_the_services_that_run_and_no_other(
     single.host.write(unit_changed, "[Service]\nEnvironment=BY_THE_NEW_UNIT=1\n")  # and no daemon-reload of our own
 
     repository.publish(repack(BUILD / "deb", tmp_path / "next", suffix=NEXT))
-    single.host.ssh(f"apt-get update && {APT} upgrade")
+    repository.add_to(single.host)
+    single.host.ssh(f"{APT} upgrade")
 
     assert single.host.says("dpkg-query --show --showformat='${Version}' replicad").endswith(NEXT)
     now = pids(single)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections import Counter
 from collections.abc import Iterator
 
@@ -11,7 +10,7 @@ import pytest
 
 from tests.packaging.cluster import ADDRESSES, MASTER, listed, start_one_node
 from tests.packaging.lab import Host, ReleaseLab
-from tests.packaging.user import ROOT, readme_command
+from tests.packaging.user import readme_block, readme_command
 from tests.support.waiting import eventually_true
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
@@ -24,8 +23,7 @@ def host(lab: ReleaseLab, used: Host) -> Iterator[Host]:
     """A host with one node, and the page's service."""
     made = lab.boot("poster", on=used)
     start_one_node(made)
-    (unit,) = re.findall(r"^```ini\n(.*?)^```$", (ROOT / PAGE).read_text(), re.DOTALL | re.MULTILINE)
-    made.write("/etc/systemd/system/post-journal.service", unit)
+    made.write("/etc/systemd/system/post-journal.service", readme_block("[Service]", page=PAGE))
     made.write("/etc/post-journal.env", f"REPLICAD_ADDRESS={ADDRESSES[MASTER]}\n", mode=0o600)
     made.ssh(f"{readme_command('apt install', page=PAGE)} --yes")
     made.ssh(readme_command("systemctl enable", page=PAGE))

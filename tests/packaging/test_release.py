@@ -11,14 +11,13 @@ import pytest
 
 from tests.packaging.lab import run
 from tests.packaging.repository import signing_key
-from tests.packaging.user import ROOT
+from tests.packaging.user import ROOT, clone_in
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(1800)]  # a build beside other tests can take ten minutes
 
 
 def test_a_second_build_is_equal_and_signed(tmp_path: Path) -> None:
-    clone = tmp_path / "clone"
-    run("git", "clone", "--quiet", str(ROOT), str(clone))
+    clone = clone_in(tmp_path)
     (clone / "build").mkdir()
     (clone / "build/roots").symlink_to(
         ROOT / "build/roots"

@@ -1,4 +1,4 @@
-"""Install the wheel and the sdist in dist/ with pip, without the checkout and without a compiler."""
+"""Install the wheel and the sdist in dist/, and a clone, with pip and without a compiler."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from replicad import __version__
-from tests.packaging.user import DIST, readme_command, run, start
+from tests.packaging.user import DIST, clone_in, readme_command, run, start
 from tests.support.ports import free_base_port
 from tests.support.waiting import eventually_true
 
@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.packaging, pytest.mark.timeout(600)]
 
 WHEEL = f"replicad-{__version__}-py3-none-any.whl"
 SDIST = f"replicad-{__version__}.tar.gz"
+PAGE = "docs/operate/packages.md"
 PYTHONS = ("3.11", "3.12", "3.13", "3.14")
 CURL = 'curl --fail -H "Authorization: Bearer $AUTH_TOKEN" --data-binary hello "$REPLICAD_HTTP/v1/messages"'
 WRONG = """\
@@ -70,26 +71,35 @@ def test_the_wheel_and_the_sdist_install_on(
     version: str, folder: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     python = interpreter(version, tmp_path_factory.mktemp("python"))
-    run(readme_command("python3 -m venv").replace("python3", str(python)), folder)
-    run(readme_command("replicad/bin/pip install"), folder)
+    run(readme_command("python3 -m venv", page=PAGE).replace("python3", str(python)), folder)
+    run(readme_command("~/replicad-venv/bin/pip install", page=PAGE), folder)
     for program in ("replicad", "replicad-cli", "replicad-gateway"):
-        assert run(f"replicad/bin/{program} --version", folder) == f"{program} {__version__}\n"
-    assert (folder / f"replicad/lib/python{version}/site-packages/replicad/proto/replicad/v1/log.proto").exists()
-    assert "aiohttp" in run("! replicad/bin/replicad-gateway", folder)
-    run(readme_command("replicad/bin/pip install", page="docs/operate/gateway.md"), folder)
-    try_cluster("replicad/bin/replicad dev", folder, post=CURL)
-    run(f"replicad/bin/pip install --force-reinstall --no-deps ./{SDIST}", folder)
-    assert run("replicad/bin/replicad-cli --version", folder) == f"replicad-cli {__version__}\n"
+        assert run(f"replicad-venv/bin/{program} --version", folder) == f"{program} {__version__}\n"
+    assert (folder / f"replicad-venv/lib/python{version}/site-packages/replicad/proto/replicad/v1/log.proto").exists()
+    assert "aiohttp" in run("! replicad-venv/bin/replicad-gateway", folder)
+    run(readme_command("~/replicad-venv/bin/pip install", page="docs/operate/gateway.md"), folder)
+    try_cluster("replicad-venv/bin/replicad dev", folder, post=CURL)
+    run(f"replicad-venv/bin/pip install --force-reinstall --no-deps ./{SDIST}", folder)
+    assert run("replicad-venv/bin/replicad-cli --version", folder) == f"replicad-cli {__version__}\n"
 
 
 def test_pipx_runs_it_without_an_installation(folder: Path) -> None:
     run("python3.11 -m venv tools && tools/bin/pip install pipx", folder)
-    try_cluster(f"env PIPX_HOME={folder}/pipx tools/bin/{readme_command('pipx run')}", folder)
+    try_cluster(f"env PIPX_HOME={folder}/pipx tools/bin/{readme_command('pipx run', page=PAGE)}", folder)
+
+
+def test_pipx_and_pip_install_a_clone(tmp_path: Path) -> None:
+    clone = clone_in(tmp_path)
+    run("python3.11 -m venv tools && tools/bin/pip install pipx", tmp_path)
+    try_cluster(f"env PIPX_HOME={tmp_path}/pipx {tmp_path}/tools/bin/{readme_command('pipx run')}", clone)
+    install = (readme_command("python3 -m venv ~/replicad-venv"), readme_command("~/replicad-venv/bin/pip install"))
+    run(f"cd clone; {'; '.join(install)}", tmp_path)
+    assert run("replicad-venv/bin/replicad --version", tmp_path) == f"replicad {__version__}\n"
 
 
 def test_the_sdist_installs_with_types(folder: Path) -> None:
-    run(f"python3.11 -m venv replicad && replicad/bin/pip install ./{SDIST}", folder)
+    run(f"python3.11 -m venv replicad-venv && replicad-venv/bin/pip install ./{SDIST}", folder)
     (folder / "wrong.py").write_text(WRONG)
-    check = [sys.executable, "-m", "mypy", "--strict", "--python-executable", "replicad/bin/python", "wrong.py"]
+    check = [sys.executable, "-m", "mypy", "--strict", "--python-executable", "replicad-venv/bin/python", "wrong.py"]
     said = subprocess.run(check, cwd=folder, capture_output=True, text=True, check=False).stdout
     assert 'wrong.py:3: error: Argument "write_concern"' in said

@@ -1,4 +1,4 @@
-"""Run the README's commands as a user who has the files of dist/, but neither the checkout nor a compiler."""
+"""Run the documented commands as a user who has the files of dist/ or a new clone, but no compiler."""
 
 from __future__ import annotations
 
@@ -17,8 +17,22 @@ def readme_command(beginning: str, *, page: str = "README.md") -> str:
     return str(line)
 
 
+def readme_block(words: str, *, page: str = "README.md") -> str:
+    """Return the block of code that contains ``words`` in the README, or on another page."""
+    blocks = re.findall(r"^```\w+\n(.*?)^```$", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE)
+    (block,) = (block for block in blocks if words in block)
+    return str(block)
+
+
+def clone_in(directory: Path) -> Path:
+    """Return a new clone of the last commit, without tags."""
+    subprocess.run(["git", "clone", "--quiet", "--no-tags", ROOT, directory / "clone"], check=True)
+    return directory / "clone"
+
+
 def start(command: str, folder: Path) -> subprocess.Popen[str]:
-    """Start a shell command in ``folder``. An empty directory hides the checkout from it."""
+    """Start a shell command in ``folder``, which is also its "~". An empty directory hides the checkout from it."""
+    command = command.replace("~/", f"{folder}/")
     hide = 'mount -t tmpfs tmpfs "$1" && exec sh -ec "$2"'
     env = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "VIRTUAL_ENV")}
     return subprocess.Popen(

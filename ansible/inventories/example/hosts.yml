@@ -9,7 +9,7 @@ replicad:
     # Part of every signature: it cannot be changed later.
     replicad_cluster: example
 
-    # Packages: an apt repository and the file with its public key ...
+    # Packages: your own apt repository and the file with its public key ...
     replicad_apt_uri: https://deb.example.org/
     replicad_apt_key: "{{ inventory_dir }}/replicad.asc"
     # ... or a directory with .deb files on this machine. Without either, the hosts' own package sources are used.
