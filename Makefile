@@ -28,12 +28,21 @@ DEBIAN_READY := $(DEBIAN_VENV)/.ready
 ANSIBLE_READY := $(ANSIBLE_VENV)/.ready
 RELEASE_READY := $(RELEASE_VENV)/.ready
 
+# The parts of `make test-release`. With `make test` and `make test-cluster`, they run every test.
+RELEASE_TESTS := test-thorough test-fuzz test-faults test-debian test-hosts test-containers test-dist test-molecule
+# The integration tests that depend most on the release of gRPC.
+GRPC_TESTS := tests/integration/test_public_api.py tests/integration/test_compressed_requests.py
+# The tests of the packages on hosts with systemd, and those of them that need only one host at a time.
+HOST_TESTS := tests/packaging/test_?_*.py
+ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
+
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help run faults fuzz audit test test-cluster test-all check format format-check lint types proto man check-proto test-debian deb dist release test-package molecule test-molecule lint-ansible bench sim lock clean
+.PHONY: help run check format format-check lint lint-ansible types proto check-proto man deb dist release molecule
+.PHONY: test test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
 
 help:  ## show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # The stamp is written last, so that an interrupted setup is repeated.
 $(READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
@@ -67,8 +76,48 @@ test: $(READY)  ## run the quick tests, under three minutes (ARGS="..." for pyte
 test-cluster: $(READY)  ## run the integration tests with real clusters
 	$(PY) $(PYTEST) tests/integration $(ARGS)
 
-test-all: $(READY)  ## run all tests except those of packages and Ansible; as root, also with real faults
-	$(PY) $(PYTEST) -m "not packaging" --hypothesis-profile=thorough tests $(ARGS)
+test-deb: $(READY) deb  ## test the Debian packages on one host with Debian 12; needs root
+	packaging/make-test-images.sh bookworm
+	$(PY) -m pytest -m packaging -k bookworm $(ONE_HOST_TESTS) $(ARGS)
+
+# Go: as in docs/use/other-languages.md. npm may have been installed without apt.
+test-programs:  ## install the programs without which some tests are skipped; needs root on Debian
+	scripts/apt_install.sh curl jq faketime prometheus chromium chromium-driver fonts-dejavu-core \
+	    golang-go golang-google-grpc-dev golang-github-golang-protobuf-1-5-dev protoc-gen-go protoc-gen-go-grpc
+	command -v npm >/dev/null || scripts/apt_install.sh npm
+
+test-release: test-programs  ## run all tests that CI leaves out: the next eight targets; needs root
+	$(MAKE) --no-print-directory --jobs=1 --keep-going $(RELEASE_TESTS)
+
+test-thorough: $(READY)  ## run the tests that are marked slow, and the property tests with more examples
+	$(PY) $(PYTEST) -m "slow or hypothesis" --hypothesis-profile=thorough --ignore=tests/fuzz tests $(ARGS)
+
+test-fuzz: $(READY)  ## fuzz all parsers with fixed seeds
+	$(PY) $(PYTEST) --hypothesis-profile=thorough tests/fuzz $(ARGS)
+
+test-faults: $(READY)  ## test real nodes under real faults with fixed seeds; needs root
+	scripts/apt_install.sh iproute2 iptables e2fsprogs strace faketime
+	$(PY) $(PYTEST) tests/faults $(ARGS)
+
+# --tb=native avoids a crash of Python 3.11.2 in pytest's own tracebacks (python/cpython#106905).
+test-debian: $(DEBIAN_READY)  ## run the quick tests, or those in ARGS, with Debian's own Python libraries
+	$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native $(ARGS)
+	$(if $(ARGS),,$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native $(GRPC_TESTS))
+
+test-hosts: $(READY) dist  ## test the Debian packages on hosts with Debian 12 and 13; needs root
+	packaging/make-test-images.sh $(RELEASES)
+	! packaging/previous-release.sh >/dev/null || packaging/build-deb.sh --previous
+	$(PY) $(PYTEST) -m packaging $(HOST_TESTS) $(ARGS)
+
+test-containers: $(READY) dist  ## test the container image and compose.yaml; needs root
+	$(PY) -m pytest -m packaging tests/packaging/test_containers.py $(ARGS)
+
+test-dist: $(READY) dist  ## test the wheel, the Ansible collection, and that a second build is equal; needs root
+	packaging/make-test-images.sh $(RELEASES)
+	$(PY) $(PYTEST) -m packaging tests/packaging --ignore-glob='$(HOST_TESTS)' --ignore=tests/packaging/test_containers.py $(ARGS)
+
+test-molecule: molecule  ## run the Molecule scenarios (ARGS="default rotation" for some); needs root
+	PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" RELEASES="$(RELEASES)" scripts/test_molecule.sh $(ARGS)
 
 check: format-check lint types check-proto test  ## run the formatter, linters, type checker and quick tests
 
@@ -95,10 +144,6 @@ man: $(READY)  ## generate the man pages in build/man
 check-proto: $(READY)  ## check that the generated code is up to date
 	$(PY) scripts/generate_proto.py --check
 
-# --tb=native avoids a crash of Python 3.11.2 in pytest's own tracebacks (python/cpython#106905).
-test-debian: $(DEBIAN_READY)  ## run the tests with Debian's own Python libraries
-	$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native $(ARGS)
-
 deb:  ## build the Debian packages of the last commit in build/deb (RELEASE=trixie for Debian 13)
 	packaging/build-deb.sh
 
@@ -109,18 +154,10 @@ release:  ## check that the last commit is a tagged release, and build it in dis
 	packaging/check-release.sh
 	$(MAKE) --no-print-directory dist
 
-test-package: $(READY) dist  ## test all packages, also on Debian 12 and 13 hosts with systemd; needs root
-	packaging/make-test-images.sh $(RELEASES)
-	! packaging/previous-release.sh >/dev/null || packaging/build-deb.sh --previous
-	$(PY) -m pytest -n 2 -m packaging tests/packaging $(ARGS)
-
 molecule:  ## prepare the tools, packages and images for Molecule; needs root
-	@$(MAKE) --no-print-directory --jobs=2 $(ANSIBLE_READY) deb $(READY)
+	@$(MAKE) --no-print-directory --jobs=$$(nproc) deb $(READY) $(ANSIBLE_READY)
 	@packaging/make-test-images.sh $(RELEASES)
 	@echo "ready:  . $(ANSIBLE_VENV)/bin/activate && cd ansible && molecule test"
-
-test-molecule: molecule  ## run the Molecule scenarios (ARGS="default rotation" for some); needs root
-	PATH="$(abspath $(ANSIBLE_VENV))/bin:$$PATH" scripts/test_molecule.sh $(ARGS)
 
 # ansible-lint needs the other programs of its environment on PATH.
 lint-ansible: $(ANSIBLE_READY)  ## run yamllint and ansible-lint

@@ -2,7 +2,7 @@
 # Run Molecule scenarios, by default all: test_molecule.sh [SCENARIO...]
 #
 # Needs the environment of `make molecule` on PATH. Logs are in build/molecule-logs; failed tasks are printed at the end. JOBS is
-# the number of parallel scenarios (default 3).
+# the number of parallel scenarios (default: the number of cores).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -50,7 +50,7 @@ failures() {
 
 began=$SECONDS
 status=0
-printf '%s\0' "$@" | xargs --null --max-procs="${JOBS:-3}" -I '{}' bash -c 'scenario "$1"' bash '{}' || status=1
+printf '%s\0' "$@" | xargs --null --max-procs="${JOBS:-$(nproc)}" -I '{}' bash -c 'scenario "$1"' bash '{}' || status=1
 for name; do
     if [ -e "$logs/$name.log.failed" ]; then
         echo "== molecule $name failed, see build/molecule-logs/$name.log:"

@@ -1,4 +1,4 @@
-"""The hosts for the package tests. `make test-package` creates their images.
+"""The hosts for the package tests. `make test-hosts` creates their images.
 
 For each release: `fresh`, a host after the installation of the packages; `single`, a host with a cluster of three
 instances of the template unit; and `three`, a cluster of three hosts with TLS and a client. The last two are copies of
@@ -29,7 +29,7 @@ def release(request: pytest.FixtureRequest) -> str:
 @pytest.fixture(scope="session")
 def lab(release: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ReleaseLab]:
     bases = list((BUILD / "roots").glob(f"host-{release}-*"))
-    assert len(bases) == 1, "no image to boot from: run make test-package"
+    assert len(bases) == 1, "no image to boot from: run make test-hosts"
     with running_lab(release, tmp_path_factory.mktemp(release), bases[0]) as made:
         yield made
 

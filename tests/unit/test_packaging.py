@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -35,6 +36,14 @@ def directives(unit: str) -> list[str]:
 def test_the_template_unit_is_the_unit_but_for_its_names() -> None:
     assert set(OTHERWISE) <= set(directives(UNIT))
     assert directives(TEMPLATE) == [OTHERWISE.get(line, line) for line in directives(UNIT)]
+
+
+def test_a_make_target_runs_each_directory_of_tests() -> None:
+    root = PACKAGING.parent
+    quick = tomllib.loads((root / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]["testpaths"]
+    others = re.findall(r"^\t\$\(PY\) \$\(PYTEST\) .*?(tests/\w+) ", (root / "Makefile").read_text(), re.MULTILINE)
+    directories = {"/".join(file.relative_to(root).parts[:2]) for file in root.glob("tests/**/test_*.py")}
+    assert directories == {*quick, *others}
 
 
 def test_the_gateway_has_the_sandbox_of_the_nodes() -> None:
