@@ -101,6 +101,7 @@ def put_in_order(cluster: DevCluster, configs: Mapping[str, str], settings: Mapp
     keys, constants = without_constants(settings)
     for name in cluster.running():
         cluster.send_signal(name, signal.SIGCONT)
+    to_restart = []
     for node in cluster.nodes:
         config = _with_settings(configs[node.name], keys)
         retuned = set_constants(node.config_file, constants)
@@ -108,9 +109,11 @@ def put_in_order(cluster: DevCluster, configs: Mapping[str, str], settings: Mapp
             restart = retuned or _needs_restart(node, config)
             node.config_file.write_text(config)
             if restart:
-                cluster.stop(node.name, timeout_s=PATIENCE_S)
+                to_restart.append(node.name)
             elif cluster.pid(node.name) is not None:
                 _reload(cluster, node)
+    if to_restart:  # together, which needs no switchover
+        cluster.stop(*to_restart, timeout_s=PATIENCE_S)
     eventually_true(lambda: _in_order(cluster), what=f"{cluster.layout.folder} is in order")
 
 
