@@ -310,7 +310,7 @@ async def test_a_file_whose_structure_is_damaged_is_rebuilt_while_the_node_is_st
         await all_level(logs)
 
 
-@pytest.mark.parametrize(("share", "tls"), [(0.5, False), (0.9, True)])
+@pytest.mark.parametrize(("share", "tls"), [pytest.param(0.5, False, marks=pytest.mark.slow), (0.9, True)])
 async def test_a_file_that_was_cut_off_is_rebuilt_up_to_where_the_master_is(
     cluster: DevCluster, scene: Scene, share: float
 ) -> None:

@@ -141,6 +141,7 @@ async def test_node_js_loses_nothing_and_gets_nothing_twice(project: Path, clust
     assert ids == {f"from-node-{n}" for n in range(len(ids))}
 
 
+@pytest.mark.slow  # it compiles gRPC
 async def test_go_loses_nothing_and_gets_nothing_twice(go_project: Path, cluster: DevCluster) -> None:
     ids = await kill_the_master_under(go_project, cluster, example="./example", writers="./writers")
     assert ids == {f"from-go-{n}" for n in range(len(ids))}
