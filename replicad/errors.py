@@ -192,6 +192,7 @@ class ServiceError(ReplicadError):
     name: ClassVar[str] = "INTERNAL_SERVER_ERROR"
     grpc_status: ClassVar[str] = "INTERNAL"
     applied: Applied = Applied.UNKNOWN
+    from_node = False  # it is the answer of a node, not a failure on the way there
 
     def __init__(
         self,

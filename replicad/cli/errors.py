@@ -52,7 +52,7 @@ EXIT_CODES: dict[int, str] = {
     Exit.CONFIG: "invalid configuration, key file or data directory",
     Exit.DENIED: "missing or invalid credentials, or a missing role",
     Exit.NOT_FOUND: "the id does not exist, or the offset is no longer stored",
-    Exit.CONFLICT: "the id belongs to a message with different content",
+    Exit.CONFLICT: "another message has the id, or the log does not have the expected size",
     Exit.TRY_AGAIN: "temporarily unavailable; nothing was applied",
     Exit.CONCERN_TIMEOUT: "applied, but not on the requested number of nodes in time",
     Exit.UNKNOWN_OUTCOME: "no answer; the message may have been applied",

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import Callable
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
@@ -25,7 +24,6 @@ from replicad.cli.options import (
     timeout_option,
 )
 from replicad.cli.output import Output
-from replicad.client import AsyncClient, Record
 from replicad.errors import Unavailable
 
 FIELDS_HELP = """\
@@ -42,6 +40,30 @@ Encrypted payloads are decrypted if a matching key is available. Otherwise
   text output shows "(encrypted)" and the ciphertext."""
 TWO_BEGINNINGS = "--from and --last both set the first record: omit one of them."
 KEY_FILE_HELP = "File with keys to decrypt payloads.  [default: FERNET_KEY, else REPLICAD_FERNET_KEY_FILE]"
+
+
+def filter_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the filters of ``list`` and ``tail``, under the names of the library's arguments."""
+    options = (
+        click.option("--id", metavar="ID", help="Print only the record with this id."),
+        click.option("--author", metavar="NAME", help="Print only records that this principal posted."),
+        header_option("Print only records with this header; can be repeated."),
+        click.option(
+            "--since",
+            type=moment,
+            metavar="TIME",
+            help="Print records from this time on: ISO 8601 in UTC, or ms since 1970.",
+        ),
+        click.option("--until", type=moment, metavar="TIME", help="Print records before this time."),
+        click.option(
+            "--include-system/--no-include-system",
+            default=True,
+            help="Whether to print replicad's own records, whose ids begin with replicad:.  [default: print them]",
+        ),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
 
 
 @click.command(
@@ -64,6 +86,9 @@ Examples:
 
   # Show the last 20 audit records
   replicad-cli list --header replicad:type=audit -n 20
+
+  # Show the orders that the principal "billing" posted
+  replicad-cli list --author billing --header kind=order
 
   # Print only the payloads
   replicad-cli list --output json | jq -r .text""",
@@ -89,26 +114,16 @@ Examples:
     "the newest committed ones, confirmed by the master.",
 )
 @click.option("--min-offset", type=offset, metavar="N", help="Wait until the node has the record at this offset.")
-@click.option(
-    "--since",
-    "since_ms",
-    type=moment,
-    metavar="TIME",
-    help="Print records from this time on: ISO 8601 in UTC, or ms since 1970.",
-)
-@click.option("--until", "until_ms", type=moment, metavar="TIME", help="Print records before this time.")
-@header_option("Print only records with this header; can be repeated. It reads all records, so narrow it with --since.")
+@filter_options
 @key_file_option(KEY_FILE_HELP)
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")
 @common_options
 @click.pass_obj
-def command(
-    session: Session, /, *, timeout_s: float, key_file: Path | None, headers: Mapping[str, str], **wanted: Any
-) -> None:
+def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **wanted: Any) -> None:
     """Print records of the log.
 
     The first node that answers serves them, in the order of their offsets. It may be a worker that lags behind the
-    master: see --level and --min-offset.
+    master: see --level and --min-offset. With filters, --last and --limit count the records that match.
     """
     if wanted["last"] is not None and wanted["from_offset"]:
         raise click.UsageError(TWO_BEGINNINGS)
@@ -116,11 +131,10 @@ def command(
     encryption = find_encryption(key_file)
 
     async def work() -> None:
-        async with make_client(session, timeout_s=timeout_s, encryption=encryption) as client:
-            batches = _with_headers(client, headers, **wanted) if headers else client.list_batches(**wanted)
-            async with aclosing(batches):  # also if the output is closed
-                async for records in batches:
-                    output.records(records, flush=output.terminal)
+        client = make_client(session, timeout_s=timeout_s, encryption=encryption)
+        async with client, aclosing(client.list_batches(**wanted)) as batches:  # also if the output is closed
+            async for records in batches:
+                output.records(records, flush=output.terminal)
 
     min_offset = wanted["min_offset"]
     try:
@@ -131,20 +145,3 @@ def command(
         failure = service_failure(error)  # the node is healthy, but does not have the offset yet
         failure.remedy = f"offset {min_offset} may not exist yet: use a longer --timeout, or check replicad-cli status"
         raise failure from error
-
-
-async def _with_headers(
-    client: AsyncClient, headers: Mapping[str, str], *, last: int | None, limit: int | None, **wanted: Any
-) -> AsyncGenerator[list[Record], None]:
-    """Yield the records that have all ``headers``. ``last`` and ``limit`` count only these."""
-    newest = deque[Record](maxlen=last)
-    async with aclosing(client.list_batches(**wanted)) as batches:
-        async for records in batches:
-            found = [record for record in records if headers.items() <= record.headers.items()]
-            if last is not None:
-                newest += found
-                continue
-            yield found[:limit]
-            if limit is not None and (limit := limit - len(found)) <= 0:
-                return
-    yield list(newest)[:limit]

@@ -187,17 +187,16 @@ def count(text: str) -> int:
     return offset(text, "a count")
 
 
-def moment(text: str) -> int:
-    """Return the ms since 1970 of a time: see :func:`replicad.config.units.parse_time`. A number is in ms already."""
-    if text.isascii() and text.isdigit() and len(text) <= 15:
-        return int(text)
+def moment(text: str) -> datetime:
+    """Return a time: see :func:`replicad.config.units.parse_time`. A number is in ms since 1970."""
+    start = datetime(1970, 1, 1, tzinfo=UTC)
     try:
-        ms = (parse_time(text) - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(milliseconds=1)
-    except ValueError as exc:
-        raise click.BadParameter(f"{text!r} is not a time; {exc}, or ms since 1970") from exc
-    if ms < 0:
+        time = start + timedelta(milliseconds=int(text)) if text.isascii() and text.isdigit() else parse_time(text)
+    except (ValueError, OverflowError) as exc:
+        raise click.BadParameter(f"{text!r} is not a time; write 2027-01-31T12:00:00Z, or ms since 1970") from exc
+    if time < start:
         raise click.BadParameter(f"{text!r} is before 1970")
-    return ms
+    return time
 
 
 def write_concern(text: str) -> str:

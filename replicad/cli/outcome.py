@@ -43,14 +43,15 @@ def command(session: Session, message_id: str, timeout_s: float) -> None:
     outcome = run(ask())
     state = "committed" if outcome.committed else "uncommitted"
     time = time_text(outcome.time_ms)
+    text = f"offset {outcome.offset}  epoch {outcome.epoch}  {time}  {state}  on {count_text(outcome.nodes, 'node')}"
     output.show(
-        f"offset {outcome.offset}  epoch {outcome.epoch}  {time}  {state}  on {count_text(outcome.nodes, 'node')}",
+        text if outcome.epoch else f"offset {outcome.offset}  {time}  {state}",  # release 0.3 reports no more
         {
             "id": outcome.id,
             "offset": outcome.offset,
-            "epoch": outcome.epoch,
+            "epoch": outcome.epoch or None,
             "time": time,
             "committed": outcome.committed,
-            "nodes": outcome.nodes,
+            "nodes": outcome.nodes or None,
         },
     )

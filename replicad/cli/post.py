@@ -19,6 +19,7 @@ from replicad.cli.options import (
     epilog,
     header_option,
     key_file_option,
+    offset,
     size,
     timeout_option,
     write_concern_option,
@@ -80,6 +81,12 @@ Examples:
 )
 @header_option("Header of the message; can be repeated.")
 @click.option(
+    "--expected-size",
+    type=offset,
+    metavar="N",
+    help="Post only if the log has exactly N records, so that the message gets offset N; otherwise exit with 6.",
+)
+@click.option(
     "--encrypt",
     is_flag=True,
     help="Encrypt the payload with the first key of FERNET_KEY or of the key file; ids and headers are not encrypted.",
@@ -109,6 +116,7 @@ def command(
     timeout_s: float | None,
     message_id: str | None,
     headers: Mapping[str, str],
+    expected_size: int | None,
     encrypt: bool,
     key_file: Path | None,
     lines: bool,
@@ -125,6 +133,8 @@ def command(
     if lines:
         if text not in (None, "-"):
             raise click.UsageError("--lines reads standard input: omit TEXT, or omit --lines.")
+        if expected_size is not None:
+            raise click.UsageError("--expected-size is for one message: omit it, or omit --lines.")
         if unique and message_id is not None:
             raise click.UsageError("--unique derives the ids from the lines: omit --id.")
         if unique and encrypt:
@@ -148,7 +158,9 @@ def command(
 
     async def work(payload: bytes) -> Posted:
         async with make_client(session, timeout_s=timeout_s or DEFAULT_TIMEOUT_S, encryption=encryption) as client:
-            return await client.post(payload, id=own_id, headers=headers, write_concern=write_concern)
+            return await client.post(
+                payload, id=own_id, headers=headers, expected_size=expected_size, write_concern=write_concern
+            )
 
     try:
         posted = run_posts(work(_payload(text)))

@@ -10,12 +10,13 @@ import stat
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run, stoppable
 from replicad.cli.errors import service_failure
-from replicad.cli.listing import FIELDS_HELP, KEY_FILE_HELP, TWO_BEGINNINGS
+from replicad.cli.listing import FIELDS_HELP, KEY_FILE_HELP, TWO_BEGINNINGS, filter_options
 from replicad.cli.options import LEVELS, Session, common_options, count, epilog, key_file_option, offset, timeout_option
 from replicad.cli.output import Output, OutputClosed
 from replicad.errors import ServiceError
@@ -35,8 +36,8 @@ Examples:
   # Show the last 10 records, then new ones
   replicad-cli tail -n 10
 
-  # Show only new records
-  replicad-cli tail --from end
+  # Show only new records, and of these only the orders
+  replicad-cli tail --from end --header kind=order
 
   # Process the payloads from offset 100 on
   replicad-cli tail --from 100 --output json | jq -r .text""",
@@ -59,12 +60,13 @@ Examples:
     show_default=True,
     help="Which records to read; committed: those that cannot be lost; local: all that the node has.",
 )
+@filter_options
 @key_file_option(KEY_FILE_HELP)
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for the first answer; after that, tail waits without limit.")
 @common_options
 @click.pass_obj
 def command(
-    session: Session, *, from_offset: int, last: int | None, level: str, timeout_s: float, key_file: Path | None
+    session: Session, /, *, from_offset: int, last: int | None, timeout_s: float, key_file: Path | None, **wanted: Any
 ) -> None:
     """Print records of the log, and wait for new ones.
 
@@ -86,7 +88,7 @@ def command(
 
     async def work() -> None:
         async with make_client(session, timeout_s=timeout_s, encryption=encryption) as client:
-            batches = client.tail_batches(from_offset, last=last, level=level, waits=report)
+            batches = client.tail_batches(from_offset, last=last, waits=report, **wanted)
             with _ended_when_output_closes():
                 async with contextlib.aclosing(batches):  # also if the output is closed
                     async for records in batches:

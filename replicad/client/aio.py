@@ -8,12 +8,13 @@ from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Self
+from typing import Self, Unpack
 
 from replicad.client import control
 from replicad.client.bulk import post_async_iterable, post_iterable
 from replicad.client.connection import OUTCOME, STATUS, Connections
-from replicad.client.encrypted_posts import EncryptedPosts, opened
+from replicad.client.cursors import Range
+from replicad.client.encrypted_posts import EncryptedPosts, Send, opened
 from replicad.client.encryption import Encryption
 from replicad.client.frames import LaneKey
 from replicad.client.framing import (
@@ -26,11 +27,13 @@ from replicad.client.framing import (
     record_headers_bytes,
     refuse_single,
 )
+from replicad.client.ids import PROCESS_IDS
+from replicad.client.nodes import Nodes, Waits
 from replicad.client.posting import Poster
 from replicad.client.presence import Presence
-from replicad.client.reading import LogReader, Range, Waits
+from replicad.client.reading import list_or_tail, record_at
 from replicad.client.relay import RelayedConnections
-from replicad.client.retry import Route, may_retry
+from replicad.client.retry import Route
 from replicad.client.settings import (
     LEVELS,
     checked_address,
@@ -43,11 +46,14 @@ from replicad.client.settings import (
 )
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls
-from replicad.client.types import Leading, Outcome, Posted, Record, RecordBatches, Status
-from replicad.errors import BadRequest, IdConflict, NotFound, ServiceError, TooLarge, Unavailable
+from replicad.client.types import Filters, Leading, Outcome, Posted, Record, RecordBatches, Status
+from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
+from replicad.log.record import decode_headers
 from replicad.net import forking
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.errors import MAX_UINT32
+from replicad.wire.filters import Filter
 from replicad.wire.parsing import parse_peer
-from replicad.wire.v1 import log_pb2
 
 PostedList = list[Posted]  # named here, because inside the class `list` is the method
 
@@ -118,11 +124,12 @@ class AsyncClient:
         self._presence = Presence(settings.addresses)
         kind = RelayedConnections if forking.needs_helper() else Connections
         self._connections = kind(settings.token, self._tls, closed=self._closed)
-        self._reader = LogReader(
-            settings.addresses, self._connections, self._presence, timeout_s=settings.timeout_s, rng=self._rng
-        )
+        self._nodes = self._nodes_at(settings.addresses)
         self._poster: Poster | None = None  # created by the first post, in the running event loop
         self._encrypted: EncryptedPosts | None = None  # created with it
+
+    def _nodes_at(self, addresses: Sequence[str]) -> Nodes:
+        return Nodes(addresses, self._connections, timeout_s=self._settings.timeout_s, presence=self._presence)
 
     async def __aenter__(self) -> Self:
         return self
@@ -145,6 +152,7 @@ class AsyncClient:
         *,
         id: str | None = None,
         headers: Mapping[str, str] | None = None,
+        expected_size: int | None = None,
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
     ) -> Posted:
@@ -159,21 +167,46 @@ class AsyncClient:
         * **id** - A unique id of 1 to 128 characters of printable ASCII. If the log has the message with this id
           already, the result has its offset, and ``duplicate`` is true. Default: a new UUIDv7.
         * **headers** - Keys and values that are stored with the message.
+        * **expected_size** - Post only if the log has exactly this many records, including replicad's own. Such a post
+          is sent alone. The id is looked up first, so posting an applied message again succeeds.
         * **write_concern**, **timeout_s** - Replace the settings of the client.
 
         Every error is a :class:`ServiceError`. Its ``applied`` shows whether the message is in the log, and its ``id``
         is the id of the message. To retry later, post the message again with the same id.
 
         Raises WriteConcernTimeout if the message is in the log, but on too few nodes; OutcomeUnknown if no answer came
-        in time; IdConflict if the log has another message with this id; BadRequest, TooLarge, Unauthorized, Forbidden
-        or StorageFull; and NotMaster, Unavailable, RateLimited or InternalError if all attempts failed.
+        in time; IdConflict if the log has another message with this id; SizeMismatch if it does not have the
+        ``expected_size``; BadRequest, TooLarge, Unauthorized, Forbidden or StorageFull; and NotMaster, Unavailable,
+        RateLimited or InternalError if all attempts failed.
         """
         encoded = payload if type(payload) is bytes else payload_bytes(payload)
         encoded_headers = headers_bytes(headers) if headers else b""
         if len(encoded) > MAX_PAYLOAD_BYTES:
             raise TooLarge(f"payload has {len(encoded)} bytes; no log takes more than {MAX_PAYLOAD_BYTES}")
-        posts, key = self._posts(), self.lane_key(write_concern, timeout_s)
-        return await posts.add(key, "" if id is None else checked_id(id), encoded, encoded_headers)
+        send: Send = (self._poster or self._start_poster()).add
+        if expected_size is not None:
+            send = partial(self._post_if, checked_number("expected_size", expected_size))
+        if self._encrypted is not None:
+            send = partial(self._encrypted.add, send)
+        key = self.lane_key(write_concern, timeout_s)
+        return await send(key, "" if id is None else checked_id(id), encoded, encoded_headers)
+
+    async def _post_if(self, size: int, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
+        """Post with replicad.v1.Log: a node of release 0.3 would ignore a condition in a frame."""
+        request = pb.PostRequest(
+            id=message_id or PROCESS_IDS.one(),
+            payload=payload,
+            headers=decode_headers(headers),
+            expected_size=size,
+            write_concern=key[0],
+            timeout_ms=min(max(1, int(key[1] * 1000)), MAX_UINT32),
+        )
+        try:
+            posted = await self._nodes.post(request)
+        except ServiceError as error:
+            error.id = request.id
+            raise
+        return Posted(request.id, posted.offset, posted.duplicate, posted.nodes)
 
     async def repost(
         self, record: Record, *, write_concern: str | int | None = None, timeout_s: float | None = None
@@ -193,7 +226,7 @@ class AsyncClient:
         try:
             return await poster.add(key, checked_id(record.id), payload, encoded)
         except IdConflict as conflict:  # also if only the author differs
-            found = await self._reader.record_at(conflict.offset)
+            found = await record_at(self._nodes, conflict.offset)
             same = (record.id, record.headers, record.payload)
             if found is None or (found.id, found.headers, found.payload) != same:
                 raise
@@ -256,7 +289,7 @@ class AsyncClient:
         route = Route(self._settings.addresses, self._rng)
         self._poster = forking.never_free(Poster(route, self._connections, self._presence, self._rng))
         if self._encryption is not None:
-            self._encrypted = EncryptedPosts(self._encryption, self._poster, self._reader)
+            self._encrypted = EncryptedPosts(self._encryption, self._poster, self._nodes)
         return self._poster
 
     # --- read -------------------------------------------------------------------------------------------------------
@@ -269,8 +302,7 @@ class AsyncClient:
         limit: int | None = None,
         level: str = "committed",
         min_offset: int | None = None,
-        since_ms: int | None = None,
-        until_ms: int | None = None,
+        **filters: Unpack[Filters],
     ) -> AsyncGenerator[Record, None]:
         """Read records in order, up to the end of the log.
 
@@ -280,14 +312,18 @@ class AsyncClient:
         **Parameters:**
 
         * **from_offset** - The offset to start at.
-        * **last** - Read this many records before the end of the log, instead of ``from_offset``.
+        * **last** - Read the last this many records, instead of starting at ``from_offset``.
         * **limit** - The maximum number of records.
         * **level** - "committed": records that can't be lost any more. "local": all records that the node has.
           "linearizable": as "committed", and includes everything committed before the call.
         * **min_offset** - Wait until the node has the record at this offset. Use the offset of your own post to read it
           from any node.
-        * **since_ms**, **until_ms** - Read records from this time, and before this time, in milliseconds since 1970
-          UTC.
+        * **id**, **author** - Only records with this id, or of this author.
+        * **headers** - Only records that have all these headers, with exactly these values.
+        * **since**, **until** - Only records from this time on, and before this time: a datetime with a time zone.
+        * **include_system** - False omits replicad's own records, whose ids begin with "replicad:".
+
+        ``last`` and ``limit`` count the records that match.
 
         If a node fails, the client continues with another one and skips nothing. With encryption, records are decrypted
         and have ``decrypted`` set. If no key fits or the record was changed, it is returned as it is in the log.
@@ -297,15 +333,7 @@ class AsyncClient:
         all nodes, the Unavailable has in ``offset`` where to continue.
         """
         return _flatten(
-            self.list_batches(
-                from_offset,
-                last=last,
-                limit=limit,
-                level=level,
-                min_offset=min_offset,
-                since_ms=since_ms,
-                until_ms=until_ms,
-            )
+            self.list_batches(from_offset, last=last, limit=limit, level=level, min_offset=min_offset, **filters)
         )
 
     def list_batches(
@@ -316,23 +344,20 @@ class AsyncClient:
         limit: int | None = None,
         level: str = "committed",
         min_offset: int | None = None,
-        since_ms: int | None = None,
-        until_ms: int | None = None,
+        **filters: Unpack[Filters],
     ) -> RecordBatches:
         """Read records as :meth:`list` does, but yield lists of them, which is faster."""
         wanted = Range(
             checked_number("from_offset", from_offset),
-            checked_number("limit", limit),
             checked_level(level, LEVELS),
-            checked_number("min_offset", min_offset),
-            checked_number("since_ms", since_ms),
-            checked_number("until_ms", until_ms),
-            checked_last(last, from_offset),
+            Filter.of(**filters),
+            limit=checked_number("limit", limit),
+            min_offset=checked_number("min_offset", min_offset),
         )
-        return self._opened(self._reader.list(wanted))
+        return self._opened(list_or_tail(self._nodes, wanted, last=checked_last(last, from_offset)))
 
     def tail(
-        self, from_offset: int = 0, *, last: int | None = None, level: str = "committed"
+        self, from_offset: int = 0, *, last: int | None = None, level: str = "committed", **filters: Unpack[Filters]
     ) -> AsyncGenerator[Record, None]:
         """Read records in order, then wait for new ones. It never ends by itself.
 
@@ -342,13 +367,14 @@ class AsyncClient:
         * **last** - Start this many records before the end of the log, instead of ``from_offset``. 0 reads only new
           records.
         * **level** - "committed" or "local", as for :meth:`list`.
+        * **id**, **author**, **headers**, **since**, **until**, **include_system** - Filters, as for :meth:`list`.
 
         If a node fails, the client continues with another one. It never skips or repeats a record.
 
         Raises the errors of :meth:`list`, but Unavailable only if no node can be reached at first or the next record is
         damaged.
         """
-        return _flatten(self.tail_batches(from_offset, last=last, level=level))
+        return _flatten(self.tail_batches(from_offset, last=last, level=level, **filters))
 
     def tail_batches(
         self,
@@ -357,6 +383,7 @@ class AsyncClient:
         last: int | None = None,
         level: str = "committed",
         waits: Waits = lambda _: None,
+        **filters: Unpack[Filters],
     ) -> RecordBatches:
         """Read records as :meth:`tail` does, but yield lists of them, which is faster.
 
@@ -364,8 +391,8 @@ class AsyncClient:
         answers again.
         """
         offset = checked_number("from_offset", from_offset)
-        last = checked_last(last, offset)
-        return self._opened(self._reader.tail(offset, checked_level(level, LEVELS[:2]), last, waits))
+        wanted = Range(offset, checked_level(level, LEVELS[:2]), Filter.of(**filters), follow=True)
+        return self._opened(list_or_tail(self._nodes, wanted, last=checked_last(last, offset), waits=waits))
 
     def _opened(self, batches: RecordBatches) -> RecordBatches:
         return batches if self._encryption is None else opened(batches, self._encryption)
@@ -378,47 +405,25 @@ class AsyncClient:
         Raises NotFound if the message is not in the log. Raises Unavailable if no master answers within the client's
         timeout and no other node has the message: it may still be in the log.
         """
-        request = log_pb2.OutcomeRequest(id=checked_id(id)).SerializeToString()
-        found = parse_peer(log_pb2.OutcomeResponse, await self._ask_outcome(request))
-        return Outcome(id, found.offset, found.epoch, found.time_ms, found.committed, found.nodes)
-
-    async def _ask_outcome(self, request: bytes) -> bytes:
-        """Ask the master, because only it knows how many nodes have the record; then the other nodes."""
-        ask = partial(self._reader.ask, deadline=asyncio.get_running_loop().time() + self._settings.timeout_s)
-        reasons: dict[str, None] = {}  # each once, in order
-
-        def goes_on(error: ServiceError) -> bool:
-            reasons[error.message] = None
-            return may_retry(error) or (isinstance(error, NotFound) and not error.master)
-
-        master_address = ""
+        request, loop = pb.OutcomeRequest(id=checked_id(id)).SerializeToString(), asyncio.get_running_loop()
+        addresses, deadline = self._settings.addresses, loop.time() + self._settings.timeout_s
+        if master := (await self.status()).master_address:  # only the master knows how many nodes have the record
+            addresses = tuple(dict.fromkeys([master, *addresses]))
         try:
-            status = parse_peer(log_pb2.StatusResponse, await ask(STATUS, b"", goes_on=goes_on))
-            master_address = status.master_address
-        except ServiceError as error:
-            if not goes_on(error):
-                raise
-        if master_address:
-            try:
-                return await ask(OUTCOME, request, address=master_address)
-            except ServiceError as error:
-                if isinstance(error, NotFound) or not goes_on(error):
-                    raise
-        try:
-            return await ask(OUTCOME, request, goes_on=goes_on)
-        except ServiceError as error:
-            if not goes_on(error):
-                raise
-            latest = "; ".join(list(reasons)[-len(self._settings.addresses) - 1 :])
-            raise Unavailable(f"no master answers, and no other node has the id ({latest})") from error
+            data = await self._nodes_at(addresses).query(OUTCOME, request, timeout_s=deadline - loop.time())
+        except (NotMaster, Unavailable) as error:
+            raise Unavailable(f"no master answers, and no other node has the id ({error.message})") from error
+        found = parse_peer(pb.OutcomeResponse, data)
+        return Outcome(id, found.offset, found.epoch, found.time.ToMilliseconds(), found.committed, found.nodes)
 
     # --- operate ----------------------------------------------------------------------------------------------------
 
     async def status(self, address: str | None = None) -> Status:
         """Return the status of the node at ``address``, or of the first node that answers."""
-        if address:
-            checked_address(address)
-        return status_of(await self._reader.ask(STATUS, b"", address=address))
+        if not address:
+            return status_of(await self._nodes.query(STATUS, b""))
+        connection = self._connections.to(checked_address(address))
+        return status_of(await connection.unary(STATUS, b"", timeout_s=self._settings.timeout_s))
 
     async def promote(self, address: str, *, accept_data_loss: bool = False, timeout_s: float | None = None) -> Leading:
         """Make the node at ``address`` the master of a cluster without one. Returns once it accepts posts.

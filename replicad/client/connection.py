@@ -26,11 +26,9 @@ from replicad.errors import (
 from replicad.net.calls import Readable, is_cancelled, next_message
 from replicad.net.dial import Dial, first_of, plain
 from replicad.net.forking import never_free
-from replicad.wire.errors import error_from_trailer
+from replicad.wire.errors import error_of_call
 
 T = TypeVar("T")
-
-DETAILS_TRAILER = "grpc-status-details-bin"
 
 _OPTIONS: list[tuple[str, int]] = [
     ("grpc.enable_retries", 0),  # the client retries itself, with the same ids
@@ -44,12 +42,14 @@ def _as_is(data: bytes) -> bytes:
     return data
 
 
-_LOG: Final = "/replicad.wire.v1.Log/"
-POST_STREAM: Final = _LOG + "PostStream"
-LIST: Final = _LOG + "List"
-TAIL: Final = _LOG + "Tail"
-OUTCOME: Final = _LOG + "Outcome"
-STATUS: Final = _LOG + "Status"
+POST: Final = "/replicad.v1.Log/Post"
+LIST: Final = "/replicad.v1.Log/List"
+TAIL: Final = "/replicad.v1.Log/Tail"
+OUTCOME: Final = "/replicad.v1.Log/Outcome"
+POST_STREAM: Final = "/replicad.wire.v1.Log/PostStream"
+LIST_STORED: Final = "/replicad.wire.v1.Log/List"
+TAIL_STORED: Final = "/replicad.wire.v1.Log/Tail"
+STATUS: Final = "/replicad.wire.v1.Log/Status"
 _CONTROL: Final = "/replicad.wire.v1.Control/"
 PROMOTE: Final = _CONTROL + "Promote"
 SWITCHOVER: Final = _CONTROL + "Switchover"
@@ -81,11 +81,15 @@ class Connection:
         self._last_obstacle = ""  # of the latest that ended
         self._channel: grpc.aio.Channel | None = None
         self._connecting: asyncio.Task[str] | None = None
+        self._token = token
         # The settings allow a token without TLS only on this machine, but a node can name another address.
-        token = token if tls is not None or stays_here(address) else ""
-        self._metadata = (("authorization", f"Bearer {token}"),) if token else ()
+        self._is_private = tls is not None or stays_here(address)
         self._tls = tls
         self._calls: WeakSet[ResponseStream | grpc.aio.UnaryUnaryCall[bytes, bytes]] = WeakSet()
+
+    @property
+    def is_ready(self) -> bool:
+        return self._channel is not None and self._channel.get_state() is grpc.ChannelConnectivity.READY
 
     async def prepare(self) -> None:
         """Wait for what all connections of the client need before they can connect. Raises Unavailable."""
@@ -95,7 +99,7 @@ class Connection:
 
         An attempt continues if the caller stops waiting. Otherwise no caller would ever connect over a slow line.
         """
-        if self._channel is None or self._channel.get_state() is not grpc.ChannelConnectivity.READY:
+        if not self.is_ready:
             if self._connecting is None or self._connecting.done():
                 self._connecting = asyncio.create_task(self._connect())
             connecting = self._connecting
@@ -125,21 +129,21 @@ class Connection:
         """Why there is no connection, or "" if no reason is known."""
         return self._last_obstacle or (self._dial.obstacle if self._dial else "")
 
-    async def unary(self, method: str, request: bytes, *, timeout_s: float) -> bytes:
+    async def unary(self, method: str, request: bytes, *, timeout_s: float, token: str | None = None) -> bytes:
         """Connect if necessary, send a request and return the response. Raises ServiceError."""
         deadline = asyncio.get_running_loop().time() + timeout_s
         await first_ready([self], timeout_s)
-        return await self._unary(method, request, deadline - asyncio.get_running_loop().time())
+        return await self._unary(method, request, deadline - asyncio.get_running_loop().time(), token)
 
-    async def _unary(self, method: str, request: bytes, timeout_s: float) -> bytes:
-        call = self._open.unary_unary(method, _as_is, _as_is)(request, timeout=timeout_s, metadata=self._metadata)
+    async def _unary(self, method: str, request: bytes, timeout_s: float, token: str | None) -> bytes:
+        call = self._open.unary_unary(method, _as_is, _as_is)(request, timeout=timeout_s, metadata=self._login(token))
         self._calls.add(never_free(call))
         return await _answer(call, self.address)
 
     @contextmanager
-    def stream(self, method: str, request: bytes) -> Iterator[ResponseStream]:
+    def stream(self, method: str, request: bytes, *, token: str | None = None) -> Iterator[ResponseStream]:
         """Start a call that streams responses. It ends with the context."""
-        stream = self.start(method, request)
+        stream = self.start(method, request, token)
         try:
             yield stream
         finally:
@@ -149,16 +153,21 @@ class Connection:
         """Start a call that streams both ways."""
         return cast(DuplexStream, self.start(method, None))
 
-    def start(self, method: str, request: bytes | None) -> ResponseStream:
+    def start(self, method: str, request: bytes | None, token: str | None = None) -> ResponseStream:
         """Start a call that streams responses, and also requests if ``request`` is None. The caller must cancel it."""
         call: object
         if request is None:
-            call = self._open.stream_stream(method)(metadata=self._metadata)
+            call = self._open.stream_stream(method)(metadata=self._login(token))
         else:
-            call = self._open.unary_stream(method, _as_is, _as_is)(request, metadata=self._metadata)
+            call = self._open.unary_stream(method, _as_is, _as_is)(request, metadata=self._login(token))
         stream = cast(ResponseStream, never_free(call))
         self._calls.add(stream)
         return stream
+
+    def _login(self, token: str | None) -> tuple[tuple[str, str], ...]:
+        """Return the metadata of a call with this token; None is the client's own."""
+        token = self._token if token is None else token
+        return (("authorization", f"Bearer {token}"),) if token and self._is_private else ()
 
     @property
     def _open(self) -> grpc.aio.Channel:
@@ -203,6 +212,8 @@ async def first_ready(connections: Sequence[Connection], timeout_s: float | None
 
     Raises Unavailable with the reason of the first one.
     """
+    if connections[0].is_ready:
+        return connections[0]
     try:
         async with asyncio.timeout(timeout_s):
             await connections[0].prepare()  # this time must not count against the first node
@@ -282,11 +293,8 @@ def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
 
     Only an error from the trailer shows whether a message of the call was applied.
     """
-    for key, value in exc.trailing_metadata() or ():
-        if key == DETAILS_TRAILER and isinstance(value, bytes):
-            error = error_from_trailer(value)
-            if error is not None:
-                return error
+    if error := error_of_call(exc):
+        return error
     status, text = exc.code(), f"{address}: {plain(exc.details() or exc.code().name)}"
     if (
         status is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in text

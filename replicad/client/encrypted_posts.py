@@ -9,6 +9,7 @@ Whole frames and large payloads take milliseconds, so a thread encrypts and decr
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from typing import NamedTuple
 
@@ -16,8 +17,9 @@ from replicad.client.encryption import Encryption, Sealed, ciphertext_bytes
 from replicad.client.frames import LaneKey
 from replicad.client.framing import MAX_PAYLOAD_BYTES, Content, split
 from replicad.client.ids import PROCESS_IDS
+from replicad.client.nodes import Nodes
 from replicad.client.posting import Poster
-from replicad.client.reading import LogReader
+from replicad.client.reading import record_at
 from replicad.client.retry import own_instance
 from replicad.client.types import Posted, RecordBatches
 from replicad.errors import Applied, IdConflict, ReplicadError, ServiceError, TooLarge
@@ -25,6 +27,9 @@ from replicad.log.record import encode_headers
 
 LARGE_BYTES = 256 << 10  # of a payload
 COMPARED_AT_ONCE = 16  # conflicts of a frame that are compared at the same time
+
+#: Posts the id, payload and encoded headers of one message.
+Send = Callable[[LaneKey, str, bytes, bytes], Awaitable[Posted]]
 
 
 class Message(NamedTuple):
@@ -38,18 +43,18 @@ class Message(NamedTuple):
 class EncryptedPosts:
     """Encrypts messages and posts them. All retries of a post send the same ciphertext."""
 
-    def __init__(self, encryption: Encryption, poster: Poster, reader: LogReader) -> None:
+    def __init__(self, encryption: Encryption, poster: Poster, nodes: Nodes) -> None:
         self._encryption = encryption
         self._poster = poster
-        self._reader = reader
+        self._nodes = nodes
         self._turn = asyncio.Lock()  # keeps the frames in order
 
-    async def add(self, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
-        """Post one message. A ``message_id`` of "" creates one. Raises as :meth:`AsyncClient.post`."""
+    async def add(self, send: Send, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
+        """Post one message with ``send``. A ``message_id`` of "" creates one. Raises as :meth:`AsyncClient.post`."""
         message = Message(message_id or PROCESS_IDS.one(), payload, headers)
         if len(message.payload) > LARGE_BYTES:
-            return await self._post(key, message, await asyncio.to_thread(self._seal, message))
-        return await self._post(key, message, self._seal(message))
+            return await self._post(send, key, message, await asyncio.to_thread(self._seal, message))
+        return await self._post(send, key, message, self._seal(message))
 
     def submit(self, key: LaneKey, content: Content) -> asyncio.Future[list[Posted]]:
         """Post the messages of a frame and return the future of their results, or of the first error."""
@@ -80,7 +85,7 @@ class EncryptedPosts:
 
         async def one(message: Message, sealed: Sealed) -> Posted:
             async with room:
-                return await self._post(key, message, sealed)
+                return await self._post(self._poster.add, key, message, sealed)
 
         sealed = map(Sealed, part.payloads, part.headers)
         posted: list[Posted] = []
@@ -90,17 +95,17 @@ class EncryptedPosts:
             posted.append(outcome)
         return posted
 
-    async def _post(self, key: LaneKey, message: Message, sealed: Sealed) -> Posted:
+    async def _post(self, send: Send, key: LaneKey, message: Message, sealed: Sealed) -> Posted:
         deadline = asyncio.get_running_loop().time() + key[1]
         try:
-            return await self._poster.add(key, message.id, sealed.payload, sealed.headers)
+            return await send(key, message.id, sealed.payload, sealed.headers)
         except IdConflict as conflict:
             stored = await self._same_message(conflict, message, deadline)
         except TooLarge as error:
             sizes = f"its {len(message.payload)} bytes are {len(sealed.payload)} bytes if encrypted"
             raise own_instance(error, f"{error.message}; {sizes}") from error
         left_s = max(0.001, deadline - asyncio.get_running_loop().time())
-        return await self._poster.add((key[0], left_s), message.id, stored.payload, stored.headers)
+        return await send((key[0], left_s), message.id, stored.payload, stored.headers)
 
     # --- conflicts --------------------------------------------------------------------------------------------------
 
@@ -111,7 +116,7 @@ class EncryptedPosts:
         """
         try:
             async with asyncio.timeout_at(deadline):
-                record = await self._reader.record_at(conflict.offset)
+                record = await record_at(self._nodes, conflict.offset)
         except (ReplicadError, TimeoutError) as exc:
             raise _undecided(conflict, f"the record can't be read: {str(exc) or 'no answer in time'}") from exc
         if record is None or record.id != message.id:

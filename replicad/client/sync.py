@@ -18,7 +18,6 @@ from replicad.client.bulk import bulk_error, submitted
 from replicad.client.encryption import Encryption
 from replicad.client.frames import LaneKey
 from replicad.client.framing import BulkMessage, refuse_single
-from replicad.client.reading import Waits
 from replicad.client.types import Posted, Record, RecordBatches
 from replicad.errors import Applied, ServiceError, Unavailable
 from replicad.net import forking
@@ -41,6 +40,30 @@ def _blocking(
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._run(method(self._client, *args, **kwargs))
+
+    return call
+
+
+def _each_batch(
+    method: Callable[Concatenate[AsyncClient, P], RecordBatches],
+) -> Callable[Concatenate[Client, P], RecordLists]:
+    """Return the method of :class:`Client` with the same arguments. It returns an iterator."""
+
+    @wraps(method)
+    def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> RecordLists:
+        return self._read(forking.never_free(_Ahead(method(self._client, *args, **kwargs))), os.getpid())
+
+    return call
+
+
+def _each_record(
+    method: Callable[Concatenate[AsyncClient, P], object], batches: Callable[..., RecordBatches]
+) -> Callable[Concatenate[Client, P], Iterator[Record]]:
+    """Return the blocking form of ``method``. It reads ``batches``, because each step between threads is slow."""
+
+    @wraps(method)
+    def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[Record]:
+        return _flatten(_each_batch(batches)(self, *args, **kwargs))
 
     return call
 
@@ -153,68 +176,10 @@ class Client:
 
     # --- read -------------------------------------------------------------------------------------------------------
 
-    def list(
-        self,
-        from_offset: int = 0,
-        *,
-        last: int | None = None,
-        limit: int | None = None,
-        level: str = "committed",
-        min_offset: int | None = None,
-        since_ms: int | None = None,
-        until_ms: int | None = None,
-    ) -> Iterator[Record]:
-        """See :meth:`AsyncClient.list`."""
-        return _flatten(
-            self.list_batches(
-                from_offset,
-                last=last,
-                limit=limit,
-                level=level,
-                min_offset=min_offset,
-                since_ms=since_ms,
-                until_ms=until_ms,
-            )
-        )
-
-    def list_batches(
-        self,
-        from_offset: int = 0,
-        *,
-        last: int | None = None,
-        limit: int | None = None,
-        level: str = "committed",
-        min_offset: int | None = None,
-        since_ms: int | None = None,
-        until_ms: int | None = None,
-    ) -> RecordLists:
-        """See :meth:`AsyncClient.list_batches`."""
-        return self._iterate(
-            self._client.list_batches(
-                from_offset,
-                last=last,
-                limit=limit,
-                level=level,
-                min_offset=min_offset,
-                since_ms=since_ms,
-                until_ms=until_ms,
-            )
-        )
-
-    def tail(self, from_offset: int = 0, *, last: int | None = None, level: str = "committed") -> Iterator[Record]:
-        """See :meth:`AsyncClient.tail`."""
-        return _flatten(self.tail_batches(from_offset, last=last, level=level))
-
-    def tail_batches(
-        self,
-        from_offset: int = 0,
-        *,
-        last: int | None = None,
-        level: str = "committed",
-        waits: Waits = lambda _: None,
-    ) -> RecordLists:
-        """See :meth:`AsyncClient.tail_batches`. ``waits`` is called in the thread of the client."""
-        return self._iterate(self._client.tail_batches(from_offset, last=last, level=level, waits=waits))
+    list = _each_record(AsyncClient.list, AsyncClient.list_batches)
+    list_batches = _each_batch(AsyncClient.list_batches)
+    tail = _each_record(AsyncClient.tail, AsyncClient.tail_batches)
+    tail_batches = _each_batch(AsyncClient.tail_batches)  # calls ``waits`` in the thread of the client
 
     # --- operate ----------------------------------------------------------------------------------------------------
 
@@ -254,11 +219,8 @@ class Client:
             waiter.cancel()  # after a KeyboardInterrupt
             raise
 
-    def _iterate(self, batches: RecordBatches) -> RecordLists:
-        """Yield from an async generator, which works on the next list while the caller uses the last one."""
-        return self._read(forking.never_free(_Ahead(batches)), os.getpid())
-
     def _read(self, ahead: _Ahead, process: int) -> RecordLists:
+        """Yield from an async generator, which works on the next list while the caller uses the last one."""
         try:
             _check_process(process)
             while (records := self._run(ahead.next())) is not None:

@@ -3,13 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping
-from typing import NamedTuple
+from datetime import datetime
+from typing import NamedTuple, TypedDict
 
 from replicad.wire.records import Record
 
 __all__ = ["NewMessage", "NodeKey", "NodeStatus", "Outcome", "Posted", "Record", "RecordBatches", "Status"]
 
-RecordBatches = AsyncGenerator[list[Record], None]  # lists of consecutive records
+RecordBatches = AsyncGenerator[list[Record], None]  # lists of records, in order
+
+
+class Filters(TypedDict, total=False):
+    """The filters of :meth:`AsyncClient.list` and :meth:`AsyncClient.tail`."""
+
+    id: str | None
+    author: str | None
+    headers: Mapping[str, str] | None
+    since: datetime | None
+    until: datetime | None
+    include_system: bool
 
 
 class NewMessage(NamedTuple):
@@ -34,7 +46,7 @@ class Outcome(NamedTuple):
 
     id: str
     offset: int
-    epoch: int
+    epoch: int  # 0 from a node of release 0.3, as is ``nodes``
     time_ms: int  # since 1970 UTC, by the master's clock
     committed: bool  # False: it can still be lost if another node becomes the master
     nodes: int  # voters known to have it on disk; a worker counts only itself

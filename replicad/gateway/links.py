@@ -18,7 +18,7 @@ from replicad.net.calls import is_cancelled, next_message
 from replicad.net.dial import Dial, plain
 from replicad.telemetry.log import get_logger
 from replicad.transport.health import POSTS
-from replicad.wire.public_errors import error_of_call
+from replicad.wire.errors import error_of_call
 from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
 CONNECT_S = 10.0

@@ -29,11 +29,9 @@ RULES: Mapping[str, Rule] = {
     "/replicad.v1.Log/Tail": (Role.READER,),
     "/replicad.v1.Log/Outcome": (Role.READER,),
     "/replicad.v1.Log/Status": (Role.READER, Role.ADMIN, Role.MONITOR),
-    "/replicad.wire.v1.Log/Post": (Role.WRITER,),
     "/replicad.wire.v1.Log/PostStream": (Role.WRITER,),
     "/replicad.wire.v1.Log/List": (Role.READER,),
     "/replicad.wire.v1.Log/Tail": (Role.READER,),
-    "/replicad.wire.v1.Log/Outcome": (Role.READER,),
     # An admin checks the nodes before and after a change of the master.
     "/replicad.wire.v1.Log/Status": (Role.READER, Role.ADMIN, Role.MONITOR),
     "/replicad.wire.v1.Control/Promote": (Role.ADMIN,),

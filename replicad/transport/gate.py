@@ -27,7 +27,7 @@ from replicad.transport.access import Access, Caller, peer_pem
 from replicad.transport.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
 from replicad.transport.open_streams import OpenStream, OpenStreams
 from replicad.transport.ports import max_connections
-from replicad.wire.errors import Failure, failure
+from replicad.wire.errors import STATUS_TRAILER, Failure, failure
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
 UnaryMethod = Callable[[bytes, str], Awaitable[bytes]]
@@ -37,7 +37,6 @@ ErrorEncoder = Callable[[ServiceError], Failure]
 #: The metadata of the call that this task handles.
 call_metadata: ContextVar[Any] = ContextVar("call_metadata")
 
-STATUS_TRAILER = "grpc-status-details-bin"
 CALLS = 1024  # open at a time on one connection
 OPEN_CALLS = 16  # of each method without a token: each may need memory for one largest message, 11 MiB by default
 METADATA_BYTES = 16 << 10  # of a call: a token of at most 4096 characters, and the metadata of proxies and tracing

@@ -20,7 +20,7 @@ from replicad.core.effects import State
 from replicad.core.settings import BATCH_RECORDS
 from replicad.core.worker import Worker
 from replicad.core.write_concern import resolve
-from replicad.errors import OutcomeUnknown, RateLimited, ServiceError, Unavailable
+from replicad.errors import RateLimited, ServiceError, Unavailable
 from replicad.log.results import FrameResult
 from replicad.node.rate_limit import BURST_S, Rate, Rates
 from replicad.node.runtime import Runtime
@@ -34,6 +34,7 @@ from replicad.wire.posts import (
     decode_post_frame,
     encode_post_results,
 )
+from replicad.wire.public import decode_post
 from replicad.wire.v1 import log_pb2 as pb
 
 FRAME_BYTES = 4 << 20  # of payloads in a client's frame, beyond one largest payload
@@ -199,14 +200,14 @@ class PostMethods:
         timer = asyncio.get_running_loop().call_later(self._live.config.timeouts.idle_stream_s, look)
         reader.add_done_callback(lambda _: timer.cancel())
 
-    async def post(self, request: bytes, author: str, decode: Callable[..., PostFrame]) -> FrameResult:
-        """Post the message of a unary call. ``decode(request, payload_bytes=...)`` returns it as a frame."""
+    async def post(self, request: bytes, author: str) -> FrameResult:
+        """Post the message of a PostRequest. Raises BadRequest or TooLarge."""
         for _ in range(ACCEPT_TURNS):  # let a call begin that gRPC has already accepted
             await asyncio.sleep(0)
-        results = PostResults(1)
+        results, payload_bytes = PostResults(1), self._live.config.limits.payload_bytes
         try:
             # The frame gets no name, so that its payload can be freed while the post waits.
-            self.submit(decode(request, payload_bytes=self._live.config.limits.payload_bytes), author, results)
+            self.submit(decode_post(request, payload_bytes=payload_bytes, frame_bytes=FRAME_BYTES), author, results)
         except ServiceError as exc:
             self.counts.by_code[exc.code] += 1
             raise
@@ -277,14 +278,3 @@ class PostResults:
         ready, self._ready = self._ready, []
         self._taken.set()
         return ready
-
-
-def only_outcome(result: FrameResult) -> tuple[int, bool, int]:
-    """Return (offset, duplicate, nodes) of a frame with one message; raise its error."""
-    if result.error is not None:
-        raise result.error
-    for _, error in result.errors:
-        raise error
-    for run in result.runs:
-        return run.first_offset, run.duplicate, result.nodes
-    raise OutcomeUnknown("the master gave no result for the message")

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, closing
-from functools import partial
 
 from replicad.config.live import LiveConfig
 from replicad.core.settings import BATCH_RECORDS, READ_BYTES
@@ -14,7 +13,7 @@ from replicad.errors import NotMaster, OutcomeUnknown, ServiceError, SizeMismatc
 from replicad.node.runtime import Runtime
 from replicad.transport.forwarding import ACCEPTED, RETRY_S, Forwarder
 from replicad.transport.gate import Context
-from replicad.transport.posting import FRAME_BYTES, PostMethods, only_outcome
+from replicad.transport.posting import FRAME_BYTES, PostMethods
 from replicad.transport.read_quota import Share
 from replicad.transport.reading import READ_WAIT_S, TAIL_BEAT_S, ReadMethods, confirm_master, cut_bodies
 from replicad.transport.status import StatusMethods
@@ -56,14 +55,16 @@ class PublicMethods:
     async def _post_here(self, request: bytes, author: str) -> bytes:
         self._posting.check_master()
         master, config = self._runtime.machine, self._live.config
-        result = await self._posting.post(request, author, partial(public.decode_post, frame_bytes=FRAME_BYTES))
+        result = await self._posting.post(request, author)
         if isinstance(result.error, SizeMismatch):
             # If this master was replaced without noticing it, its successor may have applied an earlier attempt.
             await confirm_master(self._runtime, config, "a post with expected_size", READ_WAIT_S)
             if self._runtime.machine is not master:
                 raise Unavailable("the master has just changed; try again", retry_after_s=RETRY_S)
-        offset, duplicate, nodes = only_outcome(result)
-        return pb.PostResponse(offset=offset, duplicate=duplicate, nodes=nodes).SerializeToString()
+        if result.error or result.errors:
+            raise result.error or result.errors[0][1]
+        [run] = result.runs
+        return pb.PostResponse(offset=run.first_offset, duplicate=run.duplicate, nodes=result.nodes).SerializeToString()
 
     def post_stream(self, requests: AsyncIterator[bytes], context: Context, author: str) -> AsyncGenerator[bytes, None]:
         """Handle PostStream."""
@@ -136,16 +137,16 @@ class PublicMethods:
         self, page: pb.ListResponse | pb.TailResponse, query: public.Query, stop: int, share: Share
     ) -> None:
         """Fill the page from one read of the disk, from its ``next_offset`` up to at most ``stop``."""
-        runtime, start, end = self._runtime, page.next_offset, stop
+        runtime, wanted, start, end = self._runtime, query.filter, page.next_offset, stop
         if start >= stop:
             return
-        if query.id:
-            found = (await runtime.read(lambda: runtime.store.find_ids([query.id]))).get(query.id, stop)
+        if wanted.id:
+            found = (await runtime.read(lambda: runtime.store.find_ids([wanted.id]))).get(wanted.id, stop)
             start, end = max(start, found), min(stop, found + 1)
         commit_size = await runtime.visible_size("committed")
-        batches = await self._reading.read(share, start, end, query.since_ms, query.until_ms)
+        batches = await self._reading.read(share, start, end, wanted.since_ms, wanted.until_ms)
         if not batches:
-            if start < end and (query.since_ms, query.until_ms) == (0, MAX_PLACE):
+            if start < end and not wanted.has_times:
                 raise await self._reading.missing(share, start)
             if start < end and not await self._reading.read(share, end - 1, end, None, None):
                 raise await self._reading.missing(share, end - 1)
@@ -164,7 +165,7 @@ class PublicMethods:
     async def outcome(self, request: bytes, author: str) -> bytes:
         """Handle Outcome."""
         try:
-            return public.encode_outcome(await self._status.find(parse_request(pb.OutcomeRequest, request).id))
+            return (await self._status.find(parse_request(pb.OutcomeRequest, request).id)).SerializeToString()
         except NotMaster as refusal:
             return await self._forwarder.unary(f"{PUBLIC}/Outcome", request, author, refusal)
 

@@ -27,7 +27,7 @@ from replicad.transport.forwarding import Forwarder
 from replicad.transport.gate import ErrorEncoder, Gate, StreamingMethod, UnaryMethod, options
 from replicad.transport.health import Health, why_no_posts
 from replicad.transport.peers import Acceptor
-from replicad.transport.posting import FRAME_BYTES, PostMethods, only_outcome
+from replicad.transport.posting import FRAME_BYTES, PostMethods
 from replicad.transport.public import PUBLIC, PublicMethods
 from replicad.transport.reading import ReadMethods
 from replicad.transport.reflection import Reflection
@@ -35,9 +35,7 @@ from replicad.transport.status import NodeState, StatusMethods
 from replicad.transport.supplying import RepairMethods
 from replicad.transport.tls import NodeTls, node_names
 from replicad.v1 import log_pb2 as public_pb2
-from replicad.wire.errors import failure
-from replicad.wire.posts import decode_post_request
-from replicad.wire.public_errors import interrupted_posts_failure, post_failure, query_failure
+from replicad.wire.errors import failure, interrupted_posts_failure, post_failure, query_failure
 from replicad.wire.v1 import control_pb2, health_pb2, log_pb2, replication_pb2
 
 LOG = "/replicad.wire.v1.Log"
@@ -112,17 +110,15 @@ class Server:
             self._runtime, self._live, posting=self.posting, reading=reading, status=status, forwarder=self._forwarder
         )
         methods = {
-            f"{PUBLIC}/Post": self._unary_post(public.post, post_failure),
+            f"{PUBLIC}/Post": self._unary_post(public.post),
             f"{PUBLIC}/PostStream": self._both_streams(public.post_stream, post_failure, interrupted_posts_failure),
             f"{PUBLIC}/List": self._server_stream(public.list_records, query_failure),
             f"{PUBLIC}/Tail": self._server_stream(public.tail, query_failure),
             f"{PUBLIC}/Outcome": self._unary(public.outcome, query_failure),
             f"{PUBLIC}/Status": self._unary(public.status, query_failure),
-            f"{LOG}/Post": self._unary_post(self._post),
             f"{LOG}/PostStream": self._both_streams(self.posting.post_stream),
             f"{LOG}/List": self._server_stream(reading.list_records),
             f"{LOG}/Tail": self._server_stream(reading.tail),
-            f"{LOG}/Outcome": self._unary(status.outcome),
             f"{LOG}/Status": self._unary(status.status),
             f"{CONTROL}/Promote": self._unary(self._control.promote),
             f"{CONTROL}/Switchover": self._unary(self._control.switchover),
@@ -143,8 +139,8 @@ class Server:
     def _unary(self, method: UnaryMethod, failed: ErrorEncoder = failure) -> Callable[[Rule], Any]:
         return lambda rule: grpc.stream_unary_rpc_method_handler(self._gate.unary(method, rule, failed=failed))
 
-    def _unary_post(self, method: UnaryMethod, failed: ErrorEncoder = failure) -> Callable[[Rule], Any]:
-        unary = partial(self._gate.unary, method, failed=failed, began=self.posting.call_began)
+    def _unary_post(self, method: UnaryMethod) -> Callable[[Rule], Any]:
+        unary = partial(self._gate.unary, method, failed=post_failure, began=self.posting.call_began)
         return lambda rule: grpc.stream_unary_rpc_method_handler(unary(rule))
 
     def _server_stream(self, method: StreamingMethod, failed: ErrorEncoder = failure) -> Callable[[Rule], Any]:
@@ -156,13 +152,6 @@ class Server:
         return lambda rule: grpc.stream_stream_rpc_method_handler(
             self._gate.streaming(method, rule, many=True, failed=failed, interrupted=interrupted)
         )
-
-    async def _post(self, request: bytes, author: str) -> bytes:
-        offset, duplicate, nodes = only_outcome(await self.posting.post(request, author, decode_post_request))
-        code, name = (409, "DUPLICATE_RECEIVED") if duplicate else (200, "OK")
-        return log_pb2.PostResponse(
-            code=code, name=name, offset=offset, duplicate=duplicate, nodes=nodes
-        ).SerializeToString()
 
     def end_untrusted(self) -> None:
         """End the streams on connections whose certificate is no longer trusted."""

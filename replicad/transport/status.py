@@ -20,6 +20,7 @@ from replicad.security.keyring import keys_of
 from replicad.transport.addresses import address_for_caller, address_of
 from replicad.transport.health import why_no_posts
 from replicad.transport.reading import READ_WAIT_S, confirm_master
+from replicad.v1.log_pb2 import OutcomeResponse
 from replicad.wire.parsing import parse_request
 from replicad.wire.records import decode_records
 from replicad.wire.v1 import log_pb2 as pb
@@ -120,15 +121,10 @@ class StatusMethods:
             nodes.append(seen)
         return nodes
 
-    async def outcome(self, request: bytes, author: str) -> bytes:
-        """Handle Outcome."""
-        del author
-        return (await self.find(parse_request(pb.OutcomeRequest, request).id)).SerializeToString()
-
-    async def find(self, message_id: str) -> pb.OutcomeResponse:
+    async def find(self, message_id: str) -> OutcomeResponse:
         """Return where the message is in the log. Raises ServiceError.
 
-        Only a master that a majority has confirmed answers NOT_FOUND (with ``master``): it has every acknowledged
+        Only a master that a majority has confirmed answers NOT_FOUND: it has every acknowledged
         record. An id that is missing on another node may still be in the log.
         """
         if not (1 <= len(message_id) <= MAX_ID_BYTES and message_id.isascii() and message_id.isprintable()):
@@ -140,14 +136,14 @@ class StatusMethods:
             machine = runtime.machine
             offset = await self._offset(message_id)  # this node may have become the master with a longer log since
         if offset is None:
-            raise NotFound(f"id {message_id!r} is not in the log", master=self._live.config.node)
+            raise NotFound(f"id {message_id!r} is not in the log")
         # Before the leaf is read: until then the record may be replaced.
         committed = await runtime.visible_size("committed") > offset
         leaf = await self._leaf(message_id, offset)
         nodes = machine.nodes_with(offset + 1) if isinstance(machine, Master) else 1
-        return pb.OutcomeResponse(
-            offset=offset, epoch=leaf.epoch, time_ms=leaf.time_ms, committed=committed, nodes=nodes
-        )
+        response = OutcomeResponse(offset=offset, epoch=leaf.epoch, committed=committed, nodes=nodes)
+        response.time.FromMilliseconds(leaf.time_ms)
+        return response
 
     async def _offset(self, message_id: str) -> int | None:
         """Return the offset of the id on this node's disk, or None. Waits for a record that is being written."""

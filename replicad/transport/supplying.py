@@ -19,11 +19,11 @@ from replicad.errors import BadRequest, PeerError, Unavailable
 from replicad.log.batch import Batch
 from replicad.net.calls import next_message
 from replicad.node.runtime import Runtime
-from replicad.transport.gate import STATUS_TRAILER, Context
+from replicad.transport.gate import Context
 from replicad.transport.peers import connected, token_metadata
 from replicad.transport.reading import confirm_master
 from replicad.transport.tls import NodeTls
-from replicad.wire.errors import error_from_trailer
+from replicad.wire.errors import error_of_call
 from replicad.wire.frames import decode_worker_frame, encode_worker_frame
 from replicad.wire.parsing import MAX_PLACE, parse_peer, parse_request
 from replicad.wire.v1 import replication_pb2 as pb
@@ -129,9 +129,7 @@ async def calling(config: Config, name: str, tls: NodeTls | None) -> AsyncIterat
         async with connected(node, tls, timeout_s=SILENT_S) as channel:
             yield channel
     except aio.AioRpcError as exc:
-        metadata_of_end = dict(tuple(exc.trailing_metadata() or ()))
-        error = error_from_trailer(bytes(metadata_of_end.get(STATUS_TRAILER, b"")))
-        raise error or Unavailable(f"{exc.code().name}: {exc.details()}") from exc
+        raise error_of_call(exc) or Unavailable(f"{exc.code().name}: {exc.details()}") from exc
     except ConnectionError as exc:
         raise Unavailable(str(exc)) from exc
     except TimeoutError as exc:

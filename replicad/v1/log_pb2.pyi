@@ -19,22 +19,26 @@ ROLE_UNSPECIFIED: Role
 ROLE_WORKER: Role
 
 class ErrorDetail(_message.Message):
-    __slots__ = ["applied", "code", "master_address", "message", "name", "offset", "retry_after_ms"]
+    __slots__ = ["applied", "code", "master", "master_address", "message", "name", "nodes", "offset", "retry_after_ms"]
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     CODE_FIELD_NUMBER: _ClassVar[int]
     MASTER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    MASTER_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     applied: Applied
     code: int
+    master: str
     master_address: str
     message: str
     name: str
+    nodes: int
     offset: int
     retry_after_ms: int
-    def __init__(self, code: _Optional[int] = ..., name: _Optional[str] = ..., applied: _Optional[_Union[Applied, str]] = ..., message: _Optional[str] = ..., offset: _Optional[int] = ..., master_address: _Optional[str] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, code: _Optional[int] = ..., name: _Optional[str] = ..., applied: _Optional[_Union[Applied, str]] = ..., message: _Optional[str] = ..., offset: _Optional[int] = ..., master_address: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., nodes: _Optional[int] = ..., master: _Optional[str] = ...) -> None: ...
 
 class Filter(_message.Message):
     __slots__ = ["author", "headers", "id", "include_system", "since", "until"]
@@ -119,14 +123,18 @@ class OutcomeRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ...) -> None: ...
 
 class OutcomeResponse(_message.Message):
-    __slots__ = ["committed", "offset", "time"]
+    __slots__ = ["committed", "epoch", "nodes", "offset", "time"]
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     TIME_FIELD_NUMBER: _ClassVar[int]
     committed: bool
+    epoch: int
+    nodes: int
     offset: int
     time: _timestamp_pb2.Timestamp
-    def __init__(self, offset: _Optional[int] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., committed: bool = ...) -> None: ...
+    def __init__(self, offset: _Optional[int] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., committed: bool = ..., epoch: _Optional[int] = ..., nodes: _Optional[int] = ...) -> None: ...
 
 class PostRequest(_message.Message):
     __slots__ = ["expected_size", "headers", "id", "payload", "timeout_ms", "write_concern"]

@@ -7,46 +7,58 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from google.protobuf.any_pb2 import Any
-from google.protobuf.message import Message
 from grpc import StatusCode
+from grpc.aio import AioRpcError
 
-from replicad.errors import SERVICE_ERRORS, Applied, InternalError, ServiceError
-from replicad.wire.parsing import M, ParseError, parse
+from replicad.errors import SERVICE_ERRORS, Applied, InternalError, OutcomeUnknown, ServiceError
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.parsing import ParseError, parse
 from replicad.wire.v1 import log_pb2, raw_pb2
 
-#: The longest error message in trailers. Trailers contain it three times, encoded in up to three times its length, and
-#: gRPC drops trailers of more than 8 KiB.
+STATUS_TRAILER = "grpc-status-details-bin"
+#: The longest error message. Trailers contain it three times, encoded in up to three times its length, and gRPC drops
+#: trailers of more than 8 KiB.
 TEXT_BYTES = 1000
-MAX_RETRY_AFTER_MS = (1 << 32) - 1  # the field is a uint32
+MAX_UINT32 = (1 << 32) - 1
+
+AnyDetail = pb.ErrorDetail | log_pb2.ErrorDetail  # the second one comes from nodes of release 0.3
+
+_DETAILS: dict[str, type[AnyDetail]] = {
+    f"type.googleapis.com/{kind.DESCRIPTOR.full_name}": kind for kind in (pb.ErrorDetail, log_pb2.ErrorDetail)
+}
+_APPLIED = {
+    Applied.NOT_A_POST: pb.APPLIED_UNSPECIFIED,
+    Applied.NO: pb.APPLIED_NO,
+    Applied.YES: pb.APPLIED_YES,
+    Applied.UNKNOWN: pb.APPLIED_UNKNOWN,
+}
 
 
 class Failure(NamedTuple):
-    """The end of a failed call: its gRPC status, and the value of the ``grpc-status-details-bin`` trailer."""
+    """The end of a failed call: its gRPC status, and the value of its STATUS_TRAILER."""
 
     code: StatusCode
     text: str
     trailer: bytes
 
 
-def error_to_detail(error: ServiceError) -> log_pb2.ErrorDetail:
+def error_to_detail(error: ServiceError) -> pb.ErrorDetail:
     """Encode an error so that the receiver can raise the same one."""
-    detail = log_pb2.ErrorDetail(
+    retry_after_ms = math.ceil((error.retry_after_s or 0) * 1000)  # rounded up: an early retry is refused again
+    return pb.ErrorDetail(
         code=error.code,
         name=error.name,
-        applied=error.applied.value,
-        message=_encodable(error.message),
+        applied=_APPLIED[error.applied],
+        message=_shortened(error.message),
+        offset=error.offset,
         nodes=error.nodes,
         master=error.master,
         master_address=error.master_address,
+        retry_after_ms=min(max(0, retry_after_ms), MAX_UINT32),
     )
-    if error.offset is not None:
-        detail.offset = error.offset
-    if error.retry_after_s is not None:  # rounded up: a retry that is too early is refused again
-        detail.retry_after_ms = min(max(0, math.ceil(error.retry_after_s * 1000)), MAX_RETRY_AFTER_MS)
-    return detail
 
 
-def error_from_detail(detail: log_pb2.ErrorDetail) -> ServiceError:
+def error_from_detail(detail: AnyDetail) -> ServiceError:
     """Return the error that the detail describes.
 
     A name that this release does not know becomes an InternalError that quotes it. ``applied`` is always the sender's.
@@ -61,59 +73,68 @@ def error_from_detail(detail: log_pb2.ErrorDetail) -> ServiceError:
         master_address=detail.master_address,
         retry_after_s=detail.retry_after_ms / 1000 if detail.retry_after_ms else None,
     )
-    error.applied = _applied(detail.applied)
+    error.applied = next((pair[0] for pair in _APPLIED.items() if detail.applied in pair), Applied.UNKNOWN)
+    error.from_node = True
     return error
 
 
-def status_trailer(error: ServiceError) -> bytes:
-    """Return the value of the ``grpc-status-details-bin`` trailer: a google.rpc.Status with one ErrorDetail."""
-    text, content = status_text(error), error_to_detail(error)
-    content.message = text
-    return pack_trailer(StatusCode[error.grpc_status], text, content)
+def error_from_trailer(trailer: bytes) -> ServiceError | None:
+    """Return the error in a google.rpc.Status, or None if there is no valid ErrorDetail in it."""
+    with suppress(ParseError):
+        for detail in parse(raw_pb2.RpcStatus, trailer).details:
+            if kind := _DETAILS.get(detail.type_url):
+                return error_from_detail(parse(kind, detail.value))
+    return None
+
+
+def error_of_call(failed: AioRpcError) -> ServiceError | None:
+    """Return the error that a node has ended the call with, or None if the status is gRPC's own."""
+    for key, value in failed.trailing_metadata() or ():
+        if key == STATUS_TRAILER and isinstance(value, bytes):
+            return error_from_trailer(value)
+    return None
 
 
 def failure(error: ServiceError) -> Failure:
     """Return how a call of an internal service ends with this error."""
-    return Failure(StatusCode[error.grpc_status], status_text(error), status_trailer(error))
+    return _failure(StatusCode[error.grpc_status], error_to_detail(error))
 
 
-def pack_trailer(code: StatusCode, text: str, detail: Message) -> bytes:
-    """Encode a google.rpc.Status with one detail."""
+def post_failure(error: ServiceError) -> Failure:
+    """Return how the public Post or PostStream ends with this error: its status alone says whether it was applied.
+
+    gRPC libraries generate UNAVAILABLE and RESOURCE_EXHAUSTED themselves, also after a request has arrived
+    (https://grpc.io/docs/guides/status-codes/). So these never mean "not applied" here.
+    """
+    code = StatusCode[error.grpc_status]
+    if error.applied is Applied.UNKNOWN:
+        code = StatusCode.UNAVAILABLE
+    elif code in (StatusCode.UNAVAILABLE, StatusCode.RESOURCE_EXHAUSTED):
+        code = StatusCode.ABORTED
+    return _failure(code, error_to_detail(error))
+
+
+def interrupted_posts_failure(error: ServiceError) -> Failure:
+    """Return how a public PostStream ends that the node interrupts: its unanswered requests may be applied."""
+    return post_failure(OutcomeUnknown(f"the node ended the stream: {error.message}"))
+
+
+def query_failure(error: ServiceError) -> Failure:
+    """Return how any other public method ends with this error."""
+    detail = error_to_detail(error)
+    detail.applied = pb.APPLIED_UNSPECIFIED
+    code = StatusCode.UNAVAILABLE if isinstance(error, OutcomeUnknown) else StatusCode[error.grpc_status]
+    return _failure(code, detail)
+
+
+def _failure(code: StatusCode, detail: pb.ErrorDetail) -> Failure:
     packed = Any()
     packed.Pack(detail)
-    return raw_pb2.RpcStatus(code=code.value[0], message=text, details=[packed]).SerializeToString()
+    status = raw_pb2.RpcStatus(code=code.value[0], message=detail.message, details=[packed])
+    return Failure(code, detail.message, status.SerializeToString())
 
 
-def unpack_trailer(kind: type[M], trailer: bytes) -> M | None:
-    """Return the detail of this type in a google.rpc.Status, or None if there is no valid one."""
-    with suppress(ParseError):
-        for detail in parse(raw_pb2.RpcStatus, trailer).details:
-            if detail.type_url == f"type.googleapis.com/{kind.DESCRIPTOR.full_name}":
-                return parse(kind, detail.value)
-    return None
-
-
-def status_text(error: ServiceError) -> str:
-    """Return the error's message for trailers: at most TEXT_BYTES, cut if it is longer."""
-    encoded = _encodable(error.message).encode()
-    return (
-        encoded.decode() if len(encoded) <= TEXT_BYTES else encoded[: TEXT_BYTES - 4].decode(errors="ignore") + " ..."
-    )
-
-
-def error_from_trailer(trailer: bytes) -> ServiceError | None:
-    """Return the error in the trailer, or None if there is no valid ErrorDetail in it."""
-    detail = unpack_trailer(log_pb2.ErrorDetail, trailer)
-    return None if detail is None else error_from_detail(detail)
-
-
-def _applied(text: str) -> Applied:
-    try:
-        return Applied(text)
-    except ValueError:
-        return Applied.UNKNOWN
-
-
-def _encodable(text: str) -> str:
-    """Escape what UTF-8 cannot encode (lone surrogates, as in file names), so that every error can be sent."""
-    return text.encode("utf-8", "backslashreplace").decode("utf-8")
+def _shortened(text: str) -> str:
+    """Return at most TEXT_BYTES of the text. Escape what UTF-8 cannot encode (lone surrogates, as in file names)."""
+    encoded = text.encode("utf-8", "backslashreplace")
+    return (encoded if len(encoded) <= TEXT_BYTES else encoded[: TEXT_BYTES - 4] + b" ...").decode(errors="ignore")

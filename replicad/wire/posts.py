@@ -21,7 +21,7 @@ from replicad.log.record import (
 from replicad.log.results import FrameResult, Run
 from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import error_from_detail, error_to_detail
-from replicad.wire.parsing import MAX_PLACE, malformed, parse_peer, parse_request
+from replicad.wire.parsing import malformed, parse_peer, parse_request
 from replicad.wire.v1 import log_pb2 as pb
 
 
@@ -86,16 +86,8 @@ def decode_post_frame(data: bytes, *, payload_bytes: int, frame_bytes: int) -> P
     )
 
 
-def decode_post_request(data: bytes, *, payload_bytes: int) -> PostFrame:
-    """Decode and check a PostRequest, as a frame of one message. Raises BadRequest or TooLarge."""
-    request = parse_request(pb.PostRequest, data)
-    # The frame limit does not apply: the number and lengths of headers are limited.
-    messages = checked_messages([request], payload_bytes=payload_bytes, frame_bytes=MAX_PLACE)
-    return PostFrame(0, messages, request.write_concern, request.timeout_ms)
-
-
 def checked_messages(
-    messages: Sequence[pb.PostRequest | public.PostRequest | public.Message], *, payload_bytes: int, frame_bytes: int
+    messages: Sequence[public.PostRequest | public.Message], *, payload_bytes: int, frame_bytes: int
 ) -> Messages:
     """Check messages whose headers are maps, with the limits of decode_post_frame(). Raises BadRequest or TooLarge."""
     ids, payloads, headers = [], [], []
@@ -147,11 +139,17 @@ def decode_post_results(data: bytes) -> list[FrameResult]:
 
 def _decode_result(message: pb.PostFrameResult) -> FrameResult:
     runs = tuple(Run(run.first_index, run.count, run.first_offset, run.duplicate) for run in message.runs)
-    errors = tuple((each.index, error_from_detail(each.error)) for each in message.errors)
-    error = error_from_detail(message.error) if message.HasField("error") else None
+    errors = tuple((each.index, _error_of(each)) for each in message.errors)
+    error = _error_of(message) if message.HasField("failure") else None
     if error is not None and (runs or errors):
         raise malformed(f"the result of frame {message.sequence} has an error for the whole frame and other results")
     return FrameResult(message.sequence, runs, errors, error, message.nodes)
+
+
+def _error_of(message: pb.PostFrameResult | pb.PostMessageError) -> ServiceError:
+    if not message.HasField("failure"):
+        raise malformed("the error of a message is empty")
+    return error_from_detail(message.error if message.HasField("error") else message.error_0_3)
 
 
 def _check(

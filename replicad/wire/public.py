@@ -1,19 +1,19 @@
-"""Decode the requests and encode the responses of the public API (proto/replicad/v1/log.proto)."""
+"""Encode and decode the messages of the public API (proto/replicad/v1/log.proto)."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
-
-from google.protobuf.timestamp_pb2 import Timestamp
+from types import MappingProxyType
 
 from replicad.errors import BadRequest, ServiceError
-from replicad.log.record import MAX_HEADERS
+from replicad.log.record import ENCRYPTION_HEADER
 from replicad.log.results import FrameResult
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.errors import error_to_detail
+from replicad.wire.filters import Filter
 from replicad.wire.parsing import MAX_PLACE, parse_request
 from replicad.wire.posts import FrameError, PostFrame, check_count, checked_messages
-from replicad.wire.public_errors import public_detail
 from replicad.wire.records import Record
 from replicad.wire.splice import field_bytes
 from replicad.wire.v1 import log_pb2 as internal
@@ -22,12 +22,8 @@ from replicad.wire.v1 import raw_pb2
 PAGE_BYTES = (4 << 20) - 32  # of records in a response: gRPC's default limit, less the other fields
 PAGE_RECORDS = 1000  # unless the request has a limit
 
-_LEVELS = {
-    pb.LEVEL_UNSPECIFIED: "committed",
-    pb.LEVEL_COMMITTED: "committed",
-    pb.LEVEL_LINEARIZABLE: "linearizable",
-    pb.LEVEL_LOCAL: "local",
-}
+LEVEL_NUMBERS = {"committed": pb.LEVEL_COMMITTED, "local": pb.LEVEL_LOCAL, "linearizable": pb.LEVEL_LINEARIZABLE}
+_LEVELS = {pb.LEVEL_UNSPECIFIED: "committed"} | {number: name for name, number in LEVEL_NUMBERS.items()}
 _ROLES = {"master": pb.ROLE_MASTER, "worker": pb.ROLE_WORKER}
 
 
@@ -55,10 +51,10 @@ def encode_post_stream(result: FrameResult) -> bytes:
     """Encode a PostStreamResponse."""
     response = pb.PostStreamResponse(sequence=result.sequence)
     if result.error is not None:
-        response.error.CopyFrom(public_detail(result.error, result.error.applied))
+        response.error.CopyFrom(error_to_detail(result.error))
     results = [response.results.add() for _ in range(len(result.errors) + sum(run.count for run in result.runs))]
     for index, error in result.errors:
-        results[index].error.CopyFrom(public_detail(error, error.applied))
+        results[index].error.CopyFrom(error_to_detail(error))
     for run in result.runs:
         for n in range(run.count):
             posted = results[run.first_index + n].posted
@@ -68,27 +64,13 @@ def encode_post_stream(result: FrameResult) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A ListRequest or a TailRequest. Times are milliseconds since 1970."""
+    """A ListRequest or a TailRequest."""
 
     from_offset: int
     level: str
     limit: int
     min_size: int
-    id: str
-    author: str
-    headers: Mapping[str, str]
-    since_ms: int
-    until_ms: int
-    include_system: bool
-
-    def matches(self, record: Record) -> bool:
-        return (
-            self.id in ("", record.id)
-            and self.author in ("", record.author)
-            and self.headers.items() <= record.headers.items()
-            and self.since_ms <= record.time_ms < self.until_ms
-            and (self.include_system or not record.is_system)
-        )
+    filter: Filter
 
 
 def decode_list(data: bytes) -> Query:
@@ -107,34 +89,16 @@ def decode_tail(data: bytes) -> Query:
 
 
 def _query(request: pb.ListRequest | pb.TailRequest, *, limit: int, min_size: int) -> Query:
-    wanted = request.filter
     if request.level not in _LEVELS:
         raise BadRequest(f"level: {request.level} is unknown; use a value of the enum Level")
-    if len(wanted.headers) > MAX_HEADERS:
-        raise BadRequest(f"filter.headers: a record has at most {MAX_HEADERS} headers; pass fewer")
-    return Query(
-        from_offset=request.from_offset,
-        level=_LEVELS[request.level],
-        limit=limit,
-        min_size=min_size,
-        id=wanted.id,
-        author=wanted.author,
-        headers=dict(wanted.headers),
-        since_ms=_ms_rounded_up(wanted.since),
-        until_ms=_ms_rounded_up(wanted.until) if wanted.HasField("until") else MAX_PLACE,
-        include_system=wanted.include_system,
-    )
-
-
-def _ms_rounded_up(time: Timestamp) -> int:
-    return min(max(0, time.seconds * 1000 - (-time.nanos // 1_000_000)), MAX_PLACE)
+    return Query(request.from_offset, _LEVELS[request.level], limit, min_size, Filter.decode(request.filter))
 
 
 def fill_page(page: pb.ListResponse | pb.TailResponse, records: Iterable[Record], query: Query) -> None:
     """Add the matching records that fit, and move ``page.next_offset`` to the first record that is left."""
     room_bytes, start = PAGE_BYTES, page.next_offset
     for record in records:
-        if query.matches(record):
+        if query.filter.matches(record):
             added = page.records.add(
                 offset=record.offset,
                 id=record.id,
@@ -154,11 +118,12 @@ def fill_page(page: pb.ListResponse | pb.TailResponse, records: Iterable[Record]
         page.next_offset = record.offset + 1
 
 
-def encode_outcome(outcome: internal.OutcomeResponse) -> bytes:
-    """Encode the public part of an outcome."""
-    response = pb.OutcomeResponse(offset=outcome.offset, committed=outcome.committed)
-    response.time.FromMilliseconds(outcome.time_ms)
-    return response.SerializeToString()
+def record_of(record: pb.Record) -> Record:
+    """Return a record of a page as the library's type."""
+    headers = MappingProxyType(dict(sorted(record.headers.items())))
+    time_ms = record.time.seconds * 1000 + record.time.nanos // 1_000_000
+    values = (record.offset, record.epoch, time_ms, record.id, record.author, headers, record.payload)
+    return Record(*values, committed=record.committed, encrypted=ENCRYPTION_HEADER in headers)
 
 
 def encode_status(status: internal.StatusResponse) -> bytes:

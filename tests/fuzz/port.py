@@ -23,12 +23,13 @@ from grpc import aio
 
 from replicad.core.messages import Prepare
 from replicad.errors import InternalError, PeerError
+from replicad.wire.errors import error_of_call
 from replicad.wire.frames import decode_master_frame
 from tests.fuzz.mutate import mutate
 from tests.fuzz.registry import FindingError, shown
 from tests.fuzz.targets import TARGETS
 from tests.support import rawhttp2
-from tests.support.rawlog import OPTIONS, fault_of
+from tests.support.rawlog import OPTIONS
 
 LOG, CONTROL, REPLICATION = (f"/replicad.wire.v1.{each}" for each in ("Log", "Control", "Replication"))
 REPLICATE = f"{REPLICATION}/Replicate"
@@ -45,11 +46,9 @@ _METHODS: dict[str, tuple[bool, str]] = {
     "/replicad.v1.Log/Tail": (False, "wire.public_requests"),
     "/replicad.v1.Log/Outcome": (False, "wire.public_requests"),
     "/replicad.v1.Log/Status": (False, "wire.public_requests"),
-    f"{LOG}/Post": (False, "wire.post_request"),
     f"{LOG}/PostStream": (True, "wire.post_frame"),
     f"{LOG}/List": (False, "wire.requests"),
     f"{LOG}/Tail": (False, "wire.requests"),
-    f"{LOG}/Outcome": (False, "wire.requests"),
     f"{LOG}/Status": (False, "wire.requests"),
     f"{CONTROL}/Promote": (False, "wire.requests"),
     f"{CONTROL}/Switchover": (False, "wire.requests"),
@@ -150,7 +149,7 @@ class PortFuzz:
                 async for _ in call(iter(requests), metadata=metadata, timeout=CALL_S):
                     pass
             except aio.AioRpcError as exc:
-                if exc.code() is grpc.StatusCode.UNKNOWN or isinstance(fault_of(exc), InternalError):
+                if exc.code() is grpc.StatusCode.UNKNOWN or isinstance(error_of_call(exc), InternalError):
                     sent = ", ".join(map(shown, requests))
                     raise FindingError(f"{method} answers {exc.code().name} ({exc.details()}) to {sent}") from exc
                 return exc.code().name
@@ -212,7 +211,7 @@ class PortFuzz:
         pairs = [
             (":method", rng.choice(("POST", "GET", "PUT", "", "PRI"))),
             (":scheme", rng.choice(("http", "https", "ftp"))),
-            (":path", rng.choice(("/", "", "*", "/replicad.wire.v1.Log/", f"{LOG}/Post/x", "//", "/\x00", *METHODS))),
+            (":path", rng.choice(("/", "", "*", "/replicad.wire.v1.Log/", f"{LOG}/List/x", "//", "/\x00", *METHODS))),
             (":authority", rng.choice(("localhost", "", "a" * 100))),
             ("content-type", rng.choice(("application/grpc", "application/grpc+json", "text/html", ""))),
             ("te", rng.choice(("trailers", "gzip", ""))),

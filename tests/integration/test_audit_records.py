@@ -22,7 +22,7 @@ from replicad.security.roles import hash_of, new_token
 from replicad.transport.auditing import AUDIT
 from replicad.v1 import log_pb2 as public
 from replicad.wire.audit import AuditEvent, AuditRequest, encode_audit_request
-from replicad.wire.v1 import control_pb2, log_pb2
+from replicad.wire.v1 import control_pb2
 from tests.support.certificates import HOSTS, Shown
 from tests.support.commandline import CommandLine
 from tests.support.nodes import PATIENT, TOKEN, edit, events, reload, running_cluster, verified
@@ -206,10 +206,10 @@ def _a_lost_answer_and_forgeries(audited: Audited, waited: list[AuditEvent]) -> 
     forged = encode_audit_request(AuditRequest("dev", "node-3", [waited[0]._replace(id="0" * 32)]))
     assert audited.call("node-1", AUDIT, forged, as_node="node-2") is grpc.StatusCode.PERMISSION_DENIED
     assert audited.call("node-1", AUDIT, forged, token=TOKEN) is grpc.StatusCode.UNAUTHENTICATED
-    for path, kind in (("replicad.v1", public.PostRequest), ("replicad.wire.v1", log_pb2.PostRequest)):
-        for post in (kind(id=f"replicad:audit:node-3:{'0' * 32}"), kind(id="x", headers={"replicad:type": "audit"})):
-            code = audited.call("node-1", f"/{path}.Log/Post", post.SerializeToString(), token=TOKEN)
-            assert code is grpc.StatusCode.INVALID_ARGUMENT
+    for fields in {"id": f"replicad:audit:node-3:{'0' * 32}"}, {"id": "x", "headers": {"replicad:type": "audit"}}:
+        post = public.PostRequest(**fields)
+        code = audited.call("node-1", "/replicad.v1.Log/Post", post.SerializeToString(), token=TOKEN)
+        assert code is grpc.StatusCode.INVALID_ARGUMENT
     audited.expect()
 
 

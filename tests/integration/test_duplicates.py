@@ -9,8 +9,9 @@ import pytest
 
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, IdConflict
+from replicad.v1.log_pb2 import PostResponse
 from tests.support.nodes import TOKEN, all_level
-from tests.support.rawlog import Posted, RawLog, new_id
+from tests.support.rawlog import RawLog, new_id
 from tests.support.waiting import PATIENCE_S
 
 Logs = dict[str, RawLog]
@@ -29,7 +30,7 @@ def some_message() -> Message:
     return Message(new_id(), b"the content", {"kind": "test", "part": "1"})
 
 
-async def post(log: RawLog, message: Message, *, w: str | int = "majority") -> Posted:
+async def post(log: RawLog, message: Message, *, w: str | int = "majority") -> PostResponse:
     return await log.post(message.payload, id=message.id, headers=message.headers, w=w, timeout_s=PATIENCE_S)
 
 
@@ -92,4 +93,4 @@ async def test_outcome_tells_on_every_node_where_an_id_stands(logs: Logs) -> Non
         outcome = await log.outcome(message_id)
         record = (await log.list(posted.offset, limit=1)).records[0]
         assert (outcome.offset, outcome.committed) == (posted.offset, True)
-        assert (outcome.epoch, outcome.time_ms) == (record.epoch, record.time_ms)
+        assert (outcome.epoch, outcome.time.ToMilliseconds()) == (record.epoch, record.time_ms)

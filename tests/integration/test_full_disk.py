@@ -28,11 +28,12 @@ from replicad.errors import (
 )
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.sqlite import SqliteStore
+from replicad.v1.log_pb2 import PostResponse
 from replicad.wire.records import decode_records
 from tests.storage_log import other_program_reading
 from tests.support.ledger import Ledger
 from tests.support.nodes import TOKEN, all_level, events, raw_logs, running_cluster, verified
-from tests.support.rawlog import Posted, RawLog, new_id
+from tests.support.rawlog import RawLog, new_id
 from tests.support.scraping import PATIENT_PORT, get, samples_in
 from tests.support.small_disk import LEFT_BYTES, fill, free_bytes, make_room, small_disk
 from tests.support.waiting import PATIENCE_S, eventually
@@ -164,7 +165,7 @@ async def test_a_master_whose_disk_is_full_hands_over_by_command_or_automaticall
     await judge(ledger, logs)
 
 
-async def post_again(log: RawLog, message_id: str) -> Posted | None:
+async def post_again(log: RawLog, message_id: str) -> PostResponse | None:
     try:
         return await log.post(b"again", id=message_id, w=3, timeout_s=PATIENCE_S)
     except StorageFull:

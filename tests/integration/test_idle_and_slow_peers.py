@@ -103,7 +103,7 @@ async def test_callers_get_in_again_after_strangers_held_all_file_descriptors(tm
 
 
 async def test_who_sends_a_byte_at_a_time_is_cut_off_and_holds_up_nobody(address: str) -> None:
-    call = rawhttp2.call("/replicad.wire.v1.Log/Post", token=TOKEN, body=b"\0\0\0\x10\0" + bytes(4000), end=False)
+    call = rawhttp2.call("/replicad.v1.Log/Post", token=TOKEN, body=b"\0\0\0\x10\0" + bytes(4000), end=False)
     half_call = call[:-3000]  # a request that is announced, begun, and never comes whole
     async with (
         RawLog(address, token=TOKEN) as log,

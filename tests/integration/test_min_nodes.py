@@ -11,8 +11,9 @@ from replicad.admin.status import rows_of, verdict_of
 from replicad.client.status import status_of
 from replicad.dev import DevCluster
 from replicad.errors import Applied, Unavailable
+from replicad.v1.log_pb2 import PostResponse
 from tests.support.nodes import all_level
-from tests.support.rawlog import Posted, RawLog, new_id
+from tests.support.rawlog import RawLog, new_id
 from tests.support.waiting import eventually
 
 Logs = dict[str, RawLog]
@@ -62,7 +63,7 @@ async def test_with_one_of_three_out_of_reach_posts_go_on(cluster: DevCluster, l
     assert (await logs["node-1"].post(b"with a majority", w=2)).nodes == 2
 
 
-async def _accepted(master: RawLog, message_id: str) -> Posted | None:
+async def _accepted(master: RawLog, message_id: str) -> PostResponse | None:
     try:
         return await master.post(b"with one", id=message_id, w=2)
     except Unavailable:

@@ -81,7 +81,7 @@ async def test_a_post_is_listed_with_its_fields_and_applied_once(log: PublicLog,
         [record] = page.records
         assert {"id": record.id, "payload": record.payload, "headers": dict(record.headers)} == message
         assert (record.committed, page.next_offset, page.has_more) == (True, posted.offset + 1, False)
-        assert record.time.ToMilliseconds() == (await logs["node-1"].outcome(record.id)).time_ms
+        assert record.time == (await logs["node-1"].outcome(record.id)).time
         found = await log.call("Outcome", id=record.id)
         assert found == pb.OutcomeResponse(offset=posted.offset, time=record.time, committed=True)
     assert await verdict(log.call("Outcome", id=new_id())) == "NOT_FOUND NOT_FOUND APPLIED_UNSPECIFIED"

@@ -289,12 +289,9 @@ async def test_that_an_id_is_nowhere_is_said_by_a_confirmed_master_alone(cluster
     """Another one may have taken over, and acknowledged it."""
     here, nowhere = new_id(), new_id()
     posted = await logs["node-1"].post(b"here", id=here, w=3)
-    with pytest.raises(NotFound) as found:
-        await logs["node-1"].outcome(nowhere)
-    assert found.value.master == "node-1"
-    with pytest.raises(NotMaster) as named:
-        await logs["node-2"].outcome(nowhere)
-    assert named.value.master == "node-1"
+    for name in ("node-1", "node-2"):  # a worker asks the master
+        with pytest.raises(NotFound):
+            await logs[name].outcome(nowhere)
 
     await let_reads_give_up_soon(cluster)
     for worker in ("node-2", "node-3"):

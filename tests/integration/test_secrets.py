@@ -29,7 +29,7 @@ from tests.support.certificates import Shown, client_of
 from tests.support.commandline import CommandLine, Ran, lines_from
 from tests.support.daemon import run
 from tests.support.nodes import TOKEN, events, raw_logs, reload, running_cluster
-from tests.support.rawlog import CALL_S, LOG, OPTIONS
+from tests.support.rawlog import CALL_S, OPTIONS, path_of
 from tests.support.waiting import eventually_true
 
 EXPIRED = new_token()
@@ -167,7 +167,7 @@ async def test_no_secret_is_in_any_log_error_status_output_or_command_line(
     credentials = Shown(Path(str(cluster.layout.ca_file))).credentials()
     for token, method in itertools.product((f"{made}x", EXPIRED, TOKEN[:-1]), ("Status", "Post", "List")):
         async with aio.secure_channel(cluster.master.address, credentials, options=OPTIONS) as channel:
-            ask: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(f"{LOG}/{method}")
+            ask: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(path_of(method))
             with pytest.raises(aio.AioRpcError) as caught:
                 await ask(b"", metadata=(("authorization", f"Bearer {token}"),), timeout=CALL_S).read()
         assert caught.value.code() is grpc.StatusCode.UNAUTHENTICATED

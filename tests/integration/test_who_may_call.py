@@ -22,12 +22,14 @@ from replicad.dev import DevCluster
 from replicad.errors import ExitCode, Forbidden, NotFound, RateLimited, Unauthorized
 from replicad.security import tokens_file
 from replicad.security.roles import RULES, hash_of, new_token
+from replicad.v1.log_pb2 import PostRequest
+from replicad.wire.errors import error_of_call
 from replicad.wire.v1 import log_pb2
 from tests.support.commandline import CommandLine
 from tests.support.daemon import Daemon, run
 from tests.support.forwarder import coming_from
 from tests.support.nodes import edit, reload, running_cluster
-from tests.support.rawlog import CALL_S, OPTIONS, RawLog, RawPostStream, fault_of, new_id
+from tests.support.rawlog import CALL_S, OPTIONS, RawLog, RawPostStream, new_id
 from tests.support.shared_clusters import SharedClusters
 from tests.support.waiting import PATIENCE_S, eventually
 
@@ -161,13 +163,13 @@ async def is_let_in_by_the_rule(address: str, path: str, who: str) -> None:
         assert code not in (grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED), who
         assert code is not grpc.StatusCode.UNIMPLEMENTED
     elif who in list(Role):
-        fault = fault_of(error)
+        fault = error_of_call(error)
         assert isinstance(fault, Forbidden), (who, code, error)
         assert (code, fault.code) == (grpc.StatusCode.PERMISSION_DENIED, 403)
         assert f"the role {' or '.join(rule)}" in fault.message
     else:
         assert code is grpc.StatusCode.UNAUTHENTICATED, who
-        assert isinstance(fault_of(error), Unauthorized)
+        assert isinstance(error_of_call(error), Unauthorized)
 
 
 async def test_what_is_wrong_with_a_token_can_not_be_told_from_the_answer(table: DevCluster) -> None:
@@ -257,7 +259,7 @@ async def test_a_request_that_comes_after_its_token_was_withdrawn_is_refused(one
     node = one_node(both, limits={"principal_calls": 1})
     address, tokens = node.address, node.tokens
     async with RawLog(address, token="a-token-of-both") as log:
-        post: aio.StreamStreamMultiCallable[bytes, bytes] = log.channel.stream_stream("/replicad.wire.v1.Log/Post")
+        post: aio.StreamStreamMultiCallable[bytes, bytes] = log.channel.stream_stream("/replicad.v1.Log/Post")
         call = post(metadata=log.metadata)
         await call.wait_for_connection()  # or a status takes the one place before it
 
@@ -271,7 +273,7 @@ async def test_a_request_that_comes_after_its_token_was_withdrawn_is_refused(one
         await eventually(is_in, what="the post, which has sent no request yet, has its caller's one place")
         tokens_file.remove(tokens, "both")
         await node.reload()
-        await call.write(log_pb2.PostRequest(id="late", payload=b"late").SerializeToString())
+        await call.write(PostRequest(id="late", payload=b"late").SerializeToString())
         assert await code_at_end(call) is grpc.StatusCode.UNAUTHENTICATED
         async with RawLog(address, token=TOKENS["reader"]) as reader:
             with pytest.raises(NotFound):
@@ -356,7 +358,7 @@ async def test_guesses_in_parallel_are_refused_unread_beyond_a_number_but_for_co
 
         await eventually(others_ended, what="only as many guesses wait as may")
         ended = [guess.result() for guess in guesses if guess.done()]
-        refused = [fault_of(error) for code, error in ended if code is grpc.StatusCode.RESOURCE_EXHAUSTED]
+        refused = [error_of_call(error) for code, error in ended if code is grpc.StatusCode.RESOURCE_EXHAUSTED]
         assert 1 <= len(refused) < len(guesses) - waiting
         assert all(isinstance(each, RateLimited) and each.retry_after_s for each in refused)
         await log.post(b"known still")
@@ -428,7 +430,7 @@ async def test_idle_streams_and_half_requests_and_readers_that_do_not_read_are_e
         async with asyncio.timeout(CALL_S):
             assert await idle.call.code() is grpc.StatusCode.UNAVAILABLE
 
-        both: aio.StreamStreamMultiCallable[bytes, bytes] = log.channel.stream_stream("/replicad.wire.v1.Log/Post")
+        both: aio.StreamStreamMultiCallable[bytes, bytes] = log.channel.stream_stream("/replicad.v1.Log/Post")
         half = both(metadata=log.metadata)
         async with asyncio.timeout(CALL_S):
             assert await half.code() is grpc.StatusCode.INVALID_ARGUMENT

@@ -21,19 +21,19 @@ from replicad.errors import (
     Applied,
     BadRequest,
     NotFound,
-    NotMaster,
     RateLimited,
     ServiceError,
     TooLarge,
     Unauthorized,
 )
 from replicad.log.record import MAX_HEADER_VALUE_BYTES, MAX_HEADERS, MAX_ID_BYTES
+from replicad.wire.errors import error_of_call
 from replicad.wire.posts import encode_post_frame
 from replicad.wire.v1 import control_pb2, health_pb2, reflection_pb2
 from tests.support import rawhttp2
 from tests.support.fake_master import FakeMaster, log_id_of
 from tests.support.nodes import TOKEN, all_level
-from tests.support.rawlog import CALL_S, RawLog, fault_of, new_id
+from tests.support.rawlog import CALL_S, RawLog, new_id, path_of
 from tests.support.waiting import eventually
 
 Logs = dict[str, RawLog]
@@ -57,6 +57,12 @@ DOWN = ("Log/List", "Log/Tail")
 BOTH = ("Log/PostStream", "Replication/Replicate")
 METHODS = (*UNARY, *DOWN, *BOTH)
 
+
+def path_to(method: str) -> str:
+    service, _, name = method.partition("/")
+    return path_of(name) if service == "Log" else f"/replicad.wire.v1.{method}"
+
+
 # Each is an encoding of none of our messages: bad tags, lengths beyond the end, text that is not UTF-8.
 # Debian's protobuf takes the last two for the end of an empty message.
 GARBAGE = (b"\xff" * 8, b"\x0a\xff\xff\xff\xff\x0f", b"\x0a\x05abc", b"GET / HTTP/1.1\r\n\r\n", b"\x00", b"\x0c")
@@ -79,7 +85,7 @@ async def nothing_changes(logs: Logs) -> AsyncIterator[None]:
 
 async def send(address: str, method: str, requests: Iterable[bytes], *, metadata: Metadata = ()) -> list[bytes]:
     """Call a method with these very bytes; what it answers. Raises AioRpcError."""
-    path = f"/replicad.wire.v1.{method}"
+    path = path_to(method)
     async with aio.insecure_channel(address) as channel, asyncio.timeout(CALL_S):
         if method in UNARY:
             unary: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(path)
@@ -118,7 +124,7 @@ async def test_without_the_right_token_every_method_of_log_and_replication_is_re
     for metadata, method in itertools.product(WRONG_METADATA, METHODS):
         with pytest.raises(aio.AioRpcError) as caught:
             await send(cluster.nodes[1].address, method, [] if method in BOTH else [b""], metadata=metadata)
-        fault = fault_of(caught.value)
+        fault = error_of_call(caught.value)
         assert caught.value.code() is grpc.StatusCode.UNAUTHENTICATED, (method, metadata)
         assert isinstance(fault, Unauthorized)
         assert (fault.code, fault.applied) == (401, Applied.NO)
@@ -148,7 +154,7 @@ async def test_health_and_reflection_are_open_to_all(cluster: DevCluster) -> Non
 @pytest.mark.parametrize("method", ["Log/Delete", "Replication/Fence", "Nothing/At.All"])
 async def test_a_method_that_there_is_not_is_unimplemented(cluster: DevCluster, method: str) -> None:
     async with aio.insecure_channel(cluster.master.address) as channel:
-        unary: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/replicad.wire.v1.{method}")
+        unary: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(path_to(method))
         with pytest.raises(aio.AioRpcError) as caught:
             await unary(b"", metadata=with_token())
     assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
@@ -163,7 +169,7 @@ async def test_garbage_is_a_bad_request_for_every_method(cluster: DevCluster) ->
             continue  # it answers by a frame: see below
         with pytest.raises(aio.AioRpcError) as caught:
             await send(cluster.master.address, method, [garbage], metadata=with_token())
-        fault = fault_of(caught.value)
+        fault = error_of_call(caught.value)
         assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT, (method, garbage)
         assert isinstance(fault, BadRequest)
         assert (fault.code, fault.applied) == (400, Applied.NO)
@@ -237,7 +243,7 @@ async def test_a_grpc_frame_that_is_cut_short_or_lies_about_itself_is_no_message
     )
     methods = ("Log/Post", "Log/PostStream", "Log/List", "Replication/Replicate")
     calls = (
-        rawhttp2.call(f"/replicad.wire.v1.{method}", token=TOKEN, body=body, end=end)
+        rawhttp2.call(path_to(method), token=TOKEN, body=body, end=end)
         for method, (body, end) in itertools.product(methods, bodies)
     )
     await exchanged(cluster, list(calls))
@@ -351,7 +357,7 @@ async def test_an_error_that_would_be_too_long_for_its_trailers_is_cut(logs: Log
     request = control_pb2.SwitchoverRequest(to="x" * 20_000).SerializeToString()
     with pytest.raises(aio.AioRpcError) as caught:
         await switch(request, metadata=log.metadata, timeout=CALL_S)
-    error = fault_of(caught.value)
+    error = error_of_call(caught.value)
     assert isinstance(error, BadRequest)
     assert error.message.endswith("xxx ...")
 
@@ -363,14 +369,11 @@ async def test_the_outcome_of_an_id_that_can_not_be_is_a_bad_request(logs: Logs)
         assert len(caught.value.message) < 500
 
 
-async def test_the_outcome_of_an_id_that_is_not_in_the_log_is_not_found_and_workers_name_the_master(logs: Logs) -> None:
-    with pytest.raises(NotFound) as caught:
-        await logs["node-1"].outcome(new_id())
-    assert (caught.value.code, caught.value.applied) == (404, Applied.NOT_A_POST)
-    for worker in ("node-2", "node-3"):
-        with pytest.raises(NotMaster) as named:
-            await logs[worker].outcome(new_id())
-        assert named.value.master == "node-1"
+async def test_the_outcome_of_an_id_that_is_not_in_the_log_is_not_found_at_every_node(logs: Logs) -> None:
+    for log in logs.values():
+        with pytest.raises(NotFound) as caught:
+            await log.outcome(new_id())
+        assert (caught.value.code, caught.value.applied) == (404, Applied.NOT_A_POST)
 
 
 async def test_a_message_beyond_what_grpc_takes_ends_the_call_and_no_more(cluster: DevCluster, logs: Logs) -> None:
@@ -409,7 +412,7 @@ async def test_more_connections_than_the_limit_are_refused_and_told_when_to_come
             await begin_tail()
         with pytest.raises(aio.AioRpcError) as caught:
             await begin_tail()
-        fault = fault_of(caught.value)
+        fault = error_of_call(caught.value)
         assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
         assert isinstance(fault, RateLimited)
         assert fault.retry_after_s

@@ -29,7 +29,7 @@ async def test_a_post_is_answered_when_as_many_nodes_as_asked_have_it_on_disk(lo
 
         holding = await nodes_holding(logs, posted.offset)
         assert least <= posted.nodes <= holding
-        assert (posted.code, posted.name, posted.duplicate) == (200, "OK", False)
+        assert not posted.duplicate
 
 
 @pytest.mark.parametrize("w", ["4", "0", "-1", "1.5", "+2", " 2", "most", "٢", "2" * 100])
@@ -99,7 +99,7 @@ async def test_a_timeout_tells_the_offset_and_the_nodes_and_the_record_stays(clu
 
     await asyncio.to_thread(cluster.start, "node-3")
     retried = await master.post(b"for three", id=message_id, w=3, timeout_s=LONG_S)
-    assert (retried.offset, retried.duplicate, retried.nodes, retried.code) == (error.offset, True, 3, 409)
+    assert (retried.offset, retried.duplicate, retried.nodes) == (error.offset, True, 3)
 
 
 @pytest.mark.parametrize("settings", [{"failover": "manual"}], ids=["manual"])

@@ -1,4 +1,4 @@
-"""Post one message to one node with plain gRPC, without retries or redirects:
+"""Open the library's stream of posts at one node, without retries or redirects:
 
     python -m tests.packaging.post_once ADDRESS CA-FILE TOKEN-FILE
 
@@ -12,21 +12,14 @@ from pathlib import Path
 
 import grpc
 
-from replicad.wire.v1.log_pb2 import PostRequest, PostResponse
-
 
 def main(address: str, ca: str, token: str) -> None:
     credentials = grpc.ssl_channel_credentials(Path(ca).read_bytes())
     metadata = (("authorization", f"Bearer {Path(token).read_text().strip()}"),)
-    request = PostRequest(id="post-once", payload=b"once")
     with grpc.secure_channel(address, credentials) as channel:
-        post: grpc.UnaryUnaryMultiCallable[PostRequest, PostResponse] = channel.unary_unary(
-            "/replicad.wire.v1.Log/Post",
-            request_serializer=PostRequest.SerializeToString,
-            response_deserializer=PostResponse.FromString,
-        )
+        post: grpc.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream("/replicad.wire.v1.Log/PostStream")
         try:
-            post(request, timeout=10, metadata=metadata)
+            next(post(iter(()), timeout=10, metadata=metadata))
         except grpc.RpcError as exc:
             print(f"{exc.code().name}: {exc.details()}")
         else:

@@ -47,10 +47,10 @@ from replicad.wire.posts import (
     FrameError,
     PostFrame,
     decode_post_frame,
-    decode_post_request,
     decode_post_results,
     encode_post_frame,
 )
+from replicad.wire.public import decode_post
 from replicad.wire.records import decode_list_response, decode_records, encode_list_response, encode_records
 
 PLACES = st.integers(0, (1 << 63) - 1)
@@ -198,7 +198,7 @@ def test_a_list_response_gives_each_record_as_its_leaf_says(batches: list[Record
 DECODERS: list[tuple[Callable[[bytes], object], tuple[type[Exception], ...], st.SearchStrategy[bytes]]] = [
     (decode_frame, (BadRequest, FrameError), post_frames().map(encode_frame)),
     (
-        lambda data: decode_post_request(data, payload_bytes=50),
+        lambda data: decode_post(data, payload_bytes=50, frame_bytes=1 << 20),
         (BadRequest, TooLarge),
         post_frames().map(encode_frame),
     ),

@@ -56,6 +56,7 @@ def running_cluster(
     settings: Mapping[str, object] | None = None,
     start: Sequence[str] | None = None,
     mark: bool = True,
+    command: Sequence[str] = NODE_PROGRAM,
 ) -> Iterator[DevCluster]:
     """A cluster of real processes in ``folder``. ``start`` are the nodes to start at once; None for all.
 
@@ -74,7 +75,7 @@ def running_cluster(
         settings=keys,
         mark=mark,
     )
-    cluster = DevCluster(made, command=NODE_PROGRAM)
+    cluster = DevCluster(made, command=command)
     for node in cluster.nodes:
         set_constants(node.config_file, constants)
     try:

@@ -9,7 +9,7 @@ import pytest
 from grpc import aio
 
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.errors import unpack_trailer
+from replicad.wire.v1 import raw_pb2
 from tests.support.rawlog import CALL_S, RawLog, new_id
 
 
@@ -47,8 +47,9 @@ async def failure(call: Awaitable[object]) -> tuple[str, pb.ErrorDetail]:
     with pytest.raises(aio.AioRpcError) as caught:
         await call
     trailers: dict[str, Any] = dict(iter(caught.value.trailing_metadata()))
-    detail = unpack_trailer(pb.ErrorDetail, trailers.get("grpc-status-details-bin", b""))
-    assert detail is not None, caught.value
+    [packed] = raw_pb2.RpcStatus.FromString(trailers["grpc-status-details-bin"]).details
+    detail = pb.ErrorDetail()
+    assert packed.Unpack(detail), caught.value
     return caught.value.code().name, detail
 
 

@@ -15,17 +15,16 @@ from typing import NamedTuple, Self, cast
 import grpc
 from grpc import aio
 
-from replicad.errors import ServiceError
 from replicad.log.record import encode_headers
 from replicad.log.results import FrameResult
-from replicad.wire.errors import error_from_trailer
+from replicad.v1 import log_pb2 as public
+from replicad.wire.errors import error_of_call
 from replicad.wire.posts import decode_post_results, encode_post_frame
-from replicad.wire.public_errors import error_from_public_trailer
 from replicad.wire.records import Record, decode_list_response
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.waiting import PATIENCE_S
 
-LOG = "/replicad.wire.v1.Log"
+LOG, PUBLIC = "/replicad.wire.v1.Log", "/replicad.v1.Log"
 OPTIONS = [
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
@@ -35,16 +34,6 @@ OPTIONS = [
     ("grpc.max_reconnect_backoff_ms", 200),
 ]
 CALL_S = PATIENCE_S  # no call of a test waits longer: a node that hangs is a failure, not a test that does
-
-
-class Posted(NamedTuple):
-    """A PostResponse."""
-
-    code: int
-    name: str
-    offset: int
-    duplicate: bool
-    nodes: int
 
 
 class Page(NamedTuple):
@@ -59,12 +48,9 @@ def new_id() -> str:
     return str(uuid.uuid4())
 
 
-def fault_of(error: aio.AioRpcError) -> ServiceError | None:
-    """Return the service's error detail in the trailer, None without one."""
-    for key, value in error.trailing_metadata() or ():
-        if key == "grpc-status-details-bin" and isinstance(value, bytes):
-            return error_from_trailer(value) or error_from_public_trailer(value)
-    return None
+def path_of(method: str) -> str:
+    """Return the path of a method that the library calls: Post and Outcome are only in the public service."""
+    return f"{PUBLIC if method in ('Post', 'Outcome') else LOG}/{method}"
 
 
 class RawLog:
@@ -95,12 +81,12 @@ class RawLog:
         await self.channel.close()
 
     async def call(self, method: str, request: bytes) -> bytes:
-        """Return a unary call of the Log service."""
-        call: aio.UnaryUnaryMultiCallable[bytes, bytes] = self.channel.unary_unary(f"{LOG}/{method}")
+        """Return the response of a unary call."""
+        call: aio.UnaryUnaryMultiCallable[bytes, bytes] = self.channel.unary_unary(path_of(method))
         try:
             return await call(request, metadata=self.metadata, timeout=CALL_S, wait_for_ready=True)
         except aio.AioRpcError as exc:
-            raise fault_of(exc) or exc from None
+            raise error_of_call(exc) or exc from None
 
     async def post(
         self,
@@ -110,17 +96,16 @@ class RawLog:
         w: str | int = "",
         timeout_s: float = 0.0,
         headers: Mapping[str, str] | None = None,
-    ) -> Posted:
-        """Post one message."""
-        request = pb.PostRequest(
+    ) -> public.PostResponse:
+        """Post one message. A worker forwards it to the master."""
+        request = public.PostRequest(
             id=new_id() if id is None else id,
             payload=payload,
             write_concern=str(w),
             timeout_ms=int(timeout_s * 1000),
             headers=headers or {},
         )
-        answer = pb.PostResponse.FromString(await self.call("Post", request.SerializeToString()))
-        return Posted(answer.code, answer.name, answer.offset, answer.duplicate, answer.nodes)
+        return public.PostResponse.FromString(await self.call("Post", request.SerializeToString()))
 
     async def list(
         self,
@@ -151,14 +136,16 @@ class RawLog:
                 for body in bodies:
                     records += body
         except aio.AioRpcError as exc:
-            raise fault_of(exc) or exc from None
+            raise error_of_call(exc) or exc from None
         return Page(commit_size, records)
 
     async def status(self) -> pb.StatusResponse:
         return pb.StatusResponse.FromString(await self.call("Status", b""))
 
-    async def outcome(self, id: str) -> pb.OutcomeResponse:
-        return pb.OutcomeResponse.FromString(await self.call("Outcome", pb.OutcomeRequest(id=id).SerializeToString()))
+    async def outcome(self, id: str) -> public.OutcomeResponse:
+        return public.OutcomeResponse.FromString(
+            await self.call("Outcome", public.OutcomeRequest(id=id).SerializeToString())
+        )
 
     def post_stream(self) -> RawPostStream:
         """Open a PostStream."""
@@ -210,7 +197,7 @@ class RawPostStream:
                 try:
                     data = await self.call.read()
                 except aio.AioRpcError as exc:
-                    raise fault_of(exc) or exc from None
+                    raise error_of_call(exc) or exc from None
             if data is aio.EOF:
                 raise EOFError
             self._ready = decode_post_results(cast(bytes, data))

@@ -12,7 +12,8 @@ from grpc import aio
 
 from replicad.errors import ServiceError
 from replicad.log.results import FrameResult, Run
-from replicad.wire.errors import status_trailer
+from replicad.v1 import log_pb2 as public
+from replicad.wire.errors import failure
 from replicad.wire.posts import PostFrame, decode_post_frame, encode_post_results
 from replicad.wire.records import encode_list_response
 from replicad.wire.v1 import log_pb2
@@ -104,9 +105,15 @@ class ScriptedServer:
             "List": grpc.unary_stream_rpc_method_handler(self._read(log_pb2.ListRequest)),
             "Tail": grpc.unary_stream_rpc_method_handler(self._read(log_pb2.TailRequest)),
             "Status": grpc.unary_unary_rpc_method_handler(self._unary(log_pb2.StatusRequest)),
-            "Outcome": grpc.unary_unary_rpc_method_handler(self._unary(log_pb2.OutcomeRequest)),
         }
-        self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("replicad.wire.v1.Log", methods),))
+        public_methods: dict[str, Any] = {
+            "Post": grpc.unary_unary_rpc_method_handler(self._unary(public.PostRequest)),
+            "List": grpc.unary_stream_rpc_method_handler(self._read(public.ListRequest)),
+            "Tail": grpc.unary_stream_rpc_method_handler(self._read(public.TailRequest)),
+            "Outcome": grpc.unary_unary_rpc_method_handler(self._unary(public.OutcomeRequest)),
+        }
+        for service, handlers in ("replicad.wire.v1.Log", methods), ("replicad.v1.Log", public_methods):
+            self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
         port = self._server.add_insecure_port(self.address or "127.0.0.1:0")
         self.address = f"127.0.0.1:{port}"
         await self._server.start()
@@ -171,6 +178,8 @@ class ScriptedServer:
             answer = self.unary(request)
             if isinstance(answer, ServiceError):
                 await _abort(context, answer)
+            if isinstance(answer, grpc.StatusCode):  # as if gRPC itself had ended the call
+                await context.abort(answer)
             encoded: bytes = answer.SerializeToString()
             return encoded
 
@@ -188,7 +197,7 @@ async def forever() -> None:
 
 
 async def _abort(context: Any, error: ServiceError) -> None:
-    context.set_trailing_metadata((("grpc-status-details-bin", status_trailer(error)),))
+    context.set_trailing_metadata((("grpc-status-details-bin", failure(error).trailer),))
     await context.abort(_CODES[error.grpc_status], error.message)
 
 

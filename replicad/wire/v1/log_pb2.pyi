@@ -1,3 +1,4 @@
+from replicad.v1 import log_pb2 as _log_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -89,26 +90,6 @@ class NodeStatus(_message.Message):
     size: int
     def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ..., role: _Optional[str] = ..., health: _Optional[str] = ..., size: _Optional[int] = ..., lag: _Optional[int] = ..., detail: _Optional[str] = ..., keys: _Optional[_Iterable[_Union[NodeKey, _Mapping]]] = ..., no_vote: bool = ..., priority: _Optional[int] = ..., partial: bool = ..., link_down: bool = ..., ready: bool = ...) -> None: ...
 
-class OutcomeRequest(_message.Message):
-    __slots__ = ["id"]
-    ID_FIELD_NUMBER: _ClassVar[int]
-    id: str
-    def __init__(self, id: _Optional[str] = ...) -> None: ...
-
-class OutcomeResponse(_message.Message):
-    __slots__ = ["committed", "epoch", "nodes", "offset", "time_ms"]
-    COMMITTED_FIELD_NUMBER: _ClassVar[int]
-    EPOCH_FIELD_NUMBER: _ClassVar[int]
-    NODES_FIELD_NUMBER: _ClassVar[int]
-    OFFSET_FIELD_NUMBER: _ClassVar[int]
-    TIME_MS_FIELD_NUMBER: _ClassVar[int]
-    committed: bool
-    epoch: int
-    nodes: int
-    offset: int
-    time_ms: int
-    def __init__(self, offset: _Optional[int] = ..., epoch: _Optional[int] = ..., time_ms: _Optional[int] = ..., committed: bool = ..., nodes: _Optional[int] = ...) -> None: ...
-
 class PostFrame(_message.Message):
     __slots__ = ["headers", "ids", "payloads", "sequence", "timeout_ms", "write_concern"]
     HEADERS_FIELD_NUMBER: _ClassVar[int]
@@ -126,18 +107,20 @@ class PostFrame(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., ids: _Optional[_Iterable[str]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., headers: _Optional[_Iterable[bytes]] = ..., write_concern: _Optional[str] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class PostFrameResult(_message.Message):
-    __slots__ = ["error", "errors", "nodes", "runs", "sequence"]
+    __slots__ = ["error", "error_0_3", "errors", "nodes", "runs", "sequence"]
     ERRORS_FIELD_NUMBER: _ClassVar[int]
+    ERROR_0_3_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     RUNS_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
-    error: ErrorDetail
+    error: _log_pb2.ErrorDetail
+    error_0_3: ErrorDetail
     errors: _containers.RepeatedCompositeFieldContainer[PostMessageError]
     nodes: int
     runs: _containers.RepeatedCompositeFieldContainer[PostRun]
     sequence: int
-    def __init__(self, sequence: _Optional[int] = ..., runs: _Optional[_Iterable[_Union[PostRun, _Mapping]]] = ..., errors: _Optional[_Iterable[_Union[PostMessageError, _Mapping]]] = ..., error: _Optional[_Union[ErrorDetail, _Mapping]] = ..., nodes: _Optional[int] = ...) -> None: ...
+    def __init__(self, sequence: _Optional[int] = ..., runs: _Optional[_Iterable[_Union[PostRun, _Mapping]]] = ..., errors: _Optional[_Iterable[_Union[PostMessageError, _Mapping]]] = ..., nodes: _Optional[int] = ..., error: _Optional[_Union[_log_pb2.ErrorDetail, _Mapping]] = ..., error_0_3: _Optional[_Union[ErrorDetail, _Mapping]] = ...) -> None: ...
 
 class PostFrameResults(_message.Message):
     __slots__ = ["epoch", "results"]
@@ -148,47 +131,14 @@ class PostFrameResults(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[PostFrameResult, _Mapping]]] = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class PostMessageError(_message.Message):
-    __slots__ = ["error", "index"]
+    __slots__ = ["error", "error_0_3", "index"]
+    ERROR_0_3_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
-    error: ErrorDetail
+    error: _log_pb2.ErrorDetail
+    error_0_3: ErrorDetail
     index: int
-    def __init__(self, index: _Optional[int] = ..., error: _Optional[_Union[ErrorDetail, _Mapping]] = ...) -> None: ...
-
-class PostRequest(_message.Message):
-    __slots__ = ["headers", "id", "payload", "timeout_ms", "write_concern"]
-    class HeadersEntry(_message.Message):
-        __slots__ = ["key", "value"]
-        KEY_FIELD_NUMBER: _ClassVar[int]
-        VALUE_FIELD_NUMBER: _ClassVar[int]
-        key: str
-        value: str
-        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
-    HEADERS_FIELD_NUMBER: _ClassVar[int]
-    ID_FIELD_NUMBER: _ClassVar[int]
-    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
-    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
-    WRITE_CONCERN_FIELD_NUMBER: _ClassVar[int]
-    headers: _containers.ScalarMap[str, str]
-    id: str
-    payload: bytes
-    timeout_ms: int
-    write_concern: str
-    def __init__(self, id: _Optional[str] = ..., payload: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., write_concern: _Optional[str] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
-
-class PostResponse(_message.Message):
-    __slots__ = ["code", "duplicate", "name", "nodes", "offset"]
-    CODE_FIELD_NUMBER: _ClassVar[int]
-    DUPLICATE_FIELD_NUMBER: _ClassVar[int]
-    NAME_FIELD_NUMBER: _ClassVar[int]
-    NODES_FIELD_NUMBER: _ClassVar[int]
-    OFFSET_FIELD_NUMBER: _ClassVar[int]
-    code: int
-    duplicate: bool
-    name: str
-    nodes: int
-    offset: int
-    def __init__(self, code: _Optional[int] = ..., name: _Optional[str] = ..., offset: _Optional[int] = ..., duplicate: bool = ..., nodes: _Optional[int] = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., error: _Optional[_Union[_log_pb2.ErrorDetail, _Mapping]] = ..., error_0_3: _Optional[_Union[ErrorDetail, _Mapping]] = ...) -> None: ...
 
 class PostRun(_message.Message):
     __slots__ = ["count", "duplicate", "first_index", "first_offset"]

@@ -33,7 +33,7 @@ from replicad.transport.reflection import Reflection
 from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire import public
 from replicad.wire.audit import AuditEvent, AuditRequest, audit_messages, decode_audit_request, encode_audit_request
-from replicad.wire.errors import error_from_detail, error_from_trailer, error_to_detail, status_trailer
+from replicad.wire.errors import error_from_detail, error_from_trailer, error_to_detail, failure
 from replicad.wire.frames import (
     decode_batch,
     decode_master_frame,
@@ -47,12 +47,10 @@ from replicad.wire.posts import (
     FrameError,
     PostFrame,
     decode_post_frame,
-    decode_post_request,
     decode_post_results,
     encode_post_frame,
     encode_post_results,
 )
-from replicad.wire.public_errors import error_from_public_trailer, post_failure
 from replicad.wire.records import decode_list_response, decode_records, encode_list_response, encode_records
 from replicad.wire.splice import bytes_field, integer_field
 from replicad.wire.v1 import control_pb2, health_pb2, log_pb2, reflection_pb2, replication_pb2
@@ -99,12 +97,6 @@ def post_frame(data: bytes) -> None:
     assert decode_post_frame(again, payload_bytes=PAYLOAD_BYTES, frame_bytes=FRAME_BYTES) == frame
 
 
-def post_request(data: bytes) -> None:
-    frame = decode_post_request(data, payload_bytes=PAYLOAD_BYTES)
-    _check_frame(frame)
-    assert len(frame.messages) == 1
-
-
 def audit_request(data: bytes) -> None:
     request = decode_audit_request(data)
     assert decode_audit_request(encode_audit_request(request)) == request
@@ -123,12 +115,7 @@ def public_requests(data: bytes) -> None:
     for decode in (public.decode_list, public.decode_tail):
         with suppress(BadRequest):
             query = decode(data)
-            assert all(0 <= time_ms < 1 << 63 for time_ms in (query.since_ms, query.until_ms))
-
-
-def public_trailer(data: bytes) -> None:
-    if error := error_from_public_trailer(data):
-        assert error_from_public_trailer(post_failure(error).trailer)
+            assert all(0 <= time_ms < 1 << 63 for time_ms in (query.filter.since_ms, query.filter.until_ms))
 
 
 def _public_requests() -> Iterable[bytes]:
@@ -193,15 +180,16 @@ def list_response(data: bytes) -> None:
 def error_trailer(data: bytes) -> None:
     error = error_from_trailer(data)
     if error is not None:
-        again = error_from_trailer(status_trailer(error))
+        again = error_from_trailer(failure(error).trailer)
         assert again is not None
         assert again.applied is error.applied
         assert again.offset == error.offset
 
 
 def error_detail(data: bytes) -> None:
-    error = error_from_detail(parse(log_pb2.ErrorDetail, data))
-    assert _error_facts(error_from_detail(error_to_detail(error))) == _error_facts(error)
+    for detail in parse(public_pb2.ErrorDetail, data), parse(log_pb2.ErrorDetail, data):
+        error = error_from_detail(error_to_detail(error_from_detail(detail)))  # encoding cuts a long message
+        assert _error_facts(error_from_detail(error_to_detail(error))) == _error_facts(error)
 
 
 def splice(data: bytes) -> None:
@@ -216,7 +204,7 @@ def splice(data: bytes) -> None:
 _REQUESTS: tuple[type[Message], ...] = (
     log_pb2.ListRequest,
     log_pb2.TailRequest,
-    log_pb2.OutcomeRequest,
+    public_pb2.OutcomeRequest,
     log_pb2.StatusRequest,
     control_pb2.PromoteRequest,
     control_pb2.SwitchoverRequest,
@@ -267,11 +255,6 @@ def _post_frames() -> Iterable[bytes]:
     yield encode_post_frame(1 << 63, ["z" * 128], [bytes(512)], [], write_concern="3", timeout_ms=0)
 
 
-def _post_requests() -> Iterable[bytes]:
-    yield log_pb2.PostRequest(id="x", payload=b"hello", headers={"k": "v", "": ""}).SerializeToString()
-    yield log_pb2.PostRequest(id="x", payload=b"hello", headers={"k": "v"}, write_concern="2").SerializeToString()
-
-
 def _post_results() -> Iterable[bytes]:
     fault = WriteConcernTimeout("late", offset=7, nodes=2)
     mixed = FrameResult(1, (Run(0, 3, 10, False),), ((3, fault),), None, 2)
@@ -315,7 +298,7 @@ def _of(kind: int, request: Message) -> bytes:
 def _request_seeds() -> Iterable[bytes]:
     yield _of(0, log_pb2.ListRequest(from_offset=3, limit=9, level="local", min_offset=0, since_ms=1, until_ms=2))
     yield _of(1, log_pb2.TailRequest(from_offset=1 << 63, level="committed"))
-    yield _of(2, log_pb2.OutcomeRequest(id="some-id"))
+    yield _of(2, public_pb2.OutcomeRequest(id="some-id"))
     yield _of(3, log_pb2.StatusRequest())
     yield _of(4, control_pb2.PromoteRequest(timeout_ms=100))
     yield _of(5, control_pb2.SwitchoverRequest(to="node-2", timeout_ms=100))
@@ -327,7 +310,7 @@ def _reflection_seeds() -> Iterable[bytes]:
     request = reflection_pb2.ServerReflectionRequest
     yield request(list_services="").SerializeToString()
     yield request(host="h", file_by_filename=log_pb2.DESCRIPTOR.name).SerializeToString()
-    yield request(file_containing_symbol="replicad.wire.v1.Log.Post").SerializeToString()
+    yield request(file_containing_symbol="replicad.wire.v1.Log.List").SerializeToString()
     yield request(all_extension_numbers_of_type="x").SerializeToString()
 
 
@@ -342,18 +325,11 @@ def _target(
 
 TARGETS = (
     _target(post_frame, _post_frames, "wire.posts.decode_post_frame", allowed=(BadRequest, FrameError)),
-    _target(post_request, _post_requests, "wire.posts.decode_post_request", allowed=(BadRequest, TooLarge)),
     _target(audit_request, _audit_requests, "wire.audit.decode_audit_request", allowed=(BadRequest,)),
     _target(
         public_requests,
         _public_requests,
         *(f"wire.public.decode_{name}" for name in ("post", "post_stream", "list", "tail")),
-        allowed=(),
-    ),
-    _target(
-        public_trailer,
-        lambda: [post_failure(RateLimited("slow down", retry_after_s=1.5)).trailer],
-        "wire.public_errors.error_from_public_trailer",
         allowed=(),
     ),
     _target(post_results, _post_results, "wire.posts.decode_post_results"),
@@ -373,7 +349,7 @@ TARGETS = (
     ),
     _target(
         error_trailer,
-        lambda: [status_trailer(RateLimited("slow down", retry_after_s=1.5))],
+        lambda: [failure(RateLimited("slow down", retry_after_s=1.5)).trailer],
         "wire.errors.error_from_trailer",
         allowed=(),
     ),

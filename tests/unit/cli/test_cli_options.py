@@ -36,7 +36,7 @@ def test_what_is_no_duration_is_refused(text: str) -> None:
     ],
 )
 def test_a_time_is_iso_8601_in_utc_unless_it_says_otherwise_or_ms(text: str, ms: int) -> None:
-    assert moment(text) == ms
+    assert moment(text).timestamp() == ms / 1000
 
 
 @pytest.mark.parametrize("text", ["", "yesterday", "1969-12-31", "2026-13-01", "-5", "12:00"])

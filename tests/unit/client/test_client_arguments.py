@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import AsyncIterator, Callable
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -44,8 +45,11 @@ WRONG: dict[str, tuple[Callable[[Any], Any], type[Exception], str]] = {
     "limit": (lambda client: client.list(limit=-1), BadRequest, "limit is -1"),
     "limit beyond": (lambda client: client.list(limit=1 << 64), BadRequest, "limit is 18446744073709551616"),
     "min_offset": (lambda client: client.list(min_offset=-5), BadRequest, "min_offset is -5"),
-    "since_ms": (lambda client: client.list(since_ms=-1), BadRequest, "since_ms is -1"),
-    "until_ms": (lambda client: client.list(until_ms=BEYOND), BadRequest, f"until_ms is {BEYOND}"),
+    "since": (lambda client: client.list(since=datetime(2027, 1, 31)), BadRequest, "since is datetime"),
+    "id filter": (lambda client: client.tail(id=""), BadRequest, "the filter id is empty"),
+    "headers filter": (lambda client: client.list(headers={"k": 1}), BadRequest, "a filter is invalid"),
+    "expected_size": (lambda client: client.post(b"", expected_size=-1), BadRequest, "expected_size is -1"),
+    "until": (lambda client: client.list(until=5), BadRequest, "until is 5"),
     "level": (lambda client: client.list(level="strict"), BadRequest, "read level 'strict'"),
     "tail's level": (lambda client: client.tail_batches(level="linearizable"), BadRequest, "read level 'linearizable'"),
     "status's address": (lambda client: client.status("nowhere"), ValueError, "address 'nowhere' is not HOST:PORT"),
@@ -120,5 +124,10 @@ async def test_the_largest_values_are_taken(server: ScriptedServer) -> None:
     server.scripts.append([listing(LogBuilder().add(1).batch.body)])
     largest = BEYOND - 1
     async with AsyncClient(server.address, token="") as client:
-        records = client.list(limit=largest, min_offset=largest, since_ms=0, until_ms=largest)
+        records = client.list(
+            limit=largest,
+            min_offset=largest,
+            since=datetime.min.replace(tzinfo=UTC),
+            until=datetime.max.replace(tzinfo=UTC),
+        )
         assert [record.offset async for record in records] == [0]

@@ -10,10 +10,11 @@ import pytest
 
 from replicad.client import AsyncClient, NodeKey, NodeStatus, Outcome
 from replicad.errors import BadRequest, NotFound, NotMaster, ServiceError, Unavailable
+from replicad.v1 import log_pb2 as public
 from replicad.wire.v1 import log_pb2
 from tests.support.scripted_server import ScriptedServer
 
-HERE = log_pb2.OutcomeResponse(offset=7, epoch=2, time_ms=99, committed=True, nodes=3)
+HERE = public.OutcomeResponse(offset=7, epoch=2, time={"nanos": 99_000_000}, committed=True, nodes=3)
 
 
 @pytest.fixture
@@ -40,7 +41,7 @@ def answers(server: ScriptedServer, *, master: str, outcome: Any) -> None:
 
 
 def asked(server: ScriptedServer) -> list[str]:
-    return [each.id for each in server.requests if isinstance(each, log_pb2.OutcomeRequest)]
+    return [each.id for each in server.requests if isinstance(each, public.OutcomeRequest)]
 
 
 async def test_status_is_what_the_node_says(a: ScriptedServer) -> None:
@@ -126,7 +127,7 @@ async def test_what_the_master_does_not_have_is_not_found(a: ScriptedServer, b: 
 async def test_without_a_master_what_another_node_has_is_found(
     a: ScriptedServer, b: ScriptedServer, master: str
 ) -> None:
-    answers(a, master=master, outcome=NotFound("not here"))
+    answers(a, master=master, outcome=Unavailable("only the master can answer"))
     answers(b, master=master, outcome=HERE)
     async with AsyncClient([a.address, b.address], token="", timeout_s=2.0) as client:
         assert (await client.outcome("x")).offset == 7
@@ -134,7 +135,7 @@ async def test_without_a_master_what_another_node_has_is_found(
 
 async def test_without_a_master_what_no_node_has_is_not_called_not_found(a: ScriptedServer) -> None:
     """A worker that lags must not make a message look as if it had never been applied."""
-    answers(a, master="", outcome=NotFound("not here"))
+    answers(a, master="", outcome=Unavailable("ask again"))
     async with AsyncClient(a.address, token="", timeout_s=1.0) as client:
         with pytest.raises(Unavailable, match="master"):
             await client.outcome("x")
@@ -153,9 +154,9 @@ async def test_other_errors_are_told(a: ScriptedServer, error: ServiceError) -> 
 async def test_only_a_confirmed_master_says_for_good_that_an_id_is_nowhere(
     a: ScriptedServer, b: ScriptedServer
 ) -> None:
-    """It names itself. A former master that has come back names itself in its status, too, and has no majority."""
+    """A former master that has come back names itself in its status, and has no majority."""
     answers(a, master=a.address, outcome=Unavailable("opening epoch 3"))
-    answers(b, master=b.address, outcome=NotFound("not in the log", master="n2"))
+    answers(b, master=b.address, outcome=NotFound("not in the log"))
     async with AsyncClient([a.address, b.address], token="") as client:
         with pytest.raises(NotFound):
             await client.outcome("x")

@@ -14,6 +14,7 @@ import pytest
 from replicad.client import AsyncClient, connection
 from replicad.client.connection import Connections
 from replicad.errors import Unavailable
+from replicad.v1 import log_pb2 as public
 from replicad.wire.v1 import log_pb2
 from tests.support.builders import LogBuilder
 from tests.support.scripted_server import ScriptedServer, listing, soon
@@ -40,7 +41,7 @@ async def test_addresses_that_do_not_answer_leave_a_new_client_time_for_one_that
     server.on_frame = lambda call, frame: call.accept(frame)
     server.scripts.append([listing(LogBuilder().add(1).batch.body)])
     server.unary = lambda request: (
-        log_pb2.StatusResponse(node="n4") if isinstance(request, log_pb2.StatusRequest) else log_pb2.OutcomeResponse()
+        log_pb2.StatusResponse(node="n4") if isinstance(request, log_pb2.StatusRequest) else public.OutcomeResponse()
     )
     async with AsyncClient([*silent, server.address], token="", timeout_s=3.0) as client:
         match what:

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from random import Random
+from datetime import UTC, datetime
 from typing import Any, cast
 
 import pytest
 
 from replicad.client import AsyncClient, Record
 from replicad.client.connection import Connections, read_response
-from replicad.client.presence import Presence
-from replicad.client.reading import LogReader
+from replicad.client.nodes import Nodes
 from replicad.config.values import MAX_OFFSET
 from replicad.errors import BadRequest, NotMaster, OffsetExpired, PeerError, RateLimited, ServiceError, Unavailable
+from replicad.v1 import log_pb2 as public
 from replicad.wire.v1 import log_pb2
 from tests.support.builders import LogBuilder, messages
 from tests.support.ending_call import EndingCall, broken
@@ -37,6 +37,16 @@ async def b() -> AsyncIterator[ScriptedServer]:
 async def client(a: ScriptedServer) -> AsyncIterator[AsyncClient]:
     async with AsyncClient(a.address, token="") as made:
         yield made
+
+
+def at_ms(time_ms: int) -> datetime:
+    return datetime.fromtimestamp(time_ms / 1000, UTC)
+
+
+def page(*records: tuple[int, str], next_offset: int, has_more: bool = False) -> bytes:
+    """Return a response of the public List with records of these offsets and authors."""
+    found = [public.Record(offset=offset, author=author) for offset, author in records]
+    return public.ListResponse(records=found, next_offset=next_offset, has_more=has_more).SerializeToString()
 
 
 def log(*counts: int) -> list[bytes]:
@@ -67,7 +77,7 @@ async def test_a_list_gives_every_record_of_every_response(a: ScriptedServer, cl
 
 async def test_a_list_asks_for_what_its_caller_wants(a: ScriptedServer, client: AsyncClient) -> None:
     a.scripts += [[], []]
-    await offsets(client.list(7, limit=3, level="local", min_offset=9, since_ms=1, until_ms=2))
+    await offsets(client.list(7, limit=3, level="local", min_offset=9, since=at_ms(1), until=at_ms(2)))
     await offsets(client.list())
     assert a.requests == [
         log_pb2.ListRequest(from_offset=7, limit=3, level="local", min_offset=9, since_ms=1, until_ms=2),
@@ -83,7 +93,7 @@ async def test_the_last_records_are_counted_back_from_the_end_at_that_level(
     a.scripts += [[listing(commit_size=5)], [listing(second, commit_size=5)]]
     assert await offsets(client.list(last=2, level=level)) == [3, 4]
     assert a.requests == [
-        log_pb2.ListRequest(from_offset=MAX_OFFSET, level=level),
+        log_pb2.ListRequest(from_offset=MAX_OFFSET - 1, level=level),
         log_pb2.ListRequest(from_offset=3, limit=2, level=level, min_offset=4),
     ]
     a.scripts += [[listing(commit_size=3)], [listing(first, commit_size=3)]]
@@ -174,10 +184,10 @@ async def test_a_node_that_skips_or_repeats_a_record_is_an_error(
 async def test_a_list_by_time_may_leave_out_records_but_not_repeat_them(a: ScriptedServer, client: AsyncClient) -> None:
     bodies = log(2, 2, 2)
     a.scripts.append([listing(bodies[0], bodies[2])])
-    assert await offsets(client.list(since_ms=0)) == [0, 1, 4, 5]
+    assert await offsets(client.list(since=at_ms(1))) == [0, 1, 4, 5]
     a.scripts.append([listing(bodies[2], bodies[0])])
     with pytest.raises(PeerError):
-        await offsets(client.list(until_ms=1 << 60))
+        await offsets(client.list(until=at_ms(1 << 45)))
 
 
 async def test_a_linearizable_list_follows_to_the_master(a: ScriptedServer, b: ScriptedServer) -> None:
@@ -386,7 +396,7 @@ async def test_a_list_by_time_that_breaks_off_is_not_ended_by_a_node_that_is_beh
     b.scripts.append([Unavailable("it is behind")])
     a.scripts.append([listing(commit_size=4)])
     async with AsyncClient([a.address, b.address], token="") as client:
-        assert await offsets(client.list(since_ms=0, limit=3)) == [0, 1]
+        assert await offsets(client.list(since=at_ms(1), limit=3)) == [0, 1]
     assert [(each.HasField("min_offset"), each.min_offset) for each in b.requests] == [(True, 3)]
 
 
@@ -427,7 +437,7 @@ async def test_a_node_that_hangs_leaves_time_for_the_others(a: ScriptedServer, b
 
 
 def test_on_a_slow_line_a_response_is_given_longer_with_each_try() -> None:
-    reader = LogReader(("a", "b"), Connections(""), Presence(("a", "b")), timeout_s=10.0, rng=Random())
+    reader = Nodes(("a", "b"), Connections(""), timeout_s=10.0)
 
     def waits(**known: bool) -> list[float]:
         return [reader._wait_s(tries=tries, left_s=9.0, **known) for tries in (0, 1, 3, 99)]
@@ -453,7 +463,7 @@ async def test_a_tail_whose_first_node_hangs_goes_to_another(a: ScriptedServer, 
 async def test_errors_that_come_at_once_do_not_make_a_silent_node_be_waited_for_longer(
     a: ScriptedServer, b: ScriptedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("replicad.client.reading.TAIL_SILENCE_S", 0.3)
+    monkeypatch.setattr("replicad.client.nodes.TAIL_SILENCE_S", 0.3)
     first, second = log(1, 1)
     refused = [Unavailable("restarting")]
     a.scripts += [[listing(first), *refused], refused, refused, refused, _hangs]
@@ -481,3 +491,25 @@ async def test_who_is_cancelled_while_the_call_that_it_reads_ends_is_cancelled()
     task.cancel()
     await soon(asyncio.wait([task]))
     assert task.cancelled()
+
+
+async def test_the_node_searches_and_a_search_continues_on_another_node(a: ScriptedServer, b: ScriptedServer) -> None:
+    a.scripts += [[listing(commit_size=90)], [page((3, "anna"), next_offset=40, has_more=True)], [Unavailable("gone")]]
+    b.scripts += [[page(next_offset=70, has_more=True)], [page((89, "anna"), (90, "anna"), next_offset=99)]]
+    async with AsyncClient([a.address, b.address], token="") as client:
+        assert await offsets(client.list(author="anna")) == [3, 89]
+    searches = [(each.from_offset, each.min_offset, each.filter.author) for each in a.requests[1:] + b.requests]
+    assert searches == [(offset, 89, "anna") for offset in (0, 40, 40, 70)]
+
+
+async def test_a_filter_holds_even_if_the_node_ignores_it(a: ScriptedServer, client: AsyncClient) -> None:
+    a.scripts += [[listing(commit_size=9)], [page((0, "bob"), (1, "anna"), next_offset=2, has_more=True)]]
+    a.scripts += [[page((2, "bob"), (3, "anna"), (4, "anna"), next_offset=5, has_more=True)]]
+    assert await offsets(client.list(author="anna", limit=2)) == [1, 3]
+
+
+async def test_a_search_that_goes_back_is_an_error(a: ScriptedServer, client: AsyncClient) -> None:
+    for wrong in page((4, "anna"), next_offset=9), page((6, "anna"), next_offset=6):
+        a.scripts += [[listing(commit_size=9)], [wrong]]
+        with pytest.raises(PeerError, match="the next record is"):
+            await offsets(client.list(5, author="anna"))

@@ -14,6 +14,7 @@ import pytest
 from replicad.client import Client, NewMessage, Record
 from replicad.errors import Applied, BadRequest, IdConflict, OutcomeUnknown, Unavailable
 from replicad.log.results import FrameResult
+from replicad.v1 import log_pb2 as public
 from replicad.wire.posts import PostFrame
 from replicad.wire.v1 import log_pb2
 from tests.support.builders import LogBuilder
@@ -138,7 +139,7 @@ async def test_status_and_outcome_are_asked(server: ScriptedServer, client: Clie
     def unary(request: object) -> object:
         if isinstance(request, log_pb2.StatusRequest):
             return log_pb2.StatusResponse(node="n1", master_address=server.address)
-        return log_pb2.OutcomeResponse(offset=4)
+        return public.OutcomeResponse(offset=4)
 
     server.unary = unary
     assert (await asyncio.to_thread(client.status)).node == "n1"

@@ -86,5 +86,5 @@ async def test_an_address_that_a_node_has_named_gets_no_token_in_the_clear(files
         ("192.0.2.1:1", ClientTls(files), sent),
     ):
         connection = Connection(address, "t", tls_of_it)
-        assert list(connection._metadata) == expected
+        assert list(connection._login(None)) == expected
         await connection.close()

@@ -11,13 +11,11 @@ import pytest
 from replicad.config.live import LiveConfig
 from replicad.errors import Unavailable
 from replicad.transport.status import NodeState, StatusMethods
-from replicad.wire.v1 import log_pb2 as pb
+from replicad.v1 import log_pb2 as pb
 from tests.support.builders import LogBuilder, messages
 from tests.support.memory_store import MemoryStore
 from tests.support.script import master_log, stored
 from tests.support.worker_runtime import worker_runtime
-
-ASKED = pb.OutcomeRequest(id="asked").SerializeToString()
 
 
 class Node:
@@ -46,7 +44,7 @@ class Node:
 
     async def outcome(self) -> pb.OutcomeResponse:
         try:
-            return pb.OutcomeResponse.FromString(await self.status.outcome(ASKED, "anonymous"))
+            return await self.status.find("asked")
         finally:
             await self.runtime.close()
 

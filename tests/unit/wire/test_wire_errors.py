@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import typing
+
 import pytest
 from google.protobuf.any_pb2 import Any
 
 from replicad.errors import SERVICE_ERRORS, Applied, BadRequest, InternalError, RateLimited, ServiceError, Unavailable
+from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import (
     TEXT_BYTES,
     error_from_detail,
     error_from_trailer,
     error_to_detail,
-    status_text,
-    status_trailer,
+    failure,
 )
 from replicad.wire.v1 import log_pb2, raw_pb2
 
@@ -34,9 +36,19 @@ def facts(error: ServiceError) -> tuple[object, ...]:
 def test_every_error_survives_the_detail_and_the_trailer_whole(kind: type[ServiceError]) -> None:
     error = kind("why", offset=0, nodes=2, master="b", master_address="127.0.0.1:5", retry_after_s=1.5)
     assert facts(error_from_detail(error_to_detail(error))) == facts(error)
-    received = error_from_trailer(status_trailer(error))
+    received = error_from_trailer(failure(error).trailer)
     assert received is not None
     assert facts(received) == facts(error)
+
+
+def test_the_trailer_of_release_0_3_is_read() -> None:
+    fields: dict[str, typing.Any] = {"offset": 7, "nodes": 2, "master": "b", "master_address": "127.0.0.1:5"}
+    packed = Any()
+    detail = log_pb2.ErrorDetail(name="UNAVAILABLE", applied="no", message="why", retry_after_ms=1500, **fields)
+    packed.Pack(detail)
+    received = error_from_trailer(raw_pb2.RpcStatus(details=[packed]).SerializeToString())
+    assert received is not None
+    assert facts(received) == (Unavailable, "why", Applied.NO, *fields.values(), 1.5)
 
 
 def test_an_offset_that_is_not_known_is_not_offset_0() -> None:
@@ -44,15 +56,17 @@ def test_an_offset_that_is_not_known_is_not_offset_0() -> None:
 
 
 def test_the_trailer_is_a_google_rpc_status() -> None:
-    status = raw_pb2.RpcStatus.FromString(status_trailer(RateLimited("slow down")))
+    status = raw_pb2.RpcStatus.FromString(failure(RateLimited("slow down")).trailer)
     assert (status.code, status.message) == (8, "slow down")
     [detail] = status.details
-    assert detail.type_url == "type.googleapis.com/replicad.wire.v1.ErrorDetail"
-    assert log_pb2.ErrorDetail.FromString(detail.value).code == 429
+    assert detail.type_url == "type.googleapis.com/replicad.v1.ErrorDetail"
+    assert public.ErrorDetail.FromString(detail.value).code == 429
 
 
 def test_an_error_of_a_later_release_keeps_what_it_says_about_the_message() -> None:
-    error = error_from_detail(log_pb2.ErrorDetail(code=451, name="SEALED", applied="no", message="the log is sealed"))
+    error = error_from_detail(
+        public.ErrorDetail(code=451, name="SEALED", applied=public.APPLIED_NO, message="the log is sealed")
+    )
     assert isinstance(error, InternalError)
     assert error.applied is Applied.NO
     assert "451 SEALED: the log is sealed" in str(error)
@@ -70,7 +84,7 @@ def test_a_retry_after_is_rounded_up_and_stays_within_its_field() -> None:
 
 
 def test_a_message_that_utf8_cannot_hold_still_gets_through() -> None:
-    error = error_from_trailer(status_trailer(InternalError("file \udcff")))
+    error = error_from_trailer(failure(InternalError("file \udcff")).trailer)
     assert error is not None
     assert error.message == "file \\udcff"
 
@@ -93,10 +107,10 @@ def test_a_trailer_that_is_not_ours_gives_no_error(trailer: bytes) -> None:
 @pytest.mark.parametrize("letter", ["x", "\u00e9", "\U0001f600", "\udcff"])
 def test_a_long_message_is_cut_so_that_grpc_takes_the_trailers(letter: str) -> None:
     error = BadRequest(letter * 100_000, master="node-1")
-    received = error_from_trailer(status_trailer(error))
+    received = error_from_trailer(failure(error).trailer)
     assert isinstance(received, BadRequest)
     assert received.master == "node-1"
-    assert received.message == status_text(error)
+    assert received.message == failure(error).text
     assert received.message.endswith(" ...")
     assert 990 < len(received.message.encode()) <= TEXT_BYTES
-    assert status_text(BadRequest("x" * TEXT_BYTES)) == "x" * TEXT_BYTES
+    assert failure(BadRequest("x" * TEXT_BYTES)).text == "x" * TEXT_BYTES

@@ -2,8 +2,8 @@
 
 import pytest
 
+from replicad.v1 import log_pb2
 from replicad.wire.parsing import ParseError, parse
-from replicad.wire.v1 import log_pb2
 
 GOOD = log_pb2.OutcomeRequest(id="x").SerializeToString()
 

@@ -9,15 +9,16 @@ import pytest
 from replicad.errors import BadRequest, IdConflict, NotMaster, PeerError, TooLarge
 from replicad.log.record import Messages, encode_headers
 from replicad.log.results import FrameResult, Run
+from replicad.v1.log_pb2 import PostRequest
 from replicad.wire.posts import (
     FrameError,
     PostFrame,
     decode_post_frame,
-    decode_post_request,
     decode_post_results,
     encode_post_frame,
     encode_post_results,
 )
+from replicad.wire.public import decode_post
 from replicad.wire.v1 import log_pb2
 
 LABELS = encode_headers({"kind": "order"})
@@ -82,9 +83,9 @@ def test_the_header_that_says_encrypted_is_taken_with_a_content_tag_and_the_pref
 
 
 def test_a_single_post_is_refused_a_reserved_header_with_the_remedy() -> None:
-    request = log_pb2.PostRequest(id="a", headers={"replicad:mine": "1"}).SerializeToString()
+    request = PostRequest(id="a", headers={"replicad:mine": "1"}).SerializeToString()
     with pytest.raises(BadRequest, match=r"'replicad:mine' begins with 'replicad:', .*; rename it"):
-        decode_post_request(request, payload_bytes=10)
+        decode_post(request, payload_bytes=10, frame_bytes=1 << 20)
 
 
 def test_the_reserved_prefix_inside_or_across_ids_is_no_fault() -> None:
@@ -124,8 +125,8 @@ def test_bytes_that_are_no_frame_are_a_bad_request(garbage: bytes) -> None:
 
 
 def test_a_single_post_is_a_frame_of_one() -> None:
-    request = log_pb2.PostRequest(id="a", payload=b"xy", headers={"kind": "order"}, write_concern="2", timeout_ms=7)
-    assert decode_post_request(request.SerializeToString(), payload_bytes=2) == PostFrame(
+    request = PostRequest(id="a", payload=b"xy", headers={"kind": "order"}, write_concern="2", timeout_ms=7)
+    assert decode_post(request.SerializeToString(), payload_bytes=2, frame_bytes=1 << 20) == PostFrame(
         0, Messages(["a"], [b"xy"], [LABELS], 2 + len(LABELS)), "2", 7
     )
 
@@ -133,22 +134,22 @@ def test_a_single_post_is_a_frame_of_one() -> None:
 @pytest.mark.parametrize(
     "request_message",
     [
-        log_pb2.PostRequest(payload=b"x"),
-        log_pb2.PostRequest(id="replicad:x"),
-        log_pb2.PostRequest(id="a", headers={"": "v"}),
-        log_pb2.PostRequest(id="a", headers={"k": "v" * 5000}),
+        PostRequest(payload=b"x"),
+        PostRequest(id="replicad:x"),
+        PostRequest(id="a", headers={"": "v"}),
+        PostRequest(id="a", headers={"k": "v" * 5000}),
     ],
 )
-def test_a_bad_single_post_is_a_bad_request(request_message: log_pb2.PostRequest) -> None:
+def test_a_bad_single_post_is_a_bad_request(request_message: PostRequest) -> None:
     with pytest.raises(BadRequest):
-        decode_post_request(request_message.SerializeToString(), payload_bytes=2)
+        decode_post(request_message.SerializeToString(), payload_bytes=2, frame_bytes=1 << 20)
 
 
 def test_a_single_post_that_is_too_large_or_no_message_is_refused() -> None:
     with pytest.raises(TooLarge):
-        decode_post_request(log_pb2.PostRequest(id="a", payload=b"xyz").SerializeToString(), payload_bytes=2)
+        decode_post(PostRequest(id="a", payload=b"xyz").SerializeToString(), payload_bytes=2, frame_bytes=1 << 20)
     with pytest.raises(BadRequest):
-        decode_post_request(b"\xff", payload_bytes=2)
+        decode_post(b"\xff", payload_bytes=2, frame_bytes=1 << 20)
 
 
 def test_results_come_back_as_they_were_encoded() -> None:

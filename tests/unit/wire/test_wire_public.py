@@ -6,8 +6,8 @@ import pytest
 
 from replicad.errors import SERVICE_ERRORS, Applied, BadRequest, ServiceError
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.errors import error_from_trailer, post_failure
 from replicad.wire.public import decode_list, decode_tail, fill_page
-from replicad.wire.public_errors import error_from_public_trailer, post_failure
 from replicad.wire.records import Record
 
 NOT_APPLIED = {
@@ -26,7 +26,7 @@ MIB = 1 << 20
 def test_the_status_says_whether_a_post_was_applied_also_after_forwarding(kind: type[ServiceError]) -> None:
     failure = post_failure(kind("why", offset=0, master_address="a:1", retry_after_s=0.5))
     assert (failure.code.name in NOT_APPLIED) == (kind.applied is Applied.NO)
-    received = error_from_public_trailer(failure.trailer)
+    received = error_from_trailer(failure.trailer)
     assert isinstance(received, kind)
     assert post_failure(received) == failure
 
@@ -52,7 +52,7 @@ def test_only_a_record_alone_exceeds_the_default_limit(
 def test_times_between_two_milliseconds_keep_their_meaning() -> None:
     request = pb.ListRequest(filter={"since": {"nanos": 1}, "until": {"seconds": 1, "nanos": 1}})
     query = decode_list(request.SerializeToString())
-    assert (query.since_ms, query.until_ms) == (1, 1001)
+    assert (query.filter.since_ms, query.filter.until_ms) == (1, 1001)
 
 
 @pytest.mark.parametrize("level", [pb.LEVEL_LINEARIZABLE, 99])

@@ -1,0 +1,158 @@
+"""The position of a list or tail: what to ask a node next, and which records of its answer to return.
+
+A read continues on another node if its call fails. No record is skipped or repeated.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from dataclasses import dataclass
+
+from replicad.client.connection import LIST, LIST_STORED, TAIL, TAIL_STORED
+from replicad.client.types import Record
+from replicad.errors import PeerError, ServiceError, Unavailable
+from replicad.v1 import log_pb2 as public
+from replicad.wire.filters import ALL_RECORDS, Filter
+from replicad.wire.parsing import MAX_PLACE, parse_peer
+from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, record_of
+from replicad.wire.records import decode_list_response
+from replicad.wire.v1 import log_pb2
+
+
+@dataclass(frozen=True, slots=True)
+class Range:
+    """The records that a read returns."""
+
+    from_offset: int
+    level: str = "committed"
+    filter: Filter = ALL_RECORDS
+    limit: int | None = None
+    min_offset: int | None = None
+    end: int = MAX_PLACE  # the offset after the last one
+    follow: bool = False  # wait for new records
+
+
+class Cursor(ABC):
+    """Returns the records of a range in order, each once.
+
+    It applies the filter itself, too, because a node ignores a condition that its release does not know.
+    """
+
+    method: str
+
+    def __init__(self, wanted: Range) -> None:
+        self.wanted = wanted
+        self.next_offset = wanted.from_offset  # all records before it are dealt with
+        self.left = wanted.limit
+        self.is_patient = False  # it is a tail, and a node has answered
+        self.damage: ServiceError | None = None  # from the first node whose copy of the next record is damaged
+        self.damaged_at = 0.0  # by the loop's clock
+        self._has_more = True
+
+    @abstractmethod
+    def request(self) -> bytes:
+        """Return the request with which a call of ``method`` continues the read."""
+
+    @abstractmethod
+    def _advance(self, data: bytes) -> list[list[Record]]:
+        """Move ``next_offset`` past a response, and return its records."""
+
+    @property
+    def is_done(self) -> bool:
+        return self.left == 0 or not self._has_more or self.next_offset >= self.wanted.end
+
+    def take(self, data: bytes) -> list[list[Record]]:
+        """Return the wanted records of a response. Raises PeerError if it is malformed, or skips or repeats one."""
+        wanted, before, taken = self.wanted, self.next_offset, []
+        for records in self._advance(data):
+            if wanted.filter != ALL_RECORDS or self.next_offset > wanted.end:
+                records[:] = [each for each in records if each.offset < wanted.end and wanted.filter.matches(each)]
+            if self.left is not None:
+                del records[self.left :]
+                self.left -= len(records)
+            if records:
+                taken.append(records)
+        if self.next_offset > before:
+            self.damage = None
+        self.is_patient = wanted.follow
+        return taken
+
+    def call_ended(self, address: str) -> None:
+        """Note that the node has ended the call without an error. Raises Unavailable for a tail."""
+        if self.wanted.follow:
+            raise Unavailable(f"{address} ended the tail")
+
+    def failed(self, error: ServiceError, now: float) -> None:
+        """Remember the error if it reports that the next record is damaged."""
+        if self.damage is None and isinstance(error, Unavailable) and error.offset is not None:
+            self.damage, self.damaged_at = error, now
+
+    def _check_next(self, offset: int, *, may_skip: bool) -> None:
+        if offset < self.next_offset or (offset > self.next_offset and not may_skip):
+            raise PeerError("gap", f"the next record is {self.next_offset}, but the node sent {offset}")
+
+
+class Scan(Cursor):
+    """Reads the batches as they are stored, which costs a node a tenth of a search. Only a list can skip by time."""
+
+    def __init__(self, wanted: Range) -> None:
+        super().__init__(wanted)
+        self.method = TAIL_STORED if wanted.follow else LIST_STORED
+        self.commit_size = 0  # the largest that a node has reported
+
+    def request(self) -> bytes:
+        wanted, offset = self.wanted, self.next_offset
+        if wanted.follow:
+            return log_pb2.TailRequest(from_offset=offset, level=wanted.level).SerializeToString()
+        request = log_pb2.ListRequest(from_offset=offset, level=wanted.level, min_offset=wanted.min_offset)
+        if wanted.end < MAX_PLACE:
+            request.limit = wanted.end - offset
+        elif self.left and wanted.filter.include_system:  # the node would count those that the filter drops
+            request.limit = self.left
+        if wanted.filter.has_times:
+            request.since_ms, request.until_ms = wanted.filter.since_ms, wanted.filter.until_ms
+        if self.commit_size > offset and wanted.level == "committed":
+            # A list that continues on a node that is behind must not end earlier.
+            end = offset + request.limit if request.limit and not wanted.filter.has_times else MAX_PLACE
+            request.min_offset = max(min(end, self.commit_size) - 1, request.min_offset)
+        return request.SerializeToString()
+
+    def _advance(self, data: bytes) -> list[list[Record]]:
+        commit_size, bodies = decode_list_response(data)
+        self.commit_size = max(self.commit_size, commit_size)
+        for records in filter(None, bodies):
+            self._check_next(records[0].offset, may_skip=self.wanted.filter.has_times)
+            self.next_offset = records[-1].offset + 1
+        return bodies
+
+    def call_ended(self, address: str) -> None:
+        super().call_ended(address)
+        self._has_more = False
+
+
+class Search(Cursor):
+    """Reads pages of replicad.v1.Log, in which the node sends only the records that match."""
+
+    def __init__(self, wanted: Range) -> None:
+        super().__init__(wanted)
+        self.method = TAIL if wanted.follow else LIST
+
+    def request(self) -> bytes:
+        wanted, level = self.wanted, LEVEL_NUMBERS[self.wanted.level]
+        kind = public.TailRequest if wanted.follow else public.ListRequest
+        request = kind(from_offset=self.next_offset, level=level, filter=wanted.filter.encode())
+        if isinstance(request, public.ListRequest):
+            request.limit = min(self.left or PAGE_RECORDS, PAGE_RECORDS)
+            if wanted.min_offset is not None:
+                request.min_offset = wanted.min_offset
+        return request.SerializeToString()
+
+    def _advance(self, data: bytes) -> list[list[Record]]:
+        page = parse_peer(public.TailResponse, data) if self.wanted.follow else parse_peer(public.ListResponse, data)
+        for record in page.records:
+            self._check_next(record.offset, may_skip=True)
+            self.next_offset = record.offset + 1
+        self._check_next(page.next_offset, may_skip=True)
+        self.next_offset = page.next_offset
+        self._has_more = isinstance(page, public.TailResponse) or page.has_more
+        return [list(map(record_of, page.records))]

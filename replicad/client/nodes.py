@@ -1,0 +1,222 @@
+"""Choose a node, call it, and retry on the next one. The library, the command line and the gateway all call this way.
+
+Only the stream of posts has a loop of its own (:mod:`replicad.client.posting`), with the same connections and rules.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from random import Random
+from typing import TypeVar
+
+from replicad.client.connection import POST, Connection, Connections, ResponseStream, first_ready, read_response
+from replicad.client.cursors import Cursor
+from replicad.client.presence import Presence
+from replicad.client.retry import Route, expects_master, may_retry, next_delay
+from replicad.client.types import RecordBatches
+from replicad.errors import Applied, InternalError, OutcomeUnknown, RateLimited, ServiceError, Unavailable
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.errors import MAX_UINT32
+from replicad.wire.parsing import parse_peer
+
+T = TypeVar("T")
+
+#: Called with an error if no node has served a tail for the client's timeout, and with None when one does again.
+Waits = Callable[[ServiceError | None], None]
+
+TAIL_SILENCE_S = 10.0  # a node sends something on an idle tail each second
+LEAST_TRY_S = 1.0  # the shortest wait for an answer
+ANSWER_S = 1.0  # more for the last attempt of a post, so that the master's own timeout is reported
+MAX_DOUBLINGS = 6  # of a wait: enough for the largest record, 64 MiB, at 1 Mbit/s
+
+
+class Nodes:
+    """Sends calls to one node until it fails, then to the next one."""
+
+    def __init__(
+        self,
+        addresses: Sequence[str],
+        connections: Connections,
+        *,
+        timeout_s: float,
+        share_s: float | None = None,
+        retries: Callable[[ServiceError], bool] = may_retry,
+        presence: Presence | None = None,
+    ) -> None:
+        """``timeout_s`` is for all attempts of a call, and ``share_s`` for one: by default an equal part for each node,
+        so that a node that hangs leaves time for the others. ``retries`` says whether an error is worth a retry.
+        """
+        self._rng = Random()  # noqa: S311 - jitter
+        self.route = Route(addresses, self._rng)
+        self._connections, self._retries, self._presence = connections, retries, presence or Presence(addresses)
+        self._timeout_s, self._share_s = timeout_s, share_s or max(LEAST_TRY_S, timeout_s / len(addresses))
+
+    async def retry(self, attempt: Callable[[Connection, float], Awaitable[T]], timeout_s: float | None = None) -> T:
+        """Return the first result of ``attempt(connection, seconds left)``. Raises the last ServiceError."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + (self._timeout_s if timeout_s is None else timeout_s)
+        while True:
+            address, candidates = self.route.current, self._candidates()
+            try:
+                connection = await first_ready(candidates, max(0.001, deadline - loop.time()))
+                address = self.route.current = connection.address
+                result = await attempt(connection, max(0.001, deadline - loop.time()))
+            except ServiceError as error:
+                if not self._retries(error):
+                    raise
+                delay_s = self._move_on(error, address)
+                if loop.time() + delay_s >= deadline:
+                    self._presence.failed(error)
+                    raise
+                await asyncio.sleep(delay_s)
+            else:
+                self.route.succeeded()
+                self._presence.answered()
+                return result
+
+    async def query(
+        self, method: str, request: bytes, *, token: str | None = None, timeout_s: float | None = None
+    ) -> bytes:
+        """Return the response to a request that changes nothing. Raises ServiceError."""
+
+        async def attempt(connection: Connection, left_s: float) -> bytes:
+            try:
+                return await connection.unary(method, request, token=token, timeout_s=min(left_s, self._share_s))
+            except OutcomeUnknown as exc:  # of a worker that has lost the master's answer
+                raise Unavailable(exc.message) from exc
+
+        return await self.retry(attempt, timeout_s)
+
+    async def post(self, request: pb.PostRequest, *, token: str | None = None) -> pb.PostResponse:
+        """Post one message with a call of its own, within ``request.timeout_ms`` if it has one.
+
+        Raises ServiceError, whose ``applied`` covers all attempts.
+        """
+        maybe_applied = False
+
+        async def attempt(connection: Connection, left_s: float) -> bytes:
+            nonlocal maybe_applied
+            if request.timeout_ms:
+                request.timeout_ms = min(max(1, int(left_s * 1000)), MAX_UINT32)
+            wait_s = left_s + ANSWER_S if left_s <= self._share_s else self._share_s
+            try:
+                return await connection.unary(POST, request.SerializeToString(), token=token, timeout_s=wait_s)
+            except ServiceError as error:
+                is_lost = isinstance(error, Unavailable | InternalError) and not error.from_node
+                maybe_applied |= is_lost or error.applied is not Applied.NO
+                raise
+
+        try:
+            return parse_peer(pb.PostResponse, await self.retry(attempt, request.timeout_ms / 1000 or None))
+        except ServiceError as error:
+            if maybe_applied and not (error.from_node and error.applied in (Applied.YES, Applied.UNKNOWN)):
+                text = f"an attempt got no answer (last error: {error.message}); post the same id again"
+                raise OutcomeUnknown(text) from error
+            raise
+
+    async def read(self, cursor: Cursor, *, token: str | None = None, waits: Waits = lambda _: None) -> RecordBatches:
+        """Yield the cursor's records, from one call after another. Raises ServiceError, PeerError.
+
+        An empty list shows that the read still runs. It fails if no node has answered for the timeout, but a tail does
+        so only before its first answer. It also fails if the next record is damaged on all nodes for that long.
+        """
+        loop = asyncio.get_running_loop()
+        tries = 0  # that got neither a record nor an error
+        outage = _Outage(waits, self._presence, self._timeout_s)
+        give_up_at = loop.time() + self._timeout_s
+        while not cursor.is_done:
+            address, candidates, heard = self.route.current, self._candidates(), False
+            try:
+                connect_s = None if cursor.is_patient else max(0.001, give_up_at - loop.time())
+                connection = await first_ready(candidates, connect_s)
+                address = self.route.current = connection.address
+                with connection.stream(cursor.method, cursor.request(), token=token) as stream:
+                    while True:
+                        left_s = give_up_at - loop.time()
+                        wait_s = self._wait_s(endless=cursor.is_patient, heard=heard, tries=tries, left_s=left_s)
+                        if (data := await _response(stream, address, wait_s)) is None:
+                            break
+                        taken = cursor.take(data)
+                        if taken or heard:  # an empty first response alone does not show that the node works
+                            tries = 0
+                            self.route.succeeded()
+                        heard = True
+                        outage.over()
+                        for records in taken or [[]]:
+                            yield records
+                cursor.call_ended(address)
+                self.route.succeeded()
+                give_up_at = loop.time() + self._timeout_s
+            except ServiceError as exc:
+                tries += isinstance(exc.__cause__, TimeoutError)  # only a timeout makes the next wait longer
+                if heard:
+                    give_up_at = loop.time() + self._timeout_s
+                await self._pause(cursor, exc, address, give_up_at)
+                outage.failed(exc, loop.time())
+                if cursor.is_patient:
+                    yield []
+
+    async def _pause(self, cursor: Cursor, error: ServiceError, tried: str, give_up_at: float) -> None:
+        """Wait for the next attempt of a read that has failed. Raises ServiceError if there is none."""
+        now = asyncio.get_running_loop().time()
+        if not self._retries(error):
+            raise error
+        delay_s, is_patient = self._move_on(error, tried), cursor.is_patient
+        cursor.failed(error, now)
+        if cursor.damage is not None:
+            error, is_patient, give_up_at = cursor.damage, False, cursor.damaged_at + self._timeout_s
+        if not is_patient and now + delay_s >= give_up_at:
+            self._presence.failed(error)
+            raise error
+        await asyncio.sleep(delay_s)
+
+    def _candidates(self) -> list[Connection]:
+        return [self._connections.to(address) for address in self.route.candidates]
+
+    def _move_on(self, error: ServiceError, tried: str) -> float:
+        """Choose the next address after an error. Return the seconds to wait first."""
+        if isinstance(error, RateLimited):
+            return max(error.retry_after_s or 0.0, next_delay(0, self._rng))
+        return self.route.failed(error.master_address, tried, hurry=expects_master(error))
+
+    def _wait_s(self, *, endless: bool, heard: bool, tries: int, left_s: float) -> float:
+        """Return how long to wait for a complete response.
+
+        The wait grows with each attempt, so that a large response can get through a slow line.
+        """
+        longer = 1 << min(tries, MAX_DOUBLINGS)
+        if endless:
+            return TAIL_SILENCE_S * longer
+        return self._timeout_s if heard else max(0.001, min(left_s, self._share_s * longer))
+
+
+class _Outage:
+    """Reports that no node has served a read for ``timeout_s``, and that one does again, once each."""
+
+    def __init__(self, waits: Waits, presence: Presence, timeout_s: float) -> None:
+        self._waits, self._presence, self._timeout_s = waits, presence, timeout_s
+        self._since: float | None = None  # when a node first failed, by the loop's clock
+        self._reported = False
+
+    def failed(self, error: ServiceError, now: float) -> None:
+        self._since = now if self._since is None else self._since
+        if not self._reported and now - self._since >= self._timeout_s:
+            self._reported = True
+            self._presence.failed(error)
+            self._waits(error)
+
+    def over(self) -> None:
+        self._since = None
+        self._presence.answered()
+        if self._reported:
+            self._reported = False
+            self._waits(None)
+
+
+async def _response(stream: ResponseStream, address: str, wait_s: float) -> bytes | None:
+    try:
+        async with asyncio.timeout(wait_s):
+            return await read_response(stream, address)
+    except TimeoutError as exc:
+        raise Unavailable(f"{address}: no answer within {wait_s:.3g} s") from exc

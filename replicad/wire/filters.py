@@ -1,0 +1,99 @@
+"""The filter of a read. Nodes, the gateway, the library and the command line all use this one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from typing import Self
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from replicad.errors import BadRequest
+from replicad.log.record import MAX_HEADERS
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.parsing import MAX_PLACE
+from replicad.wire.records import Record
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """The conditions that a record must all meet. The defaults match every record. Times are ms since 1970."""
+
+    id: str = ""
+    author: str = ""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    since_ms: int = 0
+    until_ms: int = MAX_PLACE
+    include_system: bool = True
+
+    @classmethod
+    def of(
+        cls,
+        *,
+        id: str | None = None,
+        author: str | None = None,
+        headers: Mapping[str, str] | None = None,
+        since: datetime | None = None,
+        until: datetime | None = None,
+        include_system: bool = True,
+    ) -> Self:
+        """Return the filter for a caller's arguments. Raises BadRequest."""
+        if "" in (id, author):  # probably an unset variable; it would match all records
+            raise BadRequest(f"the filter {'id' if id == '' else 'author'} is empty; give a value, or omit it")
+        start, end = _timestamp("since", since), _timestamp("until", until)
+        try:
+            message = pb.Filter(
+                id=id, author=author, headers=headers, since=start, until=end, include_system=include_system
+            )
+        except (TypeError, ValueError, AttributeError) as exc:
+            raise BadRequest("a filter is invalid; id and author must be text, headers a dict of texts") from exc
+        return cls.decode(message)
+
+    @classmethod
+    def decode(cls, message: pb.Filter) -> Self:
+        """Return the filter of a request. Raises BadRequest."""
+        if len(message.headers) > MAX_HEADERS:
+            raise BadRequest(f"filter.headers: a record has at most {MAX_HEADERS} headers; pass fewer")
+        since_ms = _ms_rounded_up(message.since)
+        until_ms = _ms_rounded_up(message.until) if message.HasField("until") else MAX_PLACE
+        return cls(message.id, message.author, dict(message.headers), since_ms, until_ms, message.include_system)
+
+    def encode(self) -> pb.Filter:
+        """Return the filter for a request."""
+        message = pb.Filter(id=self.id, author=self.author, headers=self.headers, include_system=self.include_system)
+        for time, ms, default in (message.since, self.since_ms, 0), (message.until, self.until_ms, MAX_PLACE):
+            if ms != default:
+                time.seconds, time.nanos = ms // 1000, ms % 1000 * 1_000_000
+        return message
+
+    @property
+    def has_times(self) -> bool:
+        return (self.since_ms, self.until_ms) != (0, MAX_PLACE)
+
+    def matches(self, record: Record) -> bool:
+        return (
+            self.id in ("", record.id)
+            and self.author in ("", record.author)
+            and self.headers.items() <= record.headers.items()
+            and self.since_ms <= record.time_ms < self.until_ms
+            and (self.include_system or not record.is_system)
+        )
+
+
+ALL_RECORDS = Filter()
+
+
+def _timestamp(name: str, time: datetime | None) -> Timestamp | None:
+    if time is None:
+        return None
+    if not isinstance(time, datetime) or time.utcoffset() is None:
+        raise BadRequest(f"{name} is {time!r}; give a datetime with a time zone, such as datetime.now(UTC)")
+    seconds, rest = divmod(time - _EPOCH, timedelta(seconds=1))
+    return Timestamp(seconds=seconds, nanos=rest.microseconds * 1000)
+
+
+def _ms_rounded_up(time: Timestamp) -> int:
+    return min(max(0, time.seconds * 1000 - (-time.nanos // 1_000_000)), MAX_PLACE)

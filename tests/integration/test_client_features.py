@@ -1,0 +1,144 @@
+"""Filters, conditional posts and errors give the same results in the library, the command line and the gateway.
+
+All tests also run against nodes of the previous release, as during a rolling upgrade.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import aclosing
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from replicad import __version__
+from replicad.client import Applied, AsyncClient, Client, Encryption, IdConflict, NewMessage, Record, SizeMismatch
+from replicad.client.reading import FIRST_WINDOW
+from replicad.dev import DevCluster
+from replicad.errors import NotFound, TooLarge
+from replicad.wire.json_text import time_text
+from tests.faults.release import previous_release
+from tests.support.commandline import CommandLine
+from tests.support.gateway import running_gateway
+from tests.support.nodes import PATIENT, TOKEN, running_cluster
+from tests.support.rawlog import new_id
+from tests.support.tuned_node import NODE_PROGRAM
+from tests.support.waiting import PATIENCE_S
+
+COUNT = 3 * FIRST_WINDOW
+KEY = "bOYbM4qT3ZX7mUSrSLQJQmXyyOAaXtGWbJh1Ynm0YfE="
+
+
+@pytest.fixture(scope="module", params=["this release", "previous release"])
+def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
+    """Two nodes with COUNT records, of which every thousandth is rare."""
+    directory = tmp_path_factory.mktemp("features")
+    command: Sequence[str] = NODE_PROGRAM
+    if request.param == "previous release":
+        if why := previous_release(directory / "previous"):
+            pytest.skip(why)
+        command = ("env", f"PYTHONPATH={directory / 'previous'}", sys.executable, "-P", "-m", "replicad")
+    with running_cluster(directory / "cluster", nodes=2, settings=PATIENT, command=command) as made:
+        with Client(made.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
+            assert (client.status().version == __version__) == (request.param == "this release")
+            kinds = ("common" if n % 1000 else "rare" for n in range(COUNT))
+            messages = (NewMessage(b"x" * 500, f"m-{n}", {"kind": kind}) for n, kind in enumerate(kinds))
+            assert sum(map(len, client.post_many(messages))) == COUNT
+        yield made
+
+
+@pytest.fixture
+async def client(cluster: DevCluster) -> AsyncIterator[AsyncClient]:
+    """A client that knows only the worker."""
+    async with AsyncClient(cluster.node("node-2").address, token=TOKEN, timeout_s=PATIENCE_S) as made:
+        yield made
+
+
+async def listed(client: AsyncClient, **options: Any) -> list[Record]:
+    return [record async for record in client.list(level="linearizable", **options)]
+
+
+async def test_each_filter_returns_the_records_that_match(client: AsyncClient) -> None:
+    everything = await listed(client)
+    middle = everything[COUNT // 2]
+    time = datetime.fromisoformat(time_text(middle.time_ms))
+    cases: list[tuple[dict[str, Any], list[Record]]] = [
+        ({"id": middle.id}, [middle]),
+        ({"author": "nobody"}, []),
+        ({"author": middle.author}, [each for each in everything if each.author == middle.author]),
+        ({"headers": {"kind": "rare"}}, [each for each in everything if each.headers.get("kind") == "rare"]),
+        ({"since": time}, [each for each in everything if each.time_ms >= middle.time_ms]),
+        ({"until": time}, [each for each in everything if each.time_ms < middle.time_ms]),
+        ({"until": datetime(1960, 1, 1, tzinfo=UTC)}, []),
+        ({"include_system": False}, [each for each in everything if not each.is_system]),
+    ]
+    for filters, wanted in cases:
+        assert await listed(client, **filters) == wanted, filters
+        assert await listed(client, limit=2, **filters) == wanted[:2], filters
+        assert await listed(client, last=3, **filters) == wanted[-3:], filters
+
+
+async def test_a_tail_begins_with_the_last_matches_and_adds_only_matches(client: AsyncClient) -> None:
+    label = {"run": new_id()}
+    posted = [await client.post("old", headers=label) for _ in range(3)]
+    await listed(client, last=1)  # reads now go to the master, which has them all
+    async with aclosing(client.tail(last=2, headers=label)) as tail:
+        assert [(await anext(tail)).id for _ in range(2)] == [each.id for each in posted[1:]]
+        await client.post("other")
+        new = await client.post("new", headers=label)
+        assert (await anext(tail)).id == new.id
+
+
+async def test_the_library_the_command_line_and_the_gateway_agree(
+    cluster: DevCluster, client: AsyncClient, tmp_path: Path
+) -> None:
+    rare = await listed(client, headers={"kind": "rare"})
+    assert [record.id for record in rare] == ["m-0", "m-1000", "m-2000", "m-3000"]
+    author, since = rare[0].author, time_text(rare[0].time_ms)
+    printed = CommandLine.of(cluster).objects("list", "--header", "kind=rare", "--author", author, "--since", since)
+    assert [each["id"] for each in printed] == [record.id for record in rare]
+    with running_gateway(tmp_path, cluster.client_env()) as gateway:
+        async with gateway.client() as http, http.stream("header=kind=rare") as events:
+            assert [await events.record() for _ in rare] == printed
+            assert (await http.get(f"/v1/records?id=m-0&author={author}&since={since}")).json["records"] == printed[:1]
+            assert (await http.post(headers={"Replicad-Expected-Size": "1"})).verdict == "412 SIZE_MISMATCH no"
+            assert (await http.post()).status == 201
+
+
+async def test_a_post_with_an_expected_size_is_applied_only_at_that_size(
+    cluster: DevCluster, client: AsyncClient
+) -> None:
+    size = (await client.post("before")).offset + 1
+    with pytest.raises(SizeMismatch) as refused:
+        await client.post("late", expected_size=size - 1)
+    assert refused.value.applied is Applied.NO
+    with pytest.raises(NotFound):
+        await client.outcome(refused.value.id)
+    posted = await client.post("on time", expected_size=size)
+    assert await client.post("on time", id=posted.id, expected_size=size) == posted._replace(duplicate=True)
+    assert (await client.outcome(posted.id)).offset == posted.offset == size
+
+    cli = CommandLine.of(cluster)
+    assert cli.fails(6, "post", "--expected-size", str(size), "late")["name"] == "SIZE_MISMATCH"
+    assert cli.objects("post", "--expected-size", str(size + 1), "on time")[0]["offset"] == size + 1
+    assert cli.good("outcome", posted.id).out.startswith(f"offset {size} ")
+
+
+async def test_an_encrypted_post_with_an_expected_size_can_be_repeated(cluster: DevCluster) -> None:
+    async with AsyncClient(cluster.master.address, token=TOKEN, encryption=Encryption([KEY])) as client:
+        size, label = (await client.post("before")).offset + 1, {"run": new_id()}
+        posted = await client.post("secret", headers=label, expected_size=size)
+        again = await client.post("secret", id=posted.id, headers=label, expected_size=size)
+        assert (again.offset, again.duplicate) == (size, True)
+        assert [(each.text, each.encrypted) for each in await listed(client, headers=label)] == [("secret", True)]
+
+
+async def test_errors_of_a_message_and_of_a_frame_keep_their_class(client: AsyncClient) -> None:
+    with pytest.raises(IdConflict) as conflict:
+        await client.post("other", id="m-0")
+    assert (conflict.value.offset, conflict.value.applied) == (1, Applied.NO)
+    with pytest.raises(TooLarge, match=r"limits\.payload"):
+        await client.post(bytes(2 << 20))
