@@ -15,7 +15,7 @@ from time import perf_counter
 
 from grpc import aio
 
-from replicad.client import AsyncClient
+from replicad.client import AsyncClient, Posted
 from replicad.client.ids import PROCESS_IDS
 from replicad.v1.log_pb2 import PostRequest, PostResponse
 
@@ -103,7 +103,7 @@ async def bulk(client: AsyncClient, payload: bytes, *, messages: int, warm_up: b
     posted = 0
     began = perf_counter()
     async for results in client.post_many(repeat(payload, messages), write_concern=CONCERN, timeout_s=PER_FRAME_S):
-        posted += len(results)
+        posted += sum(map(isinstance, results, repeat(Posted)))
     return Measured(posted, perf_counter() - began)
 
 

@@ -19,9 +19,11 @@ import time
 import uuid
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, aclosing
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
+from itertools import takewhile
+from typing import cast
 
 import click
 
@@ -31,7 +33,7 @@ from replicad.cli.input_lines import pieces_of, read_lines
 from replicad.cli.options import Session
 from replicad.cli.output import Output, count_text, posted_json
 from replicad.client import AsyncClient, Encryption, NewMessage, Posted
-from replicad.client.framing import FRAME_MESSAGES, headers_bytes
+from replicad.client.framing import headers_bytes
 from replicad.client.ids import PROCESS_IDS
 from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLarge
 
@@ -39,9 +41,6 @@ _COUNTER_MASK = (1 << 48) - 1
 ID_DIGITS = 32  # hexadecimal, of SHA-256; 128 bits make collisions impossible in practice
 WAIT_S = DEFAULT_TIMEOUT_S  # after this delay, a note reports that lines wait
 CHECK_INTERVAL_S = 1.0  # between two checks for waiting lines
-
-#: Errors that one message causes, not the whole frame.
-_MESSAGE_ERRORS = (BadRequest, TooLarge, IdConflict)
 
 
 def post_lines(
@@ -195,7 +194,7 @@ class _Lines:
     _duplicates: int = 0
     _first_offset: int = -1
     _last_offset: int = -1
-    _found_bad: bool = False  # line ``confirmed`` + 1 caused the error, not a later line of its frame
+    _found_bad: bool = False  # line ``confirmed`` + 1 caused the error; later lines may be in the log
 
     @property
     def applied(self) -> Applied:
@@ -211,17 +210,15 @@ class _Lines:
 
     async def post(self, client: AsyncClient, descriptor: int) -> AsyncIterator[list[Posted]]:
         """Post all lines and yield the results. Raises ServiceError, or Failure for a line that is too long."""
-        try:
-            async for results in client.post_many(self._messages(descriptor), write_concern=self.write_concern):
-                self._confirm(results)
-                yield results
-        except _MESSAGE_ERRORS as error:
-            found, culprit = await self._find_bad_line(client)
-            self._confirm(found)
-            yield found
-            raise culprit or _bare(error) from error
-        except ServiceError as error:
-            raise _bare(error) from error
+        async with aclosing(client.post_many(self._messages(descriptor), write_concern=self.write_concern)) as lists:
+            async for results in lists:
+                posted = cast(list[Posted], list(takewhile(lambda each: isinstance(each, Posted), results)))
+                self._confirm(posted)
+                yield posted
+                if len(posted) < len(results):
+                    error = cast(ServiceError, results[len(posted)])
+                    self._found_bad = isinstance(error, BadRequest | TooLarge | IdConflict)
+                    raise error
 
     async def _messages(self, descriptor: int) -> AsyncIterator[NewMessage]:
         line = 1
@@ -261,29 +258,6 @@ class _Lines:
         offsets = [posted.offset for posted in results]
         self._first_offset = min(offsets) if self._first_offset < 0 else min(self._first_offset, *offsets)
         self._last_offset = max(self._last_offset, *offsets)
-
-    async def _find_bad_line(self, client: AsyncClient) -> tuple[list[Posted], ServiceError | None]:
-        """Post the lines of the failed frame one by one. Return the results up to the first error, and that error.
-
-        Lines that are already in the log are recognized by their ids.
-        """
-        frame = list(self._under_way)[:FRAME_MESSAGES]
-        outcomes = await asyncio.gather(
-            *(
-                client.post(message.payload, id=message.id, headers=self.headers, write_concern=self.write_concern)
-                for message in frame
-            ),
-            return_exceptions=True,
-        )
-        found: list[Posted] = []
-        for outcome in outcomes:
-            if isinstance(outcome, ServiceError):
-                self._found_bad = True
-                return found, outcome
-            if isinstance(outcome, BaseException):
-                raise outcome
-            found.append(outcome)
-        return found, None
 
     def summary(self, seconds: float) -> str:
         """Return the summary of a completed run."""
@@ -353,9 +327,3 @@ async def _report_delays(posting: _Lines, client: AsyncClient, output: Output) -
             posting.delay_reported = True
             line = posting.confirmed + 1
             output.note(f"waiting for the cluster, from line {line} on: {reason}; to limit the wait, use --timeout")
-
-
-def _bare(error: ServiceError) -> ServiceError:
-    """Return the error without the message counts that post_many adds: the command reports line numbers."""
-    cause = error.__cause__
-    return cause if isinstance(cause, ServiceError) and type(cause) is type(error) else error

@@ -13,7 +13,7 @@ import replicad.net.forking  # noqa: F401 - before anything imports gRPC
 from replicad.client.aio import AsyncClient
 from replicad.client.encryption import Encryption
 from replicad.client.sync import Client
-from replicad.client.types import Leading, NewMessage, NodeKey, NodeStatus, Outcome, Posted, Record, Status
+from replicad.client.types import Leading, NewMessage, NodeKey, NodeStatus, Outcome, Posted, PostResult, Record, Status
 from replicad.errors import (
     Applied,
     BadRequest,
@@ -59,6 +59,7 @@ __all__ = [
     "Outcome",
     "OutcomeUnknown",
     "PeerError",
+    "PostResult",
     "Posted",
     "RateLimited",
     "Record",

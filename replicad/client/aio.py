@@ -20,7 +20,7 @@ from replicad.client.frames import LaneKey
 from replicad.client.framing import (
     MAX_PAYLOAD_BYTES,
     BulkMessage,
-    Content,
+    Part,
     checked_id,
     headers_bytes,
     payload_bytes,
@@ -46,7 +46,7 @@ from replicad.client.settings import (
 )
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls
-from replicad.client.types import Filters, Leading, Outcome, Posted, Record, RecordBatches, Status
+from replicad.client.types import Filters, Leading, Outcome, Posted, PostResult, Record, RecordBatches, Status
 from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
 from replicad.log.record import decode_headers
 from replicad.net import forking
@@ -55,7 +55,7 @@ from replicad.wire.errors import MAX_UINT32
 from replicad.wire.filters import Filter
 from replicad.wire.parsing import parse_peer
 
-PostedList = list[Posted]  # named here, because inside the class `list` is the method
+Results = list[PostResult]  # named here, because inside the class `list` is the method
 
 
 class AsyncClient:
@@ -238,11 +238,13 @@ class AsyncClient:
         *,
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
-    ) -> AsyncGenerator[PostedList, None]:
-        """Post many messages fast. Yields lists of results, in the order of the messages.
+    ) -> AsyncGenerator[Results, None]:
+        """Post many messages fast. Yields lists with a result for each message, in the order of the messages.
+
+        A result is :class:`Posted`, or the error that :meth:`post` would raise. **Check each result.**
 
         >>> async for results in client.post_many(messages):
-        ...     print(results[-1].offset)
+        ...     refused += [each for each in results if isinstance(each, ServiceError)]
 
         **Parameters:**
 
@@ -253,11 +255,11 @@ class AsyncClient:
 
         Offsets can be out of order if the client had to send messages again.
 
-        Raises the errors of :meth:`post`, for the first message that fails. The text of the error has the number of
-        messages confirmed before it. Later messages may be in the log.
+        After an error that the message itself causes (BadRequest, TooLarge, IdConflict), the following messages are
+        still posted. Any other error is also raised after its list; later messages may then be in the log.
         """
         refuse_single(messages)
-        submit = partial(self._posts().submit, self.lane_key(write_concern, timeout_s))
+        submit = partial(self._submit, self.lane_key(write_concern, timeout_s))
         if isinstance(messages, Iterable):
             return post_iterable(messages, submit)
         return post_async_iterable(messages, submit)
@@ -269,19 +271,22 @@ class AsyncClient:
         """
         return None if self._poster is None else self._poster.delay_reason()
 
-    async def post_content(self, content: Content, key: LaneKey) -> PostedList:
+    async def post_part(self, part: Part, key: LaneKey) -> Results:
         """Post a frame, for the post_many of the blocking client."""
-        return await self._posts().submit(key, content)
+        return await self._submit(key, part)
 
     def lane_key(self, write_concern: str | int | None, timeout_s: float | None) -> LaneKey:
         """Return the write concern and timeout of a post. Raises ValueError, BadRequest."""
         concern = self._settings.write_concern if write_concern is None else checked_concern(write_concern)
         return concern, self._timeout(timeout_s)
 
-    def _posts(self) -> Poster | EncryptedPosts:
-        """Return where to post new messages."""
+    def _submit(self, key: LaneKey, part: Part) -> asyncio.Future[Results]:
+        if isinstance(part, BadRequest):
+            refused: asyncio.Future[Results] = asyncio.get_running_loop().create_future()
+            refused.set_result([part])
+            return refused
         poster = self._poster or self._start_poster()
-        return self._encrypted or poster
+        return (self._encrypted or poster).submit(key, part)
 
     def _start_poster(self) -> Poster:
         if self._closed:

@@ -12,19 +12,17 @@ from replicad.client.framing import (
     FRAME_BYTES,
     FRAME_MESSAGES,
     BulkMessage,
-    Content,
-    content_of,
+    Part,
     cut_frames,
-    split,
+    parts_of,
 )
 from replicad.client.ids import PROCESS_IDS
-from replicad.client.retry import own_instance
-from replicad.client.types import NewMessage, Posted
-from replicad.errors import ServiceError
+from replicad.client.types import NewMessage, Posted, PostResult
+from replicad.errors import BadRequest, IdConflict, TooLarge
 
 FRAMES_UNDER_WAY = 8  # keeps the master busy during a round trip
 
-Submit = Callable[[Content], asyncio.Future[list[Posted]]]
+Submit = Callable[[Part], asyncio.Future[list[PostResult]]]
 
 
 class Waiter(Protocol):
@@ -36,7 +34,7 @@ class Waiter(Protocol):
 W = TypeVar("W", bound=Waiter)
 
 
-def submitted(messages: Iterable[BulkMessage], submit: Callable[[Content], W]) -> Generator[W, None, None]:
+def submitted(messages: Iterable[BulkMessage], submit: Callable[[Part], W]) -> Generator[W, None, None]:
     """Submit the messages in frames and yield the futures in the order of the input.
 
     An error of the input, or of ``submit``, is raised after all futures of the frames before it: those frames may be in
@@ -61,36 +59,31 @@ def submitted(messages: Iterable[BulkMessage], submit: Callable[[Content], W]) -
             waiter.cancel()
 
 
-async def post_iterable(messages: Iterable[BulkMessage], submit: Submit) -> AsyncGenerator[list[Posted], None]:
+async def post_iterable(messages: Iterable[BulkMessage], submit: Submit) -> AsyncGenerator[list[PostResult], None]:
     """Post the messages of an iterable, which is read only as fast as frames are answered."""
-    confirmed = 0
     with closing(submitted(messages, submit)) as waiters:
-        try:
-            for waiter in waiters:
-                posted = await waiter
-                confirmed += len(posted)
-                yield posted
-        except ServiceError as error:
-            raise bulk_error(error, confirmed) from error
+        for waiter in waiters:
+            results = await waiter
+            yield results
+            check_results(results)
 
 
 async def post_async_iterable(
     messages: AsyncIterable[BulkMessage], submit: Submit
-) -> AsyncGenerator[list[Posted], None]:
+) -> AsyncGenerator[list[PostResult], None]:
     """Post the messages of an async iterable.
 
     A full frame is sent at once. A smaller one is sent when no other is under way, so a slow input has no extra delay.
     """
     ahead: list[BulkMessage] = []  # read and not submitted yet
     ahead_bytes = 0
-    under_way: deque[asyncio.Future[list[Posted]]] = deque()
+    under_way: deque[asyncio.Future[list[PostResult]]] = deque()
     room, news = asyncio.Event(), asyncio.Event()
-    confirmed = 0
 
     def submit_all() -> None:
         nonlocal ahead, ahead_bytes
         taken, ahead, ahead_bytes = ahead, [], 0
-        under_way.extend(map(submit, split(content_of(taken, PROCESS_IDS))))
+        under_way.extend(map(submit, parts_of(taken, PROCESS_IDS)))
 
     async def read() -> None:
         nonlocal ahead_bytes
@@ -114,10 +107,10 @@ async def post_async_iterable(
         while True:
             news.clear()
             if under_way:
-                posted = await under_way.popleft()
-                confirmed += len(posted)
+                results = await under_way.popleft()
                 room.set()
-                yield posted
+                yield results
+                check_results(results)
             elif ahead:
                 submit_all()
                 room.set()
@@ -126,8 +119,6 @@ async def post_async_iterable(
                 return
             else:
                 await news.wait()
-    except ServiceError as error:
-        raise bulk_error(error, confirmed) from error
     finally:
         reader.cancel()
         await asyncio.gather(reader, return_exceptions=True)
@@ -135,8 +126,8 @@ async def post_async_iterable(
             waiter.cancel()
 
 
-def bulk_error(error: ServiceError, confirmed: int) -> ServiceError:
-    """Return the error of a frame with the number of messages that were confirmed before it."""
-    return own_instance(
-        error, f"{error.message} (the first {confirmed} messages are confirmed; later ones may have been applied)"
-    )
+def check_results(results: Iterable[PostResult]) -> None:
+    """Raise the first error that its message did not cause: the following messages would fail, too."""
+    for result in results:
+        if not isinstance(result, (Posted, BadRequest, TooLarge, IdConflict)):
+            raise result

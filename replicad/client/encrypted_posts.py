@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
+from itertools import chain
 from typing import NamedTuple
 
 from replicad.client.encryption import Encryption, Sealed, ciphertext_bytes
@@ -21,7 +22,7 @@ from replicad.client.nodes import Nodes
 from replicad.client.posting import Poster
 from replicad.client.reading import record_at
 from replicad.client.retry import own_instance
-from replicad.client.types import Posted, RecordBatches
+from replicad.client.types import Posted, PostResult, RecordBatches
 from replicad.errors import Applied, IdConflict, ReplicadError, ServiceError, TooLarge
 from replicad.log.record import encode_headers
 
@@ -56,54 +57,50 @@ class EncryptedPosts:
             return await self._post(send, key, message, await asyncio.to_thread(self._seal, message))
         return await self._post(send, key, message, self._seal(message))
 
-    def submit(self, key: LaneKey, content: Content) -> asyncio.Future[list[Posted]]:
-        """Post the messages of a frame and return the future of their results, or of the first error."""
+    def submit(self, key: LaneKey, content: Content) -> asyncio.Future[list[PostResult]]:
+        """Post the messages of a frame and return the future of their results."""
         return asyncio.create_task(self._post_all(key, content))
 
-    async def _post_all(self, key: LaneKey, content: Content) -> list[Posted]:
+    async def _post_all(self, key: LaneKey, content: Content) -> list[PostResult]:
         headers = content.headers or [b""] * len(content.ids)
         messages = list(map(Message, content.ids, content.payloads, headers))
-        async with self._turn:
-            parts = list(split(await asyncio.to_thread(self._seal_all, messages)))
-            waiters = [self._poster.submit(key, part) for part in parts]
-        posted: list[Posted] = []
-        for part, outcome in zip(parts, await asyncio.gather(*waiters, return_exceptions=True), strict=True):
-            if isinstance(outcome, IdConflict):
-                start = len(posted)
-                posted += await self._one_by_one(key, messages[start : start + len(part.ids)], part)
-            elif isinstance(outcome, TooLarge):
-                raise own_instance(outcome, f"{outcome.message}; encryption adds a third and 100 bytes to each payload")
-            elif isinstance(outcome, BaseException):
-                raise outcome
-            else:
-                posted += outcome
-        return posted
-
-    async def _one_by_one(self, key: LaneKey, messages: list[Message], part: Content) -> list[Posted]:
-        """Post the messages of a frame one by one, because one of the ids conflicts. The ciphertexts stay the same."""
         room = asyncio.Semaphore(COMPARED_AT_ONCE)
+        async with self._turn:
+            try:
+                sealed = await asyncio.to_thread(self._seal_all, messages)
+            except TooLarge as error:  # such a message has a frame of its own
+                return [error]
+            waiters = [self._poster.submit(key, part) for part in split(sealed)]
+        results = list(chain.from_iterable(await asyncio.gather(*waiters)))
 
-        async def one(message: Message, sealed: Sealed) -> Posted:
+        async def reconsider(index: int, error: ServiceError) -> None:
             async with room:
-                return await self._post(self._poster.add, key, message, sealed)
+                deadline = asyncio.get_running_loop().time() + key[1]
+                try:
+                    results[index] = await self._after_error(self._poster.add, key, messages[index], error, deadline)
+                except ServiceError as final:
+                    results[index] = final
 
-        sealed = map(Sealed, part.payloads, part.headers)
-        posted: list[Posted] = []
-        for outcome in await asyncio.gather(*map(one, messages, sealed), return_exceptions=True):
-            if isinstance(outcome, BaseException):
-                raise outcome  # of the first message that failed
-            posted.append(outcome)
-        return posted
+        await asyncio.gather(*(reconsider(n, each) for n, each in enumerate(results) if isinstance(each, ServiceError)))
+        return results
 
     async def _post(self, send: Send, key: LaneKey, message: Message, sealed: Sealed) -> Posted:
         deadline = asyncio.get_running_loop().time() + key[1]
         try:
             return await send(key, message.id, sealed.payload, sealed.headers)
-        except IdConflict as conflict:
-            stored = await self._same_message(conflict, message, deadline)
-        except TooLarge as error:
-            sizes = f"its {len(message.payload)} bytes are {len(sealed.payload)} bytes if encrypted"
-            raise own_instance(error, f"{error.message}; {sizes}") from error
+        except (IdConflict, TooLarge) as error:
+            return await self._after_error(send, key, message, error, deadline)
+
+    async def _after_error(
+        self, send: Send, key: LaneKey, message: Message, error: ServiceError, deadline: float
+    ) -> Posted:
+        """Return the result if the error is a conflict with the same plaintext. Otherwise raise an error."""
+        if isinstance(error, TooLarge):
+            sizes = f"its {len(message.payload)} bytes are {ciphertext_bytes(len(message.payload))} bytes if encrypted"
+            raise own_instance(error, f"{error.message}; {sizes}")
+        if not isinstance(error, IdConflict):
+            raise error
+        stored = await self._same_message(error, message, deadline)
         left_s = max(0.001, deadline - asyncio.get_running_loop().time())
         return await send((key[0], left_s), message.id, stored.payload, stored.headers)
 
@@ -136,7 +133,9 @@ class EncryptedPosts:
         size, sealed_bytes = len(message.payload), ciphertext_bytes(len(message.payload))
         if sealed_bytes > MAX_PAYLOAD_BYTES:
             raise TooLarge(
-                f"payload has {size} bytes, and {sealed_bytes} if encrypted; no log takes more than {MAX_PAYLOAD_BYTES}"
+                f"payload has {size} bytes, and {sealed_bytes} if encrypted; "
+                f"no log takes more than {MAX_PAYLOAD_BYTES}",
+                id=message.id,
             )
         return self._encryption.seal(*message)
 

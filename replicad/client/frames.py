@@ -11,7 +11,7 @@ from typing import cast
 from replicad.client.framing import Content
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.retry import own_instance
-from replicad.client.types import Posted
+from replicad.client.types import Posted, PostResult
 from replicad.errors import (
     Applied,
     IdConflict,
@@ -28,8 +28,6 @@ _MAX_TIMEOUT_MS = (1 << 32) - 1  # the field is a uint32
 
 #: Posted(*values), but faster: it is called for each message.
 _make_posted = cast("partial[Posted]", partial(tuple.__new__, Posted))
-
-PostOutcome = Posted | ServiceError
 
 
 LaneKey = tuple[str, float]  # write concern, timeout in seconds
@@ -80,7 +78,7 @@ class PendingFrame:
             self.timer.cancel()
         return True
 
-    def settle(self, outcomes: Sequence[PostOutcome]) -> None:
+    def settle(self, outcomes: Sequence[PostResult]) -> None:
         """Give the callers the outcomes of their messages."""
         if self.finish():
             self._answer(outcomes)
@@ -103,7 +101,7 @@ class PendingFrame:
             parts.append(part)
         return parts
 
-    def _answer(self, outcomes: Sequence[PostOutcome]) -> None:
+    def _answer(self, outcomes: Sequence[PostResult]) -> None:
         raise NotImplementedError
 
     def _waiter_of_each(self) -> list[asyncio.Future[Posted]]:
@@ -136,7 +134,7 @@ class CallsFrame(PendingFrame):
             self.ids = [each or next(made) for each in self.ids]
         return super().encode(now=now)
 
-    def _answer(self, outcomes: Sequence[PostOutcome]) -> None:
+    def _answer(self, outcomes: Sequence[PostResult]) -> None:
         for index, (waiter, outcome) in enumerate(zip(self.waiters, outcomes, strict=True)):
             if waiter.done():  # its caller was cancelled
                 continue
@@ -150,27 +148,24 @@ class CallsFrame(PendingFrame):
 
 
 class BulkFrame(PendingFrame):
-    """Messages of one ``post_many`` call, which waits for all of them. It fails with the first message that fails."""
+    """Messages of one ``post_many`` call, which waits for all of them."""
 
     def __init__(
-        self, key: LaneKey, content: Content, *, deadline: float, waiter: asyncio.Future[list[Posted]]
+        self, key: LaneKey, content: Content, *, deadline: float, waiter: asyncio.Future[list[PostResult]]
     ) -> None:
         super().__init__(key, content, deadline=deadline)
         self.waiter = waiter
 
-    def _answer(self, outcomes: Sequence[PostOutcome]) -> None:
-        if self.waiter.done():  # its caller was cancelled
-            return
-        for index, each in enumerate(outcomes):
-            if isinstance(each, ServiceError):
-                self.waiter.set_exception(final_error(self, each, index))
-                return
-        self.waiter.set_result(cast(list[Posted], outcomes))
+    def _answer(self, outcomes: Sequence[PostResult]) -> None:
+        if not self.waiter.done():  # otherwise its caller was cancelled
+            self.waiter.set_result(
+                [each if isinstance(each, Posted) else final_error(self, each, n) for n, each in enumerate(outcomes)]
+            )
 
     def _waiter_of_each(self) -> list[asyncio.Future[Posted]]:
         waiters = [self.waiter.get_loop().create_future() for _ in self.ids]
         together = asyncio.gather(*waiters, return_exceptions=True)
-        together.add_done_callback(lambda _: self._answer(cast(list[PostOutcome], together.result())))
+        together.add_done_callback(lambda _: self._answer(cast(list[PostResult], together.result())))
         return waiters
 
 
@@ -202,9 +197,9 @@ def timeout_error(frame: PendingFrame, cause: ServiceError | None) -> ServiceErr
     return error
 
 
-def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostOutcome]:
+def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
     """Return the outcome of each message. Raises PeerError unless the result has exactly one for each."""
-    outcomes: list[PostOutcome | None] = [None] * len(ids)
+    outcomes: list[PostResult | None] = [None] * len(ids)
     for run in result.runs:
         start, stop = run.first_index, run.first_index + run.count
         if stop > len(ids) or outcomes[start:stop].count(None) != run.count:
@@ -216,7 +211,7 @@ def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostOutcome]:
         outcomes[index] = error
     if outcomes.count(None):
         raise _misfit(result)
-    return cast(list[PostOutcome], outcomes)
+    return cast(list[PostResult], outcomes)
 
 
 def _posted(ids: Sequence[str], run: Run, nodes: int) -> list[Posted]:

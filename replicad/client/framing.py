@@ -29,6 +29,9 @@ class Content(NamedTuple):
     size_bytes: int  # of payloads and headers
 
 
+Part = Content | BadRequest  # of the input of post_many
+
+
 def payload_bytes(payload: object) -> bytes:
     """Return the payload as bytes. Raises BadRequest if it is neither bytes nor text."""
     if isinstance(payload, bytes | bytearray | memoryview):
@@ -69,17 +72,28 @@ def record_headers_bytes(headers: Mapping[str, str] | None) -> bytes:
         raise BadRequest(f"headers is {headers!r:.100}; use a mapping of text to text, such as a dict") from exc
 
 
-def cut_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Content]:
-    """Yield the messages in frames, reading about one frame ahead. Raises BadRequest."""
+def cut_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Part]:
+    """Yield the messages in frames, reading about one frame ahead."""
     iterator = iter(messages)
     want = FIRST_READ
     while messages_read := list(islice(iterator, want)):
-        content = content_of(messages_read, ids)
-        yield from split(content)
-        if content.size_bytes > FRAME_BYTES:
-            want = max(1, want * FRAME_BYTES // content.size_bytes)
+        parts = parts_of(messages_read, ids)
+        yield from parts
+        if (size_bytes := sum(part.size_bytes for part in parts if isinstance(part, Content))) > FRAME_BYTES:
+            want = max(1, want * FRAME_BYTES // size_bytes)
         else:
             want = min(FRAME_MESSAGES, 4 * want)
+
+
+def parts_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> list[Part]:
+    """Return the messages in frames, and between these an error for each invalid message."""
+    try:
+        return list(split(content_of(messages, ids)))
+    except BadRequest as error:
+        if half := len(messages) // 2:
+            return parts_of(messages[:half], ids) + parts_of(messages[half:], ids)
+        error.id = getattr(messages[0], "id", None) or ""
+        return [error]
 
 
 def content_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> Content:

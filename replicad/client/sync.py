@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Concatenate, ParamSpec, Self, TypeVar
 
 from replicad.client.aio import AsyncClient
-from replicad.client.bulk import bulk_error, submitted
+from replicad.client.bulk import check_results, submitted
 from replicad.client.encryption import Encryption
 from replicad.client.frames import LaneKey
 from replicad.client.framing import BulkMessage, refuse_single
-from replicad.client.types import Posted, Record, RecordBatches
-from replicad.errors import Applied, ServiceError, Unavailable
+from replicad.client.types import PostResult, Record, RecordBatches
+from replicad.errors import Applied, Unavailable
 from replicad.net import forking
 
 THREAD_NAME = "replicad-client"
@@ -29,7 +29,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 RecordLists = Iterator[list[Record]]  # named here, because inside the class `list` is the method
-PostedLists = Iterator[list[Posted]]
+ResultLists = Iterator[list[PostResult]]
 
 
 def _blocking(
@@ -154,7 +154,7 @@ class Client:
         *,
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
-    ) -> PostedLists:
+    ) -> ResultLists:
         """See :meth:`AsyncClient.post_many`.
 
         ``messages`` is read in the thread of the caller. If it blocks, messages read before can wait, too.
@@ -162,17 +162,14 @@ class Client:
         refuse_single(messages)
         return self._post_many(messages, self._client.lane_key(write_concern, timeout_s))
 
-    def _post_many(self, messages: Iterable[BulkMessage], key: LaneKey) -> PostedLists:
-        confirmed, process = 0, os.getpid()
-        with closing(submitted(messages, lambda each: self._start(self._client.post_content(each, key)))) as waiters:
-            try:
-                for waiter in waiters:
-                    posted = _result(waiter)
-                    confirmed += len(posted)
-                    yield posted
-                    _check_process(process)
-            except ServiceError as error:
-                raise bulk_error(error, confirmed) from error
+    def _post_many(self, messages: Iterable[BulkMessage], key: LaneKey) -> ResultLists:
+        process = os.getpid()
+        with closing(submitted(messages, lambda each: self._start(self._client.post_part(each, key)))) as waiters:
+            for waiter in waiters:
+                results = _result(waiter)
+                yield results
+                _check_process(process)
+                check_results(results)
 
     # --- read -------------------------------------------------------------------------------------------------------
 

@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, Mapping
 from datetime import datetime
 from typing import NamedTuple, TypedDict
 
+from replicad.errors import ServiceError
 from replicad.wire.records import Record
 
 __all__ = ["NewMessage", "NodeKey", "NodeStatus", "Outcome", "Posted", "Record", "RecordBatches", "Status"]
@@ -39,6 +40,10 @@ class Posted(NamedTuple):
     offset: int
     duplicate: bool  # it was in the log before, from an earlier post or an earlier attempt of this one
     nodes: int  # that had it on disk at this time
+
+
+#: What became of one message of :meth:`AsyncClient.post_many`.
+PostResult = Posted | ServiceError
 
 
 class Outcome(NamedTuple):

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
+from itertools import chain
 
 from replicad.client import Client, NewMessage
 from replicad.client.retry import may_retry
@@ -121,12 +122,12 @@ class Sender:
         return sum(map(len, lines))
 
     def _post(self, messages: Sequence[NewMessage]) -> None:
-        try:
-            for _ in self._client.post_many(messages):
-                pass
-        except (TooLarge, IdConflict) as error:
-            if len(messages) > 1:  # halving finds the message
-                self._post(messages[: len(messages) // 2])
-                self._post(messages[len(messages) // 2 :])
-            elif isinstance(error, TooLarge):  # a conflict is the same message, posted before with other credentials
-                self._lost(str(messages[0].payload))
+        results = list(chain.from_iterable(self._client.post_many(messages)))
+        for message, result in zip(messages, results, strict=True):
+            try:
+                if isinstance(result, ServiceError):
+                    raise result
+            except TooLarge:
+                self._lost(str(message.payload))
+            except IdConflict:
+                pass  # the same message, posted before with other credentials

@@ -13,6 +13,7 @@ from replicad.core.settings import CoreSettings
 from replicad.dev import DevCluster
 from tests.support.nodes import TOKEN, all_level, edit, reload, running_cluster, verified
 from tests.support.rawlog import RawLog
+from tests.support.results import all_posted_async
 from tests.support.waiting import PATIENCE_S, eventually
 
 Logs = dict[str, RawLog]
@@ -50,8 +51,7 @@ async def test_a_worker_that_was_away_for_long_comes_level_while_posts_go_on(clu
     async with AsyncClient(
         cluster.client_env()["REPLICAD_ADDRESS"], token=cluster.layout.token, timeout_s=PATIENCE_S
     ) as client:
-        async for _ in client.post_many(_many(16 * AWAY_MIB, bytes(1 << 16))):
-            pass
+        await all_posted_async(client.post_many(_many(16 * AWAY_MIB, bytes(1 << 16))))
         missing = (await logs["node-1"].status()).size
         await asyncio.to_thread(cluster.start, "node-3")
 
@@ -84,8 +84,7 @@ async def test_a_worker_that_lags_is_fed_at_the_rate_that_the_config_says(cluste
     await asyncio.to_thread(cluster.kill, "node-3")
     async with AsyncClient(cluster.client_env()["REPLICAD_ADDRESS"], token=TOKEN, timeout_s=PATIENCE_S) as client:
         start = (await logs["node-1"].status()).size
-        async for _ in client.post_many(_many(LAG_BYTES // len(PAYLOAD), PAYLOAD)):
-            pass
+        await all_posted_async(client.post_many(_many(LAG_BYTES // len(PAYLOAD), PAYLOAD)))
         size = (await logs["node-1"].status()).size
         began = time.monotonic()
         await asyncio.to_thread(cluster.start, "node-3")

@@ -25,6 +25,7 @@ from tests.support.commandline import CommandLine
 from tests.support.gateway import running_gateway
 from tests.support.nodes import PATIENT, TOKEN, running_cluster
 from tests.support.rawlog import new_id
+from tests.support.results import all_posted
 from tests.support.tuned_node import NODE_PROGRAM
 from tests.support.waiting import PATIENCE_S
 
@@ -46,7 +47,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
             assert (client.status().version == __version__) == (request.param == "this release")
             kinds = ("common" if n % 1000 else "rare" for n in range(COUNT))
             messages = (NewMessage(b"x" * 500, f"m-{n}", {"kind": kind}) for n, kind in enumerate(kinds))
-            assert sum(map(len, client.post_many(messages))) == COUNT
+            assert len(all_posted(client.post_many(messages))) == COUNT
         yield made
 
 

@@ -22,6 +22,7 @@ from replicad.security import fernet_keys
 from tests.support.commandline import ROOT, CommandLine, lines_from
 from tests.support.nodes import TOKEN, all_level
 from tests.support.rawlog import RawLog, new_id
+from tests.support.results import all_posted, all_posted_async
 from tests.support.waiting import PATIENCE_S
 
 OLD_KEY, NEW_KEY = fernet_keys.generate(), fernet_keys.generate()
@@ -225,13 +226,13 @@ async def test_a_retry_across_a_change_of_keys_is_a_duplicate_in_either_directio
 async def test_many_at_once_survive_a_retry_and_a_change_of_keys(cluster: DevCluster, logs: Logs) -> None:
     messages = [NewMessage(b"number %d" % n, new_id(), {"n": str(n)} if n % 2 else None) for n in range(500)]
     async with client_of(cluster, OLD) as old, client_of(cluster, ROTATED) as rotated:
-        first = [each async for results in old.post_many(messages) for each in results]
-        again = [each async for results in old.post_many(messages) for each in results]
+        first = await all_posted_async(old.post_many(messages))
+        again = await all_posted_async(old.post_many(messages))
         assert [each.offset for each in again] == [each.offset for each in first]
         assert all(each.duplicate for each in again)
 
         mixed = [*messages[:300], NewMessage(b"one more", new_id()), *messages[300:]]
-        later = [each async for results in rotated.post_many(mixed) for each in results]
+        later = await all_posted_async(rotated.post_many(mixed))
         assert [each.offset for each in later if each.id != mixed[300].id] == [each.offset for each in first]
 
         start = min(each.offset for each in first)
@@ -239,9 +240,8 @@ async def test_many_at_once_survive_a_retry_and_a_change_of_keys(cluster: DevClu
         assert [listed[each.offset].payload for each in later] == [message.payload for message in mixed]
         assert all(record.decrypted for record in listed.values())
 
-        with pytest.raises(IdConflict, match="the first 0 messages are confirmed"):
-            async for _ in rotated.post_many([*messages[:5], messages[5]._replace(payload=b"other")]):
-                pass
+        results = await anext(rotated.post_many([*messages[:5], messages[5]._replace(payload=b"other"), messages[6]]))
+        assert [isinstance(each, IdConflict) for each in results] == [False] * 5 + [True, False]
 
 
 # --- limits and refusals ----------------------------------------------------------------------------------------------
@@ -293,7 +293,7 @@ def test_the_blocking_client_encrypts_and_decrypts_too(cluster: DevCluster) -> N
     ):
         one = client.post(SECRET, write_concern="all")
         assert client.post(SECRET, id=one.id).duplicate
-        many = [each for results in client.post_many([b"a", b"b", b"c"], write_concern="all") for each in results]
+        many = all_posted(client.post_many([b"a", b"b", b"c"], write_concern="all"))
         assert [each.offset for each in many] == [one.offset + n for n in (1, 2, 3)]
         wanted = [SECRET, b"a", b"b", b"c"]
         assert [record.payload for record in client.list(one.offset, limit=4)] == wanted

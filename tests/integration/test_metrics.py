@@ -30,6 +30,7 @@ from tests.support.commandline import CommandLine
 from tests.support.gateway import add_token
 from tests.support.nodes import TOKEN, edit, events, log_lines, reload, running_cluster
 from tests.support.rawlog import OPTIONS
+from tests.support.results import all_posted
 from tests.support.scraping import PATIENT_PORT, get, samples_in
 from tests.support.waiting import PATIENCE_S, eventually_true
 
@@ -90,7 +91,7 @@ def client_of_cluster(cluster: DevCluster) -> Client:
 def test_posts_are_counted_by_code_and_timed_by_write_concern(cluster: DevCluster) -> None:
     before = scrape(cluster.master)
     with client_of_cluster(cluster) as client:
-        list(client.post_many([b"x" * 1000] * 100, write_concern="all"))
+        all_posted(client.post_many([b"x" * 1000] * 100, write_concern="all"))
         for _ in ("new", "duplicate"):
             client.post(b"one", id="counted", write_concern=2)
         with pytest.raises(IdConflict):

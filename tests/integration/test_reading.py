@@ -16,6 +16,7 @@ from replicad.errors import BadRequest, NotFound, NotMaster, Unavailable
 from replicad.wire.records import Record
 from tests.support.nodes import TOKEN, all_level, events, log_lines, reload, same_records
 from tests.support.rawlog import Page, RawLog, new_id
+from tests.support.results import all_posted_async
 from tests.support.tuned_node import set_constants
 from tests.support.waiting import PATIENCE_S, eventually
 
@@ -340,8 +341,7 @@ async def test_a_reader_whose_records_are_dropped_meanwhile_is_told_so_and_no_di
     for worker in ("node-2", "node-3"):
         cluster.send_signal(worker, signal.SIGSTOP)
     async with AsyncClient(cluster.node("node-1").address, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        async for _ in client.post_many([bytes(20_000)] * 600, write_concern=1):
-            pass
+        await all_posted_async(client.post_many([bytes(20_000)] * 600, write_concern=1))
         reading = client.list_batches(posted.offset, level="local")
         await anext(reading)  # and no more: the node waits for the reader, with most of it unread
         cluster.send_signal("node-1", signal.SIGSTOP)

@@ -8,10 +8,11 @@ import threading
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from itertools import chain
 from typing import NamedTuple
 
 import pytest
+
+from tests.support.results import all_posted
 
 pytest.importorskip("selenium", reason="only in the environment for development")
 
@@ -195,7 +196,7 @@ def test_the_latest_records_are_bounded_and_stay_under_the_focus(page: Browser, 
         page.wait_for(row(first))
         page.value("document.querySelector(arguments[0]).focus()", f"{row(first)} button")
         held = page.texts("#live-rows tr")
-        last = max(each.offset for each in chain(*client.post_many(["more"] * 2000)))
+        last = max(each.offset for each in all_posted(client.post_many(["more"] * 2000)))
     page.wait_for("#live-state", "new record")
     assert page.texts("#live-rows tr") == held
     page.value("document.activeElement.blur()")
@@ -209,7 +210,7 @@ def test_a_search_continues_to_the_end_of_the_log(page: Browser, site: Site) -> 
         first = client.post("first", headers={"mark": mark})
         for _ in range(3):  # more than a node reads for one request
             client.post(bytes(600_000))
-        last = max(each.offset for each in chain(*client.post_many([NewMessage("", headers={"mark": mark})] * 59)))
+        last = max(each.offset for each in all_posted(client.post_many([NewMessage("", headers={"mark": mark})] * 59)))
         record = next(iter(client.list(first.offset, limit=1, level="linearizable")))
     eventually_true(lambda: all(each.commit_size > last for each in statuses(site.cluster)), what="all nodes have it")
     page.find("#show-search").click()

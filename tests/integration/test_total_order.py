@@ -11,6 +11,7 @@ from replicad.dev import DevCluster
 from replicad.wire.records import Record
 from tests.support.nodes import all_level, same_records
 from tests.support.rawlog import RawLog
+from tests.support.results import all_posted_async
 from tests.support.waiting import PATIENCE_S
 
 Logs = dict[str, RawLog]
@@ -31,7 +32,7 @@ async def post_in_bulk(cluster: DevCluster, name: str) -> list[Posted]:
         cluster.client_env()["REPLICAD_ADDRESS"], token=cluster.layout.token, timeout_s=PATIENCE_S
     ) as client:
         messages = (f"{name} {number}" for number in range(5 * POSTS))
-        return [posted async for some in client.post_many(messages) for posted in some]
+        return await all_posted_async(client.post_many(messages))
 
 
 def by_client(records: list[Record]) -> dict[str, list[tuple[int, int]]]:
@@ -66,5 +67,5 @@ async def test_new_messages_do_not_overtake_those_that_wait_for_the_duplicate_ch
         # The second frame repeats an id of the first one, so it waits until that record is on disk.
         repeated = NewMessage("repeated", "total-order")
         messages: list[NewMessage | str] = [repeated, *["early"] * FIRST_READ, repeated, *["late"] * 10 * FIRST_READ]
-        offsets = [each.offset async for some in client.post_many(messages) for each in some if not each.duplicate]
+        offsets = [each.offset for each in await all_posted_async(client.post_many(messages)) if not each.duplicate]
     assert offsets == list(range(offsets[0], offsets[0] + len(messages) - 1))

@@ -30,6 +30,7 @@ from tests.support.daemon import Daemon, run
 from tests.support.forwarder import coming_from
 from tests.support.nodes import edit, reload, running_cluster
 from tests.support.rawlog import CALL_S, OPTIONS, RawLog, RawPostStream, new_id
+from tests.support.results import all_posted_async
 from tests.support.shared_clusters import SharedClusters
 from tests.support.waiting import PATIENCE_S, eventually
 
@@ -392,7 +393,7 @@ async def test_a_rate_is_told_with_when_to_come_again_and_the_client_library_wai
         for _ in range(4):
             await asyncio.gather(*(client.post(b"x") for _ in range(10)))
         assert time.monotonic() - began >= (40 - 10) / 20 - 0.3
-        assert sum([len(posted) async for posted in client.post_many([b"y"] * 30)]) == 30
+        assert len(await all_posted_async(client.post_many([b"y"] * 30))) == 30
 
 
 async def test_a_rate_for_all_together_and_by_bytes_holds_too(one_node: Make) -> None:

@@ -22,6 +22,7 @@ from pathlib import Path
 from stat import S_ISSOCK
 
 from replicad.client import Applied, AsyncClient, Client, Encryption, IdConflict, Posted, ServiceError, Unavailable
+from tests.support.results import all_posted
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 FERNET_KEY = "A" * 43 + "="
@@ -108,8 +109,7 @@ def children() -> None:
         say(posted)
         assert client.outcome(posted.id).offset == posted.offset
         assert next(client.tail(posted.offset)).payload == bytes(1 << 20)
-        for results in client.post_many(["bulk"] * 200):
-            list(map(say, results))
+        list(map(say, all_posted(client.post_many(["bulk"] * 200))))
         assert (here := list(map(error_of, failing))) == errors, (here, errors)
         with suppress(RuntimeError):
             next(parents_tail)

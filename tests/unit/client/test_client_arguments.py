@@ -13,6 +13,7 @@ import pytest
 from replicad.client import AsyncClient, Client, NewMessage, Record
 from replicad.errors import BadRequest
 from tests.support.builders import LogBuilder
+from tests.support.results import all_posted_async
 from tests.support.scripted_server import ScriptedServer, listing
 
 BEYOND = 1 << 63
@@ -117,7 +118,7 @@ async def test_a_message_of_an_async_iterable_that_is_none_is_refused_as_any_oth
 
     async with AsyncClient(server.address, token="") as client:
         with pytest.raises(BadRequest, match="payload is int"):
-            await anext(client.post_many(messages()))
+            await all_posted_async(client.post_many(messages()))
 
 
 async def test_the_largest_values_are_taken(server: ScriptedServer) -> None:

@@ -13,6 +13,7 @@ from replicad.client.framing import FRAME_BYTES, FRAME_MESSAGES
 from replicad.errors import BadRequest, IdConflict, OutcomeUnknown, StorageFull, TooLarge, Unavailable
 from replicad.log.results import FrameResult, Run
 from replicad.wire.posts import PostFrame
+from tests.support.results import all_posted_async
 from tests.support.scripted_server import PostCall, ScriptedServer, soon
 
 
@@ -111,16 +112,12 @@ async def test_ids_and_headers_are_the_callers(log: Log, client: AsyncClient) ->
 
 async def test_results_come_in_input_order_though_answers_do_not(server: ScriptedServer, client: AsyncClient) -> None:
     large = [b"%d" % index * FRAME_BYTES for index in range(3)]
-    batches = asyncio.ensure_future(_all(client.post_many(large)))
+    batches = asyncio.ensure_future(all_posted_async(client.post_many(large)))
     call = await server.call()
     frames = [await call.frame() for _ in range(3)]
     for offset in (2, 0, 1):
         call.accept(frames[offset], first_offset=offset)
-    assert [batch[0].offset for batch in await soon(batches)] == [0, 1, 2]
-
-
-async def _all(source: AsyncIterator[list[Posted]]) -> list[list[Posted]]:
-    return [each async for each in source]
+    assert [each.offset for each in await soon(batches)] == [0, 1, 2]
 
 
 async def test_the_input_is_read_only_some_frames_ahead(server: ScriptedServer, client: AsyncClient) -> None:
@@ -145,21 +142,34 @@ async def test_the_input_is_read_only_some_frames_ahead(server: ScriptedServer, 
     await batches.aclose()
 
 
-async def test_an_error_names_how_many_were_confirmed(server: ScriptedServer, client: AsyncClient) -> None:
-    batches = client.post_many([b"a" * FRAME_BYTES, b"b" * FRAME_BYTES, b"c" * FRAME_BYTES])
-    first = asyncio.ensure_future(anext(batches))
-    call = await server.call()
-    frames = [await call.frame() for _ in range(3)]
-    call.accept(frames[0])
-    call.answer(FrameResult(frames[1].sequence, errors=((0, IdConflict("taken", offset=3)),)))
-    assert len(await soon(first)) == 1
-    with pytest.raises(IdConflict, match=r"taken \(the first 1 messages are confirmed") as caught:
-        await soon(anext(batches))
-    assert caught.value.offset == 3
+async def test_each_message_has_its_result_and_a_bad_one_does_not_stop_the_others(
+    server: ScriptedServer, client: AsyncClient
+) -> None:
+    def answer(call: PostCall, frame: PostFrame) -> None:
+        ids = frame.messages.ids
+        if "large" in ids:
+            call.refuse(frame, TooLarge())
+        else:
+            runs = tuple(Run(n, 1, int(each), duplicate=False) for n, each in enumerate(ids) if each != "taken")
+            errors = tuple((n, IdConflict(offset=99)) for n, each in enumerate(ids) if each == "taken")
+            call.answer(FrameResult(frame.sequence, runs, errors))
+
+    async def as_stream() -> AsyncIterator[NewMessage]:
+        for message in messages:
+            yield message
+
+    server.on_frame = answer
+    ids = ["1", "taken", "2", "invalid\n", "3", "large", "4"]
+    messages = [NewMessage(b"", each) for each in ids]
+    for source in messages, as_stream():
+        results = [each async for some in client.post_many(source) for each in some]
+        assert [each.id for each in results] == ids
+        assert [type(each) for each in results] == [Posted, IdConflict, Posted, BadRequest, Posted, TooLarge, Posted]
+        assert [each.offset for each in results] == [1, 99, 2, None, 3, None, 4]
 
 
 async def test_a_frame_that_was_lost_is_sent_again_whole(server: ScriptedServer, client: AsyncClient) -> None:
-    results = asyncio.ensure_future(_all(client.post_many(["a", "b", "c"])))
+    results = asyncio.ensure_future(all_posted_async(client.post_many(["a", "b", "c"])))
     call = await server.call()
     lost = await call.frame()
     call.end(Unavailable("going down"))
@@ -167,21 +177,21 @@ async def test_a_frame_that_was_lost_is_sent_again_whole(server: ScriptedServer,
     again = await call.frame()
     assert again.messages == lost.messages
     call.answer(FrameResult(again.sequence, (Run(0, 2, 0, True), Run(2, 1, 2, False)), nodes=2))
-    [[*posted]] = await soon(results)
+    posted = await soon(results)
     assert [(each.offset, each.duplicate) for each in posted] == [(0, True), (1, True), (2, False)]
 
 
 async def test_of_a_frame_that_was_taken_in_part_only_the_rest_is_sent_again(
     server: ScriptedServer, client: AsyncClient
 ) -> None:
-    results = asyncio.ensure_future(_all(client.post_many(["a", "b"])))
+    results = asyncio.ensure_future(all_posted_async(client.post_many(["a", "b"])))
     call = await server.call()
     frame = await call.frame()
     call.answer(FrameResult(frame.sequence, (Run(0, 1, 0, False),), ((1, Unavailable("stopping")),), nodes=2))
     again = await call.frame()
     assert again.messages.ids == frame.messages.ids[1:]
     call.answer(FrameResult(again.sequence, (Run(0, 1, 1, False),), nodes=2))
-    [[*posted]] = await soon(results)
+    posted = await soon(results)
     assert [each.offset for each in posted] == [0, 1]
 
 
@@ -196,8 +206,7 @@ async def test_a_server_that_wants_smaller_frames_gets_them(server: ScriptedServ
 
     server.on_frame = small_only
     messages = [b"%d" % index for index in range(100)]
-    results = await soon(_all(client.post_many(messages)))
-    posted = [each for batch in results for each in batch]
+    posted = await soon(all_posted_async(client.post_many(messages)))
     assert sorted(log.payloads) == sorted(messages)
     assert sorted(each.offset for each in posted) == list(range(100))
     by_id = {i: p for frame in log.frames for i, p in zip(frame.messages.ids, frame.messages.payloads, strict=True)}
@@ -217,51 +226,44 @@ async def test_an_error_of_the_input_comes_out_after_what_was_posted(log: Log, c
 
 
 async def test_no_messages_are_no_frames(log: Log, client: AsyncClient) -> None:
-    assert await _all(client.post_many([])) == []
-    assert await _all(client.post_many(slowly())) == []
+    assert await all_posted_async(client.post_many([])) == []
+    assert await all_posted_async(client.post_many(slowly())) == []
     assert log.frames == []
 
 
 async def test_bulk_and_single_posts_share_the_stream(server: ScriptedServer, client: AsyncClient) -> None:
-    bulk = asyncio.ensure_future(_all(client.post_many([b"a"])))
+    bulk = asyncio.ensure_future(all_posted_async(client.post_many([b"a"])))
     single = asyncio.ensure_future(client.post(b"b"))
     call = await server.call()
     for frame in (await call.frame(), await call.frame()):
         call.accept(frame, first_offset=5 if frame.messages.payloads == [b"b"] else 4)
     assert (await soon(single)).offset == 5
-    [[posted]] = await soon(bulk)
+    [posted] = await soon(bulk)
     assert posted.offset == 4
 
 
 async def test_a_full_disk_ends_a_bulk_post_at_once(server: ScriptedServer, client: AsyncClient) -> None:
     server.on_frame = lambda call, frame: call.refuse(frame, StorageFull("disk full"))
-    with pytest.raises(StorageFull, match=r"the first 0 messages are confirmed"):
-        await soon(_all(client.post_many([b"a"] * 10)))
+    posting = client.post_many([bytes(FRAME_BYTES)] * 100)
+    assert [type(each) for each in await soon(anext(posting))] == [StorageFull]
+    with pytest.raises(StorageFull):
+        await anext(posting)
 
 
-async def test_an_error_of_a_plain_iterable_comes_out_after_what_was_posted_and_counts_it(
-    log: Log, client: AsyncClient
-) -> None:
-    def breaks(last: bytes | int | None) -> Iterator[bytes]:
+async def test_an_error_of_a_plain_iterable_is_raised_after_the_results(log: Log, client: AsyncClient) -> None:
+    def breaks() -> Iterator[bytes]:
         yield from [bytes(100)] * FRAME_MESSAGES
-        if last is None:
-            raise OSError("disk gone")
-        yield last  # type: ignore[misc]
+        raise OSError("disk gone")
 
-    for last, error, text in (
-        (7, BadRequest, "int; give bytes or str (the first {} messages"),
-        (None, OSError, "disk gone"),
-    ):
-        confirmed, before = 0, log.size
-        told: Exception | None = None
-        try:
-            async for posted in client.post_many(breaks(last)):
-                confirmed += len(posted)
-        except (BadRequest, OSError) as exc:
-            told = exc
-        assert 0 < confirmed == log.size - before
-        assert isinstance(told, error)
-        assert text.format(confirmed) in str(told)
+    sizes: list[int] = []
+
+    async def post() -> None:
+        async for results in client.post_many(breaks()):
+            sizes.append(len(results))
+
+    with pytest.raises(OSError, match="disk gone"):
+        await post()
+    assert 0 < sum(sizes) == log.size
 
 
 async def test_closing_leaves_the_outcome_of_what_is_under_way_unknown(server: ScriptedServer) -> None:
@@ -272,5 +274,6 @@ async def test_closing_leaves_the_outcome_of_what_is_under_way_unknown(server: S
     call.accept(await call.frame())
     await soon(first)
     await soon(client.close())
-    with pytest.raises(OutcomeUnknown, match="the first 1 messages are confirmed"):
+    assert [type(each) for each in await anext(posting)] == [OutcomeUnknown]
+    with pytest.raises(OutcomeUnknown):
         await anext(posting)

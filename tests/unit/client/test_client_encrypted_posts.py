@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from replicad.client import AsyncClient, Encryption, Posted
+from replicad.client import AsyncClient, Encryption, NewMessage, Posted
 from replicad.client.encryption import Sealed
 from replicad.errors import Applied, Forbidden, IdConflict, ServiceError, TooLarge, Unavailable
 from replicad.log.record import decode_headers
@@ -119,14 +119,14 @@ async def test_a_ciphertext_that_is_too_large_is_told_with_both_sizes(
     server.on_frame = lambda call, frame: call.refuse(frame, TooLarge("at most 1000 are taken"))
     error = await error_of(asyncio.create_task(client.post(b"x" * 900)))
     assert str(error) == "at most 1000 are taken; its 900 bytes are 1292 bytes if encrypted"
-    with pytest.raises(TooLarge, match="encryption adds a third and 100 bytes to each payload"):
-        async for _ in client.post_many([b"x" * 900]):
-            pass
+    assert [str(each) for each in await anext(client.post_many([b"x" * 900]))] == [str(error)]
 
 
 async def test_a_ciphertext_that_no_log_takes_is_refused_before_it_is_made(client: AsyncClient) -> None:
     with pytest.raises(TooLarge, match="50331648 bytes, and 67108964 if encrypted; no log takes more than 67108864"):
         await client.post(bytes(48 << 20))
+    [refused] = await anext(client.post_many([NewMessage(bytes(48 << 20), "large")]))
+    assert (type(refused), refused.id) == (TooLarge, "large")
 
 
 # --- conflicts that may be none ---------------------------------------------------------------------------------------

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from replicad.client import PostResult
 from replicad.client.frames import (
     MAX_MARGIN_S,
     BulkFrame,
@@ -45,7 +46,7 @@ def calls_frame(*ids: str) -> CallsFrame:
 
 def bulk_frame(*ids: str) -> BulkFrame:
     payloads = [each.encode() for each in ids]
-    waiter: asyncio.Future[list[Posted]] = asyncio.get_running_loop().create_future()
+    waiter: asyncio.Future[list[PostResult]] = asyncio.get_running_loop().create_future()
     return BulkFrame(KEY, Content(list(ids), payloads, [], sum(map(len, ids))), deadline=10.0, waiter=waiter)
 
 
@@ -101,12 +102,14 @@ async def test_only_the_first_answer_to_a_frame_counts() -> None:
     assert frame.waiter.result() == [Posted("a", 1, False, 2)]
 
 
-async def test_the_first_message_that_fails_fails_a_bulk_frame() -> None:
+async def test_each_error_of_a_bulk_frame_has_the_id_of_its_message() -> None:
     frame = bulk_frame("a", "b", "c")
-    frame.settle([Posted("a", 1, False, 2), IdConflict("b is taken"), IdConflict("c is taken")])
-    error = frame.waiter.exception()
-    assert isinstance(error, IdConflict)
-    assert (error.id, error.message) == ("b", "b is taken")
+    frame.settle([Posted("a", 1, False, 2), *[IdConflict()] * 2])
+    assert [(each.id, type(each)) for each in frame.waiter.result()] == [
+        ("a", Posted),
+        ("b", IdConflict),
+        ("c", IdConflict),
+    ]
 
 
 async def test_messages_without_an_id_get_one_when_they_are_first_sent_and_keep_it() -> None:
@@ -150,15 +153,14 @@ async def test_the_parts_of_a_bulk_frame_answer_for_the_whole() -> None:
     assert await whole.waiter == [Posted("a", 1, False, 2), Posted("b", 2, False, 2)]
 
 
-async def test_an_error_of_a_part_fails_the_whole_bulk_frame_once_all_are_done() -> None:
+async def test_a_split_bulk_frame_has_its_results_once_all_parts_are_done() -> None:
     whole = bulk_frame("a", "b")
     first, second = whole.split([0], [1])
     second.fail(TooLarge("b is too large"))
     await asyncio.sleep(0)
     assert not whole.waiter.done()
     first.settle([Posted("a", 1, False, 2)])
-    with pytest.raises(TooLarge, match="b is too large"):
-        await whole.waiter
+    assert [(each.id, type(each)) for each in await whole.waiter] == [("a", Posted), ("b", TooLarge)]
 
 
 async def test_the_timeout_sent_is_what_is_left_but_for_a_margin() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import pytest
 
@@ -11,6 +11,8 @@ from replicad.client.framing import (
     FIRST_READ,
     FRAME_BYTES,
     FRAME_MESSAGES,
+    BulkMessage,
+    Content,
     checked_id,
     content_of,
     cut_frames,
@@ -24,6 +26,12 @@ from replicad.errors import BadRequest
 from replicad.log.record import encode_headers
 
 IDS = UuidV7Source()
+
+
+def frames_of(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Content]:
+    for part in cut_frames(messages, ids):
+        assert isinstance(part, Content), part
+        yield part
 
 
 def test_bytes_text_and_whole_messages_may_be_mixed() -> None:
@@ -63,7 +71,7 @@ def test_headers_beyond_their_limits_are_a_bad_request(wrong: dict[str, str]) ->
 
 def test_frames_hold_all_messages_in_order_within_the_limits() -> None:
     messages = [bytes([index % 256]) * (index * 7919 % 3000) for index in range(9000)]
-    frames = list(cut_frames(messages, IDS))
+    frames = list(frames_of(messages, IDS))
     assert list(itertools.chain.from_iterable(frame.payloads for frame in frames)) == messages
     assert all(frame.size_bytes == sum(map(len, frame.payloads)) <= FRAME_BYTES for frame in frames)
     ids = list(itertools.chain.from_iterable(frame.ids for frame in frames))
@@ -71,14 +79,14 @@ def test_frames_hold_all_messages_in_order_within_the_limits() -> None:
 
 
 def test_small_messages_soon_fill_whole_frames() -> None:
-    sizes = [len(frame.ids) for frame in cut_frames([b"x"] * 20_000, IDS)]
+    sizes = [len(frame.ids) for frame in frames_of([b"x"] * 20_000, IDS)]
     assert max(sizes) == FRAME_MESSAGES
     assert len(sizes) < 12
 
 
 def test_a_message_larger_than_a_frame_goes_alone() -> None:
     large = b"x" * (FRAME_BYTES + 1)
-    frames = list(cut_frames([b"a", large, b"b", large, large], IDS))
+    frames = list(frames_of([b"a", large, b"b", large, large], IDS))
     assert [len(frame.ids) for frame in frames] == [1, 1, 1, 1, 1]
 
 
@@ -99,7 +107,7 @@ def test_large_messages_are_read_only_a_few_ahead() -> None:
             read += 1
             yield b"x" * (FRAME_BYTES // 2)
 
-    frames = cut_frames(messages(), IDS)
+    frames = frames_of(messages(), IDS)
     for _ in range(FIRST_READ):
         next(frames)
     before = read
@@ -109,4 +117,4 @@ def test_large_messages_are_read_only_a_few_ahead() -> None:
 
 
 def test_an_input_of_nothing_is_no_frame() -> None:
-    assert list(cut_frames([], IDS)) == []
+    assert list(frames_of([], IDS)) == []

@@ -21,7 +21,7 @@ def test_every_error_that_a_class_is_said_to_raise_can_be_imported_beside_it(of:
 
 
 #: What the blocking client is made of.
-ASYNC_ALONE = {"post_content", "lane_key"}
+ASYNC_ALONE = {"post_part", "lane_key"}
 
 
 def parameters(of: type, but: Collection[str] = ()) -> dict[str, list[str]]:

@@ -96,7 +96,7 @@ async def test_bulk_results_come_in_order(server: ScriptedServer, client: Client
     assert [payload for frame in log.frames for payload in frame.messages.payloads] == messages
 
 
-async def test_a_bulk_error_names_how_many_were_confirmed(server: ScriptedServer, client: Client) -> None:
+async def test_post_many_has_a_result_for_each_message(server: ScriptedServer, client: Client) -> None:
     def answer(call: PostCall, frame: PostFrame) -> None:
         if "bad" in frame.messages.ids:
             call.refuse(frame, IdConflict("taken"))
@@ -105,15 +105,9 @@ async def test_a_bulk_error_names_how_many_were_confirmed(server: ScriptedServer
 
     server.on_frame = answer
     messages = [NewMessage(bytes(1 << 19), id=name) for name in ("a", "b", "bad", "c")]
-    confirmed = []
-
-    def work() -> None:
-        for batch in client.post_many(messages):
-            confirmed.extend(batch)
-
-    with pytest.raises(IdConflict, match=r"the first 2 messages are confirmed"):
-        await asyncio.to_thread(work)
-    assert [each.id for each in confirmed] == ["a", "b"]
+    results = await asyncio.to_thread(lambda: [each for some in client.post_many(messages) for each in some])
+    assert [each.id for each in results] == ["a", "b", "bad", "c"]
+    assert [isinstance(each, IdConflict) for each in results] == [False, False, True, False]
 
 
 async def test_a_list_and_the_head_of_a_tail_are_plain_iterators(server: ScriptedServer, client: Client) -> None:
@@ -170,21 +164,11 @@ async def test_it_works_as_a_context_manager(server: ScriptedServer) -> None:
     assert await asyncio.to_thread(work) == 0
 
 
-async def test_an_error_of_the_input_comes_out_after_what_was_posted(server: ScriptedServer, client: Client) -> None:
-    log = Log(server)
-
-    def work() -> int:
-        confirmed = 0
-        try:
-            for posted in client.post_many([*[bytes(100)] * 5000, 7]):  # type: ignore[list-item]
-                confirmed += len(posted)
-        except BadRequest as error:
-            told.append(error.message)
-        return confirmed
-
-    told: list[str] = []
-    assert 0 < await asyncio.to_thread(work) == log.size
-    assert f"the first {log.size} messages are confirmed" in told[0]
+async def test_an_invalid_message_is_a_result_in_its_place(server: ScriptedServer, client: Client) -> None:
+    log, messages = Log(server), [*[bytes(100)] * 5000, 7, b"last"]
+    results = await asyncio.to_thread(lambda: [each for some in client.post_many(messages) for each in some])  # type: ignore[arg-type]
+    assert [n for n, each in enumerate(results) if isinstance(each, BadRequest)] == [5000]
+    assert (len(results), log.size) == (5002, 5001)
 
 
 async def test_readers_of_a_client_that_another_thread_closes_are_told(server: ScriptedServer) -> None:
@@ -272,6 +256,7 @@ async def test_a_post_many_whose_client_is_closed_says_that_the_outcome_is_unkno
         posting = client.post_many([bytes(1 << 20)] * 20)
         next(posting)
         client.close()
+        assert [type(each) for each in next(posting)] == [OutcomeUnknown]
         with pytest.raises(OutcomeUnknown):
             next(posting)
 
