@@ -30,7 +30,9 @@ from replicad.wire.errors import error_of_call
 
 T = TypeVar("T")
 
-_OPTIONS: list[tuple[str, int]] = [
+Options = Sequence[tuple[str, int]]  # of a gRPC channel
+
+_OPTIONS: Options = [
     ("grpc.enable_retries", 0),  # the client retries itself, with the same ids
     # The connect timeout. TCP waits longer and longer before it repeats a lost packet, so a new attempt is faster.
     ("grpc.min_reconnect_backoff_ms", 2000),
@@ -75,8 +77,8 @@ class Connection:
     2. :meth:`close` ends all calls. Some releases of gRPC do not do so themselves.
     """
 
-    def __init__(self, address: str, token: str, tls: ClientTls | None = None) -> None:
-        self.address = address
+    def __init__(self, address: str, token: str, tls: ClientTls | None = None, options: Options = ()) -> None:
+        self.address, self._options = address, [*_OPTIONS, *options]
         self._dial: Dial | None = None  # the latest
         self._last_obstacle = ""  # of the latest that ended
         self._channel: grpc.aio.Channel | None = None
@@ -117,7 +119,7 @@ class Connection:
             self.address,
             credentials=tls.credentials if tls else None,
             shows_certificate=tls is not None and tls.shows_certificate,
-            options=_OPTIONS,
+            options=self._options,
         )
         with suppress(ConnectionError):
             self._channel = await dial.connect()  # calls on the old channel continue
@@ -229,8 +231,10 @@ class Connections:
        change again.
     """
 
-    def __init__(self, token: str, tls: ClientTls | None = None, *, closed: bool = False) -> None:
-        self._token, self._tls = token, tls
+    def __init__(
+        self, token: str, tls: ClientTls | None = None, *, options: Options = (), closed: bool = False
+    ) -> None:
+        self._token, self._tls, self._options = token, tls, options
         self._by_address: dict[str, Connection] = {}
         self._before: list[Connection] = []
         self._closing: set[asyncio.Task[None]] = set()
@@ -255,12 +259,18 @@ class Connections:
         return connection
 
     def _new(self, address: str) -> Connection:
-        return Connection(address, self._token, self._tls)
+        return Connection(address, self._token, self._tls, self._options)
 
     def obstacle(self, address: str) -> str:
         """Return why there is no connection to the address, or "" if no reason is known."""
         connection = self._by_address.get(address)
         return "" if connection is None else connection.obstacle
+
+    async def drop(self, address: str) -> None:
+        """End all calls to the address. The next call connects again."""
+        dropped = [each for each in (*self._by_address.values(), *self._before) if each.address == address]
+        self._by_address.pop(address, None)
+        await asyncio.gather(*(connection.close() for connection in dropped))
 
     def _retire(self) -> None:
         for connection in self._before:

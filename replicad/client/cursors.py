@@ -59,7 +59,7 @@ class Cursor(ABC):
 
     @property
     def is_done(self) -> bool:
-        return self.left == 0 or not self._has_more or self.next_offset >= self.wanted.end
+        return not self.wanted.follow and (self.left == 0 or not self._has_more or self.next_offset >= self.wanted.end)
 
     def take(self, data: bytes) -> list[list[Record]]:
         """Return the wanted records of a response. Raises PeerError if it is malformed, or skips or repeats one."""

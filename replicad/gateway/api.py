@@ -16,18 +16,18 @@ from replicad import __version__
 from replicad.core.settings import READ_BYTES
 from replicad.errors import BadRequest, InternalError, NotFound, RateLimited, ServiceError, TooLarge, Unavailable
 from replicad.gateway import requests
+from replicad.gateway.cluster import TIMEOUT_S, Cluster
 from replicad.gateway.command import Settings
 from replicad.gateway.logins import Logins
-from replicad.gateway.nodes import TIMEOUT_S, Nodes
 from replicad.gateway.page import page_files
 from replicad.gateway.problems import HEADERS, MethodNotAllowed, RequestTimeout, json_response, problem, problem_json
 from replicad.gateway.status import status_fields
-from replicad.log.record import ENCRYPTION_HEADER
 from replicad.security.roles import hash_of
 from replicad.telemetry.log import get_logger
 from replicad.transport.read_quota import Quota
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.json_text import record_json, to_json
+from replicad.wire.public import record_of
 from replicad.wire.records import Record
 
 BODY_S = 20.0  # for a body to arrive: the largest payload of 64 MiB at 30 Mbit/s
@@ -51,9 +51,9 @@ class Api:
     2. A body or page counts for the memory limits until its response is sent.
     """
 
-    def __init__(self, nodes: Nodes, settings: Settings) -> None:
+    def __init__(self, cluster: Cluster, settings: Settings) -> None:
         self.stopping = False  # streams end
-        self._nodes, self._logins, self._payload_bytes = nodes, Logins(nodes), settings.payload_bytes
+        self._cluster, self._logins, self._payload_bytes = cluster, Logins(cluster), settings.payload_bytes
         self._memory, self._token_memory = Quota(BODIES_BYTES), Quota(TOKEN_BODIES_BYTES)
         self._streams: Counter[str] = Counter()  # by the hash of the token
         document = yaml.safe_load(files("replicad.gateway").joinpath("openapi.yaml").read_text())
@@ -93,7 +93,7 @@ class Api:
             self._check_size(size_bytes)
             async with self._admitted(token, peer, size_bytes, timeout_s=post.timeout_ms / 1000 or TIMEOUT_S):
                 post.payload = await self._body(request)
-                posted = await self._nodes.post(token, post)
+                posted = await self._cluster.post(token, post)
         except Exception as exc:
             error = _service_error(exc)
             error.id = message_id
@@ -124,8 +124,8 @@ class Api:
     async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token, query = requests.token_of(request), requests.list_request(request)
         async with self._admitted(token, peer, max(READ_BYTES, self._payload_bytes)):
-            page = await self._nodes.list_records(token, query)
-            records = ",".join(map(_record_json, page.records))
+            page = await self._cluster.list_records(token, query)
+            records = ",".join(record_json(record_of(each)) for each in page.records)
             text = f'{{"records":[{records}],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)}}}'
             return await _send(request, json_response(text))
 
@@ -137,18 +137,18 @@ class Api:
         async with self._admitted(token, peer, max(READ_BYTES, self._payload_bytes)):
             for level in (pb.LEVEL_COMMITTED, pb.LEVEL_LINEARIZABLE):  # the node may be behind the master
                 query = pb.ListRequest(level=level, filter=pb.Filter(id=wanted, include_system=True))
-                for record in (await self._nodes.list_records(token, query)).records:
-                    return await _send(request, json_response(_record_json(record)))
+                for record in (await self._cluster.list_records(token, query)).records:
+                    return await _send(request, json_response(record_json(record_of(record))))
         raise NotFound("the log has no committed record with this id; a post that is on its way may still add it")
 
     async def _stream(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        token, query = requests.token_of(request), requests.tail_request(request)
+        token, query = requests.token_of(request), requests.tail_range(request)
         # X-Accel-Buffering: nginx would hold the events back.
         response = web.StreamResponse(
             headers={**HEADERS, "Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
         )
         try:
-            async with self._admitted(token, peer), aclosing(self._nodes.tail(token, query)) as pages:
+            async with self._admitted(token, peer), aclosing(self._cluster.tail(token, query)) as pages:
                 with self._counted_stream(token):
                     async for records in pages:
                         if not await _write(request, response, _events(records)) or self.stopping:
@@ -175,7 +175,7 @@ class Api:
         token = requests.token_of(request)
         requests.no_query(request)
         async with self._admitted(token, peer, timeout_s=STATUS_S):
-            answers = await self._nodes.survey(token)
+            answers = await self._cluster.survey(token)
         return await _send(request, json_response(to_json(status_fields(answers))))
 
     async def _page(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
@@ -185,7 +185,7 @@ class Api:
         return await _send(request, json_response('{"status":"ok"}'))
 
     async def _ready(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        if why := self._nodes.why_not_ready:
+        if why := self._cluster.why_not_ready:
             raise Unavailable(why, retry_after_s=1)
         return await self._live(request, peer)
 
@@ -245,17 +245,6 @@ def _service_error(exc: Exception) -> ServiceError:
     return InternalError("internal error of the gateway; see its log")
 
 
-def _events(records: Iterable[pb.Record]) -> bytes:
+def _events(records: Iterable[Record]) -> bytes:
     """Return the records as server-sent events; without any, a comment."""
-    return "".join([f"id: {each.offset}\ndata: {_record_json(each)}\n\n" for each in records]).encode() or b":\n\n"
-
-
-def _record_json(record: pb.Record) -> str:
-    headers, time_ms = dict(sorted(record.headers.items())), record.time.ToMilliseconds()
-    return record_json(
-        Record(
-            *(record.offset, record.epoch, time_ms, record.id, record.author, headers, record.payload),
-            committed=record.committed,
-            encrypted=ENCRYPTION_HEADER in headers,
-        )
-    )
+    return "".join([f"id: {each.offset}\ndata: {record_json(each)}\n\n" for each in records]).encode() or b":\n\n"

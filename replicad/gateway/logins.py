@@ -13,8 +13,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from weakref import WeakValueDictionary
 
 from replicad.errors import RateLimited, Unauthorized
+from replicad.gateway.cluster import Cluster
 from replicad.gateway.connections import ADDRESS_CONNECTIONS
-from replicad.gateway.nodes import Nodes
 from replicad.security.roles import Refused, hash_of
 from replicad.telemetry.log import get_logger
 from replicad.transport.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
@@ -40,8 +40,8 @@ class Logins:
     3. Only hashes of tokens are kept.
     """
 
-    def __init__(self, nodes: Nodes) -> None:
-        self._nodes = nodes
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
         log = get_logger("replicad.gateway")
         self._guard = Guard(free=AUTH_FAILURES, waiting=AUTH_WAITING, longest_s=AUTH_DELAY_S, log=log)
         self._proven: OrderedDict[tuple[str, str], None] = OrderedDict()
@@ -60,7 +60,7 @@ class Logins:
                 self._guard.check(peer)
                 async with self._turn(peer, timeout_s):
                     if key not in self._proven:
-                        await self._nodes.prove(token, timeout_s=timeout_s)
+                        await self._cluster.prove(token, timeout_s=timeout_s)
             self._proven[key] = None
             self._proven.move_to_end(key)
             if len(self._proven) > PROVEN:

@@ -7,7 +7,7 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from replicad.errors import Applied, BadRequest, ServiceError, Unauthorized
+from replicad.errors import Applied, BadRequest, ServiceError, Unauthorized, Unavailable
 from replicad.wire.json_text import to_json
 
 #: Of every response: records are private, and a browser must not take them for a page or a script.
@@ -53,8 +53,8 @@ def problem(error: ServiceError, *, is_post: bool = False) -> web.Response:
     """Return the response for an error."""
     text = problem_json(error, is_post=is_post)
     response = json_response(text, status=error.code, content_type="application/problem+json")
-    if error.retry_after_s is not None:
-        response.headers["Retry-After"] = str(math.ceil(error.retry_after_s))
+    if error.retry_after_s is not None or isinstance(error, Unavailable):
+        response.headers["Retry-After"] = str(math.ceil(error.retry_after_s or 1))
     if isinstance(error, MethodNotAllowed):
         response.headers["Allow"] = error.allowed
     if isinstance(error, Unauthorized):

@@ -8,10 +8,12 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from urllib.parse import unquote
 
 from aiohttp import web
 
+from replicad.client.cursors import Range
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.settings import checked_concern
 from replicad.config.units import parse_time
@@ -20,14 +22,14 @@ from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.logins import REFUSAL
 from replicad.log.record import id_fault
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.public import PAGE_RECORDS
+from replicad.wire.filters import Filter
+from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
 
 MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
 
 _TOKEN = re.compile("[!-~]{1,4096}")
 _FILTERS = ("id", "author", "since", "until", "include_system")
 _POST_HEADERS = ("replicad-write-concern", "replicad-timeout-ms", "replicad-expected-size")
-_LEVELS = {"committed": pb.LEVEL_COMMITTED, "linearizable": pb.LEVEL_LINEARIZABLE, "local": pb.LEVEL_LOCAL}
 
 
 def token_of(request: web.BaseRequest) -> str:
@@ -75,22 +77,22 @@ def post_request(request: web.BaseRequest, message_id: str) -> pb.PostRequest:
 def list_request(request: web.BaseRequest) -> pb.ListRequest:
     """Return the request for a page of records."""
     options, headers = _options(request.query.items(), ("from", "limit", "level", "min_offset", *_FILTERS), "header")
-    if (level := _LEVELS.get(options.get("level", "committed"))) is None:
-        raise BadRequest(f"level {options['level'][:32]!r} is unknown; use {', '.join(_LEVELS)}")
+    if (level := LEVEL_NUMBERS.get(options.get("level", "committed"))) is None:
+        raise BadRequest(f"level {options['level'][:32]!r} is unknown; use {', '.join(LEVEL_NUMBERS)}")
     return pb.ListRequest(
         from_offset=_number(options, "from"),
         limit=_number(options, "limit", least=1, most=PAGE_RECORDS),
         level=level,
         min_offset=_number(options, "min_offset"),
-        filter=_filter(options, headers),
+        filter=_filter(options, headers).encode(),
     )
 
 
-def tail_request(request: web.BaseRequest) -> pb.TailRequest:
-    """Return the request for a stream. Last-Event-ID takes precedence over ``from``."""
+def tail_range(request: web.BaseRequest) -> Range:
+    """Return the records of a stream. Last-Event-ID takes precedence over ``from``."""
     options, headers = _options(request.query.items(), ("from", *_FILTERS), "header")
     start, last = _number(options, "from"), _number(request.headers, "Last-Event-ID")
-    return pb.TailRequest(from_offset=start if last is None else last + 1, filter=_filter(options, headers))
+    return Range((start or 0) if last is None else last + 1, filter=_filter(options, headers), follow=True)
 
 
 def no_query(request: web.BaseRequest) -> None:
@@ -142,17 +144,21 @@ def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int 
     return int(text)
 
 
-def _filter(options: Mapping[str, str], headers: Iterable[str]) -> pb.Filter:
+def _filter(options: Mapping[str, str], headers: Iterable[str]) -> Filter:
     if (system := options.get("include_system", "false")) not in ("true", "false"):
         raise BadRequest(f"include_system is {system[:32]!r}; give true or false")
-    if "" in (options.get("id"), options.get("author")):  # probably an unset variable; it would match all records
-        raise BadRequest("the filter id or author is empty; give a value, or omit it")
-    wanted = pb.Filter(
-        id=options.get("id"), author=options.get("author"), headers=_pairs(headers), include_system=system == "true"
+    return Filter.of(
+        id=options.get("id"),
+        author=options.get("author"),
+        headers=_pairs(headers),
+        since=_time(options, "since"),
+        until=_time(options, "until"),
+        include_system=system == "true",
     )
-    for name in options.keys() & {"since", "until"}:
-        try:
-            getattr(wanted, name).FromDatetime(parse_time(options[name]))
-        except (ValueError, OverflowError) as exc:
-            raise BadRequest(f"{name} {options[name][:32]!r} is not a time; {exc}") from exc
-    return wanted
+
+
+def _time(options: Mapping[str, str], name: str) -> datetime | None:
+    try:
+        return parse_time(options[name]) if name in options else None
+    except ValueError as exc:
+        raise BadRequest(f"{name} {options[name][:32]!r} is not a time; {exc}") from exc

@@ -13,9 +13,9 @@ from replicad.daemon.hangup import Hangup
 from replicad.daemon.systemd import Notifier
 from replicad.errors import OperatorError
 from replicad.gateway.api import Api
+from replicad.gateway.cluster import Cluster
 from replicad.gateway.command import Settings
 from replicad.gateway.connections import Listener
-from replicad.gateway.nodes import Nodes
 from replicad.security import certificates
 from replicad.telemetry.log import get_logger
 from replicad.transport.ports import listening_socket
@@ -30,8 +30,8 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
     loop, notifier, stop = asyncio.get_running_loop(), Notifier(), asyncio.Event()
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # the usual 1024 are too few
-    nodes = Nodes(settings.addresses, ca=_ca(settings))
-    api = Api(nodes, settings)
+    cluster = Cluster(settings.addresses, ca_file=settings.ca)
+    api = Api(cluster, settings)
     listener = Listener(api.handle, tls=_server_tls(settings), proxies=settings.trusted_proxies)
     url = f"{'https' if listener.tls else 'http'}://{join_address(*settings.listen)}"
     status = f"listening on {url}"
@@ -39,7 +39,9 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
     def reload() -> None:
         notifier.reloading()
         try:
-            nodes.ca, listener.tls = _ca(settings), _server_tls(settings)
+            if settings.ca:  # only to report an error: the connections read a valid bundle as soon as it changes
+                certificates.load_client(settings.ca, "", "", now_s=time.time())
+            listener.tls = _server_tls(settings)
         except OperatorError as exc:
             _log.error("reload_refused", f"the gateway keeps its certificate, key and CA bundle: {exc}")
             notifier.status(f"{status}; reload refused: {exc}")
@@ -52,7 +54,7 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
         loop.add_signal_handler(number, handler)
     server = listening_socket(*settings.listen, key="--listen")
     async with asyncio.TaskGroup() as tasks:
-        connecting, accepting = tasks.create_task(nodes.run()), tasks.create_task(listener.run(server))
+        connecting, accepting = tasks.create_task(cluster.run()), tasks.create_task(listener.run(server))
         _log.info("listening", f"the gateway listens on {url}", address=url)
         notifier.status(status)
         notifier.ready()
@@ -65,10 +67,6 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
         api.stopping = True
         await listener.close(STOP_S)
         connecting.cancel()
-
-
-def _ca(settings: Settings) -> bytes:
-    return certificates.load_client(settings.ca, "", "", now_s=time.time())[0] if settings.ca else b""
 
 
 def _server_tls(settings: Settings) -> ssl.SSLContext | None:

@@ -187,7 +187,7 @@ async def test_who_may_call(http: Http, cluster: DevCluster, tokens: Path) -> No
 
 async def test_the_status_has_all_nodes_and_waits_for_none_that_hangs(cluster: DevCluster, tmp_path: Path) -> None:
     env = cluster.client_env() | {"REPLICAD_ADDRESS": cluster.node("node-2").address}
-    with running_gateway(tmp_path, env, links__SILENT_S=3600, nodes__AUTH_DELAY_S=3600) as gateway:
+    with running_gateway(tmp_path, env, cluster__SILENT_S=3600, cluster__AUTH_DELAY_S=3600) as gateway:
         async with gateway.client() as http:
 
             async def has(*states: str) -> bool:

@@ -67,7 +67,7 @@ async def test_posts_and_streams_leave_a_node_that_is_cut_off_or_silent(cluster:
     await asyncio.to_thread(cluster.stop, cut_off.name)
     await asyncio.to_thread(cluster.start, cut_off.name, wait=False)
     env, label = {"REPLICAD_ADDRESS": f"{elsewhere},{worker.address},{master.address}"}, f"run={new_id()}"
-    with running_gateway(tmp_path, env, nodes__IDLE_PAGES=2, nodes__TIMEOUT_S=PATIENCE_S) as gateway:
+    with running_gateway(tmp_path, env, cluster__IDLE_PAGES=2, cluster__TIMEOUT_S=PATIENCE_S) as gateway:
         await gateway.connected(3)
         async with gateway.client() as http, http.stream(f"header={label}") as events:
             first = await http.post(b"", PATIENT_POST | {"Replicad-Headers": label})
@@ -78,7 +78,7 @@ async def test_posts_and_streams_leave_a_node_that_is_cut_off_or_silent(cluster:
     await asyncio.to_thread(cluster.restart, cut_off.name)
     env = {"REPLICAD_ADDRESS": f"{worker.address},{master.address}"}
     (tmp_path / "log").unlink()
-    with running_gateway(tmp_path, env, nodes__IDLE_PAGES=1000, nodes__TIMEOUT_S=PATIENCE_S) as gateway:
+    with running_gateway(tmp_path, env, cluster__IDLE_PAGES=1000, cluster__TIMEOUT_S=PATIENCE_S) as gateway:
         await gateway.connected(2)
         async with gateway.client() as http, http.stream(f"header={label}") as events:
             assert (await events.record())["id"] == first.json["id"]

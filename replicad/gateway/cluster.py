@@ -1,0 +1,179 @@
+"""The gateway's calls to the cluster: those of the client library, each with the token of its caller."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Sequence
+from contextlib import aclosing, suppress
+
+from replicad.admin.status import Answer, survey
+from replicad.client import presence
+from replicad.client.connection import LIST, STATUS, Connection, Connections, first_ready
+from replicad.client.cursors import Range, Search
+from replicad.client.nodes import Nodes
+from replicad.client.settings import stays_here
+from replicad.client.status import status_of
+from replicad.client.tls import ClientTls, TlsFiles
+from replicad.client.types import RecordBatches, Status
+from replicad.errors import Applied, Forbidden, ServiceError, Unavailable
+from replicad.telemetry.log import get_logger
+from replicad.transport.guard import AUTH_DELAY_S, LOCKED_OUT
+from replicad.transport.health import POSTS
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
+
+TIMEOUT_S = 20.0  # for all attempts of a call: several elections, and less than the 30 s of many HTTP clients
+CONNECT_S = 10.0
+CHECK_S = 1.0  # between two health checks
+SILENT_S = 3.0  # without an answer to a health check, the node counts as failed and its calls end
+IDLE_PAGES = 5  # empty responses of a Tail in a row, after which the stream moves: its node may be cut off
+STRAGGLER_S = 1.0  # a node whose status comes this much later than the first one counts as unreachable
+
+#: gRPC would widen the window of each stream, and fill it with records that a slow client has not asked for.
+_SMALL_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
+_HEALTH = "/grpc.health.v1.Health/Check"
+_READINESS = HealthCheckRequest(service=POSTS).SerializeToString()
+_SERVING = HealthCheckResponse(status=HealthCheckResponse.SERVING).SerializeToString()
+
+_log = get_logger("replicad.gateway")
+
+
+class Cluster:
+    """Calls one node until it fails; that node forwards calls to the master if necessary.
+
+    A node stops trusting a connection that shows a wrong token, so tokens that are not proven yet have their own.
+    """
+
+    def __init__(self, addresses: Sequence[str], *, ca_file: str) -> None:
+        """``ca_file`` is "" for no TLS. Raises ConfigError."""
+        logging.getLogger(presence.LOGGER_NAME).disabled = True  # the health checks report each node
+        self._addresses, self._has_tls = addresses, bool(ca_file)
+        self._proven, self._unproven = (
+            Connections("", ClientTls(TlsFiles(ca_file)) if ca_file else None, options=_SMALL_WINDOW) for _ in range(2)
+        )
+        self._nodes, self._provers = _nodes(addresses, self._proven), _nodes(addresses, self._unproven)
+        self._faults: dict[str, str] = {}  # by address, after its first health check; "" while the node answers
+        self._ready: set[str] = set()  # the addresses at which a post with the default write concern can commit
+        self._surveys: dict[str, asyncio.Task[dict[str, Answer]]] = {}  # those that are running, by token
+
+    async def run(self) -> None:
+        """Check the health of all nodes until cancelled."""
+        try:
+            await asyncio.gather(*map(self._watch, self._addresses))
+        finally:
+            await self._proven.close()
+            await self._unproven.close()
+
+    async def _watch(self, address: str) -> None:
+        while True:
+            fault = await self._check(address)
+            if fault:
+                self._ready.discard(address)
+                for route in self._nodes.route, self._provers.route:
+                    if route.current == address:
+                        route.failed()
+            if fault != self._faults.get(address):
+                if fault:
+                    _log.warning("gateway_disconnected", fault, peer=address)
+                else:
+                    _log.info("gateway_connected", f"connected to {address}", peer=address)
+            self._faults[address] = fault
+            await asyncio.sleep(CHECK_S)
+
+    async def _check(self, address: str) -> str:
+        """Update ``_ready``. Return why the node does not answer, or ""."""
+        try:
+            for connections in self._proven, self._unproven:
+                await first_ready([connections.to(address)], CONNECT_S)
+        except Unavailable as error:
+            return error.message
+        try:  # on the other connection, the check could wait behind large messages
+            answer = await self._unproven.to(address).unary(_HEALTH, _READINESS, timeout_s=SILENT_S)
+        except ServiceError as error:
+            if error.from_node:  # a refusal is an answer
+                return ""
+            await self._proven.drop(address)
+            await self._unproven.drop(address)
+            return error.message
+        (self._ready.add if answer == _SERVING else self._ready.discard)(address)
+        return ""
+
+    @property
+    def why_not_ready(self) -> str:
+        """Why a post with the default write concern cannot commit, by the last health checks; "" if it can."""
+        if all(self._faults.values()):
+            return "no node answers; see the gateway's log"
+        return "" if self._ready else "the cluster accepts no posts; see /v1/status"
+
+    async def prove(self, token: str, *, timeout_s: float) -> None:
+        """Return if a node knows this token, whatever its roles. Raises Unauthorized or another ServiceError."""
+
+        async def attempt(connection: Connection, _: float) -> None:
+            # A short timeout would let a guesser skip the delay with which a node answers wrong tokens.
+            await connection.unary("/replicad.v1.Log/Status", b"", token=token, timeout_s=2 * AUTH_DELAY_S)
+
+        with suppress(Forbidden):
+            await self._provers.retry(attempt, timeout_s)
+
+    async def post(self, token: str, request: pb.PostRequest) -> pb.PostResponse:
+        """Post within ``request.timeout_ms``, or TIMEOUT_S. An error's ``applied`` covers all attempts."""
+        return await self._nodes.post(request, token=token)
+
+    async def list_records(self, token: str, request: pb.ListRequest) -> pb.ListResponse:
+        """Return a page of records. Raises ServiceError."""
+        return pb.ListResponse.FromString(await self._nodes.query(LIST, request.SerializeToString(), token=token))
+
+    async def tail(self, token: str, wanted: Range) -> RecordBatches:
+        """Yield each record once, in order, and an empty list about once a second. Raises ServiceError.
+
+        After the first response, only a refusal ends it: the gateway waits for the cluster as long as the caller does.
+        """
+        addresses, cursor = self._nodes.route.candidates, Search(wanted)
+        while True:
+            nodes, idle_pages, offset = _nodes(addresses, self._proven), 0, cursor.next_offset
+            async with aclosing(nodes.read(cursor, token=token)) as pages:
+                async for records in pages:
+                    yield records
+                    idle_pages, offset = idle_pages + 1 if cursor.next_offset == offset else 0, cursor.next_offset
+                    if idle_pages >= IDLE_PAGES:
+                        break
+            current, *others = nodes.route.candidates
+            addresses = sorted([*others, current], key=lambda each: bool(self._faults.get(each)))
+
+    async def survey(self, token: str) -> dict[str, Answer]:
+        """Return the status of all nodes by address, the node in use first. Raises ServiceError if there is none.
+
+        Concurrent calls with one token share a survey. A node that does not know the token delays each answer, and
+        would lock the gateway out if many of them waited.
+        """
+
+        async def ask(address: str) -> Status:
+            if fault := self._faults.get(address):
+                raise Unavailable(fault)
+            if not (self._has_tls or stays_here(address)):
+                raise Unavailable(f"{address}: not asked; without TLS, the gateway sends tokens only to this host")
+            connection = self._proven.to(address)
+            return status_of(await connection.unary(STATUS, b"", token=token, timeout_s=2 * AUTH_DELAY_S))
+
+        def forget(task: asyncio.Task[dict[str, Answer]]) -> None:
+            del self._surveys[token]
+            if not task.cancelled():
+                task.exception()  # or asyncio logs it if all callers have left
+
+        if token not in self._surveys:
+            addresses = self._nodes.route.candidates
+            self._surveys[token] = asyncio.create_task(survey(ask, addresses, straggler_s=STRAGGLER_S))
+            self._surveys[token].add_done_callback(forget)
+        return await asyncio.shield(self._surveys[token])
+
+
+def _nodes(addresses: Sequence[str], connections: Connections) -> Nodes:
+    # An attempt may take all the time: the health checks end the calls of a node that hangs.
+    return Nodes(addresses, connections, timeout_s=TIMEOUT_S, share_s=math.inf, retries=_retries)
+
+
+def _retries(error: ServiceError) -> bool:
+    # Another 429 is the caller's own rate limit. It applies on every node, and the caller must slow down.
+    return (error.code >= 500 or error.message == LOCKED_OUT) and error.applied is not Applied.YES
