@@ -135,7 +135,7 @@ lint: $(READY)
 types: $(READY)
 	$(PY) -m mypy
 
-proto: $(READY)  ## generate replicad/v1 and replicad/wire/v1 from proto/
+proto: $(READY)  ## generate the Python modules from proto/
 	$(PY) scripts/generate_proto.py
 
 man: $(READY)  ## generate the man pages in build/man

@@ -10,7 +10,7 @@ import os
 import signal
 import sys
 
-from replicad.daemon.hangup import Hangup
+from replicad.process.hangup import Hangup
 
 
 def main() -> int:

@@ -27,7 +27,7 @@ from replicad.daemon import command
 from replicad.dev import commands as dev
 from replicad.errors import ExitCode
 from replicad.gateway import command as gateway
-from replicad.telemetry.events import EVENTS
+from replicad.process.events import EVENTS
 from scripts.roff import Page, bold, italic, text
 
 DAEMON_EXIT_CODES = (ExitCode.OK, ExitCode.FAILED, ExitCode.USAGE, ExitCode.CONFIG, ExitCode.STORAGE)

@@ -1,9 +1,9 @@
-"""Write the table of metrics in docs/operate/metrics.md from replicad/monitoring/catalog.py."""
+"""Write the table of metrics in docs/operate/metrics.md from replicad/daemon/metrics/catalog.py."""
 
 import re
 from pathlib import Path
 
-from replicad.monitoring.catalog import METRICS, PREFIX
+from replicad.daemon.metrics.catalog import METRICS, PREFIX
 
 PAGE = Path(__file__).resolve().parents[1] / "docs/operate/metrics.md"
 HEAD = "| metric | type | meaning |\n|---|---|---|\n"

@@ -13,11 +13,11 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from replicad.log.batch import Append
+from replicad.log.body import encode_records
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
-from replicad.wire.records import encode_records
 
 CLUSTER = "test"
 NODE = "node-1"

@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 
 from replicad.errors import StorageError
+from replicad.log.body import decode_records
 from replicad.storage.sqlite import SqliteStore
-from replicad.wire.records import decode_records
 from tests.storage_log import CLUSTER, NODE, LogMaker
 
 

@@ -49,8 +49,8 @@ def command(session: Session, *, config_file: Path, out: Path) -> None:
 
     The time of the backup is recorded in the data directory, and the node reports it in its metrics.
     """
+    from replicad.log.body import decode_records  # noqa: PLC0415
     from replicad.storage.backup import back_up  # noqa: PLC0415 - slow to import
-    from replicad.wire.records import decode_records  # noqa: PLC0415
 
     output = Output(session)
     config = load_config(config_file, signs=False, dials=False)

@@ -8,7 +8,7 @@ import os
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 
 from replicad.cli.errors import input_failure
-from replicad.client.framing import MAX_PAYLOAD_BYTES
+from replicad.client.post.messages import MAX_PAYLOAD_BYTES
 from replicad.errors import TooLarge
 
 READ_BYTES = 256 << 10  # some thousand lines, so that the number of reads does not matter

@@ -33,8 +33,8 @@ from replicad.cli.input_lines import pieces_of, read_lines
 from replicad.cli.options import Session
 from replicad.cli.output import Output, count_text, posted_json
 from replicad.client import AsyncClient, Encryption, NewMessage, Posted
-from replicad.client.framing import headers_bytes
 from replicad.client.ids import PROCESS_IDS
+from replicad.client.post.messages import headers_bytes
 from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLarge
 
 _COUNTER_MASK = (1 << 48) - 1

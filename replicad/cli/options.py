@@ -260,3 +260,8 @@ def timeout_option(default: str | None, help_text: str) -> Callable[[_Function],
         metavar="DURATION",
         help=help_text,
     )
+
+
+def wants_color() -> bool:
+    """Return whether a terminal gets colors: https://no-color.org."""
+    return not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, TextIO
 import click
 
 from replicad.cli.errors import Failure, output_failure
-from replicad.cli.options import Session
+from replicad.cli.options import Session, wants_color
 from replicad.wire.json_text import record_json, time_text, to_json
 
 if TYPE_CHECKING:  # the client imports gRPC, which takes long; offline commands do not need it
@@ -229,11 +229,6 @@ def columns_text(rows: Sequence[Sequence[str]], style: Callable[[str, str], str]
         "  ".join(style(cell, cell.ljust(width)) for cell, width in zip(row, widths, strict=True)).rstrip() + "\n"
         for row in cells
     )
-
-
-def wants_color() -> bool:
-    """Return whether a terminal gets colors: https://no-color.org."""
-    return not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
 
 def confirm(question: str, answer: str) -> None:

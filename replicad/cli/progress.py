@@ -12,7 +12,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, ProgressColumn, SpinnerColumn, TextColumn, TimeRemainingColumn
 from rich.text import Text
 
-from replicad.cli.output import wants_color
+from replicad.cli.options import wants_color
 
 
 def terminal() -> Console:

@@ -15,8 +15,8 @@ from replicad.cli.output import Output, count_text
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.node.missing_keys import require_keys
+from replicad.process.logger import get_logger
 from replicad.security.keyring import keyring_of
-from replicad.telemetry.log import get_logger
 
 if TYPE_CHECKING:
     from replicad.node.repair import Fetch

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import click
 
+from replicad.address import split_address
 from replicad.cli.errors import Failure
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output, confirm, count_text
 from replicad.config.file import load_config
 from replicad.config.model import Config
-from replicad.config.values import split_address
 from replicad.errors import DamagedError, ExitCode
 from replicad.node.missing_keys import missing_keys
 from replicad.security.keyring import keyring_of
@@ -69,9 +69,9 @@ def command(session: Session, *, backup: Path, config_file: Path, log_id: int | 
 
     The file is verified first. An existing log is never overwritten: move it to another directory before you restore.
     """
+    from replicad.log.body import decode_records  # noqa: PLC0415
     from replicad.storage.bootstrap import new_log_id  # noqa: PLC0415
     from replicad.storage.restore import check_source, restore  # noqa: PLC0415 - slow to import
-    from replicad.wire.records import decode_records  # noqa: PLC0415
 
     output = Output(session)
     config = load_config(config_file, signs=False, dials=False)

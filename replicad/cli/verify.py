@@ -13,12 +13,12 @@ from replicad.cli.output import Output, count_text
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode, KeyFileError
+from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.public_key import parse_vkey
 from replicad.node.missing_keys import missing_keys
 from replicad.security.keyring import keyring_of
 from replicad.storage.verify import Report, verify_folder
-from replicad.wire.records import decode_records
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log from the other nodes: replicad-cli rebuild"

@@ -1,4 +1,4 @@
-"""The asyncio client. :mod:`replicad.client.posting` describes the way of a post."""
+"""The asyncio client. :mod:`replicad.client.post.poster` describes the way of a post."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ from random import Random
 from typing import Self, Unpack
 
 from replicad.client import control
-from replicad.client.bulk import post_async_iterable, post_iterable
 from replicad.client.connection import OUTCOME, STATUS, Connections
 from replicad.client.cursors import Range
-from replicad.client.encrypted_posts import EncryptedPosts, Send, opened
 from replicad.client.encryption import Encryption
-from replicad.client.frames import LaneKey
-from replicad.client.framing import (
+from replicad.client.fork.relay import RelayedConnections
+from replicad.client.ids import PROCESS_IDS
+from replicad.client.nodes import Nodes, Waits
+from replicad.client.post.bulk import post_async_iterable, post_iterable
+from replicad.client.post.encrypted import EncryptedPosts, Send, opened
+from replicad.client.post.frames import LaneKey
+from replicad.client.post.messages import (
     MAX_PAYLOAD_BYTES,
     BulkMessage,
     Part,
@@ -27,12 +30,9 @@ from replicad.client.framing import (
     record_headers_bytes,
     refuse_single,
 )
-from replicad.client.ids import PROCESS_IDS
-from replicad.client.nodes import Nodes, Waits
-from replicad.client.posting import Poster
+from replicad.client.post.poster import Poster
 from replicad.client.presence import Presence
 from replicad.client.reading import list_or_tail, record_at
-from replicad.client.relay import RelayedConnections
 from replicad.client.retry import Route
 from replicad.client.settings import (
     LEVELS,
@@ -48,12 +48,12 @@ from replicad.client.status import status_of
 from replicad.client.tls import ClientTls
 from replicad.client.types import Filters, Leading, Outcome, Posted, PostResult, Record, RecordBatches, Status
 from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
+from replicad.log.parsing import parse_peer
 from replicad.log.record import decode_headers
 from replicad.net import forking
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.errors import MAX_UINT32
 from replicad.wire.filters import Filter
-from replicad.wire.parsing import parse_peer
 
 Results = list[PostResult]  # named here, because inside the class `list` is the method
 

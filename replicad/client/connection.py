@@ -11,7 +11,7 @@ from weakref import WeakSet
 import grpc
 import grpc.aio
 
-from replicad.client.settings import stays_here
+from replicad.address import is_local
 from replicad.client.tls import ClientTls
 from replicad.errors import (
     BadRequest,
@@ -85,7 +85,7 @@ class Connection:
         self._connecting: asyncio.Task[str] | None = None
         self._token = token
         # The settings allow a token without TLS only on this machine, but a node can name another address.
-        self._is_private = tls is not None or stays_here(address)
+        self._is_private = tls is not None or is_local(address)
         self._tls = tls
         self._calls: WeakSet[ResponseStream | grpc.aio.UnaryUnaryCall[bytes, bytes]] = WeakSet()
 

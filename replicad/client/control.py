@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from replicad.client.connection import PROMOTE, SWITCHOVER, Connections
 from replicad.client.types import Leading, Status
 from replicad.errors import NotMaster, ServiceError, Unavailable
-from replicad.wire.parsing import parse_peer
+from replicad.log.parsing import parse_peer
 from replicad.wire.v1 import control_pb2 as pb
 
 GRACE_S = 2.0  # for the answer, after the node's own timeout has ended

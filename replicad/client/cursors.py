@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from replicad.client.connection import LIST, LIST_STORED, TAIL, TAIL_STORED
 from replicad.client.types import Record
 from replicad.errors import PeerError, ServiceError, Unavailable
+from replicad.log.parsing import MAX_PLACE, parse_peer
 from replicad.v1 import log_pb2 as public
 from replicad.wire.filters import ALL_RECORDS, Filter
-from replicad.wire.parsing import MAX_PLACE, parse_peer
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, record_of
 from replicad.wire.records import decode_list_response
 from replicad.wire.v1 import log_pb2

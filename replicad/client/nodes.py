@@ -1,6 +1,7 @@
 """Choose a node, call it, and retry on the next one. The library, the command line and the gateway all call this way.
 
-Only the stream of posts has a loop of its own (:mod:`replicad.client.posting`), with the same connections and rules.
+Only the stream of posts has a loop of its own (:mod:`replicad.client.post.poster`), with the same connections and
+rules.
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ from replicad.client.presence import Presence
 from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import RecordBatches
 from replicad.errors import Applied, InternalError, OutcomeUnknown, RateLimited, ServiceError, Unavailable
+from replicad.log.parsing import parse_peer
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.errors import MAX_UINT32
-from replicad.wire.parsing import parse_peer
 
 T = TypeVar("T")
 

@@ -10,8 +10,8 @@ from replicad.client.connection import STATUS
 from replicad.client.cursors import Range, Scan, Search
 from replicad.client.nodes import Nodes, Waits
 from replicad.client.types import Record, RecordBatches
+from replicad.log.parsing import MAX_PLACE, parse_peer
 from replicad.wire.filters import ALL_RECORDS
-from replicad.wire.parsing import MAX_PLACE, parse_peer
 from replicad.wire.v1 import log_pb2
 
 FIRST_WINDOW = 1024  # records at the end of the log in which the last matches are looked for first

@@ -9,13 +9,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeVar
 
+from replicad.address import DEFAULT_ADDRESS, is_local, split_address
 from replicad.client.tls import TlsFiles
-from replicad.config.values import MAX_OFFSET, is_loopback, split_address
+from replicad.config.values import MAX_OFFSET
 from replicad.errors import BadRequest
 
 N = TypeVar("N", int, int | None)
 
-DEFAULT_ADDRESS = "127.0.0.1:50052"
 ADDRESS_VARIABLE = "REPLICAD_ADDRESS"
 TOKEN_VARIABLE = "AUTH_TOKEN"  # noqa: S105 - the variable's name
 CA_VARIABLE, CERTIFICATE_VARIABLE, KEY_VARIABLE = "REPLICAD_CA", "REPLICAD_CERTIFICATE", "REPLICAD_KEY"
@@ -62,7 +62,7 @@ def make_settings(
         env.get(CERTIFICATE_VARIABLE, "") if certificate is None else certificate,
         env.get(KEY_VARIABLE, "") if key is None else key,
     )
-    if token and tls is None and (remote := [each for each in stripped if not stays_here(each)]):
+    if token and tls is None and (remote := [each for each in stripped if not is_local(each)]):
         raise ValueError(
             f"the token would be sent to {remote[0]} unencrypted; give the nodes' CA bundle (--ca, {CA_VARIABLE}), or"
             " connect through a tunnel that ends on this machine"
@@ -93,12 +93,6 @@ def checked_token(token: str) -> str:
             f" token, not the whole line or file (token, {TOKEN_VARIABLE})"
         )
     return token
-
-
-def stays_here(address: str) -> bool:
-    """Return whether the address is on this machine."""
-    split = split_address(address)
-    return split is not None and is_loopback(split[0])
 
 
 def _tls_files(ca: str | Path, certificate: str | Path, key: str | Path) -> TlsFiles | None:

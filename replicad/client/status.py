@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from replicad.client.types import NodeKey, NodeStatus, Status
-from replicad.wire.parsing import parse_peer
+from replicad.log.parsing import parse_peer
 from replicad.wire.v1 import log_pb2
 
 

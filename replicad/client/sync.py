@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Concatenate, ParamSpec, Self, TypeVar
 
 from replicad.client.aio import AsyncClient
-from replicad.client.bulk import check_results, submitted
 from replicad.client.encryption import Encryption
-from replicad.client.frames import LaneKey
-from replicad.client.framing import BulkMessage, refuse_single
+from replicad.client.post.bulk import check_results, submitted
+from replicad.client.post.frames import LaneKey
+from replicad.client.post.messages import BulkMessage, refuse_single
 from replicad.client.types import PostResult, Record, RecordBatches
 from replicad.errors import Applied, Unavailable
 from replicad.net import forking

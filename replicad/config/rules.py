@@ -9,9 +9,10 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
+from replicad.address import is_loopback, join_address, split_address
 from replicad.config.limits import Timeouts
 from replicad.config.sections import Draft, Fault, Path, path_text
-from replicad.config.values import Bad, Duration, is_loopback, join_address, shown, split_address
+from replicad.config.values import Bad, Duration, shown
 from replicad.log.public_key import parse_vkey
 
 TOKEN_CHARS_MIN = 8  # shorter tokens are easy to guess

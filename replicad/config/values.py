@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 import difflib
-import ipaddress
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
+from replicad.address import split_address
 from replicad.config.units import SIZE_UNITS, parse_duration, parse_size
 from replicad.errors import KeyFileError
 from replicad.log.public_key import parse_vkey
@@ -290,31 +290,6 @@ def is_name(text: str) -> bool:
     return len(text) <= NAME_CHARS and _NAME.fullmatch(text) is not None
 
 
-def split_address(text: str) -> tuple[str, int] | None:
-    """Return the host (IPv6 without brackets) and the port of HOST:PORT, or None if ``text`` has another form."""
-    host, colon, port = text.rpartition(":")
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-        if not _is_ip(host, version=6):
-            return None
-    elif re.fullmatch(r"[A-Za-z0-9._-]{1,253}", host) is None:
-        return None
-    good_port = colon and re.fullmatch(r"[0-9]{1,5}", port) and 1 <= int(port) <= 65535
-    return (host, int(port)) if good_port else None
-
-
-def join_address(host: str, port: int) -> str:
-    """Return HOST:PORT, with an IPv6 address in brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether only this machine can reach ``host``: 127.0.0.0/8, ::1 or localhost."""
-    if host.lower() == "localhost":
-        return True
-    return (_is_ip(host, version=4) or _is_ip(host, version=6)) and ipaddress.ip_address(host).is_loopback
-
-
 def has_private_key(value: object) -> bool:
     """Return whether ``value`` is text that contains a private key in any format."""
     return isinstance(value, str) and _PRIVATE_KEY.search(value) is not None
@@ -348,13 +323,6 @@ def did_you_mean(word: object, known: tuple[str, ...]) -> str:
 def any_of(words: tuple[str, ...]) -> str:
     """Return ``a, b or c``."""
     return f"{', '.join(words[:-1])} or {words[-1]}"
-
-
-def _is_ip(text: str, *, version: int) -> bool:
-    try:
-        return ipaddress.ip_address(text).version == version and "%" not in text
-    except ValueError:
-        return False
 
 
 def is_whole_number(value: object) -> bool:

@@ -22,10 +22,9 @@ from replicad.core.progress import Phase
 from replicad.core.settings import READ_BYTES, CoreSettings
 from replicad.core.worker import Worker
 from replicad.core.write_concern import resolve
-from replicad.daemon.hangup import Hangup
+from replicad.daemon.metrics.service import Monitoring
 from replicad.daemon.reload import Reloader
 from replicad.daemon.startup import Kit
-from replicad.daemon.systemd import Notifier, Supervision, in_time
 from replicad.errors import (
     BusyError,
     DamagedError,
@@ -38,29 +37,30 @@ from replicad.errors import (
 )
 from replicad.files import sync_folder
 from replicad.log.batch import Batch
+from replicad.log.body import decode_records, encode_records
 from replicad.log.seal import Sealer
-from replicad.monitoring.service import Monitoring
-from replicad.net import event_loop
+from replicad.net import event_loop, listening
 from replicad.node import missing_keys
-from replicad.node.audit import Auditor
+from replicad.node.audit.auditor import Auditor
 from replicad.node.damage import Damage
 from replicad.node.repair import Fetch, repair_and_load, with_remedy
 from replicad.node.runtime import Machine, Runtime, Turn, role_of
 from replicad.node.scrub import Scrubbing
+from replicad.process.hangup import Hangup
+from replicad.process.logger import get_logger, set_up_logging
+from replicad.process.systemd import Notifier, Supervision, in_time
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, ONE_INSTANCE, check_one_instance
 from replicad.storage.quarantine import quarantined_records, write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store, StoreState
-from replicad.telemetry.log import get_logger, set_up_logging
-from replicad.transport import ports, tls
+from replicad.transport import tls
 from replicad.transport.peers import Peers
 from replicad.transport.server import Server
 from replicad.transport.status import NodeState
 from replicad.transport.supplying import RepairClient
 from replicad.wire.frames import encode_batch
-from replicad.wire.records import decode_records, encode_records
 
 SPACE_CHECK_S = 1.0  # between checks of the free disk space, which other programs use too
 READY_S = 3.0  # longest wait of a start for a master: a boot must not depend on other hosts
@@ -76,7 +76,7 @@ async def run_node(kit: Kit, config_file: str, hangup: Hangup) -> int:
     """Run the node until a signal or an error ends it. Return the exit code."""
     config, signer, identity = kit.config, kit.signer, kit.identity
     sys.setswitchinterval(SWITCH_S)
-    ports.allow_files()
+    listening.allow_files()
     reload_asked = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reload_asked.set)
     if hangup.came:
@@ -239,7 +239,11 @@ class Node:
                 f"AUTH_TOKEN has fewer than {GOOD_TOKEN_CHARS} characters and may be guessed; create a new one with "
                 "`openssl rand -hex 32`, set it for all nodes and clients, and restart the nodes",
             )
-        running = [self._supervision.run(), self._reloader.run(), ports.watch(_log, besides=self._monitoring.listener)]
+        running = [
+            self._supervision.run(),
+            self._reloader.run(),
+            listening.watch(_log, besides=self._monitoring.listener),
+        ]
         running += [self._audit.run(), self._server.auditing.run()]
         if self._tls is not None:
             running.append(self._tls.run())

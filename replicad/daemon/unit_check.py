@@ -13,9 +13,9 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from replicad.daemon import process
 from replicad.errors import ExitCode
 from replicad.files import unit_of
+from replicad.process import streams
 
 _NEEDED = ("/run/systemd/system", "/run/dbus/system_bus_socket")  # systemd runs here and answers
 _SETUP_FAILED = range(200, 256)  # systemd's own exit codes if it cannot run the program: systemd.exec(5)
@@ -42,11 +42,11 @@ def check(config: str) -> int | None:
         return None
     status = subprocess.run(transient(directives, [*sys.orig_argv, "--config", str(path)]), check=False).returncode
     if status == ExitCode.FAILED:  # systemd-run itself failed, and has printed the reason
-        process.complain(f"{unit}: cannot check with the settings of this unit; checking as root instead")
+        streams.complain(f"{unit}: cannot check with the settings of this unit; checking as root instead")
         return None
     if status in _SETUP_FAILED:
         remedy = f'find status={status} in /usr/share/doc/replicad/README.Debian.gz, "Run in a container"'
-        process.complain(f"{unit}: systemd cannot set up its sandbox on this host (status={status}); {remedy}")
+        streams.complain(f"{unit}: systemd cannot set up its sandbox on this host (status={status}); {remedy}")
         return ExitCode.CONFIG
     return status
 

@@ -17,14 +17,14 @@ from replicad.core.settings import READ_BYTES
 from replicad.errors import BadRequest, InternalError, NotFound, RateLimited, ServiceError, TooLarge, Unavailable
 from replicad.gateway import requests
 from replicad.gateway.cluster import TIMEOUT_S, Cluster
-from replicad.gateway.command import Settings
 from replicad.gateway.logins import Logins
 from replicad.gateway.page import page_files
 from replicad.gateway.problems import HEADERS, MethodNotAllowed, RequestTimeout, json_response, problem, problem_json
+from replicad.gateway.settings import Settings
 from replicad.gateway.status import status_fields
+from replicad.net.quota import Quota
+from replicad.process.logger import get_logger
 from replicad.security.roles import hash_of
-from replicad.telemetry.log import get_logger
-from replicad.transport.read_quota import Quota
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.json_text import record_json, to_json
 from replicad.wire.public import record_of

@@ -8,20 +8,20 @@ import math
 from collections.abc import Sequence
 from contextlib import aclosing, suppress
 
+from replicad.address import is_local
 from replicad.admin.status import Answer, survey
 from replicad.client import presence
 from replicad.client.connection import LIST, STATUS, Connection, Connections, first_ready
 from replicad.client.cursors import Range, Search
 from replicad.client.nodes import Nodes
-from replicad.client.settings import stays_here
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import RecordBatches, Status
 from replicad.errors import Applied, Forbidden, ServiceError, Unavailable
-from replicad.telemetry.log import get_logger
-from replicad.transport.guard import AUTH_DELAY_S, LOCKED_OUT
-from replicad.transport.health import POSTS
+from replicad.net.guard import AUTH_DELAY_S, LOCKED_OUT
+from replicad.process.logger import get_logger
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.health import CHECK, POSTS
 from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
 TIMEOUT_S = 20.0  # for all attempts of a call: several elections, and less than the 30 s of many HTTP clients
@@ -33,7 +33,6 @@ STRAGGLER_S = 1.0  # a node whose status comes this much later than the first on
 
 #: gRPC would widen the window of each stream, and fill it with records that a slow client has not asked for.
 _SMALL_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
-_HEALTH = "/grpc.health.v1.Health/Check"
 _READINESS = HealthCheckRequest(service=POSTS).SerializeToString()
 _SERVING = HealthCheckResponse(status=HealthCheckResponse.SERVING).SerializeToString()
 
@@ -90,7 +89,7 @@ class Cluster:
         except Unavailable as error:
             return error.message
         try:  # on the other connection, the check could wait behind large messages
-            answer = await self._unproven.to(address).unary(_HEALTH, _READINESS, timeout_s=SILENT_S)
+            answer = await self._unproven.to(address).unary(CHECK, _READINESS, timeout_s=SILENT_S)
         except ServiceError as error:
             if error.from_node:  # a refusal is an answer
                 return ""
@@ -152,7 +151,7 @@ class Cluster:
         async def ask(address: str) -> Status:
             if fault := self._faults.get(address):
                 raise Unavailable(fault)
-            if not (self._has_tls or stays_here(address)):
+            if not (self._has_tls or is_local(address)):
                 raise Unavailable(f"{address}: not asked; without TLS, the gateway sends tokens only to this host")
             connection = self._proven.to(address)
             return status_of(await connection.unary(STATUS, b"", token=token, timeout_s=2 * AUTH_DELAY_S))

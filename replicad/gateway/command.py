@@ -8,22 +8,20 @@ import os
 import signal
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from importlib.util import find_spec
 
 from replicad import __version__
+from replicad.address import is_loopback, split_address
 from replicad.config.limits import MAX_PAYLOAD_BYTES
 from replicad.config.units import parse_size
-from replicad.config.values import is_loopback, split_address
-from replicad.daemon import process
-from replicad.daemon.hangup import Hangup
-from replicad.daemon.systemd import Notifier
 from replicad.errors import OperatorError, ReplicadError
 from replicad.files import fill_standard_streams
+from replicad.gateway.settings import Settings
 from replicad.net import event_loop, grpc_tuning
-from replicad.telemetry.log import set_up_logging
-
-Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+from replicad.process import streams
+from replicad.process.hangup import Hangup
+from replicad.process.logger import set_up_logging
+from replicad.process.systemd import Notifier
 
 #: For each option with a value: its variable, the name of the value, its default, and its help.
 _OPTIONS = {
@@ -43,19 +41,6 @@ _OPTIONS = {
 _PLAIN_HTTP = "REPLICAD_GATEWAY_PLAIN_HTTP"
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """1. ``tls_cert`` and ``tls_key`` are both set or both "". 2. Without ``ca``, all nodes are on this machine."""
-
-    addresses: tuple[str, ...]
-    ca: str
-    listen: tuple[str, int]
-    tls_cert: str
-    tls_key: str
-    trusted_proxies: tuple[Network, ...]
-    payload_bytes: int
-
-
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the gateway until SIGTERM or SIGINT. Return an exit code of :class:`ExitCode`."""
     hangup = Hangup()
@@ -70,7 +55,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         set_up_logging(program="replicad-gateway")
         event_loop.run(serve(settings, hangup))
     except ReplicadError as exc:
-        process.complain(f"replicad-gateway: {exc}")
+        streams.complain(f"replicad-gateway: {exc}")
         Notifier().status(f"not started: {exc}")
         return exc.exit_code
     except KeyboardInterrupt:  # before the gateway handles the signal itself
@@ -96,12 +81,13 @@ def parse(argv: Sequence[str], env: Mapping[str, str]) -> Settings:
 
 
 def _checked(options: argparse.Namespace) -> Settings:
-    from replicad.client.settings import checked_address, stays_here  # noqa: PLC0415 - imports gRPC
+    from replicad.address import is_local  # noqa: PLC0415 - imports gRPC
+    from replicad.client.settings import checked_address  # noqa: PLC0415 - imports gRPC
 
     addresses = tuple(map(checked_address, _items(options.address)))
     if not addresses:
         raise ValueError("--address is empty; give HOST:PORT of each node, separated by commas")
-    if not options.ca and not all(map(stays_here, addresses)):
+    if not options.ca and not all(map(is_local, addresses)):
         raise ValueError("tokens would be sent to the nodes unencrypted; give their CA bundle with --ca")
     if (listen := split_address(options.listen)) is None:
         raise ValueError(f"--listen {options.listen!r} is not HOST:PORT; write it like 127.0.0.1:8080 or [::]:8443")

@@ -18,12 +18,12 @@ from typing import cast
 
 from aiohttp import StreamReader, web
 
-from replicad.config.values import join_address
+from replicad.address import join_address
 from replicad.errors import BadRequest, InternalError
-from replicad.gateway.command import Network
 from replicad.gateway.problems import problem
-from replicad.telemetry.log import get_logger
-from replicad.transport.guard import host_of
+from replicad.gateway.settings import Network
+from replicad.net.guard import host_of
+from replicad.process.logger import get_logger
 
 CONNECTIONS = 1000  # each has at most one call to a node, which allows 1024 calls on a connection
 ADDRESS_CONNECTIONS = 250  # of one address that is not a trusted proxy

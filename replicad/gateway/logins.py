@@ -15,9 +15,9 @@ from weakref import WeakValueDictionary
 from replicad.errors import RateLimited, Unauthorized
 from replicad.gateway.cluster import Cluster
 from replicad.gateway.connections import ADDRESS_CONNECTIONS
+from replicad.net.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
+from replicad.process.logger import get_logger
 from replicad.security.roles import Refused, hash_of
-from replicad.telemetry.log import get_logger
-from replicad.transport.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
 
 ADDRESS_PROOFS = 4  # at a time for one address
 PROOFS = AUTH_WAITING // 4  # at a time for addresses with recent failures, and as many for all others

@@ -8,17 +8,17 @@ import signal
 import ssl
 import time
 
-from replicad.config.values import join_address
-from replicad.daemon.hangup import Hangup
-from replicad.daemon.systemd import Notifier
+from replicad.address import join_address
 from replicad.errors import OperatorError
 from replicad.gateway.api import Api
 from replicad.gateway.cluster import Cluster
-from replicad.gateway.command import Settings
 from replicad.gateway.connections import Listener
+from replicad.gateway.settings import Settings
+from replicad.net.listening import listening_socket
+from replicad.process.hangup import Hangup
+from replicad.process.logger import get_logger
+from replicad.process.systemd import Notifier
 from replicad.security import certificates
-from replicad.telemetry.log import get_logger
-from replicad.transport.ports import listening_socket
 
 STOP_S = 8.0  # for open requests to end: long enough for a failover
 

@@ -11,8 +11,8 @@ from functools import partial
 from pathlib import Path
 
 from replicad.client import Client, Encryption, NewMessage, presence, sync
-from replicad.client.framing import headers_bytes
 from replicad.client.ids import PROCESS_IDS
+from replicad.client.post.messages import headers_bytes
 from replicad.files import sync_folder
 from replicad.logging import sender
 from replicad.logging.spool import Spool

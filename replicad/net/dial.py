@@ -19,13 +19,13 @@ from typing import Any, TypeVar
 import grpc
 from grpc import aio
 
-from replicad.config.values import join_address, split_address
+from replicad.address import join_address, split_address
 from replicad.net.forking import never_free
 from replicad.net.tls_errors import explain
+from replicad.wire.health import CHECK
 
 STAGGER_S = 0.25  # RFC 8305, section 5: then the next address is tried as well
 
-_PROBE = "/grpc.health.v1.Health/Check"
 _PROBE_S = 1.0  # without a connection it fails at once
 
 #: As in "failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:1: Failed to connect to remote host: "
@@ -100,7 +100,7 @@ class Dial:
 
     async def _raise_reason(self, channel: aio.Channel) -> None:
         """Raise ConnectionError with the reason why the channel has no connection; return if it has one by now."""
-        probe: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_PROBE)
+        probe: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(CHECK)
         try:
             await never_free(probe(b"", timeout=_PROBE_S))  # gRPC gives the reason only to a call
         except aio.AioRpcError as exc:

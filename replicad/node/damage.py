@@ -7,7 +7,7 @@ from collections.abc import Callable
 from math import inf
 
 from replicad.errors import DamagedError
-from replicad.telemetry.log import Logger
+from replicad.process.logger import Logger
 
 _NO_OFFSET = -1  # damage outside of any record
 

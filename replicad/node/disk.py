@@ -17,8 +17,8 @@ from typing import Any, TypeVar
 
 from replicad.errors import DiskFullError, DuplicateIdError
 from replicad.log.batch import Append
+from replicad.process.histogram import Histogram
 from replicad.storage.store import READ_THREADS, Store, StoreState
-from replicad.telemetry.histogram import Histogram
 
 GROUP_BYTES = 8 << 20  # of bodies in one transaction; beyond this size, the cost of one more sync does not matter
 

@@ -15,6 +15,7 @@ from replicad.config.model import Config
 from replicad.core.settings import READ_BYTES
 from replicad.errors import Unavailable
 from replicad.log.batch import Batch
+from replicad.log.body import decode_records
 from replicad.node.repair import Fetch
 from replicad.storage.lock import as_owner_of
 from replicad.storage.quarantine import Signing, write_quarantine
@@ -22,7 +23,6 @@ from replicad.storage.reader import LogReader, log_end
 from replicad.storage.salvage import emptying
 from replicad.storage.store import NO_END
 from replicad.wire.frames import encode_batch
-from replicad.wire.records import decode_records
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,13 +10,13 @@ from pathlib import Path
 from replicad.config.model import Config
 from replicad.errors import DamagedError, PeerError, ServiceError
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
 from replicad.storage.salvage import Salvaged, rebuilding
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import NO_END
-from replicad.wire.records import decode_records
 
 #: Return the log's size according to the named node, which must be the master: no node has acknowledged a record beyond
 #: it. Raises ServiceError, PeerError.

@@ -12,14 +12,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ForgottenError, PeerError, ServiceError
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
+from replicad.process.logger import Logger
 from replicad.storage.scrub import Gap
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import StoreState
-from replicad.telemetry.log import Logger
-from replicad.wire.records import decode_records
 
 #: Return the committed batches of the named node that hold these offsets. Raises ServiceError, PeerError.
 Fetch = Callable[[str, int, int], Awaitable[Sequence[Batch]]]

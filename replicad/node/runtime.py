@@ -67,8 +67,8 @@ from replicad.log.results import FrameResult
 from replicad.net.event_loop import TICK_S
 from replicad.node.disk import Disk
 from replicad.node.rate_limit import Bucket
+from replicad.process.logger import Logger
 from replicad.storage.store import Store, StoreState
-from replicad.telemetry.log import Logger
 
 LEVELS = ("committed", "local", "linearizable")
 COMMIT_WAIT_S = 1.0  # longest wait of a reader for the newest commit size, if the disk hangs

@@ -10,16 +10,16 @@ from contextlib import suppress
 from replicad.config.live import LiveConfig
 from replicad.errors import DamagedError, DiskFullError, PeerError, ReplicadError
 from replicad.log.batch import Append
+from replicad.log.body import decode_records
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.node.damage import Damage
 from replicad.node.repair import Fetch, copy_of
 from replicad.node.runtime import Runtime
+from replicad.process.logger import Logger
 from replicad.security.keyring import keyring_of
 from replicad.storage.derived import Corruption
 from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.sqlite import SqliteStore
-from replicad.telemetry.log import Logger
-from replicad.wire.records import decode_records
 
 FIRST_S = 60.0  # delay after a start
 STEP_BYTES = 64 << 10  # verified at a time: some milliseconds of a reading thread

@@ -7,11 +7,11 @@ from replicad.core.effects import Promote, State
 from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DiskFullError, Unavailable
-from replicad.node.audit import Auditor
+from replicad.log.parsing import parse_request
+from replicad.node.audit.auditor import Auditor
 from replicad.node.runtime import Machine, Runtime
-from replicad.telemetry.log import Logger
+from replicad.process.logger import Logger
 from replicad.transport.addresses import redirect
-from replicad.wire.parsing import parse_request
 from replicad.wire.v1 import control_pb2 as pb
 
 DEFAULT_TIMEOUT_S = 10.0

@@ -21,12 +21,12 @@ from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.principals import Role
 from replicad.errors import BadRequest, InternalError, RateLimited, ServiceError
+from replicad.net.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
+from replicad.net.listening import max_connections
+from replicad.process.logger import Logger
 from replicad.security.roles import ANONYMOUS, NODES, OPEN, Refused, Rule
-from replicad.telemetry.log import Logger
 from replicad.transport.access import Access, Caller, peer_pem
-from replicad.transport.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
 from replicad.transport.open_streams import OpenStream, OpenStreams
-from replicad.transport.ports import max_connections
 from replicad.wire.errors import STATUS_TRAILER, Failure, failure
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here

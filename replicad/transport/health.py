@@ -11,12 +11,12 @@ from collections.abc import AsyncGenerator, Callable
 from replicad.core.effects import Obstacle
 from replicad.core.worker import Worker
 from replicad.errors import NotFound
+from replicad.log.parsing import parse_request
 from replicad.node.runtime import Runtime
 from replicad.transport.gate import Context
-from replicad.wire.parsing import parse_request
+from replicad.wire.health import POSTS
 from replicad.wire.v1 import health_pb2 as pb
 
-POSTS = "replicad.posts"
 SERVICES = ("", POSTS, "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
 WATCH_S = 0.1  # between two looks of a Watch: readiness also ends without an event, when the master falls silent
 

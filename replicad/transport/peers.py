@@ -37,8 +37,8 @@ from replicad.net.backoff import backoff_s
 from replicad.net.calls import is_cancelled, next_message
 from replicad.net.dial import Dial
 from replicad.node.runtime import Runtime
+from replicad.process.logger import Logger
 from replicad.security.roles import NODE_REFUSAL
-from replicad.telemetry.log import Logger
 from replicad.transport.gate import Context
 from replicad.transport.tls import NodeTls
 from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame

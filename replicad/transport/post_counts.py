@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 
 from replicad.errors import Applied
 from replicad.log.results import FrameResult
-from replicad.telemetry.histogram import Histogram
+from replicad.process.histogram import Histogram
 
 OK, DUPLICATE = 200, 409
 #: The codes of a post. Each counter exists from the start: Prometheus sees no increase in the first sample of a series.

@@ -10,16 +10,16 @@ from contextlib import aclosing, closing
 from replicad.config.live import LiveConfig
 from replicad.core.settings import BATCH_RECORDS, READ_BYTES
 from replicad.errors import NotMaster, OutcomeUnknown, ServiceError, SizeMismatch, Unavailable
+from replicad.log.parsing import MAX_PLACE, parse_request
+from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
 from replicad.transport.forwarding import ACCEPTED, RETRY_S, Forwarder
 from replicad.transport.gate import Context
 from replicad.transport.posting import FRAME_BYTES, PostMethods
-from replicad.transport.read_quota import Share
 from replicad.transport.reading import READ_WAIT_S, TAIL_BEAT_S, ReadMethods, confirm_master, cut_bodies
 from replicad.transport.status import StatusMethods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import public
-from replicad.wire.parsing import MAX_PLACE, parse_request
 from replicad.wire.posts import PostFrame
 from replicad.wire.records import stored_records
 

@@ -12,12 +12,13 @@ from replicad.core.settings import READ_BYTES
 from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DamagedError, StorageError, Unavailable
 from replicad.log.batch import Batch
+from replicad.log.body import decode_records, encode_records
+from replicad.log.parsing import MAX_PLACE, parse_request
+from replicad.net.quota import Quota, Share
 from replicad.node.runtime import LEVELS, Runtime
 from replicad.transport.addresses import redirect
 from replicad.transport.gate import Context
-from replicad.transport.read_quota import Quota, Share
-from replicad.wire.parsing import MAX_PLACE, parse_request
-from replicad.wire.records import decode_records, encode_list_response, encode_records
+from replicad.wire.records import encode_list_response
 from replicad.wire.v1 import log_pb2 as pb
 
 READ_WAIT_S = 30.0  # for the min_offset of a read, and for the master to be confirmed

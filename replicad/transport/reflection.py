@@ -7,8 +7,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 import grpc
 from google.protobuf.descriptor import FileDescriptor
 
+from replicad.log.parsing import parse_request
 from replicad.transport.gate import Context
-from replicad.wire.parsing import parse_request
 from replicad.wire.v1 import reflection_pb2 as pb
 
 

@@ -16,11 +16,12 @@ from grpc import aio
 from replicad.config.live import LiveConfig
 from replicad.core.settings import BATCH_BYTES, BATCH_RECORDS
 from replicad.errors import BusyError
+from replicad.log.v1 import body_pb2
 from replicad.net.dial import resolve
-from replicad.node.audit import Auditor
+from replicad.node.audit.auditor import Auditor
 from replicad.node.runtime import Runtime
+from replicad.process.logger import Logger
 from replicad.security.roles import RULES, Rule
-from replicad.telemetry.log import Logger
 from replicad.transport.auditing import Auditing
 from replicad.transport.control import ControlMethods
 from replicad.transport.forwarding import Forwarder
@@ -131,7 +132,7 @@ class Server:
             f"{HEALTH}/Watch": self._server_stream(self.health.watch),
         }
         if self._live.config.reflection:
-            modules = (public_pb2, timestamp_pb2, log_pb2, control_pb2, replication_pb2, health_pb2)
+            modules = (public_pb2, timestamp_pb2, body_pb2, log_pb2, control_pb2, replication_pb2, health_pb2)
             files = [module.DESCRIPTOR for module in modules]
             methods[f"{REFLECTION}/ServerReflectionInfo"] = self._both_streams(Reflection(files).info)
         return methods

@@ -14,6 +14,8 @@ from replicad.config.live import LiveConfig
 from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DamagedError, NotFound, Unavailable
+from replicad.log.body import decode_records
+from replicad.log.parsing import parse_request
 from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
 from replicad.node.runtime import Runtime, read_contents, role_of
 from replicad.security.keyring import keys_of
@@ -21,8 +23,6 @@ from replicad.transport.addresses import address_for_caller, address_of
 from replicad.transport.health import why_no_posts
 from replicad.transport.reading import READ_WAIT_S, confirm_master
 from replicad.v1.log_pb2 import OutcomeResponse
-from replicad.wire.parsing import parse_request
-from replicad.wire.records import decode_records
 from replicad.wire.v1 import log_pb2 as pb
 
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")

@@ -17,6 +17,7 @@ from replicad.core.messages import Supply
 from replicad.core.settings import READ_BYTES
 from replicad.errors import BadRequest, PeerError, Unavailable
 from replicad.log.batch import Batch
+from replicad.log.parsing import MAX_PLACE, parse_peer, parse_request
 from replicad.net.calls import next_message
 from replicad.node.runtime import Runtime
 from replicad.transport.gate import Context
@@ -25,7 +26,6 @@ from replicad.transport.reading import confirm_master
 from replicad.transport.tls import NodeTls
 from replicad.wire.errors import error_of_call
 from replicad.wire.frames import decode_worker_frame, encode_worker_frame
-from replicad.wire.parsing import MAX_PLACE, parse_peer, parse_request
 from replicad.wire.v1 import replication_pb2 as pb
 
 BATCHES = "/replicad.wire.v1.Replication/Batches"

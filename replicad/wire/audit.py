@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from replicad.errors import BadRequest
+from replicad.log.parsing import parse_request
 from replicad.log.record import RESERVED_HEADER_PREFIX, RESERVED_ID_PREFIX, Messages, encode_headers
-from replicad.wire.parsing import parse_request
 from replicad.wire.v1 import replication_pb2 as pb
 
 ID_BYTES = 16  # random, so that nobody can take an id first

@@ -11,8 +11,8 @@ from grpc import StatusCode
 from grpc.aio import AioRpcError
 
 from replicad.errors import SERVICE_ERRORS, Applied, InternalError, OutcomeUnknown, ServiceError
+from replicad.log.parsing import ParseError, parse
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.parsing import ParseError, parse
 from replicad.wire.v1 import log_pb2, raw_pb2
 
 STATUS_TRAILER = "grpc-status-details-bin"

@@ -10,9 +10,9 @@ from typing import Self
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from replicad.errors import BadRequest
+from replicad.log.parsing import MAX_PLACE
 from replicad.log.record import MAX_HEADERS
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.parsing import MAX_PLACE
 from replicad.wire.records import Record
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -32,9 +32,9 @@ from replicad.core.messages import (
     WorkerFrame,
 )
 from replicad.log.batch import Batch
+from replicad.log.parsing import MAX_PLACE, malformed, parse_peer
+from replicad.log.splice import bytes_field, integer_field
 from replicad.log.tree import HASH_BYTES
-from replicad.wire.parsing import MAX_PLACE, malformed, parse_peer
-from replicad.wire.splice import bytes_field, integer_field
 from replicad.wire.v1 import replication_pb2 as pb
 
 #: The field of the ``kind`` oneof for each frame.

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from replicad.errors import BadRequest, ReplicadError, ServiceError, TooLarge
+from replicad.log.parsing import malformed, parse_peer, parse_request
 from replicad.log.record import (
     MAX_ID_BYTES,
     RESERVED_ID_PREFIX,
@@ -21,7 +22,6 @@ from replicad.log.record import (
 from replicad.log.results import FrameResult, Run
 from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import error_from_detail, error_to_detail
-from replicad.wire.parsing import malformed, parse_peer, parse_request
 from replicad.wire.v1 import log_pb2 as pb
 
 

@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from replicad.errors import BadRequest, ServiceError
+from replicad.log.parsing import MAX_PLACE, parse_request
 from replicad.log.record import ENCRYPTION_HEADER
 from replicad.log.results import FrameResult
+from replicad.log.splice import field_bytes
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.errors import error_to_detail
 from replicad.wire.filters import Filter
-from replicad.wire.parsing import MAX_PLACE, parse_request
 from replicad.wire.posts import FrameError, PostFrame, check_count, checked_messages
 from replicad.wire.records import Record
-from replicad.wire.splice import field_bytes
 from replicad.wire.v1 import log_pb2 as internal
 from replicad.wire.v1 import raw_pb2
 

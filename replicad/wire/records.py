@@ -1,13 +1,11 @@
-"""Encode and decode records: the body of a batch, and the responses that readers receive.
+"""Records as readers get them, and the responses that carry stored batches to readers.
 
-The master encodes a body once. The same bytes are stored, replicated and sent to readers. Only a reader decodes the
-records, and it decodes whole lists at a time, because a Python step for each record would be most of the cost.
+A reader decodes whole lists at a time, because a Python step for each record would be most of the cost.
 """
 
 from __future__ import annotations
 
 import struct
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from itertools import chain, repeat
@@ -15,17 +13,16 @@ from types import MappingProxyType
 from typing import Any, NamedTuple, cast
 
 from replicad.errors import PeerError
+from replicad.log.parsing import malformed, parse_peer
 from replicad.log.record import (
     ENCRYPTION_HEADER,
     LEAF_HEAD,
     RESERVED_ID_PREFIX,
-    SALT_BYTES,
-    Records,
     decode_headers,
     parse_leaf,
 )
-from replicad.wire.parsing import malformed, parse_peer
-from replicad.wire.splice import bytes_field, field_bytes, integer_field
+from replicad.log.splice import bytes_field, integer_field
+from replicad.log.v1 import body_pb2
 from replicad.wire.v1 import log_pb2
 
 _COMMIT_SIZE_FIELD = log_pb2.ListResponse.COMMIT_SIZE_FIELD_NUMBER
@@ -80,41 +77,6 @@ def _restored(*values: Any) -> Record:
 _make_record = cast("partial[Record]", partial(tuple.__new__, Record))
 
 
-def encode_records(records: Records) -> bytes:
-    """Encode the body of a batch: a Records message."""
-    return log_pb2.Records(
-        leaves=records.leaves, salts=records.salts, payloads=records.payloads, headers=records.headers
-    ).SerializeToString()
-
-
-def decode_records(body: bytes) -> Records:
-    """Decode the body of a batch, without its leaves. Raises PeerError("malformed").
-
-    The body must have exactly the length that its records need. The signed root does not cover bytes that belong to no
-    record (an unknown field, a repeated one), so without this check anyone on the way could add some.
-    """
-    message = parse_peer(log_pb2.Records, body)
-    leaves, payloads, headers = message.leaves[:], message.payloads[:], message.headers[:]
-    salts = message.salts
-    count = len(leaves)
-    if len(payloads) != count or len(salts) != SALT_BYTES * count or len(headers) not in (0, count):
-        raise malformed(
-            f"{count} leaves with {len(payloads)} payloads, {len(salts)} bytes of salts and {len(headers)} headers"
-        )
-    length = sum(map(_list_bytes, (leaves, payloads, headers))) + (field_bytes(len(salts)) if salts else 0)
-    if len(body) != length:
-        raise malformed(f"a body has {len(body)} bytes, its records need {length}")
-    return Records(leaves, salts, payloads, headers)
-
-
-def _list_bytes(values: Sequence[bytes]) -> int:
-    """Return the encoded size of a repeated bytes field."""
-    lengths = set(map(len, values))
-    if len(lengths) == 1:  # most batches; twice as fast
-        return len(values) * field_bytes(lengths.pop())
-    return sum(count * field_bytes(length) for length, count in Counter(map(len, values)).items())
-
-
 def encode_list_response(commit_size: int, bodies: Sequence[bytes]) -> bytes:
     """Encode a ListResponse message without parsing the bodies; each is copied once."""
     parts = integer_field(_COMMIT_SIZE_FIELD, commit_size)
@@ -138,10 +100,10 @@ def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
 
 def stored_records(body: bytes, commit_size: int) -> list[Record]:
     """Return the records in the body of a batch that this node has checked and stored."""
-    return _records_of(log_pb2.Records.FromString(body), commit_size)
+    return _records_of(body_pb2.Records.FromString(body), commit_size)
 
 
-def _records_of(body: log_pb2.Records, commit_size: int) -> list[Record]:
+def _records_of(body: body_pb2.Records, commit_size: int) -> list[Record]:
     leaves, payloads = body.leaves[:], body.payloads[:]
     count = len(leaves)
     if not count:

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from replicad.config.file import load_config
 from replicad.errors import ServiceError
+from replicad.log.body import decode_records
 from replicad.security.keyring import keyring_of
 from replicad.storage.verify import verify_folder
-from replicad.wire.records import decode_records
 from tests.faults.cluster import FaultCluster
 from tests.faults.history import History, Violation
 from tests.faults.nemesis import Fault, Nemesis, possible, rolling_upgrade

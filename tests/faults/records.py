@@ -7,9 +7,9 @@ from contextlib import closing
 from pathlib import Path
 
 from replicad.dev.layout import CLUSTER
+from replicad.log.body import decode_records
 from replicad.log.record import parse_leaf
 from replicad.storage.sqlite import SqliteStore
-from replicad.wire.records import decode_records
 
 READ_BYTES = 4 << 20
 TRIES = 20

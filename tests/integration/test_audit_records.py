@@ -16,7 +16,7 @@ from replicad.client import Client, Record
 from replicad.config.principals import Principal, Role
 from replicad.dev import DevCluster
 from replicad.dev.status import status_of
-from replicad.node.audit_queue import FILE_NAME
+from replicad.node.audit.queue import FILE_NAME
 from replicad.security import pki, tokens_file
 from replicad.security.roles import hash_of, new_token
 from replicad.transport.auditing import AUDIT
@@ -39,8 +39,8 @@ CONSTANTS: dict[str, Any] = READY_AT_ONCE | {
     "transport.auditing.AUDIT": AUDIT,
     "transport.auditing.RETRY_S": 0.02,
     "transport.auditing.RETRY_MAX_S": 0.5,
-    "node.audit.LOGINS_S": 0.5,
-    "node.audit_queue.MAX_EVENTS": 6,
+    "node.audit.auditor.LOGINS_S": 0.5,
+    "node.audit.queue.MAX_EVENTS": 6,
 }
 
 
@@ -230,7 +230,7 @@ async def _a_master_that_refuses_events(audited: Audited) -> None:
 
 async def _a_stop_and_audit_switched_off(audited: Audited) -> None:
     cluster, file = audited.cluster, audited.cluster.node("node-3").config_file
-    slow = ("node.audit.LOGINS_S", "transport.auditing.FLUSH_S", "daemon.node.STOP_S")
+    slow = ("node.audit.auditor.LOGINS_S", "transport.auditing.FLUSH_S", "daemon.node.STOP_S")
     set_constants(file, CONSTANTS | dict.fromkeys(slow, 3600))
     await reload(cluster, "node-3")
     audited.refuse_login("node-3")

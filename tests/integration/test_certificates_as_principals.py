@@ -11,8 +11,9 @@ from grpc import aio
 
 from replicad.config.model import parse
 from replicad.config.principals import Principal, Role
+from replicad.net import guard
 from replicad.security.roles import hash_of
-from replicad.transport import gate, guard
+from replicad.transport import gate
 from tests.support.gated_server import Issued, TestCa, gated_server
 from tests.support.waiting import PATIENCE_S, eventually
 from tests.unit.config.test_model import sample

@@ -15,10 +15,10 @@ from replicad.client import AsyncClient
 from replicad.config.file import load_config
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, Unavailable
+from replicad.log.body import decode_records
 from replicad.log.state import EpochRecord
 from replicad.log.voters import EpochLists, parse_lists
 from replicad.storage.sqlite import SqliteStore
-from replicad.wire.records import decode_records
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.commandline import CommandLine
 from tests.support.nodes import TOKEN, all_level, events, log_lines, raw_logs, reload, running_cluster, verified

@@ -13,13 +13,13 @@ import pytest
 
 from replicad.config.file import load_config
 from replicad.dev import DevCluster
+from replicad.log.body import decode_records, encode_records
 from replicad.log.record import Messages, parse_leaf
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.security.signing_key import generate, load_signer
 from replicad.storage import schema
 from replicad.storage.reader import stored_batches, stored_state
-from replicad.wire.records import decode_records, encode_records
 from tests.support.commandline import CommandLine
 from tests.support.nodes import running_cluster
 

@@ -14,8 +14,8 @@ from replicad.client import AsyncClient
 from replicad.core.messages import Ack, AppendBatch, Fetch, Heartbeat, Refused, Supply, Truncate
 from replicad.dev import DevCluster
 from replicad.log.batch import Batch
+from replicad.log.body import decode_records, encode_records
 from replicad.security.signing_key import Signer
-from replicad.wire.records import decode_records, encode_records
 from replicad.wire.v1 import log_pb2
 from tests.support.fake_master import FakeMaster, History, signer_of, tree_of
 from tests.support.nodes import TOKEN, all_level, events, log_lines, raw_logs, running_cluster, same_records, verified

@@ -26,10 +26,10 @@ from replicad.errors import (
     Unavailable,
     WriteConcernTimeout,
 )
+from replicad.log.body import decode_records
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.sqlite import SqliteStore
 from replicad.v1.log_pb2 import PostResponse
-from replicad.wire.records import decode_records
 from tests.storage_log import other_program_reading
 from tests.support.ledger import Ledger
 from tests.support.nodes import TOKEN, all_level, events, raw_logs, running_cluster, verified

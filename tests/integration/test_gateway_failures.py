@@ -9,9 +9,9 @@ from pathlib import Path
 
 from replicad.config.principals import Role
 from replicad.dev import DevCluster
+from replicad.net.guard import AUTH_FAILURES, AUTH_WAITING, LOCKED_OUT
 from replicad.security import tokens_file
 from replicad.security.roles import new_token
-from replicad.transport.guard import AUTH_FAILURES, AUTH_WAITING, LOCKED_OUT
 from tests.support.gateway import TOKEN, Http, add_token, running_gateway
 from tests.support.nodes import PATIENT, edit, reload
 from tests.support.ports import free_ports

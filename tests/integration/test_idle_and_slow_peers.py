@@ -91,7 +91,7 @@ async def test_callers_get_in_again_after_strangers_held_all_file_descriptors(tm
                 await log.post(b"beside them")
 
         async def post() -> bool:
-            if cluster.pid(node.name) is None:  # Debian 12's gRPC gave up the port: see replicad/transport/ports.py
+            if cluster.pid(node.name) is None:  # Debian 12's gRPC gave up the port: see replicad/net/listening.py
                 assert "no longer accepts connections" in node.log_file.read_text()
                 await asyncio.to_thread(cluster.start)
             with contextlib.suppress(TimeoutError):

@@ -18,13 +18,13 @@ from replicad.config.file import load_config
 from replicad.config.principals import Principal, Role
 from replicad.core.messages import AppendBatch
 from replicad.dev import DevCluster, DevNode
+from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring
 from replicad.security import tokens_file
 from replicad.security.keyring import keys_of, node_key
 from replicad.security.pki import Authority
 from replicad.security.signing_key import generate, load_signer
 from replicad.storage.verify import verify_folder
-from replicad.wire.records import decode_records
 from tests.support.certificates import client_of
 from tests.support.commandline import CommandLine, Ran
 from tests.support.fake_master import FakeMaster, History, signer_of

@@ -18,12 +18,12 @@ import pytest
 
 from replicad.client import Client
 from replicad.config.principals import Principal, Role
+from replicad.daemon.metrics.catalog import METRICS
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ExitCode, IdConflict
-from replicad.monitoring.catalog import METRICS
 from replicad.security import pki, tokens_file
 from replicad.storage.last_backup import LAST_BACKUP_NAME
-from replicad.transport.health import POSTS
+from replicad.wire.health import POSTS
 from replicad.wire.v1 import health_pb2
 from tests.support.certificates import Shown, certificate_at, client_of, new_ca, node_of, now
 from tests.support.commandline import CommandLine

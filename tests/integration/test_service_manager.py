@@ -22,18 +22,18 @@ from grpc.aio import AioRpcError
 
 from replicad.config.file import load_config
 from replicad.core.worker import Worker
-from replicad.daemon import systemd
 from replicad.daemon.node import Node, machine_settings
 from replicad.daemon.startup import Kit
-from replicad.daemon.systemd import EXTEND_S, STATUS_S, Notifier, in_time
 from replicad.dev import DevCluster, DevNode, create
 from replicad.errors import Applied, ExitCode, OutcomeUnknown, Unavailable
 from replicad.log.batch import Append
+from replicad.log.body import decode_records
+from replicad.process import systemd
+from replicad.process.systemd import EXTEND_S, STATUS_S, Notifier, in_time
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
 from replicad.storage.schema import DATABASE_NAME
 from replicad.storage.sqlite import SqliteStore
-from replicad.wire.records import decode_records
 from tests.support.daemon import Daemon
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.ports import free_ports
@@ -109,7 +109,7 @@ def test_a_start_without_a_majority_becomes_ready_and_names_the_missing_nodes(id
 
 @pytest.mark.parametrize("name", ["node-1", "node-2"])
 def test_the_watchdog_is_fed_while_nothing_hangs_also_by_an_idle_node(idle: DevCluster, name: str) -> None:
-    """How often: unit/daemon/test_systemd.py."""
+    """How often: unit/process/test_systemd.py."""
     with started(idle, name, watchdog_s=WATCHDOG_S) as daemon:
         for _ in range(2):
             daemon.wait_for(lambda key, _: key == "WATCHDOG", what="a sign of life")

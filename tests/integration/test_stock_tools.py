@@ -15,7 +15,7 @@ import pytest
 from grpc import aio
 
 from replicad.dev import DevCluster
-from replicad.transport.health import POSTS
+from replicad.wire.health import POSTS
 from replicad.wire.v1 import health_pb2 as pb
 from tests.support import rawlog
 from tests.support.nodes import TOKEN, running_cluster

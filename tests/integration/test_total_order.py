@@ -6,7 +6,7 @@ import asyncio
 from collections import defaultdict
 
 from replicad.client import AsyncClient, NewMessage, Posted
-from replicad.client.framing import FIRST_READ
+from replicad.client.post.messages import FIRST_READ
 from replicad.dev import DevCluster
 from replicad.wire.records import Record
 from tests.support.nodes import all_level, same_records

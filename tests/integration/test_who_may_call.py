@@ -323,7 +323,7 @@ async def test_a_config_is_checked_with_its_tokens_file_and_does_not_start_with_
 
 
 async def test_guessing_is_slowed_and_logged_and_a_good_token_is_not_held_up(fresh_node: Make) -> None:
-    """How the wait grows: unit/transport/test_guard.py."""
+    """How the wait grows: unit/net/test_guard.py."""
     node = fresh_node(constants={"transport.gate.AUTH_FAILURES": 3})
     address = node.address
     for least_s in (0, 0, 0, 0.1, 0.2, 0.4, 0.8):

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from replicad.telemetry.events import EVENTS
+from replicad.process.events import EVENTS
 from tests.packaging.cluster import MASTER, NAMES, WORKERS, Instances, listed, post
 from tests.packaging.lab import properties
 from tests.support.waiting import eventually_true

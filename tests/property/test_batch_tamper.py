@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 from replicad.core.messages import AppendBatch
 from replicad.errors import PeerError
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records, encode_records
 from replicad.log.check import check_batch
 from replicad.log.record import Messages, Records
 from replicad.log.tree import Tree
 from replicad.wire.frames import decode_master_frame, encode_master_frame
-from replicad.wire.records import decode_records, encode_records
 from tests.support.builders import CLUSTER, LogBuilder, keyring, messages
 
 PLACES = st.integers(0, (1 << 63) - 1)

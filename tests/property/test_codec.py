@@ -29,6 +29,7 @@ from replicad.core.messages import (
 )
 from replicad.errors import BadRequest, PeerError, TooLarge
 from replicad.log.batch import Batch
+from replicad.log.body import decode_records, encode_records
 from replicad.log.record import (
     LEAF_HEAD,
     LEAF_VERSION,
@@ -51,7 +52,7 @@ from replicad.wire.posts import (
     encode_post_frame,
 )
 from replicad.wire.public import decode_post
-from replicad.wire.records import decode_list_response, decode_records, encode_list_response, encode_records
+from replicad.wire.records import decode_list_response, encode_list_response
 
 PLACES = st.integers(0, (1 << 63) - 1)
 NAMES = st.text(max_size=20)

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 import pytest
 
 from replicad.errors import Applied, StorageFull
+from replicad.log.body import decode_records
 from replicad.log.record import Messages, parse_leaf
-from replicad.wire.records import decode_records
 from tests.support.builders import LogBuilder, messages
 from tests.support.post_stage import PostStage
 

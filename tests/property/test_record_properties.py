@@ -7,6 +7,7 @@ from contextlib import suppress
 from hypothesis import given
 from hypothesis import strategies as st
 
+from replicad.log.body import decode_records
 from replicad.log.record import (
     LEAF_HEAD,
     LEAF_VERSION,
@@ -25,7 +26,6 @@ from replicad.log.record import (
 )
 from replicad.log.seal import Part
 from replicad.log.tree import Tree
-from replicad.wire.records import decode_records
 from tests.support.builders import messages, sealer
 
 PLACES = st.integers(0, (1 << 64) - 1)

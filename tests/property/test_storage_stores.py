@@ -12,13 +12,13 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from replicad.errors import ReplicadError
 from replicad.log.batch import Append
+from replicad.log.body import decode_records
 from replicad.log.state import Membership
 from replicad.log.tree import Tree
 from replicad.storage import schema
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import NO_END
 from replicad.storage.verify import verify_folder
-from replicad.wire.records import decode_records
 from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support import folders
 from tests.support.memory_store import MemoryStore, tile_in

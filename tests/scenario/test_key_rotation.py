@@ -7,10 +7,10 @@ import pytest
 from replicad.core.effects import Reconfigured, State
 from replicad.core.messages import AppendBatch, Refused
 from replicad.errors import PeerError
+from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
-from replicad.wire.records import decode_records
 from tests.support.builders import CLUSTER, LogBuilder, keyring, messages, node_key, sealer
 from tests.support.cluster_stage import ClusterStage
 from tests.support.script import following, master_log, stored

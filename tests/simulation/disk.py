@@ -37,8 +37,8 @@ from replicad.core.effects import (
 )
 from replicad.errors import DuplicateIdError
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records
 from replicad.log.record import SALT_BYTES
-from replicad.wire.records import decode_records
 from tests.support.memory_store import MemoryStore
 
 if TYPE_CHECKING:

@@ -32,11 +32,11 @@ from replicad.core.messages import (
 from replicad.core.progress import Phase
 from replicad.errors import Applied, IdConflict, ServiceError, WriteConcernTimeout
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records
 from replicad.log.record import RESERVED_ID_PREFIX, parse_leaf
 from replicad.log.results import FrameResult
 from replicad.log.state import Membership
 from replicad.log.voters import VoterList, parse_lists
-from replicad.wire.records import decode_records
 from tests.simulation.history import Attempt, History, Message
 from tests.simulation.world import World
 

@@ -51,11 +51,11 @@ from replicad.core.master import Master
 from replicad.core.settings import CoreSettings
 from replicad.core.worker import Worker
 from replicad.errors import Unavailable
+from replicad.log.body import decode_records, encode_records
 from replicad.log.keyring import Keyring
 from replicad.log.results import FrameResult
 from replicad.log.seal import Sealer
 from replicad.node.runtime import Machine, waits_for_next_machine
-from replicad.wire.records import decode_records, encode_records
 from tests.simulation.disk import CommitWrite, Disk, Platter, TurnWrite
 from tests.simulation.election_checks import ElectionChecks
 from tests.simulation.history import Attempt

@@ -10,10 +10,10 @@ from dataclasses import dataclass, fields
 from random import Random
 
 from replicad.core.worker import Worker
+from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.tree import Tree
 from replicad.log.voters import commit_quorum
-from replicad.wire.records import decode_records
 from tests.simulation.clients import LinearizableReader, Poster, Tail
 from tests.simulation.cluster import CLUSTER, Cluster
 from tests.simulation.describe import describe

@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from replicad.core.settings import CoreSettings
 from replicad.log.batch import Append
+from replicad.log.body import encode_records
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
@@ -21,7 +22,6 @@ from replicad.log.state import StoreState
 from replicad.log.tree import Tree
 from replicad.log.voters import EpochLists
 from replicad.security.signing_key import Signer
-from replicad.wire.records import encode_records
 
 CLUSTER = "test"
 NODES = ("n1", "n2", "n3", "n4", "n5")

@@ -14,11 +14,11 @@ from dataclasses import dataclass, field, replace
 from replicad.core.effects import FrameArrived, Hangup, PeerDown, PeerUp, Reconfigured, Send
 from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.settings import CoreSettings
+from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring
 from replicad.log.record import parse_leaf
 from replicad.log.seal import Sealer
 from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame
-from replicad.wire.records import decode_records
 from tests.support.builders import NODES
 from tests.support.memory_store import MemoryStore
 from tests.support.script import MasterScript, Script, WorkerScript, stored

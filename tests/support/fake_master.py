@@ -15,6 +15,7 @@ from replicad.core.messages import Ack, AppendBatch, MasterFrame, Prepare, Promi
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.log.batch import Append, Batch, statement_of
+from replicad.log.body import encode_records
 from replicad.log.record import Messages
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
@@ -22,7 +23,6 @@ from replicad.net.calls import next_message
 from replicad.security import signing_key
 from replicad.security.signing_key import Signer
 from replicad.wire.frames import decode_worker_frame, encode_master_frame
-from replicad.wire.records import encode_records
 from replicad.wire.v1 import log_pb2
 from tests.support.rawlog import CALL_S, LOG, OPTIONS, RawLog
 

@@ -18,7 +18,7 @@ from grpc import aio
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.principals import Role
-from replicad.telemetry.log import get_logger
+from replicad.process.logger import get_logger
 from replicad.transport.gate import Gate
 
 HOUR = datetime.timedelta(hours=1)

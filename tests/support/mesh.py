@@ -28,9 +28,9 @@ from replicad.core.effects import (
 from replicad.core.master import Master
 from replicad.core.settings import CoreSettings
 from replicad.core.worker import Worker
+from replicad.log.body import decode_records
 from replicad.log.state import Membership
 from replicad.node.runtime import waits_for_next_machine
-from replicad.wire.records import decode_records
 from tests.support.builders import NODES, keyring, messages, sealer, settings
 from tests.support.memory_store import MemoryStore
 from tests.support.script import AUTOMATIC, Script

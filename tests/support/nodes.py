@@ -17,9 +17,10 @@ import yaml
 
 from replicad.config.file import load_config
 from replicad.dev import DevCluster, DevNode, create
+from replicad.log.body import decode_records
 from replicad.security.keyring import keyring_of
 from replicad.storage.verify import Report, verify_folder
-from replicad.wire.records import Record, decode_records
+from replicad.wire.records import Record
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.certificates import Shown
 from tests.support.ports import free_ports

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 
 from replicad.core.admission import Posts
 from replicad.core.effects import Answer, Effect, FindIds, ReadContent, SaltedLeaf, Submit
+from replicad.log.body import decode_records
 from replicad.log.results import FrameResult
-from replicad.wire.records import decode_records
 from tests.support.builders import LogBuilder, messages
 from tests.support.transcript import show_all
 

@@ -49,10 +49,10 @@ from replicad.core.settings import CoreSettings
 from replicad.core.worker import Worker
 from replicad.errors import DuplicateIdError
 from replicad.log.batch import Batch
+from replicad.log.body import decode_records
 from replicad.log.record import Messages
 from replicad.log.state import Membership
 from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame
-from replicad.wire.records import decode_records
 from tests.support.builders import CLUSTER, WALL_MS, LogBuilder, keyring, messages, sealer, settings
 from tests.support.memory_store import MemoryStore
 from tests.support.transcript import show_all

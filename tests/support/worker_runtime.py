@@ -8,10 +8,10 @@ from replicad.core.effects import Lead
 from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import DamagedError
+from replicad.log.body import decode_records
 from replicad.log.state import StoreState
 from replicad.node.runtime import Runtime, Turn
-from replicad.telemetry.log import get_logger
-from replicad.wire.records import decode_records
+from replicad.process.logger import get_logger
 from tests.support.builders import keyring, sealer, settings
 from tests.support.memory_store import MemoryStore
 

@@ -13,10 +13,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 
+from replicad.address import is_loopback, split_address
 from replicad.admin.doctor.files import Site
 from replicad.admin.doctor.finding import Finding, failed, of_error, ok, skipped, warning
 from replicad.config.model import Config
-from replicad.config.values import is_loopback, split_address
 from replicad.errors import DataFolderError, FolderInUseError
 from replicad.net.dial import resolve, unresolved
 from replicad.storage.lock import FolderLock

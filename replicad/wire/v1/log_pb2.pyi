@@ -1,3 +1,4 @@
+from replicad.log.v1 import body_pb2 as _body_pb2
 from replicad.v1 import log_pb2 as _log_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -49,8 +50,8 @@ class ListResponse(_message.Message):
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     commit_size: int
-    records: _containers.RepeatedCompositeFieldContainer[Records]
-    def __init__(self, commit_size: _Optional[int] = ..., records: _Optional[_Iterable[_Union[Records, _Mapping]]] = ...) -> None: ...
+    records: _containers.RepeatedCompositeFieldContainer[_body_pb2.Records]
+    def __init__(self, commit_size: _Optional[int] = ..., records: _Optional[_Iterable[_Union[_body_pb2.Records, _Mapping]]] = ...) -> None: ...
 
 class NodeKey(_message.Message):
     __slots__ = ["key_id", "until"]
@@ -151,18 +152,6 @@ class PostRun(_message.Message):
     first_index: int
     first_offset: int
     def __init__(self, first_index: _Optional[int] = ..., count: _Optional[int] = ..., first_offset: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
-
-class Records(_message.Message):
-    __slots__ = ["headers", "leaves", "payloads", "salts"]
-    HEADERS_FIELD_NUMBER: _ClassVar[int]
-    LEAVES_FIELD_NUMBER: _ClassVar[int]
-    PAYLOADS_FIELD_NUMBER: _ClassVar[int]
-    SALTS_FIELD_NUMBER: _ClassVar[int]
-    headers: _containers.RepeatedScalarFieldContainer[bytes]
-    leaves: _containers.RepeatedScalarFieldContainer[bytes]
-    payloads: _containers.RepeatedScalarFieldContainer[bytes]
-    salts: bytes
-    def __init__(self, leaves: _Optional[_Iterable[bytes]] = ..., salts: _Optional[bytes] = ..., payloads: _Optional[_Iterable[bytes]] = ..., headers: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = []

@@ -12,7 +12,7 @@ TARGETS: dict[str, Target] = {
 #: Named like parsers, and none: what they read was made or checked elsewhere.
 EXEMPT = {
     "client.connection.read_response": "returns bytes, which its callers parse",
-    "client.framing.split": "cuts what the caller of the library posts",
+    "client.post.messages.split": "cuts what the caller of the library posts",
     "dev.layout.load": "reads configs by config.file.load_config",
     "dev.process.readable": "waits for descriptors",
     "gateway.command.parse": "reads the operator's options; schemathesis fuzzes the requests of callers",

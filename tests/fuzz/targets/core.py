@@ -7,6 +7,7 @@ from functools import cache
 
 from replicad.errors import PeerError
 from replicad.log.batch import Batch
+from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.record import (
     LEAF_HEAD,
@@ -18,7 +19,6 @@ from replicad.log.record import (
 from replicad.log.tree import Tree
 from replicad.log.voters import MAX_IN_FORCE, MAX_VOTERS, EpochLists, lists_in_force, parse_lists
 from replicad.wire.frames import decode_batch, encode_batch
-from replicad.wire.records import decode_records
 from tests.fuzz.registry import Target
 from tests.support.builders import CLUSTER, LogBuilder, keyring, messages
 

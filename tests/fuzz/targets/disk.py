@@ -12,12 +12,12 @@ from pathlib import Path
 
 from replicad.errors import DamagedError, OperatorError, StorageError
 from replicad.log.batch import Batch
+from replicad.log.body import decode_records
 from replicad.storage.quarantine import DIRECTORY_NAME, Manifest, read_manifest, read_quarantine, write_quarantine
 from replicad.storage.schema import database_path
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import verify_folder
 from replicad.wire.frames import decode_batch, encode_batch
-from replicad.wire.records import decode_records
 from tests.fuzz.registry import Target
 from tests.fuzz.scratch import scratch
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker

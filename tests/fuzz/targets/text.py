@@ -12,6 +12,7 @@ import yaml
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from replicad.address import is_loopback, join_address, split_address
 from replicad.cli import input_lines, lines, options
 from replicad.config import model, values
 from replicad.config.diff import plan
@@ -96,7 +97,7 @@ def environment(data: bytes) -> None:
     taken = model.parse(_mapping(), env=env)
     assert taken.node in {node.name for node in taken.nodes}
     taken.auth_token.encode("ascii")
-    assert values.split_address(taken.listen) is not None
+    assert split_address(taken.listen) is not None
 
 
 _KINDS = (
@@ -128,10 +129,10 @@ def config_values(data: bytes) -> None:
         again = kind.read(kind.show(read))
         assert abs(float(again) - float(read)) < 1e-6
     if isinstance(kind, values.Address):
-        split = values.split_address(text)
+        split = split_address(text)
         assert split is not None
-        assert values.split_address(values.join_address(*split)) == split
-        values.is_loopback(split[0])
+        assert split_address(join_address(*split)) == split
+        is_loopback(split[0])
 
 
 def vkey(data: bytes) -> None:
@@ -272,7 +273,7 @@ TARGETS = (
         ("config.model.parse", "config.rules.read_environment"),
         lambda: [b"50060\nn2\na-token-of-some-length"],
     ),
-    Target("text.config_values", config_values, (ValueError, IndexError), ("config.values.split_address",), _values),
+    Target("text.config_values", config_values, (ValueError, IndexError), ("address.split_address",), _values),
     Target(
         "text.vkey",
         vkey,

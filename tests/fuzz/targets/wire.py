@@ -26,8 +26,11 @@ from replicad.core.messages import (
     WorkerFrame,
 )
 from replicad.errors import BadRequest, NotFound, PeerError, RateLimited, ServiceError, TooLarge, WriteConcernTimeout
+from replicad.log.body import decode_records, encode_records
+from replicad.log.parsing import MAX_PLACE, ParseError, parse, parse_request
 from replicad.log.record import MAX_ID_BYTES, decode_headers, encode_headers, id_fault
 from replicad.log.results import FrameResult, Run
+from replicad.log.splice import bytes_field, integer_field
 from replicad.transport.health import Health
 from replicad.transport.reflection import Reflection
 from replicad.v1 import log_pb2 as public_pb2
@@ -42,7 +45,6 @@ from replicad.wire.frames import (
     encode_master_frame,
     encode_worker_frame,
 )
-from replicad.wire.parsing import MAX_PLACE, ParseError, parse, parse_request
 from replicad.wire.posts import (
     FrameError,
     PostFrame,
@@ -51,8 +53,7 @@ from replicad.wire.posts import (
     encode_post_frame,
     encode_post_results,
 )
-from replicad.wire.records import decode_list_response, decode_records, encode_list_response, encode_records
-from replicad.wire.splice import bytes_field, integer_field
+from replicad.wire.records import decode_list_response, encode_list_response
 from replicad.wire.v1 import control_pb2, health_pb2, log_pb2, reflection_pb2, replication_pb2
 from tests.fuzz.registry import Target
 from tests.support.builders import LogBuilder, messages
@@ -339,9 +340,9 @@ TARGETS = (
         batch,
         lambda: [encode_batch(append.batch) for append in _log().appends],
         "wire.frames.decode_batch",
-        "wire.parsing.parse_peer",
+        "log.parsing.parse_peer",
     ),
-    _target(records, _bodies, "wire.records.decode_records"),
+    _target(records, _bodies, "log.body.decode_records"),
     _target(
         list_response,
         lambda: [encode_list_response(2, _bodies()[:2]), encode_list_response(99, _bodies())],
@@ -357,11 +358,11 @@ TARGETS = (
         error_detail,
         lambda: [error_to_detail(WriteConcernTimeout("late", offset=3, nodes=1)).SerializeToString()],
         "wire.errors.error_from_detail",
-        "wire.parsing.parse",
+        "log.parsing.parse",
         allowed=(ParseError,),
     ),
     _target(splice, lambda: [bytes(8) + b"body", b"\xff" * 8 + bytes(200)], allowed=()),
-    _target(requests, _request_seeds, "wire.parsing.parse_request", allowed=(BadRequest,)),
+    _target(requests, _request_seeds, "log.parsing.parse_request", allowed=(BadRequest,)),
     _target(
         health,
         lambda: [health_pb2.HealthCheckRequest(service="replicad.wire.v1.Log").SerializeToString(), b""],

@@ -31,12 +31,12 @@ from replicad.config.model import Node
 from replicad.config.principals import Principal, Role
 from replicad.dev import DevNode, layout
 from replicad.files import unit_of
+from replicad.log.body import decode_records
 from replicad.security import signing_key, tokens_file
 from replicad.security.keyring import keys_of
 from replicad.security.roles import hash_of
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, as_owner_of
 from replicad.storage.sqlite import SqliteStore
-from replicad.wire.records import decode_records
 from tests.support.certificates import new_ca, node_of, now
 from tests.support.nodes import edit
 from tests.support.ports import free_ports

@@ -10,10 +10,10 @@ import yaml
 
 from replicad.config.limits import Limits, Timeouts
 from replicad.config.sections import keys_of
-from replicad.telemetry.events import EVENTS
+from replicad.process.events import EVENTS
 from tests.support.programs import ROOT
 from tests.support.prometheus import RULES
-from tests.unit.test_documentation import parse_command, rows
+from tests.unit.docs.test_documentation import parse_command, rows
 
 HERE = Path(__file__).parent
 ALERTS = {rule["alert"]: rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]}

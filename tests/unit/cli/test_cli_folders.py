@@ -14,10 +14,10 @@ import pytest
 
 from replicad.cli.main import main
 from replicad.log.batch import Append
+from replicad.log.body import decode_records
 from replicad.storage.quarantine import write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.frames import encode_batch
-from replicad.wire.records import decode_records
 from tests.support.builders import CLUSTER, LogBuilder, messages, signer
 from tests.support.commandline import ROOT
 

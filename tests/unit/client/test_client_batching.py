@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from replicad.client.batching import WINDOW_BYTES, Lanes
-from replicad.client.frames import CallsFrame, LaneKey
-from replicad.client.framing import FRAME_BYTES, FRAME_MESSAGES
+from replicad.client.post.batching import WINDOW_BYTES, Lanes
+from replicad.client.post.frames import CallsFrame, LaneKey
+from replicad.client.post.messages import FRAME_BYTES, FRAME_MESSAGES
 
 ONE: LaneKey = ("1", 10.0)
 THREE: LaneKey = ("3", 10.0)

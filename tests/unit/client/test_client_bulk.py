@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from replicad.client import AsyncClient, NewMessage, Posted
-from replicad.client.bulk import FRAMES_UNDER_WAY
-from replicad.client.framing import FRAME_BYTES, FRAME_MESSAGES
+from replicad.client.post.bulk import FRAMES_UNDER_WAY
+from replicad.client.post.messages import FRAME_BYTES, FRAME_MESSAGES
 from replicad.errors import BadRequest, IdConflict, OutcomeUnknown, StorageFull, TooLarge, Unavailable
 from replicad.log.results import FrameResult, Run
 from replicad.wire.posts import PostFrame

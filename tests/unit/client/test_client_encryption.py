@@ -16,7 +16,7 @@ from cryptography.fernet import Fernet, MultiFernet
 
 from replicad.client import BadRequest, Encryption, KeyFileError, Record
 from replicad.client.encryption import Sealed, ciphertext_bytes
-from replicad.client.framing import headers_bytes
+from replicad.client.post.messages import headers_bytes
 from replicad.log.record import check_encoded_headers, decode_headers, encode_headers
 from replicad.security import fernet_keys
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from replicad.client import PostResult
-from replicad.client.frames import (
+from replicad.client.post.frames import (
     MAX_MARGIN_S,
     BulkFrame,
     CallsFrame,
@@ -16,7 +16,7 @@ from replicad.client.frames import (
     outcomes_of,
     timeout_error,
 )
-from replicad.client.framing import Content
+from replicad.client.post.messages import Content
 from replicad.client.types import Posted
 from replicad.errors import (
     SERVICE_ERRORS,

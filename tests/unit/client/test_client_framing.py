@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator
 
 import pytest
 
-from replicad.client.framing import (
+from replicad.client.ids import UuidV7Source
+from replicad.client.post.messages import (
     FIRST_READ,
     FRAME_BYTES,
     FRAME_MESSAGES,
@@ -20,7 +21,6 @@ from replicad.client.framing import (
     payload_bytes,
     split,
 )
-from replicad.client.ids import UuidV7Source
 from replicad.client.types import NewMessage
 from replicad.errors import BadRequest
 from replicad.log.record import encode_headers

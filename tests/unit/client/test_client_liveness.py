@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from replicad.client import AsyncClient
-from replicad.client import posting as posting_module
+from replicad.client.post import poster as posting_module
 from replicad.errors import NotMaster, Unavailable
 from tests.support.scripted_server import ScriptedServer, soon
 from tests.support.waiting import eventually

@@ -224,7 +224,7 @@ async def test_a_refused_message_is_not_sent_again_with_no_time_left_for_an_answ
     a: ScriptedServer, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its fate is known now, and would not be with one more try under way when the time is over."""
-    monkeypatch.setattr("replicad.client.posting.LAST_TRY_S", 60.0)
+    monkeypatch.setattr("replicad.client.post.poster.LAST_TRY_S", 60.0)
     [post] = posting(client, "x")
     call = await a.call()
     call.refuse(await call.frame(), Unavailable("only 1 of 3 nodes is there"))
@@ -434,7 +434,7 @@ async def test_a_message_that_waits_for_its_next_try_is_not_forgotten_among_many
     a: ScriptedServer, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each timeout has frames of its own, and what is kept of timeouts that nobody uses is limited."""
-    monkeypatch.setattr("replicad.client.posting.next_delay", lambda attempt, rng: 0.2)
+    monkeypatch.setattr("replicad.client.post.poster.next_delay", lambda attempt, rng: 0.2)
     [post] = posting(client, "x")
     call = await a.call()
     refused = await call.frame()

@@ -8,7 +8,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from replicad.client import Applied, AsyncClient, RateLimited, ReplicadError, Unavailable, posting
+from replicad.client import Applied, AsyncClient, RateLimited, ReplicadError, Unavailable
+from replicad.client.post import poster
 from tests.support.scripted_server import ScriptedServer, soon
 from tests.support.waiting import eventually
 
@@ -47,7 +48,7 @@ async def test_a_post_that_waits_long_logs_before_its_timeout(
     async def lines() -> list[str]:
         return said(caplog)
 
-    monkeypatch.setattr(posting, "AWAY_S", 0.05)
+    monkeypatch.setattr(poster, "AWAY_S", 0.05)
     await server.stop()
     async with AsyncClient(server.address, token="", timeout_s=math.inf) as client:
         waiting = asyncio.create_task(client.post("x"))

@@ -13,10 +13,11 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from hypothesis import given
 from hypothesis import strategies as st
 
+from replicad.address import is_loopback, join_address, split_address
 from replicad.config.limits import MIB, Limits, Timeouts
 from replicad.config.model import Config, Log, Tls, WriteConcernDefaults, parse
 from replicad.config.sections import InvalidError, KeyInfo, keys_of, walk_keys
-from replicad.config.values import Duration, Size, is_loopback, join_address, split_address
+from replicad.config.values import Duration, Size
 from replicad.errors import ConfigError
 from replicad.security.signing_key import Signer
 from tests.support.builders import vkey

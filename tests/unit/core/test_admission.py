@@ -9,7 +9,7 @@ import pytest
 
 from replicad.core.effects import Answer
 from replicad.errors import OutcomeUnknown, RateLimited, StorageFull
-from replicad.wire.records import decode_records
+from replicad.log.body import decode_records
 from tests.support.builders import LogBuilder, messages
 from tests.support.post_stage import PostStage
 from tests.support.transcript import show_all

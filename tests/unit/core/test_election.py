@@ -10,7 +10,7 @@ import pytest
 from replicad.core.effects import Confirm, Follow, FrameArrived, Promote, Submit, Switchover, Tick, Unfit
 from replicad.core.messages import Ack, Heartbeat, PreVote, PreVoteReply, TimeoutNow
 from replicad.core.worker import Worker
-from replicad.wire.records import decode_records
+from replicad.log.body import decode_records
 from tests.support.builders import CLUSTER, keyring, messages
 from tests.support.memory_store import MemoryStore
 from tests.support.mesh import new_disk

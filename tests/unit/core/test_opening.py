@@ -9,8 +9,8 @@ import pytest
 
 from replicad.core.effects import State
 from replicad.core.messages import Refused, RootAnswer, Supply
+from replicad.log.body import decode_records
 from replicad.log.record import parse_leaf
-from replicad.wire.records import decode_records
 from tests.support.builders import LogBuilder
 from tests.support.memory_store import MemoryStore
 from tests.support.script import MasterScript, promise, stored

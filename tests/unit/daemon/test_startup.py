@@ -11,13 +11,13 @@ import pytest
 
 from replicad.config.principals import Principal, Role
 from replicad.daemon import startup
-from replicad.daemon.systemd import Notifier
 from replicad.errors import CertificateDateError, ConfigError
+from replicad.process.logger import Logger
+from replicad.process.systemd import Notifier
 from replicad.security import tokens_file
 from replicad.security.pki import BACKDATED
 from replicad.security.roles import hash_of
 from replicad.security.signing_key import generate
-from replicad.telemetry.log import Logger
 from tests.support.certificates import new_ca, node_of, now
 
 CONFIG = """\

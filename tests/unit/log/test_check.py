@@ -10,12 +10,12 @@ import pytest
 
 from replicad.errors import PeerError
 from replicad.log.batch import Append, Batch, statement_of
+from replicad.log.body import decode_records, encode_records
 from replicad.log.check import check_batch, check_records
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.record import LEAF_HEAD, Messages, Records, encode_headers
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import EpochLists
-from replicad.wire.records import decode_records, encode_records
 from tests.support.builders import CLUSTER, LogBuilder, keyring, messages, signer
 from tests.support.golden import GOLDEN_BATCH
 

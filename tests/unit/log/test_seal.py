@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from replicad.log.body import decode_records, encode_records
 from replicad.log.record import NO_HEADERS, NO_HEADERS_DIGEST, Messages, encode_headers, parse_leaf, payload_digest
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
-from replicad.wire.records import decode_records, encode_records
 from tests.support import naive_tree
 from tests.support.builders import CLUSTER, LogBuilder, messages, sealer, signer
 from tests.support.golden import GOLDEN_BATCH, GOLDEN_LEAVES, GOLDEN_STATEMENT

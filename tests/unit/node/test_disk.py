@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from replicad.log.batch import Append
+from replicad.log.body import decode_records
 from replicad.node.disk import Disk
-from replicad.wire.records import decode_records
 from tests.support.builders import LogBuilder
 from tests.support.memory_store import MemoryStore
 from tests.support.waiting import eventually

@@ -14,12 +14,12 @@ from replicad.cli.main import main
 from replicad.config.model import Config, parse
 from replicad.daemon import command
 from replicad.errors import ExitCode
+from replicad.log.body import decode_records
 from replicad.node.missing_keys import FILE_NAME, look, missing_keys
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import verify_folder
-from replicad.wire.records import decode_records
 from tests.support.builders import CLUSTER, LogBuilder, signer
 
 

@@ -14,6 +14,7 @@ import pytest
 from replicad.config.model import Config, parse
 from replicad.errors import DamagedError, DiskFailedError, NotMaster, Unavailable
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.state import NEW_MEMBER, Membership
 from replicad.node.follow import Followed, follow
@@ -22,7 +23,6 @@ from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.quarantine import quarantined_records, read_manifest, read_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.frames import decode_batch
-from replicad.wire.records import decode_records
 from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.builders import vkey
 

@@ -12,8 +12,8 @@ import pytest
 from replicad.core.effects import Event, FrameArrived, PeerDown, PeerUp, Promote, Tick
 from replicad.core.messages import Fetch, MasterFrame, Prepare, PreVoteReply, RootQuery, Truncate, WorkerFrame
 from replicad.errors import DamagedError, DiskFullError, Unavailable
+from replicad.log.body import decode_records
 from replicad.node import runtime
-from replicad.wire.records import decode_records
 from tests.support.builders import CLUSTER, LogBuilder
 from tests.support.memory_store import MemoryStore
 from tests.support.script import promise, stored

@@ -18,9 +18,9 @@ from replicad.node.damage import Damage
 from replicad.node.repair import Fetch
 from replicad.node.runtime import Runtime
 from replicad.node.scrub import Scrubbing
+from replicad.process.logger import get_logger
 from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.sqlite import SqliteStore
-from replicad.telemetry.log import get_logger
 from tests.support.waiting import eventually
 
 STRUCTURE, GONE = 10, 99  # offsets: in a page that is malformed, and of what was taken off the log

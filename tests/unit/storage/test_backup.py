@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import DamagedError, DataFolderError, DiskFullError
+from replicad.log.body import decode_records
 from replicad.log.state import Membership
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
@@ -22,7 +23,6 @@ from replicad.storage.reader import LogReader
 from replicad.storage.restore import EPOCHS_SKIPPED
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import Report, verify_folder
-from replicad.wire.records import decode_records
 from tests.support.builders import CLUSTER, LogBuilder, keyring
 
 COMMITTED = 40

@@ -13,6 +13,7 @@ import pytest
 
 from replicad.errors import DamagedError, DataFolderError, ForgottenError, InvariantError
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.tree import Tree
@@ -21,7 +22,6 @@ from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import NO_END
 from replicad.storage.verify import verify_folder
-from replicad.wire.records import decode_records
 from tests.storage_log import CLUSTER, NODE, LogMaker
 
 BATCHES, RECORDS = 6, 50

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import DataFolderError
+from replicad.log.body import decode_records
 from replicad.log.state import Membership, StoreState
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.sqlite import SqliteStore
-from replicad.wire.records import decode_records
 from tests.storage_log import CLUSTER, NODE, LogMaker
 
 

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import DamagedError, DataFolderError
+from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring
 from replicad.storage.schema import database_path
 from replicad.storage.signatures import last_signed
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import verify_folder
-from replicad.wire.records import decode_records
 from tests.support.builders import CLUSTER, LogBuilder, node_key
 
 FIRST, SECOND, THIRD = (node_key("n1", generation).key_id for generation in (1, 2, 3))

@@ -21,12 +21,12 @@ import pytest
 
 from replicad.errors import DamagedError, DataFolderError, DiskFullError
 from replicad.files import our_user
+from replicad.log.body import decode_records
 from replicad.storage import schema
 from replicad.storage.lock import FolderLock
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import READ_THREADS
 from replicad.storage.verify import verify_folder
-from replicad.wire.records import decode_records
 from tests.storage_log import CLUSTER, NODE, LogMaker, other_program_reading
 
 ROOT = Path(__file__).parents[3]

@@ -21,11 +21,11 @@ from replicad.errors import (
     DuplicateIdError,
     InvariantError,
 )
+from replicad.log.body import decode_records
 from replicad.storage.errors import from_os, from_sqlite
 from replicad.storage.quarantine import DIRECTORY_NAME, write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import verify_folder
-from replicad.wire.records import decode_records
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker, other_program_reading
 
 ROOT = Path(__file__).parents[3]

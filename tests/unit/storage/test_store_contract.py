@@ -13,13 +13,13 @@ from replicad.core.admission import Posts
 from replicad.core.effects import Effect, FindIds, ReadContent, Submit
 from replicad.errors import DuplicateIdError, InvariantError
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records
 from replicad.log.state import NEW_MEMBER, EpochRecord, Membership
 from replicad.log.tree import EMPTY_ROOT, Tree, leaf_hashes
 from replicad.log.voters import EpochLists
 from replicad.node.runtime import read_contents
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store
-from replicad.wire.records import decode_records
 from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support.builders import LogBuilder, messages
 from tests.support.memory_store import MemoryStore, tile_in

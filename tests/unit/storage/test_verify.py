@@ -16,10 +16,10 @@ import pytest
 
 from replicad.errors import DamagedError, DataFolderError, ReplicadError
 from replicad.log.batch import Append, statement_of
+from replicad.log.body import decode_records, encode_records
 from replicad.log.record import Records, payload_digest
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import Report, Violation, verify_folder
-from replicad.wire.records import decode_records, encode_records
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 
 ROOT = Path(__file__).parents[3]

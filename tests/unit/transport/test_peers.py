@@ -14,7 +14,7 @@ from replicad.config.limits import Timeouts
 from replicad.config.live import LiveConfig
 from replicad.config.model import Node
 from replicad.core.effects import State
-from replicad.telemetry.log import get_logger
+from replicad.process.logger import get_logger
 from replicad.transport.peers import Dialer
 from tests.support.ending_call import EndingCall, broken, well
 from tests.support.scripted_server import soon

@@ -9,8 +9,10 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from replicad.errors import PeerError
+from replicad.log.body import decode_records, encode_records
 from replicad.log.record import LEAF_HEAD, LEAF_VERSION, NO_HEADERS_DIGEST, Records, encode_headers, payload_digest
-from replicad.wire.records import Record, decode_list_response, decode_records, encode_list_response, encode_records
+from replicad.log.v1 import body_pb2
+from replicad.wire.records import Record, decode_list_response, encode_list_response
 from replicad.wire.v1 import log_pb2
 
 SALT = b"s" * 16
@@ -48,13 +50,13 @@ def test_a_body_comes_back_as_it_was_encoded() -> None:
 @pytest.mark.parametrize(
     "wrong",
     [
-        log_pb2.Records(leaves=[b"l"], salts=SALT, payloads=[]),
-        log_pb2.Records(leaves=[b"l"], salts=SALT[:15], payloads=[b"p"]),
-        log_pb2.Records(leaves=[b"l"], salts=SALT, payloads=[b"p"], headers=[b"", b""]),
-        log_pb2.Records(leaves=[], salts=b"", payloads=[b"p"]),
+        body_pb2.Records(leaves=[b"l"], salts=SALT, payloads=[]),
+        body_pb2.Records(leaves=[b"l"], salts=SALT[:15], payloads=[b"p"]),
+        body_pb2.Records(leaves=[b"l"], salts=SALT, payloads=[b"p"], headers=[b"", b""]),
+        body_pb2.Records(leaves=[], salts=b"", payloads=[b"p"]),
     ],
 )
-def test_a_body_whose_lists_do_not_fit_each_other_is_malformed(wrong: log_pb2.Records) -> None:
+def test_a_body_whose_lists_do_not_fit_each_other_is_malformed(wrong: body_pb2.Records) -> None:
     with pytest.raises(PeerError) as caught:
         decode_records(wrong.SerializeToString())
     assert caught.value.reason == "malformed"
@@ -63,7 +65,7 @@ def test_a_body_whose_lists_do_not_fit_each_other_is_malformed(wrong: log_pb2.Re
 def test_a_list_response_is_the_same_bytes_as_protobuf_makes() -> None:
     bodies = [body([leaf(0, "a")]), body([leaf(1, "b" * 100), leaf(2, "c")])]
     by_protobuf = log_pb2.ListResponse(
-        commit_size=300, records=[log_pb2.Records.FromString(each) for each in bodies]
+        commit_size=300, records=[body_pb2.Records.FromString(each) for each in bodies]
     ).SerializeToString()
     assert encode_list_response(300, bodies) == by_protobuf
 
@@ -150,7 +152,7 @@ def test_a_response_with_no_records_is_a_sign_of_life() -> None:
 
 
 def test_a_record_knows_its_text_and_whether_the_log_wrote_it() -> None:
-    message = log_pb2.Records(
+    message = body_pb2.Records(
         leaves=[leaf(0, "replicad:epoch:1"), leaf(1, "b")], salts=SALT * 2, payloads=[b"", b"\xff"]
     )
     _, [[system, binary]] = decode_list_response(encode_list_response(0, [message.SerializeToString()]))

@@ -1,0 +1,46 @@
+"""The socket between a client and its helper process. See :mod:`replicad.client.fork.relay`."""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+import struct
+from collections.abc import Callable
+from typing import Any, cast
+
+_LENGTH = struct.Struct(">I")
+
+
+class Link(asyncio.Protocol):
+    """Sends and receives pickled tuples. The socket has no name, so only the two processes can write to it."""
+
+    def __init__(self, received: Callable[..., None], lost: Callable[[], None]) -> None:
+        """``received`` is called with the items of each tuple, and ``lost`` when the socket is closed."""
+        self._received, self._lost = received, lost
+        self._transport: asyncio.Transport | None = None
+        self._unsent: list[bytes] = []  # until there is a transport
+        self._buffer = bytearray()
+
+    def send(self, *items: Any) -> None:
+        data = pickle.dumps(items)
+        data = _LENGTH.pack(len(data)) + data
+        if self._transport is None:
+            self._unsent.append(data)
+        elif not self._transport.is_closing():
+            self._transport.write(data)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._transport.write(b"".join(self._unsent))
+        self._unsent.clear()
+
+    def data_received(self, data: bytes) -> None:
+        buffer = self._buffer
+        buffer += data
+        while len(buffer) >= _LENGTH.size and len(buffer) >= (end := _LENGTH.size + _LENGTH.unpack_from(buffer)[0]):
+            items = pickle.loads(buffer[_LENGTH.size : end])  # noqa: S301 - from our own process
+            del buffer[:end]
+            self._received(*items)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._lost()

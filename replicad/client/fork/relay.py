@@ -1,0 +1,259 @@
+"""Connections whose gRPC calls run in a helper process, for a process that can't use gRPC after a fork.
+
+The helper (:mod:`replicad.client.fork.helper`) only passes bytes on. Ids, batches, retries, timeouts and encryption
+stay in the client. For the client, a helper that dies is a lost connection: it starts another one, and sends the same
+ids.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import count
+from pathlib import Path
+from typing import Any, Self, cast
+
+import grpc.aio
+
+from replicad.client.connection import Connection, Connections, DuplexStream, closed_error
+from replicad.client.fork.link import Link
+from replicad.client.tls import ClientTls
+from replicad.errors import ServiceError, Unavailable
+from replicad.net import forking, grpc_tuning
+
+RESTART_S = 1.0  # between two starts, so that a helper that can't run does not take all processor time
+GRACE_S = 0.5  # for the helper to report the timeout of a call itself
+
+_PROGRAM = "import sys; sys.path[:] = sys.argv[2:]; import replicad.client.fork.helper as h; h.main(int(sys.argv[1]))"
+_PACKAGES = str(Path(__file__).absolute().parents[3])  # for a program that has changed its directory or sys.path
+
+_numbers = count()
+
+
+class Helper:
+    """A helper process. It belongs to the event loop in which it is created.
+
+    1. ``end`` is why the process has ended, or "" while it runs. After its end, all requests raise Unavailable.
+    """
+
+    def __init__(self) -> None:
+        """Start the process. Raises OSError."""
+        env = {**os.environ, grpc_tuning.FORK_SUPPORT: "0"}
+        grpc_tuning.tune(env)
+        with forking.NO_FORK:
+            ours, theirs = socket.socketpair()
+            with theirs:
+                try:
+                    self._process = subprocess.Popen(
+                        [sys.executable or "", "-c", _PROGRAM, str(os.getpid()), *map(str, sys.path), _PACKAGES],
+                        stdin=theirs.fileno(),
+                        stdout=subprocess.DEVNULL,
+                        env=env,
+                        start_new_session=True,  # Ctrl-C is for the program, which may still want to post
+                    )
+                except OSError:
+                    ours.close()
+                    raise
+            forking.reset_in_child(ours, _close_in_child)
+        self.end = ""
+        self.has_answered = False
+        self._waiters: dict[int, asyncio.Future[Any]] = {}
+        self._link = Link(self._answered, self._lost)
+        loop = asyncio.get_running_loop()
+        self._opening = loop.create_task(loop.create_unix_connection(lambda: self._link, sock=ours))
+        forking.never_free(self)
+
+    def tell(self, name: str, *arguments: object) -> int:
+        """Send a request without waiting for its answer, and return its number."""
+        number = next(_numbers)
+        self._link.send(number, name, *arguments)
+        return number
+
+    def ask(self, name: str, *arguments: object) -> asyncio.Future[Any]:
+        """Send a request and return the future of its answer. Cancel the future to cancel the request."""
+        if self.end:
+            raise Unavailable(self.end)
+        number = self.tell(name, *arguments)
+        self._waiters[number] = waiter = asyncio.get_running_loop().create_future()
+        waiter.add_done_callback(lambda _: self._forget(number))
+        return waiter
+
+    def _forget(self, number: int) -> None:
+        if self._waiters.pop(number).cancelled():
+            self.tell("cancel", number)
+
+    def _answered(self, number: int, answer: object) -> None:
+        self.has_answered = True
+        waiter = self._waiters.get(number)
+        if waiter is None or waiter.done():
+            return
+        if isinstance(answer, Exception):
+            waiter.set_exception(answer)
+        else:
+            waiter.set_result(answer)
+
+    def _lost(self) -> None:
+        self._process.kill()
+        self._process.wait()
+        self.end = self.end or f"the client's helper process ({sys.executable}) has ended; see standard error"
+        for number in list(self._waiters):
+            self._answered(number, Unavailable(self.end))
+
+    async def close(self) -> None:
+        """End the process."""
+        self.end = "the client was closed"
+        transport, _ = await self._opening
+        transport.abort()
+        self._lost()
+
+
+def _close_in_child(link: socket.socket) -> None:
+    """Close the socket to the parent's helper: a child that drops its rights could run code there through it."""
+    if link.fileno() >= 0:
+        os.close(link.detach())  # close() would only mark a socket that uvloop uses
+
+
+class RelayedStream:
+    """A streaming call in the helper. It ends and fails as a call of grpc.aio does, but with ServiceError."""
+
+    def __init__(self, helper: Helper, address: str) -> None:
+        self.number = next(_numbers)
+        self._helper, self._address = helper, address
+        self._waiters: set[asyncio.Future[Any]] = set()
+        self._cancelled = False
+
+    async def read(self) -> object:
+        if self._cancelled:
+            raise closed_error(self._address)
+        response = await self._ask("read", self._address)
+        return grpc.aio.EOF if response is None else response
+
+    async def write(self, request: bytes) -> None:
+        if self._cancelled or self._helper.end:
+            raise asyncio.InvalidStateError  # the request is not sent
+        try:
+            await self._ask("write", request)
+        except ServiceError:
+            raise asyncio.CancelledError from None  # it may have been sent; read() has the reason
+
+    async def done_writing(self) -> None:
+        if not self._cancelled:
+            self._helper.tell("done_writing", self.number)
+
+    def cancel(self) -> bool:
+        self._cancelled = True
+        self._helper.tell("cancel", self.number)
+        for waiter in self._waiters:
+            waiter.cancel()
+        return True
+
+    async def _ask(self, name: str, argument: object) -> object:
+        waiter = self._helper.ask(name, self.number, argument)
+        self._waiters.add(waiter)
+        try:
+            return await waiter
+        finally:
+            self._waiters.discard(waiter)
+
+
+class RelayedConnection(Connection):
+    """A connection in the helper."""
+
+    _helper: Helper  # in which it was last ready
+
+    def __init__(self, address: str, token: str, tls: ClientTls | None, owner: RelayedConnections) -> None:
+        super().__init__(address, token, tls)
+        self._number, self._owner = next(_numbers), owner
+        self._step_obstacle = ""
+        self._closed = False
+
+    async def prepare(self) -> None:
+        with self._connecting_step("the client's helper process has not started yet"):
+            helper = self._owner.running_helper()
+            if not helper.has_answered:
+                await helper.ask("greet")
+                self._last_obstacle = ""
+
+    async def ready(self) -> Self:
+        with self._connecting_step("no answer to a connection attempt"):
+            helper = self._owner.running_helper()
+            await helper.ask("ready", self._number, self.address, self._token, self._tls)
+        self._helper, self._last_obstacle = helper, ""
+        return self
+
+    @contextmanager
+    def _connecting_step(self, obstacle: str) -> Iterator[None]:
+        """Keep ``obstacle`` while the step runs, and its error if it fails."""
+        self._check_open()
+        self._step_obstacle = f"{self.address}: {obstacle}"
+        try:
+            yield
+        except ServiceError as error:
+            self._last_obstacle = error.message
+            raise Unavailable(error.message) from None
+        self._step_obstacle = ""
+        self._check_open()
+
+    @property
+    def obstacle(self) -> str:
+        return self._last_obstacle or self._step_obstacle
+
+    async def _unary(self, method: str, request: bytes, timeout_s: float, token: str | None) -> bytes:
+        self._check_open()
+        try:
+            async with asyncio.timeout(timeout_s + GRACE_S):
+                return cast(bytes, await self._helper.ask("unary", self._number, method, request, timeout_s, token))
+        except TimeoutError:
+            raise Unavailable(f"{self.address}: the client's helper process does not answer") from None
+
+    def start(self, method: str, request: bytes | None, token: str | None = None) -> DuplexStream:
+        stream = RelayedStream(self._helper, self.address)
+        self._calls.add(stream)
+        if self._closed:
+            stream.cancel()
+        else:
+            self._helper.tell("start", self._number, stream.number, method, request, token)
+        return stream
+
+    async def close(self) -> None:
+        self._closed = True
+        await super().close()
+        if self._owner.helper is not None:
+            self._owner.helper.tell("close", self._number)
+
+    def _check_open(self) -> None:
+        if self._closed:
+            raise closed_error(self.address)
+
+
+class RelayedConnections(Connections):
+    """The client's connections, all in one helper. The first call starts it."""
+
+    helper: Helper | None = None  # the latest
+    _restart_at = 0.0  # by the monotonic clock
+
+    def running_helper(self) -> Helper:
+        """Return the helper, and start one if there is none. Raises Unavailable."""
+        if self.helper is None or (self.helper.end and time.monotonic() >= self._restart_at):
+            self._restart_at = time.monotonic() + RESTART_S
+            try:
+                self.helper = Helper()
+            except OSError as exc:
+                raise Unavailable(
+                    f"cannot start the client's helper process: {exc}; check sys.executable and the limit on processes"
+                ) from exc
+        return self.helper
+
+    def _new(self, address: str) -> Connection:
+        return RelayedConnection(address, self._token, self._tls, self)
+
+    async def close(self) -> None:
+        await super().close()
+        if self.helper is not None:
+            await self.helper.close()

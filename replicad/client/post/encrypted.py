@@ -1,0 +1,166 @@
+"""Posts and reads of a client with encryption keys.
+
+Ciphertexts of the same message differ. If a program posts a message again after a restart, or with a new key, the log
+can report a conflict though the message is the same. The client then reads the record and compares the plaintexts.
+
+Whole frames and large payloads take milliseconds, so a thread encrypts and decrypts them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from itertools import chain
+from typing import NamedTuple
+
+from replicad.client.encryption import Encryption, Sealed, ciphertext_bytes
+from replicad.client.ids import PROCESS_IDS
+from replicad.client.nodes import Nodes
+from replicad.client.post.frames import LaneKey
+from replicad.client.post.messages import MAX_PAYLOAD_BYTES, Content, split
+from replicad.client.post.poster import Poster
+from replicad.client.reading import record_at
+from replicad.client.retry import own_instance
+from replicad.client.types import Posted, PostResult, RecordBatches
+from replicad.errors import Applied, IdConflict, ReplicadError, ServiceError, TooLarge
+from replicad.log.record import encode_headers
+
+LARGE_BYTES = 256 << 10  # of a payload
+COMPARED_AT_ONCE = 16  # conflicts of a frame that are compared at the same time
+
+#: Posts the id, payload and encoded headers of one message.
+Send = Callable[[LaneKey, str, bytes, bytes], Awaitable[Posted]]
+
+
+class Message(NamedTuple):
+    """A message in plaintext. ``headers`` are in their canonical encoding."""
+
+    id: str
+    payload: bytes
+    headers: bytes
+
+
+class EncryptedPosts:
+    """Encrypts messages and posts them. All retries of a post send the same ciphertext."""
+
+    def __init__(self, encryption: Encryption, poster: Poster, nodes: Nodes) -> None:
+        self._encryption = encryption
+        self._poster = poster
+        self._nodes = nodes
+        self._turn = asyncio.Lock()  # keeps the frames in order
+
+    async def add(self, send: Send, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
+        """Post one message with ``send``. A ``message_id`` of "" creates one. Raises as :meth:`AsyncClient.post`."""
+        message = Message(message_id or PROCESS_IDS.one(), payload, headers)
+        if len(message.payload) > LARGE_BYTES:
+            return await self._post(send, key, message, await asyncio.to_thread(self._seal, message))
+        return await self._post(send, key, message, self._seal(message))
+
+    def submit(self, key: LaneKey, content: Content) -> asyncio.Future[list[PostResult]]:
+        """Post the messages of a frame and return the future of their results."""
+        return asyncio.create_task(self._post_all(key, content))
+
+    async def _post_all(self, key: LaneKey, content: Content) -> list[PostResult]:
+        headers = content.headers or [b""] * len(content.ids)
+        messages = list(map(Message, content.ids, content.payloads, headers))
+        room = asyncio.Semaphore(COMPARED_AT_ONCE)
+        async with self._turn:
+            try:
+                sealed = await asyncio.to_thread(self._seal_all, messages)
+            except TooLarge as error:  # such a message has a frame of its own
+                return [error]
+            waiters = [self._poster.submit(key, part) for part in split(sealed)]
+        results = list(chain.from_iterable(await asyncio.gather(*waiters)))
+
+        async def reconsider(index: int, error: ServiceError) -> None:
+            async with room:
+                deadline = asyncio.get_running_loop().time() + key[1]
+                try:
+                    results[index] = await self._after_error(self._poster.add, key, messages[index], error, deadline)
+                except ServiceError as final:
+                    results[index] = final
+
+        await asyncio.gather(*(reconsider(n, each) for n, each in enumerate(results) if isinstance(each, ServiceError)))
+        return results
+
+    async def _post(self, send: Send, key: LaneKey, message: Message, sealed: Sealed) -> Posted:
+        deadline = asyncio.get_running_loop().time() + key[1]
+        try:
+            return await send(key, message.id, sealed.payload, sealed.headers)
+        except (IdConflict, TooLarge) as error:
+            return await self._after_error(send, key, message, error, deadline)
+
+    async def _after_error(
+        self, send: Send, key: LaneKey, message: Message, error: ServiceError, deadline: float
+    ) -> Posted:
+        """Return the result if the error is a conflict with the same plaintext. Otherwise raise an error."""
+        if isinstance(error, TooLarge):
+            sizes = f"its {len(message.payload)} bytes are {ciphertext_bytes(len(message.payload))} bytes if encrypted"
+            raise own_instance(error, f"{error.message}; {sizes}")
+        if not isinstance(error, IdConflict):
+            raise error
+        stored = await self._same_message(error, message, deadline)
+        left_s = max(0.001, deadline - asyncio.get_running_loop().time())
+        return await send((key[0], left_s), message.id, stored.payload, stored.headers)
+
+    # --- conflicts --------------------------------------------------------------------------------------------------
+
+    async def _same_message(self, conflict: IdConflict, message: Message, deadline: float) -> Sealed:
+        """Return the record's ciphertext if its plaintext is this message. Posted again, it is a duplicate for the log.
+
+        Raises the conflict if the messages differ. If they can't be compared, its ``applied`` is unknown.
+        """
+        try:
+            async with asyncio.timeout_at(deadline):
+                record = await record_at(self._nodes, conflict.offset)
+        except (ReplicadError, TimeoutError) as exc:
+            raise _undecided(conflict, f"the record can't be read: {str(exc) or 'no answer in time'}") from exc
+        if record is None or record.id != message.id:
+            raise _undecided(conflict, "the node that answered does not have the record")
+        if not record.encrypted:
+            raise conflict
+        opened = self._encryption.open(record)
+        if not opened.decrypted:
+            raise _undecided(conflict, "the client has no key for it")
+        if opened.payload != message.payload or encode_headers(opened.headers) != message.headers:
+            raise conflict
+        return Sealed(record.payload, encode_headers(record.headers))
+
+    # --- encryption ---------------------------------------------------------------------------------------------------
+
+    def _seal(self, message: Message) -> Sealed:
+        size, sealed_bytes = len(message.payload), ciphertext_bytes(len(message.payload))
+        if sealed_bytes > MAX_PAYLOAD_BYTES:
+            raise TooLarge(
+                f"payload has {size} bytes, and {sealed_bytes} if encrypted; "
+                f"no log takes more than {MAX_PAYLOAD_BYTES}",
+                id=message.id,
+            )
+        return self._encryption.seal(*message)
+
+    def _seal_all(self, messages: list[Message]) -> Content:
+        sealed = list(map(self._seal, messages))
+        payloads, headers = [each.payload for each in sealed], [each.headers for each in sealed]
+        size_bytes = sum(map(len, payloads)) + sum(map(len, headers))
+        return Content([message.id for message in messages], payloads, headers, size_bytes)
+
+
+async def opened(batches: RecordBatches, encryption: Encryption) -> RecordBatches:
+    """Yield the records, decrypted if a key fits."""
+    async with aclosing(batches):
+        async for records in batches:
+            if any(record.encrypted for record in records):
+                yield await asyncio.to_thread(lambda batch: list(map(encryption.open, batch)), records)
+            else:
+                yield records
+
+
+def _undecided(conflict: IdConflict, reason: str) -> ServiceError:
+    """Return the conflict with ``applied`` unknown: the record may be the same message, encrypted differently."""
+    error = own_instance(
+        conflict,
+        f"{conflict.message} (it may be the same message, encrypted earlier, but they can't be compared: {reason})",
+    )
+    error.applied = Applied.UNKNOWN
+    return error

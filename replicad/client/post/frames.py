@@ -1,0 +1,223 @@
+"""Frames that wait for their result. See :mod:`replicad.client.post.poster` for the way of a post."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from itertools import repeat
+from typing import cast
+
+from replicad.client.ids import PROCESS_IDS
+from replicad.client.post.messages import Content
+from replicad.client.retry import own_instance
+from replicad.client.types import Posted, PostResult
+from replicad.errors import (
+    Applied,
+    IdConflict,
+    OutcomeUnknown,
+    PeerError,
+    ServiceError,
+    Unavailable,
+)
+from replicad.log.results import FrameResult, Run
+from replicad.wire.posts import encode_post_frame
+
+MAX_MARGIN_S = 0.5  # the server's timeout ends this much earlier, so that its answer, with offset and nodes, arrives
+_MAX_TIMEOUT_MS = (1 << 32) - 1  # the field is a uint32
+
+#: Posted(*values), but faster: it is called for each message.
+_make_posted = cast("partial[Posted]", partial(tuple.__new__, Posted))
+
+
+LaneKey = tuple[str, float]  # write concern, timeout in seconds
+
+
+class PendingFrame:
+    """Messages that are sent together, and their callers, who wait for the result.
+
+    1. ``ids`` and ``payloads`` have the same length; ``headers`` has it, too, or is empty. After the first attempt they
+       do not change: a retry sends the same messages with the same ids.
+    2. ``lost`` is true if an earlier attempt got no answer, so it may have been applied. A later refusal does not
+       change that.
+    3. Once ``done``, all callers have their result, or get it from the parts of the frame.
+    """
+
+    def __init__(self, key: LaneKey, content: Content, *, deadline: float) -> None:
+        self.key = key
+        self.ids, self.payloads, self.headers, self.size_bytes = content
+        self.deadline = deadline  # this and all other times are by the loop's clock
+        self.sequence = 0  # of the latest attempt
+        self.first_sequence = 0  # of the first attempt; 0 before it
+        self.sent_at = 0.0  # start of the latest attempt
+        self.tries = 0
+        self.lost = False
+        self.last_error: ServiceError | None = None
+        self.done = False
+        self.timer: asyncio.TimerHandle | None = None
+
+    def encode(self, *, now: float) -> bytes:
+        """Return the frame as it is sent. Its timeout is the time left until the deadline, less a margin."""
+        left_s = self.deadline - now
+        timeout_ms = int(1000 * (left_s - min(MAX_MARGIN_S, left_s / 10)))
+        return encode_post_frame(
+            self.sequence,
+            self.ids,
+            self.payloads,
+            self.headers if any(self.headers) else (),
+            write_concern=self.key[0],
+            timeout_ms=min(max(1, timeout_ms), _MAX_TIMEOUT_MS),
+        )
+
+    def finish(self) -> bool:
+        """Mark the frame as done. Return False if it was done before."""
+        if self.done:
+            return False
+        self.done = True
+        if self.timer is not None:
+            self.timer.cancel()
+        return True
+
+    def settle(self, outcomes: Sequence[PostResult]) -> None:
+        """Give the callers the outcomes of their messages."""
+        if self.finish():
+            self._answer(outcomes)
+
+    def fail(self, error: ServiceError) -> None:
+        """Give the callers the error, each a copy that shows whether the message may have been applied."""
+        self.settle([error] * len(self.ids))
+
+    def split(self, *groups: Sequence[int]) -> list[CallsFrame]:
+        """Return a frame for each group of indexes, to use instead of this one."""
+        self.finish()
+        waiters, headers = self._waiter_of_each(), self.headers or [b""] * len(self.ids)
+        parts = []
+        for group in groups:
+            part = CallsFrame(self.key, deadline=self.deadline)
+            for index in group:
+                part.add(self.ids[index], self.payloads[index], headers[index], waiters[index])
+            part.first_sequence, part.tries = self.first_sequence, self.tries
+            part.lost, part.last_error = self.lost, self.last_error
+            parts.append(part)
+        return parts
+
+    def _answer(self, outcomes: Sequence[PostResult]) -> None:
+        raise NotImplementedError
+
+    def _waiter_of_each(self) -> list[asyncio.Future[Posted]]:
+        """Return a future for each message."""
+        raise NotImplementedError
+
+
+class CallsFrame(PendingFrame):
+    """Messages of many ``post`` calls. Each caller waits for its own message.
+
+    An id of "" is replaced by a new UUIDv7 when the frame is first sent.
+    """
+
+    def __init__(self, key: LaneKey, *, deadline: float, closes_at: float = 0.0) -> None:
+        """``closes_at`` is when the frame stops accepting messages."""
+        super().__init__(key, Content([], [], [], 0), deadline=deadline)
+        self.closes_at = closes_at
+        self.waiters: list[asyncio.Future[Posted]] = []
+
+    def add(self, message_id: str, payload: bytes, headers: bytes, waiter: asyncio.Future[Posted]) -> None:
+        self.ids.append(message_id)
+        self.payloads.append(payload)
+        self.headers.append(headers)
+        self.waiters.append(waiter)
+        self.size_bytes += len(payload) + len(headers)
+
+    def encode(self, *, now: float) -> bytes:
+        if missing := self.ids.count(""):
+            made = iter(PROCESS_IDS.many(missing))
+            self.ids = [each or next(made) for each in self.ids]
+        return super().encode(now=now)
+
+    def _answer(self, outcomes: Sequence[PostResult]) -> None:
+        for index, (waiter, outcome) in enumerate(zip(self.waiters, outcomes, strict=True)):
+            if waiter.done():  # its caller was cancelled
+                continue
+            if isinstance(outcome, Posted):
+                waiter.set_result(outcome)
+            else:
+                waiter.set_exception(final_error(self, outcome, index))
+
+    def _waiter_of_each(self) -> list[asyncio.Future[Posted]]:
+        return self.waiters
+
+
+class BulkFrame(PendingFrame):
+    """Messages of one ``post_many`` call, which waits for all of them."""
+
+    def __init__(
+        self, key: LaneKey, content: Content, *, deadline: float, waiter: asyncio.Future[list[PostResult]]
+    ) -> None:
+        super().__init__(key, content, deadline=deadline)
+        self.waiter = waiter
+
+    def _answer(self, outcomes: Sequence[PostResult]) -> None:
+        if not self.waiter.done():  # otherwise its caller was cancelled
+            self.waiter.set_result(
+                [each if isinstance(each, Posted) else final_error(self, each, n) for n, each in enumerate(outcomes)]
+            )
+
+    def _waiter_of_each(self) -> list[asyncio.Future[Posted]]:
+        waiters = [self.waiter.get_loop().create_future() for _ in self.ids]
+        together = asyncio.gather(*waiters, return_exceptions=True)
+        together.add_done_callback(lambda _: self._answer(cast(list[PostResult], together.result())))
+        return waiters
+
+
+def final_error(frame: PendingFrame, error: ServiceError, index: int) -> ServiceError:
+    """Return the error for the caller of the message with that index.
+
+    If an earlier attempt got no answer, a refusal of the latest one does not show that the message is not in the log:
+    limits and voters may have changed since. An IdConflict does show it.
+    """
+    mine = own_instance(error, id=frame.ids[index])
+    if frame.lost and mine.applied is Applied.NO and not isinstance(error, IdConflict):
+        mine.applied = Applied.UNKNOWN
+    return mine
+
+
+def timeout_error(frame: PendingFrame, cause: ServiceError | None) -> ServiceError:
+    """Return the error for callers whose timeout has ended.
+
+    It is OutcomeUnknown if an attempt may have been applied, otherwise ``cause``, the last obstacle.
+    """
+    if frame.lost:
+        error: ServiceError = OutcomeUnknown(
+            "no answer in time, and the message may be in the log; call outcome(id), or post it again with the same id"
+            + (f" (last error: {cause})" if cause else "")
+        )
+    else:
+        error = own_instance(cause) if cause else Unavailable("no node accepted the message in time")
+    error.__cause__ = cause
+    return error
+
+
+def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
+    """Return the outcome of each message. Raises PeerError unless the result has exactly one for each."""
+    outcomes: list[PostResult | None] = [None] * len(ids)
+    for run in result.runs:
+        start, stop = run.first_index, run.first_index + run.count
+        if stop > len(ids) or outcomes[start:stop].count(None) != run.count:
+            raise _misfit(result)
+        outcomes[start:stop] = _posted(ids[start:stop], run, result.nodes)
+    for index, error in result.errors:
+        if index >= len(ids) or outcomes[index] is not None:
+            raise _misfit(result)
+        outcomes[index] = error
+    if outcomes.count(None):
+        raise _misfit(result)
+    return cast(list[PostResult], outcomes)
+
+
+def _posted(ids: Sequence[str], run: Run, nodes: int) -> list[Posted]:
+    offsets = range(run.first_offset, run.first_offset + run.count)
+    return list(map(_make_posted, zip(ids, offsets, repeat(run.duplicate), repeat(nodes), strict=False)))
+
+
+def _misfit(result: FrameResult) -> PeerError:
+    return PeerError("malformed", f"the result of frame {result.sequence} does not match its messages")

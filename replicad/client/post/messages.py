@@ -1,0 +1,136 @@
+"""Check messages and cut them into frames. See :mod:`replicad.client.post.poster` for the way of a post."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate, islice
+from typing import NamedTuple, cast
+
+from replicad.client.ids import UuidV7Source
+from replicad.client.types import NewMessage
+from replicad.errors import BadRequest
+from replicad.log.record import encode_headers, header_key_fault, id_fault
+
+MAX_PAYLOAD_BYTES = 64 << 20  # the hard limit of every log: docs/understand/formats.md
+FRAME_BYTES = 512 << 10  # of payloads and headers; larger frames only delay the first answer
+FRAME_MESSAGES = 4096  # the server needs about 1 us for each message, and other clients wait meanwhile
+FIRST_READ = 64  # messages that are read before their size is known
+
+BulkMessage = bytes | str | NewMessage
+
+
+class Content(NamedTuple):
+    """The messages of a frame, as parallel lists. ``headers`` is empty if no message has any."""
+
+    ids: list[str]
+    payloads: list[bytes]
+    headers: list[bytes]  # in their canonical encoding
+    size_bytes: int  # of payloads and headers
+
+
+Part = Content | BadRequest  # of the input of post_many
+
+
+def payload_bytes(payload: object) -> bytes:
+    """Return the payload as bytes. Raises BadRequest if it is neither bytes nor text."""
+    if isinstance(payload, bytes | bytearray | memoryview):
+        return bytes(payload)
+    if isinstance(payload, str):
+        try:
+            return payload.encode()
+        except UnicodeEncodeError as exc:
+            raise BadRequest(f"payload can't be encoded as UTF-8: {exc}") from exc
+    raise BadRequest(f"payload is {type(payload).__name__}; give bytes or str")
+
+
+def checked_id(message_id: str) -> str:
+    """Return the id. Raises BadRequest if the log would refuse it."""
+    fault = id_fault(message_id)
+    if fault is not None:
+        raise BadRequest(fault)
+    return message_id
+
+
+def headers_bytes(headers: Mapping[str, str] | None) -> bytes:
+    """Return the headers in their canonical encoding. Raises BadRequest for too many, too long or reserved ones."""
+    encoded = record_headers_bytes(headers)
+    for key in headers or ():
+        fault = header_key_fault(key)
+        if fault is not None:
+            raise BadRequest(fault)
+    return encoded
+
+
+def record_headers_bytes(headers: Mapping[str, str] | None) -> bytes:
+    """As :func:`headers_bytes`, but reserved keys are allowed, as a record can have them."""
+    try:
+        return encode_headers(headers) if headers else b""
+    except ValueError as exc:
+        raise BadRequest(f"headers: {exc}") from exc
+    except (AttributeError, TypeError) as exc:
+        raise BadRequest(f"headers is {headers!r:.100}; use a mapping of text to text, such as a dict") from exc
+
+
+def cut_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Part]:
+    """Yield the messages in frames, reading about one frame ahead."""
+    iterator = iter(messages)
+    want = FIRST_READ
+    while messages_read := list(islice(iterator, want)):
+        parts = parts_of(messages_read, ids)
+        yield from parts
+        if (size_bytes := sum(part.size_bytes for part in parts if isinstance(part, Content))) > FRAME_BYTES:
+            want = max(1, want * FRAME_BYTES // size_bytes)
+        else:
+            want = min(FRAME_MESSAGES, 4 * want)
+
+
+def parts_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> list[Part]:
+    """Return the messages in frames, and between these an error for each invalid message."""
+    try:
+        return list(split(content_of(messages, ids)))
+    except BadRequest as error:
+        if half := len(messages) // 2:
+            return parts_of(messages[:half], ids) + parts_of(messages[half:], ids)
+        error.id = getattr(messages[0], "id", None) or ""
+        return [error]
+
+
+def content_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> Content:
+    """Return the messages as parallel lists. Raises BadRequest."""
+    kinds = set(map(type, messages))
+    headers: list[bytes] = []
+    if NewMessage in kinds:
+        whole = [each if isinstance(each, NewMessage) else NewMessage(each) for each in messages]
+        payloads = [payload_bytes(each.payload) for each in whole]
+        message_ids = [ids.one() if each.id is None else checked_id(each.id) for each in whole]
+        headers = [headers_bytes(each.headers) for each in whole]
+        if not any(headers):
+            headers = []
+    else:
+        payloads = cast(list[bytes], list(messages)) if kinds == {bytes} else list(map(payload_bytes, messages))
+        message_ids = ids.many(len(payloads))
+    return Content(message_ids, payloads, headers, sum(map(len, payloads)) + sum(map(len, headers)))
+
+
+def split(content: Content) -> Iterator[Content]:
+    """Yield the content in frames of at most FRAME_BYTES. A larger message has a frame of its own."""
+    if content.size_bytes <= FRAME_BYTES:
+        yield content
+        return
+    sizes = map(len, content.payloads)
+    if content.headers:
+        sizes = map(sum, zip(sizes, map(len, content.headers), strict=True))
+    ends = list(accumulate(sizes))  # ends[i]: size of messages 0 to i
+    start, before = 0, 0
+    while start < len(ends):
+        stop = max(start + 1, bisect_right(ends, before + FRAME_BYTES))
+        part = slice(start, stop)
+        yield Content(content.ids[part], content.payloads[part], content.headers[part], ends[stop - 1] - before)
+        start, before = stop, ends[stop - 1]
+
+
+def refuse_single(messages: object) -> None:
+    """Raise BadRequest if ``messages`` is one message: a text would be posted character by character."""
+    if isinstance(messages, str | bytes | bytearray | memoryview | NewMessage):
+        raise BadRequest(f"messages is {type(messages).__name__}; give an iterable of messages, such as a list")

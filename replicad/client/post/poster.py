@@ -1,0 +1,459 @@
+"""The way of a post, from the call to its result.
+
+1. **Check and encode.** ``AsyncClient.post`` encodes payload and headers (:mod:`replicad.client.post.messages`) and
+   calls :meth:`Poster.add`, which returns a future. ``post_many`` cuts its messages into whole frames
+   (:mod:`replicad.client.post.bulk`) and calls :meth:`Poster.submit` for each.
+2. **Collect.** Messages of concurrent calls share a frame if they have the same write concern and timeout. Each such
+   pair has a lane of its own (:mod:`replicad.client.post.batching`), so a frame that waits for three nodes does not
+   delay one that waits for one.
+3. **Send.** One task, :meth:`Poster._pump`, takes the next frame and writes it to a gRPC stream to the master. There is
+   one stream at a time. :class:`replicad.client.retry.Route` chooses the address.
+4. **Wait.** Many frames are in flight on the stream, each known by its sequence number. :meth:`Poster._read` reads the
+   results and settles the futures of the callers (:mod:`replicad.client.post.frames`).
+5. **Retry.** If the stream breaks, or the server refuses a frame for a reason that can pass, the frame is queued again
+   with the same ids, so the log recognises duplicates. The retries end at the frame's deadline.
+6. **Report.** An error shows whether the message is in the log. It is "not applied" only if no attempt can have been
+   applied; otherwise it is OutcomeUnknown.
+
+A stream that stays silent may belong to a node that hangs or is cut off. :meth:`Poster._watch` then looks for a newer
+master (:mod:`replicad.client.post.liveness`). With encryption, :mod:`replicad.client.post.encrypted` comes before step
+2.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from contextlib import suppress
+from itertools import chain
+from random import Random
+
+import grpc.aio
+
+from replicad.client.connection import POST_STREAM, Connections, DuplexStream, first_ready, read_response
+from replicad.client.post.batching import WINDOW_BYTES, Lane, Lanes
+from replicad.client.post.frames import BulkFrame, LaneKey, PendingFrame, outcomes_of, timeout_error
+from replicad.client.post.liveness import SILENCE_S, epoch_of, find_master
+from replicad.client.post.messages import Content
+from replicad.client.presence import AWAY_S, Presence
+from replicad.client.retry import ELECTION_DELAY_S, MAX_DELAY_S, Route, expects_master, may_retry, next_delay
+from replicad.client.types import Posted, PostResult
+from replicad.errors import (
+    Applied,
+    BadRequest,
+    Forbidden,
+    InternalError,
+    NotMaster,
+    PeerError,
+    RateLimited,
+    ServiceError,
+    StorageFull,
+    TooLarge,
+    Unauthorized,
+    Unavailable,
+)
+from replicad.log.results import FrameResult
+from replicad.net.calls import is_cancelled
+from replicad.wire.posts import decode_post_results
+
+#: A refused frame is not sent again with less time left. The timeout would end before the next answer, and a message
+#: that is known not to be in the log would get the error OutcomeUnknown.
+LAST_TRY_S = 0.05
+
+#: A replicad server sends an empty response when it accepts a stream. After this time the client sends without it.
+GREETING_S = 0.25
+
+
+class PostStream:
+    """A PostStream call, and the frames on it that have no answer yet, by sequence number."""
+
+    reader: asyncio.Task[None]
+
+    def __init__(self, address: str, call: DuplexStream) -> None:
+        self.address = address
+        self.call = call
+        self.in_flight: dict[int, PendingFrame] = {}
+        self.heard = asyncio.Event()  # set by the first response, or by the end of the stream
+        self.heard_at = 0.0  # by the loop's clock
+        self.epoch = 0  # of the master; 0 if it is not known
+        self.left = False  # nothing more is sent on it, but it may still have answers
+        self.over = False
+        self.unanswered_bytes = 0  # of the largest frame whose timeout ended without an answer
+
+    @property
+    def oldest(self) -> PendingFrame | None:
+        return next(iter(self.in_flight.values()), None)
+
+
+class Poster:
+    """Posts messages to the master. It belongs to the event loop in which it is created."""
+
+    def __init__(self, route: Route, connections: Connections, presence: Presence, rng: Random) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._route = route
+        self._connections = connections
+        self._presence = presence
+        self._rng = rng
+        self._lanes = Lanes(self._loop, self._started)
+        self._work = asyncio.Event()  # set when a frame may be ready to go
+        self._stream: PostStream | None = None  # for new frames
+        self._streams: set[PostStream] = set()
+        self._resting: dict[PendingFrame, asyncio.TimerHandle] = {}  # frames that wait for their next attempt
+        self._reopen_at = 0.0
+        self._last_sequence = 0
+        self._last_error: ServiceError | None = None  # why there is no stream
+        self._closed = False
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._pump_task = self._run(self._pump())
+
+    # --- taking messages --------------------------------------------------------------------------------------------
+
+    def add(self, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> asyncio.Future[Posted]:
+        """Post one message and return the future of its result. A ``message_id`` of "" creates one."""
+        self._check_open()
+        return self._lanes.add(key, message_id, payload, headers)
+
+    def submit(self, key: LaneKey, content: Content) -> asyncio.Future[list[PostResult]]:
+        """Post a whole frame and return the future of its results."""
+        self._check_open()
+        waiter: asyncio.Future[list[PostResult]] = self._loop.create_future()
+        frame = BulkFrame(key, content, deadline=self._loop.time() + key[1], waiter=waiter)
+        self._started(frame)
+        self._lanes.queue(frame)
+        return waiter
+
+    async def close(self) -> None:
+        """Stop. Waiting callers get an error that shows whether the message may have been applied."""
+        self._closed = True
+        for task in list(self._tasks):
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        for stream in list(self._streams):
+            stream.call.cancel()
+        self._fail_all(Unavailable("the client was closed"))
+
+    def _fail_all(self, reason: ServiceError) -> None:
+        """Give all callers an error: OutcomeUnknown if the message may have been applied, otherwise ``reason``."""
+        for stream in self._streams:
+            for frame in stream.in_flight.values():
+                frame.lost = True
+        for frame in self._waiting():
+            frame.fail(timeout_error(frame, reason))
+        for handle in self._resting.values():
+            handle.cancel()
+        self._resting.clear()
+
+    def _waiting(self) -> list[PendingFrame]:
+        """Return all frames without a result."""
+        sent = chain.from_iterable(stream.in_flight.values() for stream in self._streams)
+        return [*sent, *self._resting, *self._lanes.pending()]
+
+    def _check_open(self) -> None:
+        if self._closed:
+            if asyncio.get_running_loop() is not self._loop:
+                raise RuntimeError("this client belongs to another event loop; create one client for each loop")
+            raise Unavailable("the client was closed")
+
+    def _started(self, frame: PendingFrame) -> None:
+        frame.timer = self._loop.call_at(frame.deadline, self._expire, frame)
+        self._work.set()
+
+    # --- sending ----------------------------------------------------------------------------------------------------
+
+    async def _pump(self) -> None:
+        """Send frames for ever."""
+        while True:
+            await self._work.wait()
+            if self._stream is None and self._lanes.is_empty():  # open no stream without need
+                self._work.clear()
+                continue
+            stream = self._stream or await self._open()
+            if stream is None:
+                continue
+            frame = self._lanes.take()
+            if frame is None:
+                self._work.clear()
+            elif frame.last_error is not None and not frame.lost and self._left_s(frame) < LAST_TRY_S:
+                self._time_out(frame)
+            else:
+                await self._send(stream, frame)
+
+    def _left_s(self, frame: PendingFrame) -> float:
+        return frame.deadline - self._loop.time()
+
+    def _waited_s(self, frame: PendingFrame) -> float:
+        _, timeout_s = frame.key
+        return timeout_s - self._left_s(frame)
+
+    async def _open(self) -> PostStream | None:
+        """Open a stream to the route's address, or return None. Frames wait meanwhile, so they are known not to be
+        applied."""
+        if any(self._waited_s(frame) >= AWAY_S for frame in self._waiting()):
+            self._presence.failed(self.delay_reason(), post=True)
+        await asyncio.sleep(self._reopen_at - self._loop.time())
+        candidates = [self._connections.to(address) for address in self._route.candidates]
+        try:
+            connection = await first_ready(candidates)
+        except Unavailable as error:
+            self._last_error = error
+            self._reopen_at = self._loop.time() + self._route.failed()
+            return None
+        self._route.current = connection.address
+        stream = PostStream(connection.address, connection.duplex(POST_STREAM))
+        self._streams.add(stream)
+        stream.reader = self._run(self._read(stream))
+        # If a frame is written before a refusal of the stream arrives, grpc.aio loses the reason of the refusal
+        # (https://github.com/grpc/grpc/issues/36066).
+        with suppress(TimeoutError):
+            async with asyncio.timeout(GREETING_S):
+                await stream.heard.wait()
+        if stream.over:
+            return None
+        self._last_error = None
+        self._stream = stream
+        for address in self._route.addresses:  # a task for each: a node that hangs must not delay the others
+            if address != stream.address:
+                self._run(self._watch(stream, address))
+        return stream
+
+    async def _watch(self, stream: PostStream, address: str) -> None:
+        """End the stream if it is silent and the node at ``address`` is a newer master, or names one."""
+        known = (stream.address, *self._route.addresses)
+        while not stream.over:
+            if not self._is_silent(stream):
+                await asyncio.sleep(SILENCE_S - self._silent_s(stream))
+                continue
+            master, epoch = await find_master(self._connections, address, known=known)
+            if epoch > stream.epoch and self._is_silent(stream):
+                text = f"{stream.address} does not answer, and the master is at {master}"
+                self._end(stream, NotMaster(text, master_address=master))
+            # Asking adds at most a tenth to a long wait, whose likely cause is a worker that is down.
+            await asyncio.sleep(min(MAX_DELAY_S, max(ELECTION_DELAY_S, self._silent_s(stream) / 10)))
+
+    def _is_silent(self, stream: PostStream) -> bool:
+        """Return whether a frame has waited for SILENCE_S, or waits on a stream that the node has not accepted."""
+        return bool(stream.in_flight) and (not stream.heard.is_set() or self._silent_s(stream) >= SILENCE_S)
+
+    def _silent_s(self, stream: PostStream) -> float:
+        """Return for how long the oldest frame has waited, or 0.0 if none waits.
+
+        Answers to other frames do not count: a replaced master still answers those that need only one node.
+        """
+        return self._loop.time() - stream.oldest.sent_at if stream.oldest else 0.0
+
+    async def _send(self, stream: PostStream, frame: PendingFrame) -> None:
+        self._last_sequence += 1
+        frame.sequence = self._last_sequence
+        frame.first_sequence = frame.first_sequence or frame.sequence
+        frame.tries += 1
+        frame.sent_at, written = self._loop.time(), False
+        stream.in_flight[frame.sequence] = frame
+        self._lanes.of(frame.key).in_flight_bytes += frame.size_bytes
+        try:
+            await stream.call.write(frame.encode(now=frame.sent_at))
+            written = True
+        except asyncio.InvalidStateError:  # the call had ended before, so the frame was not sent
+            if frame.sequence in stream.in_flight:
+                self._landed(stream, frame)
+                self._queue_again(frame)
+        except (asyncio.CancelledError, grpc.aio.AioRpcError):
+            pass  # the call has ended, or this task is cancelled
+        if is_cancelled():  # gRPC 1.51 can hide it, see net.calls.next_message()
+            raise asyncio.CancelledError
+        if not written:
+            await asyncio.wait([stream.reader])  # it handles the error and the frames
+
+    # --- answers ----------------------------------------------------------------------------------------------------
+
+    async def _read(self, stream: PostStream) -> None:
+        try:
+            while (data := await read_response(stream.call, stream.address)) is not None:
+                if not stream.heard.is_set():
+                    stream.epoch = epoch_of(data)
+                stream.heard_at = self._loop.time()
+                stream.heard.set()
+                for result in decode_post_results(data):
+                    self._settle(stream, result)
+            error: ServiceError = Unavailable(f"{stream.address} ended the stream")
+        except ServiceError as exc:
+            error = exc
+            if expects_master(exc) and not stream.heard.is_set():  # the node has refused the stream, and read no frame
+                for frame in list(stream.in_flight.values()):
+                    self._landed(stream, frame)
+                    self._queue_again(frame)
+        except PeerError as exc:
+            error = InternalError(f"{stream.address} sent an invalid result: {exc}")
+        self._end(stream, error)
+
+    def _settle(self, stream: PostStream, result: FrameResult) -> None:
+        frame = stream.in_flight.get(result.sequence)
+        if frame is None:
+            return  # its timeout has ended
+        if result.error is not None:
+            self._landed(stream, frame)
+            self._refused(stream, frame, result.error)
+            return
+        outcomes = outcomes_of(frame.ids, result)
+        self._landed(stream, frame)
+        self._route.succeeded()
+        self._presence.answered(post=True)
+        left_s = self._left_s(frame)
+        again = {index: error for index, error in result.errors if may_retry(error, left_s)}
+        if not again:
+            frame.settle(outcomes)
+            return
+        kept = [index for index in range(len(outcomes)) if index not in again]
+        settled, part = frame.split(kept, sorted(again))
+        settled.settle([outcomes[index] for index in kept])
+        part.last_error = again[min(again)]
+        part.lost = part.lost or any(error.applied is not Applied.NO for error in again.values())
+        self._started(part)
+        self._rest(part)
+
+    def _landed(self, stream: PostStream, frame: PendingFrame) -> None:
+        """Remove the frame from those in flight."""
+        del stream.in_flight[frame.sequence]
+        lane = self._lanes.of(frame.key)
+        if lane.in_flight_bytes >= WINDOW_BYTES:
+            self._work.set()  # the lane may send again
+        lane.in_flight_bytes -= frame.size_bytes
+
+    def _refused(self, stream: PostStream, frame: PendingFrame, error: ServiceError) -> None:
+        """Handle an error for the whole frame."""
+        count = len(frame.ids)
+        if isinstance(error, BadRequest | TooLarge) and count > 1:
+            # Halving it again and again finds the message that is wrong, or a size that the server accepts.
+            for part in frame.split(range(count // 2), range(count // 2, count)):
+                self._started(part)
+                self._queue_again(part)
+            return
+        if not may_retry(error, self._left_s(frame)):
+            frame.fail(error)
+            return
+        frame.last_error = error
+        frame.lost = frame.lost or error.applied is not Applied.NO
+        now = self._loop.time()
+        match error:
+            case NotMaster() | Unavailable():
+                if stream is self._stream:  # send nothing more on it
+                    stream.left = True
+                    self._stream = None
+                    self._run(self._half_close(stream))
+                    self._reopen_at = now + self._route.failed(error.master_address, hurry=expects_master(error))
+                self._queue_again(frame)
+            case RateLimited() | StorageFull():
+                delay = max(error.retry_after_s or 0.0, next_delay(frame.tries - 1, self._rng))
+                if now + delay >= frame.deadline:
+                    frame.fail(error)
+                    return
+                lane = self._lanes.of(frame.key)
+                lane.pauses += 1
+                self._loop.call_later(delay, self._resume, lane)
+                self._queue_again(frame)
+            case _:
+                self._rest(frame)
+
+    def _rest(self, frame: PendingFrame) -> None:
+        """Send the frame again after a delay. Other frames are sent meanwhile."""
+        delay = next_delay(frame.tries - 1, self._rng)
+        self._resting[frame] = self._loop.call_later(delay, self._queue_again, frame)
+
+    def _resume(self, lane: Lane) -> None:
+        """End a pause that the server asked for."""
+        lane.pauses -= 1
+        self._work.set()
+
+    def _queue_again(self, frame: PendingFrame) -> None:
+        self._resting.pop(frame, None)
+        self._lanes.queue(frame)
+        self._work.set()
+
+    # --- end of a stream, timeouts ------------------------------------------------------------------------------------
+
+    async def _half_close(self, stream: PostStream) -> None:
+        with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):  # the call has ended
+            await stream.call.done_writing()
+
+    def _end(self, stream: PostStream, error: ServiceError) -> None:
+        """End the stream, and retry its frames on the next one."""
+        if stream.over:
+            return
+        stream.over = True
+        self._streams.discard(stream)
+        stream.call.cancel()
+        self._last_error = error
+        if not stream.left:
+            self._stream = None
+            wait_s = self._route.failed(error.master_address, hurry=expects_master(error))
+            self._reopen_at = max(self._reopen_at, self._loop.time() + wait_s)
+        # Before the server accepts a stream, such an error is about the client, so it holds for all frames, and none
+        # was applied. Later it does not show whether the frames sent before were applied.
+        refused = isinstance(error, Unauthorized | Forbidden | BadRequest) and not stream.heard.is_set()
+        stream.heard.set()
+        if isinstance(error, TooLarge) and stream.in_flight:  # gRPC refused a message: it is the largest
+            frame = max(stream.in_flight.values(), key=lambda each: each.size_bytes)
+            if frame.size_bytes > stream.unanswered_bytes:
+                self._landed(stream, frame)
+                self._refused(stream, frame, error)
+        for frame in list(stream.in_flight.values()):
+            self._landed(stream, frame)
+            frame.last_error = error
+            frame.lost = frame.lost or not refused
+            self._queue_again(frame)
+        if refused:
+            for frame in self._lanes.pending():
+                frame.fail(error)
+
+    def _expire(self, frame: PendingFrame) -> None:
+        """End the frame at its deadline."""
+        stream = next((each for each in self._streams if frame.sequence in each.in_flight), None)
+        if stream is not None:
+            self._landed(stream, frame)
+            stream.unanswered_bytes = max(stream.unanswered_bytes, frame.size_bytes)
+            frame.lost = True
+        self._time_out(frame)
+        if stream is not None and stream.heard_at <= frame.sent_at:  # uvloop's clock has a resolution of 1 ms
+            silence = Unavailable(f"{stream.address} does not answer")
+            self._presence.failed(silence, post=True)
+            self._end(stream, silence)
+
+    def _time_out(self, frame: PendingFrame) -> None:
+        reason = self._reason(frame)
+        self._presence.failed(reason, post=True)
+        frame.fail(timeout_error(frame, reason))
+
+    def delay_reason(self) -> ServiceError | None:
+        """Return why the latest attempt of the oldest waiting post failed, or None if none has failed."""
+        waiting = self._waiting()
+        return self._reason(min(waiting, key=lambda frame: frame.deadline)) if waiting else None
+
+    def _reason(self, frame: PendingFrame) -> ServiceError | None:
+        """Return why the frame has no result: its last error, or why the master can't be reached."""
+        last = frame.last_error or self._last_error
+        if isinstance(last, NotMaster) and (obstacle := self._connections.obstacle(last.master_address)):
+            return Unavailable(
+                f"{last.message}, which does not answer: {obstacle}",
+                master=last.master,
+                master_address=last.master_address,
+            )
+        if last is None and (obstacle := self._connections.obstacle(self._route.current)):
+            return Unavailable(obstacle)
+        return last
+
+    # --- tasks ------------------------------------------------------------------------------------------------------
+
+    def _run(self, coroutine: Coroutine[object, object, None]) -> asyncio.Task[None]:
+        task = self._loop.create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._finished)
+        return task
+
+    def _finished(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        cause = None if task.cancelled() else task.exception()
+        if cause is None and (self._closed or task is not self._pump_task):
+            return
+        self._closed = True  # a bug in this library: end all calls, because no answer can come
+        bug = InternalError(f"bug in the client library: {cause!r}")
+        bug.__cause__ = cause
+        self._fail_all(bug)

@@ -1,0 +1,146 @@
+"""Measure a running node. Everything here runs on the event loop, which owns the node's state."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from replicad import __version__
+from replicad.config.live import LiveConfig
+from replicad.core.effects import State
+from replicad.core.master import Master
+from replicad.core.progress import Health, Phase
+from replicad.core.worker import Worker
+from replicad.daemon.metrics.catalog import METRICS, Values
+from replicad.daemon.metrics.growth import Growth
+from replicad.node.audit.auditor import Auditor
+from replicad.node.runtime import Runtime
+from replicad.process.histogram import Histogram
+from replicad.security.roles import REASONS
+from replicad.storage.last_backup import last_backup_s
+from replicad.transport.posting import QUEUE_BYTES
+from replicad.transport.server import Server
+from replicad.transport.status import NodeState, spare_voters
+from replicad.wire.health import POSTS
+
+TICK_S = 0.25  # between two measurements of the event loop's lag and of the log's size
+DISK_S = 1.0  # between two looks at the disk
+
+_ABSENT: Values = dict.fromkeys(metric.name for metric in METRICS)
+
+
+class Meter:
+    """1. :meth:`values` never waits: it has the last values that :meth:`run` got from the disk, which may hang."""
+
+    def __init__(
+        self, live: LiveConfig, runtime: Runtime, server: Server, audit: Auditor, node_state: Callable[[], NodeState]
+    ) -> None:
+        self._live, self._runtime, self._server, self._node_state = live, runtime, server, node_state
+        self._audit = audit
+        self._loop_lag = Histogram()
+        self._growth, self._growth_epoch = Growth(), 0
+        self._of_disk: Values = {}
+
+    async def run(self) -> None:
+        """Take the measurements that a scrape cannot take, until cancelled."""
+        await asyncio.gather(self._tick(), self._watch_disk())
+
+    async def _tick(self) -> None:
+        while True:
+            due = time.monotonic() + TICK_S
+            await asyncio.sleep(TICK_S)
+            self._loop_lag.observe(max(0.0, time.monotonic() - due))
+            if (master := self._master()) is not None:
+                self._note_size(master, time.monotonic())
+
+    async def _watch_disk(self) -> None:
+        data_dir = Path(self._live.config.data_dir)
+        while True:
+            self._of_disk = await self._runtime.disk.read(lambda: _disk_values(data_dir))
+            await asyncio.sleep(DISK_S)
+
+    def _master(self) -> Master | None:
+        """Return this node's machine if it is the master. A node that campaigns is not the master yet."""
+        machine = self._runtime.machine
+        return machine if isinstance(machine, Master) and machine.state not in (State.OPENING, State.DEPOSED) else None
+
+    def _note_size(self, master: Master, now: float) -> None:
+        if master.epoch != self._growth_epoch:  # the log may have been truncated between two epochs
+            self._growth, self._growth_epoch = Growth(), master.epoch
+        self._growth.note(master.log.stored_size, now)
+
+    def values(self) -> Values:
+        """Return all metrics at one moment. The result no longer changes, so another thread may read it."""
+        master = self._master()
+        of_master = self._master_values(master) if master is not None else {}
+        return {**_ABSENT, **self._node_values(), **self._client_values(), **self._of_disk, **of_master}
+
+    def _node_values(self) -> Values:
+        runtime, config, state = self._runtime, self._live.config, self._node_state()
+        machine, is_master = runtime.machine, self._master() is not None
+        hears_master = isinstance(machine, Worker) and bool(machine.known_master(asyncio.get_running_loop().time()))
+        return {
+            "build_info": {__version__: 1},
+            "node_info": {config.node: 1},
+            "is_master": is_master,
+            "has_master": is_master or hears_master,
+            "epoch": machine.epoch,
+            "elections_total": runtime.campaigns,
+            "master_changes_total": runtime.master_changes,
+            "event_loop_lag_seconds": self._loop_lag.copy(),
+            "audit_waiting_events": self._audit.waiting,
+            "audit_dropped_total": self._audit.dropped,
+            "log_records": machine.log.stored_size,
+            "committed_records": machine.log.commit_size,
+            "voters": machine.settings.voters,
+            "window_limit_bytes": machine.settings.window_bytes,
+            "certificate_expiry_timestamp_seconds": state.certificate_expires_ms / 1000 or None,
+            "sync_duration_seconds": runtime.disk.syncs.copy(),
+            "written_bytes_total": runtime.disk.written_bytes,
+            "disk_stalled_seconds": runtime.disk.stalled_s(),
+            "disk_reserve_bytes": config.limits.disk_reserve,
+            "disk_full": bool(runtime.no_space) or machine.state is State.READ_ONLY,
+            "damaged": bool(state.damage),
+            "quarantined_records": runtime.quarantined,
+            "last_scrub_timestamp_seconds": state.scrubbed_ms / 1000 or None,
+            "scrub_interval_seconds": config.timeouts.scrub_interval_s if config.limits.scrub_rate else None,
+        }
+
+    def _client_values(self) -> Values:
+        server, posts = self._server, self._server.posting.counts
+        return {
+            "posts_total": {str(code): count for code, count in posts.by_code.items()},
+            "post_duration_seconds": {concern: each.copy() for concern, each in posts.durations.items()},
+            "queue_limit_bytes": QUEUE_BYTES,
+            "connections": server.connections,
+            "connections_limit": self._live.config.limits.connections,
+            "authentication_failures_total": {**dict.fromkeys(REASONS, 0), **server.refused_logins},
+        }
+
+    def _master_values(self, master: Master) -> Values:
+        now, workers, size = time.monotonic(), master.workers.values(), master.log.stored_size
+        self._note_size(master, now)
+        return {
+            "accepts_posts": not self._server.health.why_not_serving(POSTS),
+            "spare_voters": spare_voters(master),
+            "queue_bytes": master.posts.queue_bytes,
+            "worker_up": {w.name: w.phase is Phase.REPLICATING and w.health is Health.HEALTHY for w in workers},
+            "worker_lag_records": {w.name: max(0, size - w.acked_size) for w in workers},
+            "worker_lag_seconds": {w.name: self._growth.age_s(w.acked_size, now) for w in workers},
+            "worker_window_bytes": {w.name: w.in_flight_bytes for w in workers},
+        }
+
+
+def _disk_values(data_dir: Path) -> Values:
+    try:
+        usage = shutil.disk_usage(data_dir)
+    except OSError:
+        return {}
+    return {
+        "disk_free_bytes": usage.free,
+        "disk_size_bytes": usage.total,
+        "last_backup_timestamp_seconds": last_backup_s(data_dir),
+    }

@@ -1,0 +1,49 @@
+"""Encode and decode the body of a batch.
+
+The master encodes a body once. The same bytes are stored, replicated and sent to readers.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from replicad.log.parsing import malformed, parse_peer
+from replicad.log.record import SALT_BYTES, Records
+from replicad.log.splice import field_bytes
+from replicad.log.v1 import body_pb2
+
+
+def encode_records(records: Records) -> bytes:
+    """Encode the body of a batch: a Records message."""
+    return body_pb2.Records(
+        leaves=records.leaves, salts=records.salts, payloads=records.payloads, headers=records.headers
+    ).SerializeToString()
+
+
+def decode_records(body: bytes) -> Records:
+    """Decode the body of a batch, without its leaves. Raises PeerError("malformed").
+
+    The body must have exactly the length that its records need. The signed root does not cover bytes that belong to no
+    record (an unknown field, a repeated one), so without this check anyone on the way could add some.
+    """
+    message = parse_peer(body_pb2.Records, body)
+    leaves, payloads, headers = message.leaves[:], message.payloads[:], message.headers[:]
+    salts = message.salts
+    count = len(leaves)
+    if len(payloads) != count or len(salts) != SALT_BYTES * count or len(headers) not in (0, count):
+        raise malformed(
+            f"{count} leaves with {len(payloads)} payloads, {len(salts)} bytes of salts and {len(headers)} headers"
+        )
+    length = sum(map(_list_bytes, (leaves, payloads, headers))) + (field_bytes(len(salts)) if salts else 0)
+    if len(body) != length:
+        raise malformed(f"a body has {len(body)} bytes, its records need {length}")
+    return Records(leaves, salts, payloads, headers)
+
+
+def _list_bytes(values: Sequence[bytes]) -> int:
+    """Return the encoded size of a repeated bytes field."""
+    lengths = set(map(len, values))
+    if len(lengths) == 1:  # most batches; twice as fast
+        return len(values) * field_bytes(lengths.pop())
+    return sum(count * field_bytes(length) for length, count in Counter(map(len, values)).items())

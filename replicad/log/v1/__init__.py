@@ -1,0 +1,1 @@
+"""Generated from proto/replicad/log/v1."""

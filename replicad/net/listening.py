@@ -1,0 +1,115 @@
+"""The node's listening sockets: the limit of open files, and detection of a port that no longer accepts connections.
+
+If accept() once finds no free file descriptor, Debian 12's gRPC (1.51) never calls it again: the port stays open, and
+connections wait in the kernel forever. Later releases try again after a second.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import resource
+import socket
+from collections import defaultdict, deque
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from replicad.address import join_address
+from replicad.errors import BusyError, PortError
+from replicad.process.logger import Logger
+
+OWN_FILES = 512  # for the log, links to other nodes, and gRPC itself
+BACKLOG = 1000  # connections that wait for accept() at an HTTP port
+
+LOOK_S = 1.0
+# Checks in a row without an accept until a port counts as stuck. gRPC accepts within milliseconds, in its own threads.
+# Under a flood of connections, with nine busy threads per processor, there were never more than 2.
+LOOKS = 30
+
+_LISTEN = "0A"  # TCP_LISTEN in include/net/tcp_states.h
+
+
+def allow_files() -> None:
+    """Raise the limit of open files as far as this process may; shells often set 1024."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft != hard:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def max_connections(sockets: int) -> int:
+    """Return how many connections each of the node's two ports may have, at most ``sockets``: the node's own files need
+    descriptors, too.
+    """
+    files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return min(sockets, max(files - OWN_FILES, files // 2) // 2)
+
+
+def listening_socket(host: str, port: int, *, key: str) -> socket.socket:
+    """Return a socket that listens at the host's first address. Raises BusyError, which names the setting ``key``."""
+    try:
+        family, _, _, _, address = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)[0]
+        server = socket.create_server(address, family=family, backlog=BACKLOG, dualstack_ipv6=host == "::")
+    except OSError as exc:
+        raise BusyError(f"cannot listen on {join_address(host, port)}: {exc.strerror}; change {key}") from exc
+    server.setblocking(False)
+    return server
+
+
+async def watch(journal: Logger, *, besides: socket.socket | None = None) -> None:
+    """Check this process's listening sockets until cancelled. Raises PortError if one no longer accepts connections.
+
+    ``besides`` is not checked: Python accepts there, so slowly that a flood could look like a stuck port.
+    """
+    own = set(_own_files())
+    if besides is not None:
+        own.discard(f"socket:[{os.fstat(besides.fileno()).st_ino}]")
+    looks: defaultdict[str, deque[int]] = defaultdict(lambda: deque(maxlen=LOOKS))
+    has_files = True
+    while True:
+        await asyncio.sleep(LOOK_S)
+        try:
+            queues = [queue for queue in _queues() if queue[0] in own]
+        except OSError as exc:  # no free file descriptor: no release of gRPC can accept now
+            if has_files:
+                remedy = "raise LimitNOFILE= in the unit, or limit connections in a firewall"
+                journal.warning("no_files", f"new connections have to wait: {exc.strerror}; {remedy}")
+            has_files = False
+            continue
+        has_files = True
+        for file, port, waiting in queues:
+            looks[file].append(waiting)
+            if is_stuck(looks[file]):
+                raise PortError(
+                    f"port {port} no longer accepts connections: gRPC 1.51 stops accepting after the "
+                    "process had no free file descriptor; restart the node"
+                )
+
+
+def is_stuck(looks: Sequence[int]) -> bool:
+    """Return whether a socket accepts nothing. ``looks`` has the number of waiting connections at each check, oldest
+    first.
+    """
+    return len(looks) >= LOOKS and looks[0] > 0 and list(looks) == sorted(looks)
+
+
+def _own_files() -> Iterator[str]:
+    """Yield the open files of this process; a socket is "socket:[INODE]"."""
+    for number in os.listdir("/proc/self/fd"):  # noqa: PTH208 - names alone
+        with suppress(FileNotFoundError):  # the directory itself, closed by now
+            yield os.readlink(f"/proc/self/fd/{number}")  # noqa: PTH115
+
+
+def _queues() -> Iterator[tuple[str, int, int]]:
+    """Yield each listening TCP socket of this host: its name as in /proc/self/fd, its port, and the number of waiting
+    connections.
+
+    See proc_pid_net(5). Listening sockets come first: tcp_seq_next() in net/ipv4/tcp_ipv4.c of Linux.
+    """
+    for name in ("tcp", "tcp6"):
+        with suppress(FileNotFoundError, PermissionError), open(f"/proc/self/net/{name}", encoding="ascii") as table:  # noqa: PTH123
+            next(table)
+            for line in table:
+                _, local, _, state, queues, _, _, _, _, inode, *_ = line.split()
+                if state != _LISTEN:
+                    break
+                yield f"socket:[{inode}]", int(local.rpartition(":")[2], 16), int(queues.rpartition(":")[2], 16)

@@ -1,0 +1,129 @@
+"""The audit events of a node that are not in the log yet, and the file that keeps them over a restart."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+import time
+import zlib
+from collections import Counter
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from replicad.files import replace_whole
+from replicad.process.logger import Logger
+from replicad.wire.audit import ID_BYTES, PAYLOAD_BYTES, AuditEvent
+from replicad.wire.json_text import time_text, to_json
+
+FILE_NAME = "audit-queue"
+MAX_EVENTS = 1024  # most have 200 bytes; enough for a change of all entries of the largest config and tokens file
+
+Entries = dict[str, dict[str, Any]]  # the nodes, keys or tokens of a config, by a fingerprint of each
+
+
+class AuditQueue:
+    """1. An event keeps its id and payload until the master has confirmed it, so it can be sent any number of times.
+    2. At most MAX_EVENTS wait. Newer ones are dropped, and the event ``dropped`` follows as soon as there is room.
+    3. ``known`` is saved together with the events that report its changes, so no restart repeats or skips one.
+    """
+
+    def __init__(self, data_dir: Path, *, log: Logger) -> None:
+        """Continue with the file in ``data_dir``, if there is one."""
+        self._path, self._log = data_dir / FILE_NAME, log
+        self.events: list[AuditEvent] = []  # oldest first
+        self.known: dict[str, Entries] = {}  # by word of audit.events; replaced as a whole, together with an event
+        self.dropped = 0  # since the start of the process
+        self._unreported = Counter[str]()  # dropped events by name
+        self._version = self._saved_version = 0
+        self._write_failed = False
+        self._thread = ThreadPoolExecutor(1, "audit")  # only one: a cancelled write goes on, and must end first
+        self._saving = asyncio.Lock()
+        self._changed = asyncio.Event()
+        try:
+            self._load()
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError, KeyError) as exc:
+            self._log.warning("audit_file", f"{self._path} cannot be read: {exc}; the audit events in it are lost")
+            self.add("queue_lost", {})
+
+    def add(self, name: str, fields: Mapping[str, object]) -> None:
+        """Queue an event with the current time, or count it as dropped."""
+        payload = to_json({"event": name, "time": now_text(), **fields})
+        if not self.room or len(payload) > PAYLOAD_BYTES:
+            self.drop(name)
+            return
+        self.events.append(AuditEvent(secrets.token_hex(ID_BYTES), name, payload))
+        self._note_change()
+
+    def drop(self, name: str) -> None:
+        """Count an event that does not fit."""
+        if not self._unreported:
+            text = f"audit events are dropped: {len(self.events)} already wait for a master; run `replicad-cli status`"
+            self._log.warning("audit_dropped", text)
+        self.dropped += 1
+        self._unreported[name] += 1
+        self._note_change()
+
+    def confirm(self, count: int) -> None:
+        """Remove the ``count`` oldest events, which are in the log."""
+        del self.events[:count]
+        if self._unreported and self.room:
+            unreported, self._unreported = self._unreported, Counter()
+            self.add("dropped", {"count": unreported.total(), "events": unreported})
+        self._note_change()
+
+    @property
+    def room(self) -> int:
+        """How many more events fit."""
+        return max(0, MAX_EVENTS - len(self.events))
+
+    def _note_change(self) -> None:
+        """Note that the file is out of date, and wake those who wait for a change."""
+        self._version += 1
+        self._changed.set()  # all current waiters continue, although the event is cleared again
+        self._changed.clear()
+
+    async def wait_for_change(self) -> None:
+        await self._changed.wait()
+
+    @property
+    def is_saved(self) -> bool:
+        return self._saved_version == self._version
+
+    async def save(self) -> None:
+        """Write the file if it is out of date. An error is logged once, and the next call tries again."""
+        async with self._saving:
+            if self.is_saved and not self._write_failed:
+                return
+            version = self._version
+            content = {"events": list(self.events), "dropped": dict(self._unreported), "known": self.known}
+            try:
+                await asyncio.get_running_loop().run_in_executor(self._thread, self._write, content)
+                self._write_failed = False
+            except OSError as exc:
+                text = f"{self._path} cannot be written: {exc.strerror}; a restart can lose or repeat audit events"
+                if not self._write_failed:
+                    self._log.warning("audit_file", text)
+                self._write_failed = True
+            self._saved_version = version
+
+    def _write(self, content: Mapping[str, object]) -> None:
+        text = to_json(content).encode()
+        replace_whole(self._path, b"%08x %s" % (zlib.crc32(text), text), mode=0o600)
+
+    def _load(self) -> None:
+        checksum, _, text = self._path.read_bytes().partition(b" ")
+        if checksum != b"%08x" % zlib.crc32(text):
+            raise ValueError("its checksum is wrong")
+        content = json.loads(text)
+        self.events = [AuditEvent(*each) for each in content["events"]]
+        self._unreported, self.known = Counter(content["dropped"]), content["known"]
+
+
+def now_text() -> str:
+    """Return the time of this host, in ISO 8601."""
+    return time_text(time.time_ns() // 1_000_000)

@@ -1,0 +1,219 @@
+"""The daemon's log: one line for each event, as key=value pairs (logfmt) or JSON, on standard error or in the journal.
+
+It uses the standard ``logging``, so messages of grpc and asyncio and Python's warnings have the same form. A field is a
+plain value. Any other object appears as the name of its type only, so that no key, token or payload gets into the log.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import sys
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from enum import Enum
+from typing import TextIO
+
+from replicad.process.events import EVENTS
+from replicad.process.journal import Send, is_journal, journal_fields, native_send
+
+Value = str | int | float | bool | bytes | None
+
+VALUE_CHARS = 4096  # longer values are cut
+TRACE_CHARS = 16_384  # of a traceback; journald splits lines at 48 KiB, and escapes make the text longer
+BYTES_SHOWN = 64  # as hex: enough for a hash or a key id
+
+BURST = 10  # lines with the same event, peer and reason that are logged at once
+REFILL_S = 600.0  # one more line is allowed after this time
+CAUSES = 1024  # remembered at a time, because clients can cause any number of them
+
+_BARE = re.compile(r"[!#-&(-<>-\[\]-~]+")  # printable ASCII without space, quotes, equals sign and backslash
+
+
+class Logger:
+    """Logs events of one part of the daemon.
+
+    ``event`` is a name from :mod:`replicad.process.events`, ``text`` is for people, and ``fields`` are plain values,
+    named with their units. bytes are shown in hex if they are short, otherwise as their length.
+    """
+
+    __slots__ = ("_logger",)
+
+    def __init__(self, name: str) -> None:
+        self._logger = logging.getLogger(name)
+
+    def debug(self, event: str, text: str = "", /, **fields: Value) -> None:
+        self._log(logging.DEBUG, event, text, fields)
+
+    def info(self, event: str, text: str = "", /, **fields: Value) -> None:
+        self._log(logging.INFO, event, text, fields)
+
+    def warning(self, event: str, text: str = "", /, **fields: Value) -> None:
+        self._log(logging.WARNING, event, text, fields)
+
+    def error(self, event: str, text: str = "", /, *, exc: BaseException | None = None, **fields: Value) -> None:
+        """Log an error. ``exc`` adds the exception's traceback, for a bug in replicad."""
+        self._log(logging.ERROR, event, text, fields, exc)
+
+    def _log(
+        self, level: int, event: str, text: str, fields: Mapping[str, Value], exc: BaseException | None = None
+    ) -> None:
+        self._logger.log(level, text, exc_info=exc, extra={"replicad_event": event, "replicad_fields": fields})
+
+
+def get_logger(name: str) -> Logger:
+    """Return the logger with this name, which is ``replicad`` or begins with ``replicad.``."""
+    return Logger(name)
+
+
+def set_up_logging(
+    level: str = "info", format: str = "text", *, stream: TextIO | None = None, program: str = "replicad"
+) -> None:
+    """Send all log messages of this process to ``stream``, or to standard error. ``program`` is for the journal.
+
+    A second call replaces the settings of the first. Libraries log warnings and errors only; at level debug also info.
+    """
+    stream = stream if stream is not None else sys.stderr
+    send = native_send() if is_journal(stream) else None
+    handler = _Handler(stream, send, program)
+    handler.setFormatter(_Formatter(_FORMATS[format], for_journal=send is not None))
+    handler.addFilter(_REPEATS)
+    root = logging.getLogger()
+    root.handlers = [old for old in root.handlers if not isinstance(old, _Handler)]
+    root.addHandler(handler)
+    own = logging.getLogger("replicad")
+    own.setLevel(level.upper())
+    root.setLevel(logging.INFO if level == "debug" else max(own.level, logging.WARNING))
+    logging.captureWarnings(True)
+
+
+@dataclass(slots=True)
+class _Bucket:
+    lines: float  # that may be logged now
+    at: float
+    left_out: int = 0
+
+
+class RepeatLimit(logging.Filter):
+    """Limits events that peers and clients can repeat at will, so that they do not fill the disk.
+
+    It is a token bucket for each event, peer and reason. The next line that is logged has the number of events before
+    it that were not, in the field ``left_out``.
+    """
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        super().__init__()
+        self._clock = clock
+        self._buckets: dict[tuple[object, ...], _Bucket] = {}
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        event: str = getattr(record, "replicad_event", "")
+        if record.levelno <= logging.DEBUG or event not in EVENTS or not EVENTS[event].repeats:
+            return True
+        fields: Mapping[str, object] = getattr(record, "replicad_fields", {})
+        # A principal has one bucket, however many connections it uses.
+        key, now = (event, fields.get("principal") or fields.get("peer"), fields.get("reason")), self._clock()
+        if key not in self._buckets and len(self._buckets) >= CAUSES:
+            del self._buckets[next(iter(self._buckets))]
+        bucket = self._buckets.setdefault(key, _Bucket(BURST, now))
+        bucket.lines, bucket.at = min(BURST, bucket.lines + (now - bucket.at) / REFILL_S), now
+        if bucket.lines < 1:
+            bucket.left_out += 1
+            return False
+        bucket.lines -= 1
+        if bucket.left_out:
+            record.replicad_fields = {**fields, "left_out": bucket.left_out}
+            bucket.left_out = 0
+        return True
+
+
+_REPEATS = RepeatLimit()  # one for the process: a reload sets up the log again
+
+
+class _Handler(logging.StreamHandler[TextIO]):
+    """Writes to the stream or, with ``send``, to the journal."""
+
+    def __init__(self, stream: TextIO, send: Send | None, program: str) -> None:
+        super().__init__(stream)
+        self._send, self._program = send, program
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if self._send is None:
+            super().emit(record)
+            return
+        try:
+            self._send(*journal_fields(record, self.format(record), _plain_fields(record), self._program))
+        except Exception:
+            self.handleError(record)
+
+    def handleError(self, record: logging.LogRecord) -> None:
+        """Ignore the error: the node goes on if its log can't be written."""
+
+
+class _Formatter(logging.Formatter):
+    def __init__(self, render: Callable[[Mapping[str, Value]], str], *, for_journal: bool) -> None:
+        """``for_journal`` leaves out time and level, which the journal records itself."""
+        super().__init__()
+        self._render, self._for_journal = render, for_journal
+
+    def format(self, record: logging.LogRecord) -> str:
+        pairs: dict[str, Value] = {}
+        if not self._for_journal:
+            pairs |= {"time": _utc(record.created), "level": record.levelname.lower()}
+        event: str | None = getattr(record, "replicad_event", None)
+        pairs |= {"event": "library", "logger": record.name} if event is None else {"event": event}
+        pairs |= _plain_fields(record)
+        if text := record.getMessage():
+            pairs["msg"] = _cut(text, VALUE_CHARS)
+        if record.exc_info and record.exc_info[1] is not None:
+            pairs["exception"] = _cut(self.formatException(record.exc_info), TRACE_CHARS)
+        return self._render(pairs)
+
+
+def _plain_fields(record: logging.LogRecord) -> dict[str, str | int | float | bool | None]:
+    fields: Mapping[str, object] = getattr(record, "replicad_fields", {})
+    return {name: _plain(value) for name, value in fields.items()}
+
+
+def _plain(value: object) -> str | int | float | bool | None:
+    """Return a field's value as both formats can show it."""
+    if isinstance(value, Enum):
+        value = value.value
+    if isinstance(value, bool | int | None):
+        return value
+    if isinstance(value, float):
+        short = float(f"{value:.12g}")
+        return short if abs(short) < float("inf") else str(value)  # JSON has neither nan nor infinity
+    if isinstance(value, str):
+        return _cut(value, VALUE_CHARS)
+    if isinstance(value, bytes):
+        return value.hex() if len(value) <= BYTES_SHOWN else f"<{len(value)} bytes>"
+    return f"<{type(value).__name__}>"
+
+
+def _render_text(pairs: Mapping[str, Value]) -> str:
+    return " ".join(f"{name}={_quoted(value)}" for name, value in pairs.items())
+
+
+def _quoted(value: Value) -> str:
+    if value is None or (isinstance(value, str) and _BARE.fullmatch(value)):
+        return value or ""
+    return json.dumps(value)  # in ASCII: a value can't begin a new line or change the terminal
+
+
+def _render_json(pairs: Mapping[str, Value]) -> str:
+    return json.dumps(pairs, separators=(",", ":"))  # in ASCII: some readers end a line at U+2028, too
+
+
+_FORMATS: Mapping[str, Callable[[Mapping[str, Value]], str]] = {"text": _render_text, "json": _render_json}
+
+
+def _utc(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
+
+
+def _cut(text: str, most: int) -> str:
+    return text if len(text) <= most else f"{text[:most]}...({len(text)} characters)"

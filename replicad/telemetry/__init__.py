@@ -1,1 +1,0 @@
-"""What the node reports about itself."""

@@ -1,0 +1,86 @@
+"""The values of metrics, their text, and their page in the documentation."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from replicad.daemon.metrics import exposition, growth
+from replicad.daemon.metrics.catalog import METRICS
+from replicad.errors import SERVICE_ERRORS, Applied, IdConflict, OutcomeUnknown, Unavailable
+from replicad.log.results import FrameResult, Run
+from replicad.process.histogram import Histogram
+from replicad.storage.last_backup import LAST_BACKUP_NAME, last_backup_s, record_backup
+from replicad.transport.post_counts import CODES, PostCounts
+from scripts.generate_metrics_table import PAGE, with_current_table
+from tests.support.scraping import samples_in
+
+
+def test_the_table_of_metrics_is_current() -> None:
+    assert PAGE.read_text() == with_current_table(PAGE.read_text()), "run scripts/generate_metrics_table.py"
+
+
+def test_a_bucket_counts_all_durations_up_to_its_bound_and_an_absent_value_has_no_sample() -> None:
+    syncs = Histogram()
+    for duration_s, count in ((0.5, 3), (0.75, 2), (60.0, 1)):
+        syncs.observe(duration_s, count)
+    values = dict.fromkeys(each.name for each in METRICS) | {"sync_duration_seconds": syncs}
+    found = samples_in(exposition.text_of(values).decode())
+    buckets = [found[f'sync_duration_seconds_bucket{{le="{le}"}}'] for le in ("0.25", "0.5", "1.0", "10.0", "+Inf")]
+    assert buckets == [0, 3, 5, 5, 6]
+    assert (found["sync_duration_seconds_count"], found["sync_duration_seconds_sum"]) == (6, 63.0)
+    assert all(name.startswith(("sync_duration_seconds_", "process_")) for name in found)
+
+
+def test_the_process_is_reported_without_proc_stat(tmp_path: Path) -> None:
+    (tmp_path / "self").symlink_to("/proc/self")
+    found = exposition._Process(proc=str(tmp_path), registry=None).collect()
+    assert "process_resident_memory_bytes" in [family.name for family in found]
+
+
+def test_each_message_of_a_frame_counts_once_by_its_code() -> None:
+    counts = PostCounts()
+    mixed = FrameResult(runs=[Run(0, 5, 10, False), Run(5, 2, 3, True)], errors=[(7, IdConflict())])
+    for result in (mixed, FrameResult(error=Unavailable()), FrameResult(error=OutcomeUnknown())):
+        counts.answered(result, messages=8, write_concern="all", duration_s=0.5)
+    assert +counts.by_code == {200: 5, 409: 3, 503: 8, 500: 8}
+    assert (sum(counts.durations["all"].counts), counts.durations["all"].sum_s) == (16, 8.0)
+
+
+def test_the_counter_of_each_answer_to_a_post_exists_from_the_start() -> None:
+    of_posts = {error.code for error in SERVICE_ERRORS.values() if error.applied is not Applied.NOT_A_POST}
+    assert set(CODES) == {200} | of_posts - {401, 403}  # these are refused before a message is read
+
+
+def test_the_age_of_a_record_counts_from_when_the_log_first_had_it() -> None:
+    log = growth.Growth()
+    for size, now in ((10, 1.0), (10, 2.0), (15, 50.0)):
+        log.note(size, now)
+    assert [log.age_s(offset, 60.0) for offset in (0, 9, 10, 14, 15)] == [59.0, 59.0, 10.0, 10.0, 0.0]
+
+
+def test_old_ages_stay_nearly_exact_in_bounded_memory() -> None:
+    log, end = growth.Growth(), 5 * growth.MARKS
+    for second in range(end):
+        log.note(second + 1, second)
+    assert len(log._marks) <= growth.MARKS
+    for offset in range(0, end, 97):
+        assert log.age_s(offset, end) == pytest.approx(end - offset, rel=3 * growth.PRECISION)
+
+
+def test_the_time_of_a_backup_replaces_a_link_and_belongs_to_the_owner_of_the_directory(tmp_path: Path) -> None:
+    data_dir, other = tmp_path / "data", tmp_path / "other"
+    data_dir.mkdir()
+    if os.geteuid() == 0:
+        os.chown(data_dir, 12345, 12345)
+    assert last_backup_s(data_dir) is None
+    other.write_text("not a time")
+    (data_dir / LAST_BACKUP_NAME).symlink_to(other)
+    assert last_backup_s(data_dir) is None
+
+    record_backup(data_dir, 1_800_000_000.5)
+
+    assert (last_backup_s(data_dir), other.read_text()) == (1_800_000_000, "not a time")
+    assert (data_dir / LAST_BACKUP_NAME).lstat().st_uid == data_dir.stat().st_uid

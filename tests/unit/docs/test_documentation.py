@@ -1,0 +1,171 @@
+"""Tables, links, commands and event names in the documentation agree with the code."""
+
+import re
+import shlex
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+from packaging.requirements import Requirement
+
+from replicad.cli.errors import EXIT_CODES
+from replicad.cli.main import cli
+from replicad.errors import SERVICE_ERRORS, ExitCode
+from replicad.log.record import LEAF_HEAD
+from replicad.process.events import EVENTS
+
+ROOT = Path(__file__).resolve().parents[3]
+#: As `python3 -c "importlib.metadata..."` says there.
+DEBIAN_12 = {
+    "grpcio": "1.51.1",
+    "protobuf": "4.21.12",
+    "cryptography": "38.0.4",
+    "pyyaml": "6.0",
+    "sdnotify": "0.3.1",
+    "click": "8.1.3",
+    "rich": "13.3.1",
+    "uvloop": "0.17.0",
+    "prometheus-client": "0.16.0",
+}
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benchmarks/*.md")])
+TROUBLESHOOTING = "docs/operate/troubleshooting.md"
+
+
+def rows(page: str, first_column: str) -> list[list[str]]:
+    """The body rows of the table in ``page`` whose first column is headed so."""
+    lines = iter((ROOT / page).read_text().splitlines())
+    for line in lines:
+        if line.startswith(f"| {first_column} |"):
+            next(lines)
+            break
+    found = []
+    for line in lines:
+        if not line.startswith("|"):
+            break
+        found.append([cell.strip() for cell in line.strip("|").split("|")])
+    return found
+
+
+def test_the_table_of_exit_codes_is_complete() -> None:
+    assert [int(row[0]) for row in rows(TROUBLESHOOTING, "exit code")] == list(EXIT_CODES)
+    assert set(ExitCode) <= EXIT_CODES.keys()
+
+
+def test_every_status_code_is_in_the_row_of_its_exit_code() -> None:
+    by_exit_code = {int(row[0]): row[1] for row in rows(TROUBLESHOOTING, "exit code")}
+    for error in SERVICE_ERRORS.values():
+        assert str(error.code) in by_exit_code[error.exit_code] or error.code == 500, error.name
+
+
+def test_the_log_events_to_act_on_exist() -> None:
+    named = [event for row in rows(TROUBLESHOOTING, "event") for event in re.findall(r"`([\w-]+)`", row[0])]
+    assert len(named) > 10
+    assert [event for event in named if event not in EVENTS] == []
+
+
+def commands(page: Path) -> Iterator[list[str]]:
+    """The arguments of each call of replicad-cli in the page's blocks of shell commands."""
+    for block in re.findall(r"^ *```sh\n(.*?)^ *```", page.read_text(), re.DOTALL | re.MULTILINE):
+        words = shlex.shlex(block.replace("\\\n", " ").replace("\n", "\n; "), posix=True, punctuation_chars=True)
+        words.wordchars += "+:,@$"
+        call: list[str] | None = None
+        for word in [*words, ";"]:
+            if word == "replicad-cli":
+                call = []
+            elif call is not None and set(word) <= set("();<>|&"):
+                yield call
+                call = None
+            elif call is not None:
+                call.append(word)
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_every_command_on_a_page_has_valid_options(page: Path) -> None:
+    """Commands are parsed here; tests/integration/test_readme.py runs those that need one machine only."""
+    for arguments in commands(page):
+        parse_command(arguments)
+
+
+def parse_command(arguments: list[str]) -> None:
+    """Check that replicad-cli has this command with these options."""
+    command: click.Command = cli
+    context = click.Context(cli)
+    while isinstance(command, click.Group):
+        _, arguments, _ = command.make_parser(context).parse_args(arguments)
+        name, *arguments = arguments
+        found = command.get_command(context, name)
+        assert found is not None, name
+        command, context = found, click.Context(found, info_name=name, parent=context)
+    command.parse_args(context, arguments)
+
+
+def test_the_table_of_codes_is_that_of_the_errors() -> None:
+    table = rows("docs/understand/semantics.md", "code")
+    documented = {(row[0], row[1].split()[0], row[2], row[3]) for row in table if row[2] != "OK"}
+    assert documented == {
+        (str(error.code), error.name, error.grpc_status, error.applied.value) for error in SERVICE_ERRORS.values()
+    }
+
+
+def test_the_leaf_has_the_length_that_formats_says() -> None:
+    sizes = [row[0] for row in rows("docs/understand/formats.md", "bytes")]
+    fixed = sizes[: sizes.index("1-128")]
+    assert sum(int(size) for size in fixed) == LEAF_HEAD.size
+    assert f"The head has {LEAF_HEAD.size} bytes" in (ROOT / "docs/understand/formats.md").read_text()
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_links_between_pages_lead_somewhere(page: Path) -> None:
+    broken = []
+    prose = re.sub(r"```(js|go).*?```", "", page.read_text(), flags=re.DOTALL)  # object[name](arguments) is no link
+    for target, anchor in re.findall(r"\]\((?!https?://)([^)#]*)#?([^)]*)\)", prose):
+        there = page.parent / target if target else page
+        if not there.exists() or (anchor and anchor not in anchors(there)):
+            broken.append(f"{target}#{anchor}")
+    assert broken == []
+
+
+def anchors(page: Path) -> list[str]:
+    """The names that GitHub gives to the headings of a page."""
+    headings = re.findall(r"^#+ (.+)$", page.read_text(), re.MULTILINE)
+    return [re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings]
+
+
+def test_every_decision_is_in_the_list_of_decisions() -> None:
+    decisions = {path.name for path in ROOT.glob("docs/understand/adr/[0-9]*.md")}
+    assert decisions == set(re.findall(r"\((\d{4}-[^)]+)\)", (ROOT / "docs/understand/adr/README.md").read_text()))
+
+
+@pytest.mark.parametrize("file", ["requirements/dev.txt", "requirements/test.txt"])
+def test_every_requirement_is_pinned(file: str) -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    groups = project["dependency-groups"]
+    wanted = [*groups["test"]]
+    if file == "requirements/dev.txt":
+        wanted += [*project["project"]["dependencies"], *(item for item in groups["dev"] if isinstance(item, str))]
+    markers = {_name(item): Requirement(item).marker for item in wanted}
+    pins = [line for line in (ROOT / file).read_text().splitlines() if not line.startswith("#")]
+    assert all(re.fullmatch(r"[A-Za-z0-9._-]+==[A-Za-z0-9.]+(; [a-z_]+ .+)?", pin) for pin in pins)
+    pinned = {_name(pin): Requirement(pin) for pin in pins}
+    assert {name: pinned[name].marker for name in markers} == markers
+    for item in wanted:
+        assert Requirement(item).specifier.contains(str(pinned[_name(item)].specifier).removeprefix("=="))
+
+
+def test_what_debian_12_ships_is_within_what_we_ask_for() -> None:
+    """`make test-debian` runs on these; a lower bound that is raised past them would shut its packages out."""
+    asked = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    shut_out = [item for item in map(Requirement, asked) if not item.specifier.contains(DEBIAN_12[_name(item.name)])]
+    assert not shut_out
+    assert len(asked) == len(DEBIAN_12)
+
+
+def _name(requirement: str) -> str:
+    return re.split(r"[^A-Za-z0-9._-]", requirement)[0].lower().replace("_", "-")
+
+
+def test_the_readme_has_the_tested_commands_for_containers() -> None:
+    (block,) = re.findall(r"^docker compose up.*?(?=^```)", (ROOT / "README.md").read_text(), re.DOTALL | re.MULTILINE)
+    assert set(block.splitlines()) <= set((ROOT / "docs/operate/containers.md").read_text().splitlines())

@@ -1,0 +1,45 @@
+"""SECURITY.md names tests that exist, and every row has a test or a reason."""
+
+from __future__ import annotations
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[3]
+PAGE = (ROOT / "SECURITY.md").read_text()
+NAMED = sorted(set(re.findall(r"`([\w/]+\.py::\w+)`", PAGE)))
+_THREATS = PAGE.partition("\n## What an attacker can")[2].partition("\n## ")[0]
+ROWS = [line for line in _THREATS.splitlines() if line.startswith("| ") and not line.startswith("| attempt")]
+
+
+@pytest.mark.parametrize("name", NAMED)
+def test_every_test_that_the_page_names_is_there(name: str) -> None:
+    file, _, function = name.partition("::")
+    tree = ast.parse((ROOT / "tests" / file).read_text())
+    functions = [node.name for node in tree.body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+    assert function in functions
+
+
+def test_no_name_of_a_test_is_written_in_another_form() -> None:
+    """It would not be looked for."""
+    assert len(re.findall(r"\btest_\w+\.py", PAGE)) == len(re.findall(r"`[\w/]+\.py::test_\w+`", PAGE))
+    assert len(NAMED) > 50
+
+
+@pytest.mark.parametrize("row", ROWS, ids=lambda row: row[2:40])
+def test_every_row_has_a_test_or_says_that_it_is_not_defended(row: str) -> None:
+    attempt, outcome, shown = (cell.strip() for cell in row.strip("|").split(" | "))
+    assert attempt
+    assert re.search(r"`[\w/]+\.py::test_\w+`", shown) or (shown == "-" and "**not defended**" in outcome.lower())
+    if "**not defended**" in outcome.lower():
+        assert re.search(r"\*\*not defended\*\*[^:]*: \S", outcome, re.IGNORECASE), "why, and what to do"
+
+
+def test_the_events_to_watch_are_events() -> None:
+    from replicad.process.events import EVENTS  # noqa: PLC0415 - the other tests need no catalogue
+
+    [line] = re.findall(r"Watch the log's events (.+?)\.", PAGE, re.DOTALL)
+    assert [name for name in re.findall(r"`([\w-]+)`", line) if name not in EVENTS] == []

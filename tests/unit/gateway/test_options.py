@@ -1,0 +1,73 @@
+"""The options of replicad-gateway, and whom it takes for a request's client."""
+
+import subprocess
+import sys
+from ipaddress import ip_address, ip_network
+
+import pytest
+
+from replicad.gateway.command import parse
+from replicad.gateway.connections import client_of
+from replicad.gateway.settings import Settings
+
+
+def test_an_option_takes_precedence_over_its_variable() -> None:
+    assert parse([], {}) == Settings(("127.0.0.1:50052",), "", ("127.0.0.1", 8080), "", "", (), 1 << 20)
+    env = {
+        "REPLICAD_ADDRESS": "a:1, b:2",
+        "REPLICAD_CA": "ca.crt",
+        "REPLICAD_GATEWAY_LISTEN": "127.0.0.1:1",
+        "REPLICAD_GATEWAY_PLAIN_HTTP": "1",
+        "REPLICAD_GATEWAY_TRUSTED_PROXY": "10.0.0.0/8,::1",
+        "REPLICAD_GATEWAY_MAX_PAYLOAD": "2KiB",
+    }
+    proxies = (ip_network("10.0.0.0/8"), ip_network("::1"))
+    assert parse(["--listen", "[::]:80"], env) == Settings(("a:1", "b:2"), "ca.crt", ("::", 80), "", "", proxies, 2048)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "remedy"),
+    [
+        ("--listen 0.0.0.0:80", "--plain-http behind a proxy"),
+        ("--address node:1", "CA bundle with --ca (in the environment, --ca is REPLICAD_CA)"),
+        ("--address ,", "give HOST:PORT"),
+        ("--listen 80", "write it like"),
+        ("--tls-cert a", "give both"),
+        ("--trusted-proxy proxy", "write it like 10.0.0.5"),
+        ("--max-payload 1GiB", "1B to 64MiB"),
+        ("--max-payload large", "write 512KiB"),
+    ],
+)
+def test_invalid_options_are_refused(arguments: str, remedy: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        parse(arguments.split(), {})
+    assert remedy in capsys.readouterr().err
+
+
+def test_without_aiohttp_the_package_is_named() -> None:
+    program = """
+import sys
+sys.modules["aiohttp"] = None
+from replicad.dev.gateway import running_gateway
+from replicad.gateway.command import main
+with running_gateway(None, say=print) as url:
+    sys.exit(url or main(["--address", "127.0.0.1:1"]))
+"""
+    ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert ran.returncode == 3
+    assert "install python3-aiohttp" in ran.stdout
+    assert "install python3-aiohttp" in ran.stderr
+
+
+@pytest.mark.parametrize(
+    ("peer", "forwarded_for", "client"),
+    [
+        ("192.0.2.1", ["192.0.2.2"], "192.0.2.1"),
+        ("10.0.0.1", [], "10.0.0.1"),
+        ("10.0.0.1", ["10.0.0.9, 192.0.2.2"], "192.0.2.2"),
+        ("10.0.0.1", ["192.0.2.3", "::ffff:192.0.2.2, 10.0.0.2"], "192.0.2.2"),
+        ("10.0.0.1", ["192.0.2.2, unknown"], "10.0.0.1"),
+    ],
+)
+def test_only_trusted_proxies_name_the_client(peer: str, forwarded_for: list[str], client: str) -> None:
+    assert client_of(ip_address(peer), forwarded_for, [ip_network("10.0.0.0/8")]) == ip_address(client)

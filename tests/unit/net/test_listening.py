@@ -1,0 +1,69 @@
+"""The node's own ports: when one counts as given up, and how much room connections leave for the node's own files."""
+
+from __future__ import annotations
+
+import resource
+import socket
+from collections.abc import Sequence
+
+import pytest
+
+from replicad.errors import ExitCode, PortError
+from replicad.net import listening
+from replicad.net.listening import LOOKS, is_stuck, max_connections
+from replicad.process.logger import get_logger
+
+
+@pytest.mark.parametrize(
+    ("looks", "expected"),
+    [
+        ([1] * LOOKS, True),
+        (range(1, LOOKS + 1), True),
+        ([0] * LOOKS, False),
+        ([0] + [1] * (LOOKS - 1), False),  # the first has not waited long enough yet
+        ([1] * (LOOKS - 1), False),
+        ([4096] * (LOOKS // 2) + [4095] + [4096] * (LOOKS // 2), False),  # crowded, but one was accepted
+        ([1] * (LOOKS - 1) + [0], False),  # suspended until just now
+    ],
+)
+def test_a_port_is_given_up_when_connections_wait_and_none_is_accepted(looks: Sequence[int], expected: bool) -> None:
+    assert is_stuck(looks) is expected
+
+
+@pytest.mark.parametrize(
+    ("family", "host"),
+    [
+        (socket.AF_INET, "127.0.0.1"),
+        pytest.param(
+            *(socket.AF_INET6, "::ffff:127.0.0.1"),  # as gRPC listens on an IPv4 address
+            marks=pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this host has no IPv6"),
+        ),
+    ],
+)
+async def test_a_port_where_nobody_accepts_ends_the_watch(
+    family: socket.AddressFamily, host: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listening, "LOOK_S", 0)
+    with socket.create_server((host, 0), family=family, dualstack_ipv6=family == socket.AF_INET6) as listener:
+        port = listener.getsockname()[1]
+        with (
+            socket.create_connection((host, port)),
+            pytest.raises(PortError, match=f"^port {port} no longer") as caught,
+        ):
+            await listening.watch(get_logger("replicad"))
+    assert caught.value.exit_code is ExitCode.TRY_AGAIN  # the unit starts the node again
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        (65_536, 4096),  # as in the unit: limits.sockets holds
+        (4096, 1792),
+        (256, 64),
+    ],
+)
+def test_connections_of_both_ports_leave_max_connections_the_nodes_own_files(
+    files: int, expected: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (files, files))
+    assert max_connections(4096) == expected

@@ -1,0 +1,188 @@
+"""The journal: what it is known by, the fields that a record has there, and the lines where there are no fields."""
+
+from __future__ import annotations
+
+import ast
+import io
+import logging
+import os
+import re
+import subprocess
+import sys
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+import replicad
+from replicad.core.effects import State
+from replicad.process.events import EVENTS
+from replicad.process.journal import is_journal, journal_fields
+from replicad.process.logger import get_logger, set_up_logging
+
+PACKAGE = Path(replicad.__file__).parent
+SOURCES = sorted(PACKAGE.rglob("*.py"))
+
+
+def record(level: int = logging.INFO, event: str | None = "lost", **fields: object) -> logging.LogRecord:
+    made = logging.LogRecord("replicad.daemon.node", level, "", 0, "the text", None, None)
+    if event is not None:
+        made.replicad_event, made.replicad_fields = event, fields
+    return made
+
+
+# --- is it the journal? -----------------------------------------------------------------------------------------
+
+
+def test_the_journal_is_known_by_the_device_and_inode_of_the_very_stream(tmp_path: Path) -> None:
+    with (tmp_path / "stderr").open("w") as stream, (tmp_path / "other").open("w") as other:
+        status = os.fstat(stream.fileno())
+        env = {"JOURNAL_STREAM": f"{status.st_dev}:{status.st_ino}"}
+        assert is_journal(stream, env)
+        assert not is_journal(other, env), "it was redirected since"
+        assert not is_journal(stream, {})
+        for odd in ("", ":", "x:y", f"{status.st_dev}", f"{status.st_dev}:"):
+            assert not is_journal(stream, {"JOURNAL_STREAM": odd})
+    assert not is_journal(stream, env), "it is closed"
+    assert not is_journal(io.StringIO(), env)
+
+
+# --- fields -----------------------------------------------------------------------------------------------------
+
+
+def test_a_record_has_its_fields_in_capitals_and_its_events_id() -> None:
+    fields = journal_fields(record(peer="node-2", epoch=3, size=10), "event=lost ...", {"peer": "node-2", "epoch": 3})
+    assert fields == [
+        "MESSAGE=event=lost ...",
+        "PRIORITY=6",
+        "SYSLOG_IDENTIFIER=replicad",
+        "EVENT=lost",
+        "LOGGER=replicad.daemon.node",
+        f"MESSAGE_ID={EVENTS['lost'].message_id}",
+        "PEER=node-2",
+        "EPOCH=3",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("level", "event", "priority"),
+    [
+        (logging.DEBUG, "lost", 7),
+        (logging.INFO, "lost", 6),
+        (logging.WARNING, "lost", 4),
+        (logging.ERROR, "lost", 3),
+        (logging.CRITICAL, None, 3),
+        (logging.ERROR, "fatal", 2),
+    ],
+)
+def test_priorities_are_syslogs(level: int, event: str | None, priority: int) -> None:
+    assert f"PRIORITY={priority}" in journal_fields(record(level, event), "", {})
+
+
+def test_none_is_left_out_and_a_flag_is_true_or_false() -> None:
+    assert journal_fields(record(), "text", {"none": None, "up": True})[6:] == ["UP=true"]
+    assert "SYSLOG_IDENTIFIER=replicad-gateway" in journal_fields(record(), "text", {}, "replicad-gateway")
+
+
+def test_the_journals_own_protocol_is_used_where_the_library_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """In place of python3-systemd, which the journal's socket belongs to, stands a list."""
+    sent: list[tuple[str, ...]] = []
+    monkeypatch.setattr("replicad.process.logger.native_send", lambda: lambda *fields: sent.append(fields))
+    root = logging.getLogger()
+    others, root.handlers = root.handlers, []
+    levels = root.level, logging.getLogger("replicad").level
+    try:
+        with (tmp_path / "stderr").open("w+") as stream:
+            status = os.fstat(stream.fileno())
+            monkeypatch.setenv("JOURNAL_STREAM", f"{status.st_dev}:{status.st_ino}")
+            set_up_logging(stream=stream)
+            get_logger("replicad.test").warning("lost", "gone", peer="n\n2", root=b"\x01\x02", config=object())  # type: ignore[arg-type]
+            stream.seek(0)
+            assert stream.read() == ""
+    finally:
+        root.handlers = others
+        root.setLevel(levels[0])
+        logging.getLogger("replicad").setLevel(levels[1])
+        logging.captureWarnings(False)
+    (fields,) = sent
+    assert fields[0] == 'MESSAGE=event=lost peer="n\\n2" root=0102 config=<object> msg=gone'
+    assert fields[1] == "PRIORITY=4"
+    assert fields[-3:] == ("PEER=n\n2", "ROOT=0102", "CONFIG=<object>")
+
+
+def test_without_the_library_lines_go_to_standard_error(tmp_path: Path) -> None:
+    program = """
+import os, sys
+status = os.fstat(2)
+os.environ["JOURNAL_STREAM"] = f"{status.st_dev}:{status.st_ino}"
+sys.modules["systemd"] = None  # as if python3-systemd were not installed
+from replicad.process.logger import get_logger, set_up_logging
+set_up_logging()
+get_logger("replicad").warning("lost", "gone")
+"""
+    env = {**os.environ, "PYTHONPATH": str(PACKAGE.parent)}
+    ran = subprocess.run([sys.executable, "-c", program], env=env, stderr=subprocess.PIPE, text=True, check=True)
+    assert re.fullmatch("time=[^ ]+ level=warning event=lost msg=gone\n", ran.stderr)
+
+
+# --- the catalogue ----------------------------------------------------------------------------------------------
+
+
+#: Fields that each line or each journal entry has of its own.
+RESERVED = {"time", "level", "event", "msg", "logger", "exception", "message", "message_id", "priority"}
+
+
+#: Events whose call has no literal name. All are warnings or errors.
+COMPUTED = {"library", "fatal", "another_instance", "removed", "no_majority"}
+
+
+@cache
+def logged_events() -> dict[str, set[str]]:
+    """Every event that the package logs, with its levels: Note(level, event, ...) and log.info(event, ...).
+
+    A level that is not a literal is given as its source text.
+    """
+    found: dict[str, set[str]] = {}
+    for source in SOURCES:
+        for node in ast.walk(ast.parse(source.read_text())):
+            if not isinstance(node, ast.Call) or len(node.args) < 1:
+                continue
+            function = node.func
+            if isinstance(function, ast.Name) and function.id == "Note":
+                level, event = ast.unparse(node.args[0]).strip("'"), node.args[1]
+            elif (
+                isinstance(function, ast.Attribute)
+                and function.attr in ("debug", "info", "warning", "error")
+                and isinstance(function.value, ast.Attribute | ast.Name)
+                and ast.unparse(function.value).endswith(("_log", "journal"))
+            ):
+                level, event = function.attr, node.args[0]
+            else:
+                continue
+            if isinstance(event, ast.Constant):
+                found.setdefault(str(event.value), set()).add(level)
+            names = {keyword.arg for keyword in node.keywords}
+            names |= {key.value for each in node.args if isinstance(each, ast.Dict) for key in each.keys}  # type: ignore[union-attr]
+            assert not names & RESERVED, f"{source}:{node.lineno}: the field has a reserved name"
+    return found
+
+
+def test_every_warning_and_error_is_in_the_table_of_the_troubleshooting_page() -> None:
+    page = (PACKAGE.parent / "docs/operate/troubleshooting.md").read_text().partition("## Log events")[2]
+    explained = {event for cell in re.findall(r"(?m)^\| (.+?) \|", page) for event in re.findall(r"`([\w-]+)`", cell)}
+    problems = {event for event, levels in logged_events().items() if levels - {"debug", "info"}}
+    assert {"fork", "campaigns", "unauthorized"} <= problems
+    assert (problems | COMPUTED | {State.READ_ONLY.value, State.DEPOSED.value}) - explained == set()
+
+
+def test_every_event_that_is_logged_has_an_id_of_its_own() -> None:
+    states = {
+        state.value for state in (State.OPEN, State.READ_ONLY, State.DEPOSED, State.HANDING_OVER)
+    }  # a Note's event is the state
+    assert logged_events().keys() | states | COMPUTED == EVENTS.keys()
+    ids = [kind.message_id for kind in EVENTS.values()]
+    assert len(set(ids)) == len(ids)
+    assert all(re.fullmatch("[0-9a-f]{32}", each) for each in ids)
+    assert all(kind.meaning.endswith(".") for kind in EVENTS.values())
