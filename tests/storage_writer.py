@@ -10,7 +10,6 @@ import sys
 from pathlib import Path
 
 from replicad.errors import StorageError
-from replicad.log.body import decode_records
 from replicad.storage.sqlite import SqliteStore
 from tests.storage_log import CLUSTER, NODE, LogMaker
 
@@ -18,7 +17,7 @@ from tests.storage_log import CLUSTER, NODE, LogMaker
 def main() -> None:
     data_dir, seed = Path(sys.argv[1]), int(sys.argv[2])
     rng = random.Random(seed)
-    store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records)
+    store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE)
     state = store.load()
     log = LogMaker(seed)
     log.rewind(state.tree)

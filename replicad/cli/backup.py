@@ -49,7 +49,6 @@ def command(session: Session, *, config_file: Path, out: Path) -> None:
 
     The time of the backup is recorded in the data directory, and the node reports it in its metrics.
     """
-    from replicad.log.body import decode_records  # noqa: PLC0415
     from replicad.storage.backup import back_up  # noqa: PLC0415 - slow to import
 
     output = Output(session)
@@ -64,7 +63,6 @@ def command(session: Session, *, config_file: Path, out: Path) -> None:
             out,
             cluster=config.cluster,
             keyring=keyring_of(config),
-            decode_records=decode_records,
         )
     try:
         record_backup(Path(config.data_dir), began_s)

@@ -69,7 +69,6 @@ def command(session: Session, *, backup: Path, config_file: Path, log_id: int | 
 
     The file is verified first. An existing log is never overwritten: move it to another directory before you restore.
     """
-    from replicad.log.body import decode_records  # noqa: PLC0415
     from replicad.storage.bootstrap import new_log_id  # noqa: PLC0415
     from replicad.storage.restore import check_source, restore  # noqa: PLC0415 - slow to import
 
@@ -91,7 +90,6 @@ def command(session: Session, *, backup: Path, config_file: Path, log_id: int | 
                 log_id=log_id,
                 leads=config.role == "master",
                 keyring=keyring_of(config),
-                decode_records=decode_records,
             )
         except DamagedError as exc:
             raise Failure(

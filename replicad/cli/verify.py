@@ -13,7 +13,6 @@ from replicad.cli.output import Output, count_text
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode, KeyFileError
-from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.public_key import parse_vkey
 from replicad.node.missing_keys import missing_keys
@@ -93,7 +92,7 @@ def command(
     began = time.monotonic()
     with output.busy(f"verifying {directory} ..."):
         try:
-            report = verify_folder(directory, cluster=name, keyring=keyring, decode_records=decode_records)
+            report = verify_folder(directory, cluster=name, keyring=keyring)
         except DamagedError as exc:
             raise Failure(
                 f"Verification failed: {directory} is damaged or incomplete: {exc}",

@@ -77,7 +77,7 @@ from replicad.errors import OutcomeUnknown, PeerError, ServiceError, StorageFull
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
-from replicad.log.record import Messages, Records, epoch_record_id
+from replicad.log.record import Messages, epoch_record_id
 from replicad.log.results import FrameResult
 from replicad.log.seal import Part, Sealer
 from replicad.log.state import StoreState
@@ -98,7 +98,6 @@ class Master:
         *,
         sealer: Sealer,
         keyring: Keyring,
-        decode: Callable[[bytes], Records],
     ) -> None:
         self.settings = settings.with_voters(lead.voters)
         self._next_voters = settings.voter_list if settings.voter_list != lead.voters else ()
@@ -114,7 +113,7 @@ class Master:
         )
         self._replication = Replication(self.settings, self.log, self.epoch, can_commit=lambda: not self.obstacle)
         self.workers = self._replication.workers
-        self._sealer, self._keyring, self._decode = sealer, keyring, decode
+        self._sealer, self._keyring = sealer, keyring
         self._opening: Opening | None = Opening(
             self._replication, lead, append_fetched=self._append_fetched, append_first=self._append_first
         )
@@ -219,7 +218,6 @@ class Master:
             last_epoch=log.last_epoch,
             cluster=self.settings.cluster,
             keyring=self._keyring,
-            decode=self._decode,
         )
         if batch.epoch >= self.epoch:
             raise PeerError(

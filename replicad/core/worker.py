@@ -77,7 +77,6 @@ from replicad.core.settings import CoreSettings
 from replicad.errors import BadRequest, PeerError, ServiceError, Unavailable, invariant
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
-from replicad.log.record import Records
 from replicad.log.results import FrameResult
 from replicad.log.state import Membership, StoreState
 
@@ -93,7 +92,6 @@ class Worker:
         start: StoreState,
         *,
         keyring: Keyring,
-        decode: Callable[[bytes], Records],
         follow: Follow | None = None,
     ) -> None:
         """``follow`` is the effect that ended this node's time as the master; None at the start of the process."""
@@ -102,7 +100,7 @@ class Worker:
         self._detail = follow.detail if follow else "no master has connected yet"
         self.epoch, self.master = start.promised_epoch, start.promised_to
         self.log = OwnLog.restore(start, _CACHE_BYTES)
-        self._keyring, self._decode = keyring, decode
+        self._keyring = keyring
         self._session: str | None = None  # the master's stream
         self._promise_sent = False  # in this session
         self._promised = start.promised_epoch  # on disk
@@ -435,7 +433,6 @@ class Worker:
             last_epoch=self.log.last_epoch,
             cluster=self.settings.cluster,
             keyring=self._keyring,
-            decode=self._decode,
         )
         self._agreed_epoch = self.epoch
         self._advance_commit(frame.commit_size)

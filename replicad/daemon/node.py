@@ -37,7 +37,7 @@ from replicad.errors import (
 )
 from replicad.files import sync_folder
 from replicad.log.batch import Batch
-from replicad.log.body import decode_records, encode_records
+from replicad.log.body import encode_records
 from replicad.log.seal import Sealer
 from replicad.net import event_loop, listening
 from replicad.node import missing_keys
@@ -99,7 +99,7 @@ async def run_node(kit: Kit, config_file: str, hangup: Hangup) -> int:
         )
         start_id = 1 + secrets.randbits(62)
         settings = machine_settings(config, start_id=start_id, started_at=asyncio.get_running_loop().time())
-        machine = Worker(settings, start, keyring=keyring, decode=decode_records)
+        machine = Worker(settings, start, keyring=keyring)
     except BaseException:
         store.close()
         raise
@@ -133,7 +133,6 @@ def _open_store(config: Config) -> SqliteStore:
             Path(config.data_dir),
             cluster=config.cluster,
             node=config.node,
-            decode_records=decode_records,
             reserve_bytes=config.limits.disk_reserve,
         )
     except FolderInUseError as exc:
@@ -168,7 +167,6 @@ class Node:
             machine,
             store,
             damaged=self._damage.found,
-            decode=decode_records,
             quarantine=lambda size, reason: _quarantine(store, config, self._signer, size, reason),
             next_machine=self._next_machine,
             turned=self._turned,
@@ -333,10 +331,10 @@ class Node:
         config = self._live.config
         settings, keyring = self._settings(), keyring_of(config)
         if isinstance(effect, Follow):
-            return Worker(settings, state, keyring=keyring, decode=decode_records, follow=effect)
+            return Worker(settings, state, keyring=keyring, follow=effect)
         self._audit.campaigns(self._runtime.machine, effect)
         sealer = _make_sealer(config, self._signer)
-        return Master(settings, state, effect, sealer=sealer, keyring=keyring, decode=decode_records)
+        return Master(settings, state, effect, sealer=sealer, keyring=keyring)
 
     def _settings(self) -> CoreSettings:
         former = self._runtime.machine.settings

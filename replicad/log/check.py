@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from hashlib import sha256
 
 from replicad.errors import PeerError
 from replicad.log.batch import Append, Batch, statement_of
+from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring
 from replicad.log.record import (
     LEAF_HEAD,
@@ -28,7 +28,6 @@ def check_batch(
     last_epoch: int,
     cluster: str,
     keyring: Keyring,
-    decode: Callable[[bytes], Records],
 ) -> tuple[Append, Tree]:
     """Check the batch that follows a log with ``tree``. Return its Append and the new tree; ``tree`` is not changed.
 
@@ -48,7 +47,7 @@ def check_batch(
     if batch.epoch < last_epoch or batch.epoch < 1:
         raise PeerError("epoch", f"a batch of epoch {batch.epoch} follows a record of epoch {last_epoch}")
     keyring.check(batch, statement_of(batch, cluster=cluster))
-    records = decode(batch.body)
+    records = decode_records(batch.body)
     ids = check_records(batch, records)
     if records.headers and not any(records.headers):
         raise PeerError(

@@ -15,7 +15,6 @@ from replicad.config.model import Config
 from replicad.core.settings import READ_BYTES
 from replicad.errors import Unavailable
 from replicad.log.batch import Batch
-from replicad.log.body import decode_records
 from replicad.node.repair import Fetch
 from replicad.storage.lock import as_owner_of
 from replicad.storage.quarantine import Signing, write_quarantine
@@ -41,7 +40,7 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
     and the errors of :func:`replicad.storage.salvage.emptying`. Then the log is unchanged.
     """
     data_dir = Path(config.data_dir)
-    with emptying(data_dir, cluster=config.cluster, node=config.node, decode_records=decode_records) as old:
+    with emptying(data_dir, cluster=config.cluster, node=config.node) as old:
         with old.snapshot() as connection:
             size = log_end(connection).size
         common = await _common_size(old, size, name, fetch)

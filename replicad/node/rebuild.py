@@ -10,7 +10,6 @@ from pathlib import Path
 from replicad.config.model import Config
 from replicad.errors import DamagedError, PeerError, ServiceError
 from replicad.log.batch import Append, Batch
-from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
@@ -45,7 +44,7 @@ async def rebuild(config: Config, *, keyring: Keyring, fetch: FetchOfLog, end: E
     Raises DamagedError if records are damaged here and no reachable node has them committed, and the errors of
     :func:`replicad.storage.salvage.rebuilding`. Then nothing has changed.
     """
-    with rebuilding(Path(config.data_dir), cluster=config.cluster, node=config.node, decode_records=decode_records) as (
+    with rebuilding(Path(config.data_dir), cluster=config.cluster, node=config.node) as (
         old,
         store,
     ):
@@ -84,7 +83,7 @@ class _Rebuild:
 
     def __init__(self, config: Config, keyring: Keyring, fetch: FetchOfLog, old: Salvaged, store: SqliteStore) -> None:
         self._config, self._fetch, self._old, self._store = config, fetch, old, store
-        self._check = partial(check_batch, cluster=config.cluster, keyring=keyring, decode=decode_records)
+        self._check = partial(check_batch, cluster=config.cluster, keyring=keyring)
         self.tree, self._last_epoch = Tree(), 0
         self.own = self.fetched = 0
         self._alone = False  # no other node has more committed records

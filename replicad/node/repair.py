@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ForgottenError, PeerError, ServiceError
 from replicad.log.batch import Append, Batch
-from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
@@ -61,9 +60,7 @@ def _verified(
     """Return the batches as appends, and the tree after them. Raises PeerError if they do not fill the gap."""
     last_epoch, appends = gap.last_epoch, []
     for batch in batches:
-        append, tree = check_batch(
-            batch, tree=tree, last_epoch=last_epoch, cluster=config.cluster, keyring=keyring, decode=decode_records
-        )
+        append, tree = check_batch(batch, tree=tree, last_epoch=last_epoch, cluster=config.cluster, keyring=keyring)
         last_epoch = batch.epoch
         appends.append(append)
     if tree.size != gap.end:

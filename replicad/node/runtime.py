@@ -62,6 +62,7 @@ from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.worker import Worker
 from replicad.errors import DamagedError, DiskFullError, ExcludedError, OutcomeUnknown, Unavailable
 from replicad.log.batch import Batch
+from replicad.log.body import decode_records
 from replicad.log.record import SALT_BYTES, Messages, Records
 from replicad.log.results import FrameResult
 from replicad.net.event_loop import TICK_S
@@ -117,7 +118,6 @@ class Runtime:
         machine: Machine,
         store: Store,
         *,
-        decode: Callable[[bytes], Records],
         quarantine: Callable[[int, str], None],
         damaged: Callable[[DamagedError], None],
         next_machine: Callable[[Turn, StoreState], Machine],
@@ -138,7 +138,7 @@ class Runtime:
         self.campaigns = 0  # of this process
         self._last_epoch = machine.log.last_epoch
         self._changed_at: deque[float] = deque(maxlen=FREQUENT_CHANGES)
-        self._decode, self._quarantine, self._damaged, self._log = decode, quarantine, damaged, log
+        self._quarantine, self._damaged, self._log = quarantine, damaged, log
         self._catch_up: Bucket | None = None
         self._unread_since: dict[int, float] = {}  # by ticket: since when its records have been damaged
         self._unfit = Unfit("")
@@ -635,10 +635,10 @@ class Runtime:
         self._read(effect, lambda: IdsFound(effect.ticket, self.store.find_ids(effect.ids)))
 
     def _read_content(self, effect: ReadContent) -> None:
-        self._read(effect, lambda: ContentRead(effect.ticket, read_contents(self.store, effect.offsets, self._decode)))
+        self._read(effect, lambda: ContentRead(effect.ticket, read_contents(self.store, effect.offsets)))
 
 
-def read_contents(store: Store, offsets: Sequence[int], decode: Callable[[bytes], Records]) -> dict[int, SaltedLeaf]:
+def read_contents(store: Store, offsets: Sequence[int]) -> dict[int, SaltedLeaf]:
     """Return leaf and salt of each record at ``offsets`` (ascending). Each batch is read once."""
     contents: dict[int, SaltedLeaf] = {}
     batch: Batch | None = None
@@ -649,7 +649,7 @@ def read_contents(store: Store, offsets: Sequence[int], decode: Callable[[bytes]
             if not found:
                 raise DamagedError(f"no batch holds offset {offset}", offset=offset)
             batch = found[0]
-            records = decode(batch.body)
+            records = decode_records(batch.body)
         index = offset - batch.first_offset
         salt = records.salts[SALT_BYTES * index : SALT_BYTES * (index + 1)]
         contents[offset] = SaltedLeaf(records.leaves[index], salt)

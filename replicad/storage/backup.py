@@ -24,7 +24,6 @@ from replicad.files import sync_folder
 from replicad.log.batch import Append
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
-from replicad.log.record import Records
 from replicad.log.tree import Tree
 from replicad.storage import schema
 from replicad.storage.errors import opening, translated
@@ -51,9 +50,7 @@ class Backup:
     root: bytes
 
 
-def back_up(
-    data_dir: Path, target: Path, *, cluster: str, keyring: Keyring, decode_records: Callable[[bytes], Records]
-) -> Backup:
+def back_up(data_dir: Path, target: Path, *, cluster: str, keyring: Keyring) -> Backup:
     """Copy the current log in ``data_dir`` to the new file ``target`` (mode 0600, synced).
 
     Works with and without a running daemon. The next backup of the same node to the same directory deletes the files of
@@ -64,7 +61,7 @@ def back_up(
     path = schema.existing_database(data_dir)
     if os.path.lexists(target):
         raise DataFolderError(f"{target} exists and is not overwritten: use another file name or a directory")
-    with closing(LogReader(path, decode_records)) as reader:
+    with closing(LogReader(path)) as reader:
         with opening(path):
             reader.prepare(1)
         with reader.snapshot() as connection:
@@ -72,9 +69,9 @@ def back_up(
         begin, _ = _read_state(reader)
         check_free_space(path, target.parent, remedy="free some space, or use another --out")
         with draft_directory(target.parent / f".replicad-backup-{cluster}-{node}.unfinished") as draft:
-            store = SqliteStore(draft, cluster=cluster, node=node, decode_records=decode_records)
+            store = SqliteStore(draft, cluster=cluster, node=node)
             with closing(store):
-                check = partial(check_batch, cluster=cluster, keyring=keyring, decode=decode_records)
+                check = partial(check_batch, cluster=cluster, keyring=keyring)
                 tree, last_epoch = _copy(reader, store, begin, check)
                 end, state = _read_state(reader)  # again, so that the promise is not below the copied epochs
                 if end < begin or reader.root_at(begin) != tree.root():

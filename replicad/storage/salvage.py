@@ -21,7 +21,7 @@ from replicad.storage import schema
 from replicad.storage.backup import draft_directory, sync_closed
 from replicad.storage.errors import opening, translated
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, LOCK_NAME, FolderLock
-from replicad.storage.reader import DecodeRecords, LogReader, intact_state
+from replicad.storage.reader import LogReader, intact_state
 from replicad.storage.scrub import intact_batch, next_intact
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import NO_END
@@ -54,9 +54,7 @@ class Salvaged:
 
 
 @contextmanager
-def rebuilding(
-    data_dir: Path, *, cluster: str, node: str, decode_records: DecodeRecords
-) -> Iterator[tuple[Salvaged, SqliteStore]]:
+def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Salvaged, SqliteStore]]:
     """Open the damaged log, and a new, empty one that the block must fill.
 
     After the block, the new log gets the old one's promise and commit size and replaces it. If the block fails, or the
@@ -71,14 +69,14 @@ def rebuilding(
         with draft_directory(data_dir / _DRAFT) as draft:
             with opening(path), closing(schema.connect(path, mode="ro&immutable=1")) as connection:
                 old = _salvage(connection, path, cluster, node)
-                with closing(SqliteStore(draft, cluster=cluster, node=node, decode_records=decode_records)) as store:
+                with closing(SqliteStore(draft, cluster=cluster, node=node)) as store:
                     yield old, store
                     _finish(old, store)
             _swap(path, schema.database_path(draft), kept_as="damaged")
 
 
 @contextmanager
-def emptying(data_dir: Path, *, cluster: str, node: str, decode_records: DecodeRecords) -> Iterator[LogReader]:
+def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[LogReader]:
     """Open the log for reading. After the block, replace it by that of a new node, and allow the node to start.
 
     If the block fails, the log is unchanged. Raises DataFolderError as :func:`rebuilding` does; DamagedError;
@@ -87,8 +85,8 @@ def emptying(data_dir: Path, *, cluster: str, node: str, decode_records: DecodeR
     path = schema.existing_database(data_dir)
     with closing(FolderLock(data_dir)), draft_directory(data_dir / _DRAFT) as draft:
         _apply_wal(path)
-        SqliteStore(draft, cluster=cluster, node=node, decode_records=decode_records).close()
-        with closing(LogReader(path, decode_records)) as old:
+        SqliteStore(draft, cluster=cluster, node=node).close()
+        with closing(LogReader(path)) as old:
             with opening(path):
                 old.prepare(1)
             with old.snapshot() as connection:

@@ -14,10 +14,11 @@ from dataclasses import dataclass
 
 from replicad.errors import DamagedError, PeerError
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records
 from replicad.log.check import check_records
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.storage.derived import Corruption, wrong_entry, wrong_time
-from replicad.storage.reader import DecodeRecords, stored_batches
+from replicad.storage.reader import stored_batches
 from replicad.storage.store import NO_END
 
 _PLACE_BEFORE = "SELECT max(first_offset) FROM batches WHERE first_offset < ?"
@@ -43,16 +44,14 @@ class Gap:
     after: Batch | None  # the intact batch that begins at ``end``
 
 
-def scrub_step(
-    connection: sqlite3.Connection, decode_records: DecodeRecords, tree: Tree, *, until: int, max_bytes: int
-) -> ScrubStep:
+def scrub_step(connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
     """Check the batches after the records of ``tree``, up to the offset ``until``, ``max_bytes`` of bodies, or the
     first damage."""
     bodies = 0
     try:
         with closing(stored_batches(connection, tree.size, until=until)) as found:
             for batch, intact in found:
-                tree, fault = _check(connection, decode_records, tree, batch, intact=intact)
+                tree, fault = _check(connection, tree, batch, intact=intact)
                 bodies += len(batch.body)
                 if fault or bodies >= max_bytes:
                     return ScrubStep(tree, bodies, fault)
@@ -65,9 +64,7 @@ def scrub_step(
     return ScrubStep(tree, bodies, None)
 
 
-def _check(
-    connection: sqlite3.Connection, decode_records: DecodeRecords, tree: Tree, batch: Batch, *, intact: bool
-) -> tuple[Tree, Corruption | None]:
+def _check(connection: sqlite3.Connection, tree: Tree, batch: Batch, *, intact: bool) -> tuple[Tree, Corruption | None]:
     """Return the tree with the batch, or ``tree`` and what is damaged."""
     if not intact:
         return tree, Corruption(tree.size, "the batch is damaged: its checksum is wrong")

@@ -7,7 +7,7 @@ it exactly. Nothing in the data directory is trusted, and nothing is changed.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
@@ -15,9 +15,9 @@ from pathlib import Path
 
 from replicad.errors import DamagedError, DataFolderError, ForgottenError, PeerError, StorageError
 from replicad.log.batch import Batch, Tile
+from replicad.log.body import decode_records
 from replicad.log.check import check_batch, check_records
 from replicad.log.keyring import Keyring
-from replicad.log.record import Records
 from replicad.log.state import Membership
 from replicad.log.tree import Tree
 from replicad.storage import schema
@@ -73,7 +73,6 @@ def verify_folder(
     *,
     cluster: str,
     keyring: Keyring,
-    decode_records: Callable[[bytes], Records],
 ) -> Report:
     """Verify all records, roots and signatures of a log, and its indexes and tiles.
 
@@ -87,7 +86,7 @@ def verify_folder(
         schema.check_backup(path)
     with nullcontext() if path == data_dir else closing(FolderLock(data_dir, shared=True)):
         with opened_unchanged(path) as connection:
-            verification = _Verification(connection, path, cluster, keyring, decode_records)
+            verification = _Verification(connection, path, cluster, keyring)
             violation: Violation | None = None
             try:
                 with translated(f"read {path}"):
@@ -136,11 +135,9 @@ class _Verification:
         path: Path,
         cluster: str,
         keyring: Keyring,
-        decode_records: Callable[[bytes], Records],
     ) -> None:
         self._connection = connection
-        self._decode = decode_records
-        self._check = partial(check_batch, cluster=cluster, keyring=keyring, decode=decode_records)
+        self._check = partial(check_batch, cluster=cluster, keyring=keyring)
         self.tree = Tree()
         self._last_tiles: dict[int, Tile] = {}  # of each level
         self._batches = self._epochs = self._last_epoch = 0
@@ -202,7 +199,7 @@ class _Verification:
         if batch.first_offset != self.tree.size:
             return self.tree.size
         try:
-            records = self._decode(batch.body)
+            records = decode_records(batch.body)
         except PeerError:
             return batch.first_offset
         if len(records) != batch.count:

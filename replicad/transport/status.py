@@ -14,7 +14,6 @@ from replicad.config.live import LiveConfig
 from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DamagedError, NotFound, Unavailable
-from replicad.log.body import decode_records
 from replicad.log.parsing import parse_request
 from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
 from replicad.node.runtime import Runtime, read_contents, role_of
@@ -162,7 +161,7 @@ class StatusMethods:
         """
         runtime = self._runtime
         try:
-            found = await runtime.disk.read(lambda: read_contents(runtime.store, [offset], decode_records))
+            found = await runtime.disk.read(lambda: read_contents(runtime.store, [offset]))
         except DamagedError as exc:
             if offset < runtime.machine.log.stored_size:
                 raise runtime.damaged(exc) from exc

@@ -12,7 +12,6 @@ from pathlib import Path
 
 from replicad.config.file import load_config
 from replicad.errors import ServiceError
-from replicad.log.body import decode_records
 from replicad.security.keyring import keyring_of
 from replicad.storage.verify import verify_folder
 from tests.faults.cluster import FaultCluster
@@ -164,9 +163,7 @@ class Campaign:
         for name in cluster.names:
             node = cluster.nodes[name]
             config = load_config(node.config_file, env={})
-            report = verify_folder(
-                node.data_dir, cluster=config.cluster, keyring=keyring_of(config), decode_records=decode_records
-            )
+            report = verify_folder(node.data_dir, cluster=config.cluster, keyring=keyring_of(config))
             if not report.ok:
                 raise Violation(f"the log of {name} fails the verification: {report.fault}")
             logs[name] = ids_of(node.data_dir, name)

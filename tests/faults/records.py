@@ -19,7 +19,7 @@ LEAST_BYTES = 64  # a shorter payload may stand in the file by chance
 def ids_of(data_dir: Path, node: str) -> list[str]:
     """Return the ids of all records in the order of their offsets."""
     ids: list[str] = []
-    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=node, decode_records=decode_records)) as store:
+    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=node)) as store:
         while batches := store.read(len(ids), max_bytes=READ_BYTES):
             ids += [parse_leaf(leaf).id for batch in batches for leaf in decode_records(batch.body).leaves]
     return ids
@@ -28,7 +28,7 @@ def ids_of(data_dir: Path, node: str) -> list[str]:
 def payload_places(data_dir: Path, rng: random.Random) -> tuple[int, int] | None:
     """Return a committed record and the position of its payload in the file; None if there is none."""
     node = data_dir.parent.name
-    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=node, decode_records=decode_records)) as store:
+    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=node)) as store:
         committed = store.load().commit_size
         payloads = {}
         for _ in range(TRIES if committed else 0):

@@ -15,7 +15,6 @@ from replicad.client import AsyncClient
 from replicad.config.file import load_config
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, Unavailable
-from replicad.log.body import decode_records
 from replicad.log.state import EpochRecord
 from replicad.log.voters import EpochLists, parse_lists
 from replicad.storage.sqlite import SqliteStore
@@ -286,7 +285,7 @@ async def test_an_idle_master_knows_after_its_next_start_that_its_list_took_effe
     await asyncio.to_thread(cluster.stop)
     node = cluster.node("node-1")
     config = load_config(node.config_file, env={})
-    store = SqliteStore(node.data_dir, cluster=config.cluster, node=node.name, decode_records=decode_records)
+    store = SqliteStore(node.data_dir, cluster=config.cluster, node=node.name)
     try:
         state = store.load()
         assert (state.size, state.commit_size, state.epoch_record) == (

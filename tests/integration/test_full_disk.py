@@ -26,7 +26,6 @@ from replicad.errors import (
     Unavailable,
     WriteConcernTimeout,
 )
-from replicad.log.body import decode_records
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.sqlite import SqliteStore
 from replicad.v1.log_pb2 import PostResponse
@@ -238,7 +237,7 @@ async def test_no_room_for_the_index_of_the_wal_is_no_damage(cluster: DevCluster
     (node.data_dir / "log.db-shm").unlink()
     fill(node, left=0)
     with pytest.raises(DiskFullError):
-        SqliteStore(node.data_dir, cluster=CLUSTER, node="node-2", decode_records=decode_records)
+        SqliteStore(node.data_dir, cluster=CLUSTER, node="node-2")
     make_room(node)
     await asyncio.to_thread(cluster.start, "node-2")
     await all_level(logs)

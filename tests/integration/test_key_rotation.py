@@ -18,7 +18,6 @@ from replicad.config.file import load_config
 from replicad.config.principals import Principal, Role
 from replicad.core.messages import AppendBatch
 from replicad.dev import DevCluster, DevNode
-from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring
 from replicad.security import tokens_file
 from replicad.security.keyring import keys_of, node_key
@@ -183,9 +182,7 @@ async def proves_up_to(cluster: DevCluster, node: DevNode, until: int) -> None:
         config = load_config(node.config_file, env={})
         keys = {each.name: keys_of(each) for each in config.nodes}
         keys[node.name] = [keys[node.name][0], node_key(config.this_node.former_keys[0].public_key, until - 1)]
-        report = verify_folder(
-            node.data_dir, cluster=config.cluster, keyring=Keyring(keys), decode_records=decode_records
-        )
+        report = verify_folder(node.data_dir, cluster=config.cluster, keyring=Keyring(keys))
         assert report.fault is not None
         assert report.fault.reason.startswith("revoked: ")
         assert report.fault.offset is not None

@@ -27,7 +27,6 @@ from replicad.daemon.startup import Kit
 from replicad.dev import DevCluster, DevNode, create
 from replicad.errors import Applied, ExitCode, OutcomeUnknown, Unavailable
 from replicad.log.batch import Append
-from replicad.log.body import decode_records
 from replicad.process import systemd
 from replicad.process.systemd import EXTEND_S, STATUS_S, Notifier, in_time
 from replicad.security import signing_key
@@ -188,7 +187,7 @@ def no_key(node: DevNode) -> None:
 
 def data_of_another_node(node: DevNode) -> None:
     cluster = yaml.safe_load(node.config_file.read_text())["cluster"]
-    SqliteStore(node.data_dir, cluster=cluster, node="node-3", decode_records=decode_records).close()
+    SqliteStore(node.data_dir, cluster=cluster, node="node-3").close()
 
 
 def data_that_is_damaged(node: DevNode) -> None:
@@ -305,12 +304,12 @@ async def node_with_hanging_disk(folder: Path, *, hangs: bool = False) -> AsyncI
     made = DevCluster(create(folder, ports=free_ports(1), token=""))
     config = load_config(made.master.config_file, env={})
     signer = signing_key.load_signer(config.key_file, config.node)
-    store = HangingStore(Path(config.data_dir), cluster=config.cluster, node=config.node, decode_records=decode_records)
+    store = HangingStore(Path(config.data_dir), cluster=config.cluster, node=config.node)
     store.disk_goes_on = threading.Event()
     if not hangs:
         store.disk_goes_on.set()
     settings = machine_settings(config, start_id=1, started_at=asyncio.get_running_loop().time())
-    machine = Worker(settings, store.load(), keyring=keyring_of(config), decode=decode_records)
+    machine = Worker(settings, store.load(), keyring=keyring_of(config))
     kit, config_file = Kit(config, signer, None), str(made.master.config_file)
     node = Node(kit, machine, store, Notifier(), config_file=config_file, reload_asked=asyncio.Event())
     running = asyncio.create_task(node.run())

@@ -39,9 +39,7 @@ ALL = st.sampled_from([PLAIN, WITH_HEADERS, SINGLE, SINGLE_WITH_HEADERS, SINGLE_
 
 
 def check(tree: Tree, batch: Batch, *, cluster: str = CLUSTER, last_epoch: int = 1) -> tuple[Append, Tree]:
-    return check_batch(
-        batch, tree=tree, last_epoch=last_epoch, cluster=cluster, keyring=keyring(), decode=decode_records
-    )
+    return check_batch(batch, tree=tree, last_epoch=last_epoch, cluster=cluster, keyring=keyring())
 
 
 def assert_refused(tree: Tree, batch: Batch) -> str:

@@ -49,7 +49,7 @@ class TwoStores(RuleBasedStateMachine):
         self.both(lambda store: store.set_promise(1, NODE))
 
     def open_sqlite(self) -> SqliteStore:
-        return SqliteStore(self.folder / "data", cluster=CLUSTER, node=NODE, decode_records=decode_records)
+        return SqliteStore(self.folder / "data", cluster=CLUSTER, node=NODE)
 
     def both(self, call: object) -> object:
         """What both answer to the same call: a value, or the class of what they raise."""
@@ -147,9 +147,7 @@ class TwoStores(RuleBasedStateMachine):
     @rule()
     def what_is_held_proves(self) -> None:
         self.sqlite.close()
-        report = verify_folder(
-            self.folder / "data", cluster=CLUSTER, keyring=self.log.key.keyring, decode_records=decode_records
-        )
+        report = verify_folder(self.folder / "data", cluster=CLUSTER, keyring=self.log.key.keyring)
         self.sqlite = self.open_sqlite()
         assert report.fault is None
         assert report.root == self.log.tree.root()

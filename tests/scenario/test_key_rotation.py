@@ -7,7 +7,6 @@ import pytest
 from replicad.core.effects import Reconfigured, State
 from replicad.core.messages import AppendBatch, Refused
 from replicad.errors import PeerError
-from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
@@ -37,11 +36,9 @@ def signed_by_the_second(stage: ClusterStage) -> list[bool]:
     second = Keyring({"n1": [node_key("n1", 2)]})
     tree, last_epoch = Tree(), 0
     for batch in stage.stores["n1"].read(0, max_bytes=1 << 40):
-        _, after = check_batch(
-            batch, tree=tree, last_epoch=last_epoch, cluster=CLUSTER, keyring=BOTH, decode=decode_records
-        )
+        _, after = check_batch(batch, tree=tree, last_epoch=last_epoch, cluster=CLUSTER, keyring=BOTH)
         try:
-            check_batch(batch, tree=tree, last_epoch=last_epoch, cluster=CLUSTER, keyring=second, decode=decode_records)
+            check_batch(batch, tree=tree, last_epoch=last_epoch, cluster=CLUSTER, keyring=second)
             found.append(True)
         except PeerError:
             found.append(False)

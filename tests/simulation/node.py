@@ -51,7 +51,7 @@ from replicad.core.master import Master
 from replicad.core.settings import CoreSettings
 from replicad.core.worker import Worker
 from replicad.errors import Unavailable
-from replicad.log.body import decode_records, encode_records
+from replicad.log.body import encode_records
 from replicad.log.keyring import Keyring
 from replicad.log.results import FrameResult
 from replicad.log.seal import Sealer
@@ -134,7 +134,7 @@ class Node:
         self.disk = Disk(self, write_s=self.cluster.disk_s[self.name], read_s=self.cluster.profile.read_s)
         self.commit_on_disk, self._instances = state.commit_size, Instances()
         settings = replace(settings, start_id=1 + self.world.rng.getrandbits(62), started_at=self.world.now)
-        self._go(Worker(settings, state, keyring=keyring, decode=decode_records))
+        self._go(Worker(settings, state, keyring=keyring))
 
     def _go(self, machine: Machine) -> None:
         """A machine begins."""
@@ -174,9 +174,9 @@ class Node:
         settings, keyring = self._settings, self._keyring
         held, self._held = self._held or [], None
         if isinstance(effect, Follow):
-            self._go(Worker(settings, state, keyring=keyring, decode=decode_records, follow=effect))
+            self._go(Worker(settings, state, keyring=keyring, follow=effect))
         else:
-            self._go(Master(settings, state, effect, sealer=self._sealer(), keyring=keyring, decode=decode_records))
+            self._go(Master(settings, state, effect, sealer=self._sealer(), keyring=keyring))
         for event in (*map(PeerUp, self.outbound), *held):
             self._step(event)
 

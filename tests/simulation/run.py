@@ -10,7 +10,6 @@ from dataclasses import dataclass, fields
 from random import Random
 
 from replicad.core.worker import Worker
-from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.tree import Tree
 from replicad.log.voters import commit_quorum
@@ -181,7 +180,6 @@ def _audit(cluster: Cluster) -> None:
             last_epoch=last_epoch,
             cluster=CLUSTER,
             keyring=keyring,
-            decode=decode_records,
         )
         last_epoch = batch.epoch
         ids += append.ids

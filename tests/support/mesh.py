@@ -50,7 +50,7 @@ class Process(Script):
     """One node from its start to its end, with one machine after the other."""
 
     def __init__(self, own: CoreSettings, store: MemoryStore) -> None:
-        super().__init__(Worker(own, store.load(), keyring=keyring(), decode=decode_records), store)
+        super().__init__(Worker(own, store.load(), keyring=keyring()), store)
         self.settings, self.now = own, own.started_at
         self.streams: dict[str, tuple[Process, str]] = {}  # by peer: the other end, and its name for the stream
         self.inbox: list[Event] = []
@@ -91,9 +91,9 @@ class Process(Script):
             self.store.set_promise(turn.epoch, turn.master)
         own, state = self.settings, self.store.load()
         if isinstance(turn, Lead):
-            self.machine = Master(own, state, turn, sealer=sealer(own.node), keyring=keyring(), decode=decode_records)
+            self.machine = Master(own, state, turn, sealer=sealer(own.node), keyring=keyring())
         else:
-            self.machine = Worker(own, state, keyring=keyring(), decode=decode_records, follow=turn)
+            self.machine = Worker(own, state, keyring=keyring(), follow=turn)
         self.start()
         self.feed(self._unfit)
         for peer in self.streams:

@@ -17,7 +17,6 @@ import yaml
 
 from replicad.config.file import load_config
 from replicad.dev import DevCluster, DevNode, create
-from replicad.log.body import decode_records
 from replicad.security.keyring import keyring_of
 from replicad.storage.verify import Report, verify_folder
 from replicad.wire.records import Record
@@ -190,6 +189,6 @@ def verified(cluster: DevCluster, node: DevNode) -> Report:
     """Verify a stopped node's data directory, which must have no error, and return the report."""
     config = load_config(node.config_file, env={})
     keyring = keyring_of(config)
-    report = verify_folder(node.data_dir, cluster=config.cluster, keyring=keyring, decode_records=decode_records)
+    report = verify_folder(node.data_dir, cluster=config.cluster, keyring=keyring)
     assert report.ok, f"{node.name} of {cluster.layout.folder}: {report.fault}"
     return report

@@ -211,9 +211,7 @@ class MasterScript(Script):
         store = store or stored()
         own = adjust(settings(node, voters=voters))
         lead = Lead(above_epoch, own.voter_list, accept_data_loss=accept_data_loss)
-        machine = Master(
-            own, store.load(), lead, sealer=sealer(node, seed=seed), keyring=keyring(), decode=decode_records
-        )
+        machine = Master(own, store.load(), lead, sealer=sealer(node, seed=seed), keyring=keyring())
         super().__init__(machine, store)
         self._tickets = 0
 
@@ -277,7 +275,7 @@ class WorkerScript(Script):
         adjust: Callable[[CoreSettings], CoreSettings] = lambda settings: settings,
     ) -> None:
         store = store or stored()
-        machine = Worker(adjust(settings(node, voters=voters)), store.load(), keyring=keyring(), decode=decode_records)
+        machine = Worker(adjust(settings(node, voters=voters)), store.load(), keyring=keyring())
         super().__init__(machine, store)
 
     def says(self, peer: str, frame: MasterFrame) -> list[str]:

@@ -8,7 +8,6 @@ from replicad.core.effects import Lead
 from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import DamagedError
-from replicad.log.body import decode_records
 from replicad.log.state import StoreState
 from replicad.node.runtime import Runtime, Turn
 from replicad.process.logger import get_logger
@@ -26,12 +25,11 @@ def worker_runtime(
 
     def next_machine(turn: Turn, state: StoreState) -> Master:
         assert isinstance(turn, Lead)
-        return Master(settings("n2"), state, turn, sealer=sealer("n2"), keyring=keyring(), decode=decode_records)
+        return Master(settings("n2"), state, turn, sealer=sealer("n2"), keyring=keyring())
 
     return Runtime(
-        Worker(settings("n2"), store.load(), keyring=keyring(), decode=decode_records),
+        Worker(settings("n2"), store.load(), keyring=keyring()),
         store,
-        decode=decode_records,
         quarantine=lambda size, reason: None,
         damaged=damaged,
         next_machine=next_machine,

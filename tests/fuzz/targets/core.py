@@ -54,9 +54,7 @@ def _genuine() -> Batch:
 def checked_batch(data: bytes) -> None:
     """Check that only the signed batch is accepted, and no other encoding of its body."""
     batch = decode_batch(data)
-    append, after = check_batch(
-        batch, tree=Tree(), last_epoch=0, cluster=CLUSTER, keyring=keyring(), decode=decode_records
-    )
+    append, after = check_batch(batch, tree=Tree(), last_epoch=0, cluster=CLUSTER, keyring=keyring())
     genuine = _genuine()
     assert after.root() == genuine.root
     assert list(append.ids) == ["a", "b", "c"]

@@ -12,7 +12,6 @@ from pathlib import Path
 
 from replicad.errors import DamagedError, OperatorError, StorageError
 from replicad.log.batch import Batch
-from replicad.log.body import decode_records
 from replicad.storage.quarantine import DIRECTORY_NAME, Manifest, read_manifest, read_quarantine, write_quarantine
 from replicad.storage.schema import database_path
 from replicad.storage.sqlite import SqliteStore
@@ -73,7 +72,7 @@ def quarantined(data: bytes) -> None:
 def _database() -> tuple[bytes, list[Batch]]:
     """A good database file, and the batches in it."""
     folder, log = scratch() / "good", LogMaker()
-    store = SqliteStore(folder, cluster=CLUSTER, node=NODE, decode_records=decode_records)
+    store = SqliteStore(folder, cluster=CLUSTER, node=NODE)
     store.set_promise(1, NODE)
     appends = [log.append(count, with_headers=number == 1) for number, count in enumerate(COUNTS)]
     store.append(appends, commit_size=log.size - 5)
@@ -98,7 +97,7 @@ def fsck(data: bytes) -> None:
     """What the audit passes is the log that was written."""
     folder = _damaged(data)
     _, batches = _database()
-    report = verify_folder(folder, cluster=CLUSTER, keyring=KeyPair().keyring, decode_records=decode_records)
+    report = verify_folder(folder, cluster=CLUSTER, keyring=KeyPair().keyring)
     assert report.records <= batches[-1].end
     if not report.ok:
         raise DamagedError(str(report.fault))
@@ -110,7 +109,7 @@ def database(data: bytes) -> None:
     """A node that starts on it starts with the tree that was signed, or says what is wrong; and so does every read."""
     folder = _damaged(data)
     _, batches = _database()
-    store = SqliteStore(folder, cluster=CLUSTER, node=NODE, decode_records=decode_records)
+    store = SqliteStore(folder, cluster=CLUSTER, node=NODE)
     try:
         state = store.load()
         assert state.size in {batch.end for batch in batches} | {0}

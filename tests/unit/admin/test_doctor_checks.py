@@ -31,7 +31,6 @@ from replicad.config.model import Node
 from replicad.config.principals import Principal, Role
 from replicad.dev import DevNode, layout
 from replicad.files import unit_of
-from replicad.log.body import decode_records
 from replicad.security import signing_key, tokens_file
 from replicad.security.keyring import keys_of
 from replicad.security.roles import hash_of
@@ -90,7 +89,7 @@ def expired_token(node: DevNode) -> None:
 
 def log_of_another_node(node: DevNode) -> None:
     shutil.rmtree(node.data_dir)
-    SqliteStore(node.data_dir, cluster="dev", node="node-2", decode_records=decode_records).close()
+    SqliteStore(node.data_dir, cluster="dev", node="node-2").close()
 
 
 FAULTS: dict[str, Callable[[DevNode], object]] = {

@@ -14,7 +14,6 @@ import pytest
 
 from replicad.cli.main import main
 from replicad.log.batch import Append
-from replicad.log.body import decode_records
 from replicad.storage.quarantine import write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.frames import encode_batch
@@ -42,7 +41,7 @@ def config(tmp_path: Path) -> Path:
     log, path = LogBuilder(NODE), tmp_path / "replicad.yaml"
     log.add_epoch(1)
     log.add(2)
-    with closing(SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE, decode_records=decode_records)) as store:
+    with closing(SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)) as store:
         store.set_promise(1, NODE)
         store.append(log.appends, commit_size=1)
     quarantine(tmp_path / "data", log.appends[1:])

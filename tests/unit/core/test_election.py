@@ -10,7 +10,6 @@ import pytest
 from replicad.core.effects import Confirm, Follow, FrameArrived, Promote, Submit, Switchover, Tick, Unfit
 from replicad.core.messages import Ack, Heartbeat, PreVote, PreVoteReply, TimeoutNow
 from replicad.core.worker import Worker
-from replicad.log.body import decode_records
 from tests.support.builders import CLUSTER, keyring, messages
 from tests.support.memory_store import MemoryStore
 from tests.support.mesh import new_disk
@@ -432,9 +431,7 @@ def test_an_opening_that_makes_no_progress_is_given_up() -> None:
         script.says("n2", promise("n2"))
     follow = script.machine.step(Tick(), now=script.now + 1, wall_ms=0)[-1]
     assert isinstance(follow, Follow)
-    worker = Worker(
-        script.machine.settings, script.store.load(), keyring=keyring(), decode=decode_records, follow=follow
-    )
+    worker = Worker(script.machine.settings, script.store.load(), keyring=keyring(), follow=follow)
     worker.start(now=0, wall_ms=0)
     assert [worker.election.own_reply(now, epoch=1, promised_to="n1").gave_up for now in (59, 60)] == [True, False]
 

@@ -34,7 +34,6 @@ def check(
         last_epoch=last_epoch,
         cluster=cluster,
         keyring=keys or keyring(),
-        decode=decode_records,
     )
 
 

@@ -14,7 +14,6 @@ from replicad.cli.main import main
 from replicad.config.model import Config, parse
 from replicad.daemon import command
 from replicad.errors import ExitCode
-from replicad.log.body import decode_records
 from replicad.node.missing_keys import FILE_NAME, look, missing_keys
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
@@ -53,7 +52,7 @@ def folder(tmp_path: Path) -> Path:
     log.add(2)
     log.generation = 1
     log.add_epoch(4, node="n2")
-    store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node="n2", decode_records=decode_records)
+    store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node="n2")
     store.set_promise(4, "n2")
     store.append(log.appends, commit_size=log.size)
     store.close()
@@ -82,7 +81,7 @@ def test_the_lines_to_add_for_a_node_that_has_left_make_the_log_verify(folder: P
     ]
     cured = config(folder, "n2", "n3", former_nodes=entry)
     assert missing_keys(cured) == []
-    assert verify_folder(folder, cluster=CLUSTER, keyring=keyring_of(cured), decode_records=decode_records).ok
+    assert verify_folder(folder, cluster=CLUSTER, keyring=keyring_of(cured)).ok
 
 
 def test_the_line_to_add_for_a_node_with_a_new_key_makes_the_log_verify(folder: Path) -> None:
@@ -93,7 +92,7 @@ def test_the_line_to_add_for_a_node_with_a_new_key_makes_the_log_verify(folder: 
     assert entry == FORMER
     cured = with_next_key(folder, former_keys=entry)
     assert missing_keys(cured) == []
-    assert verify_folder(folder, cluster=CLUSTER, keyring=keyring_of(cured), decode_records=decode_records).ok
+    assert verify_folder(folder, cluster=CLUSTER, keyring=keyring_of(cured)).ok
 
 
 def test_a_line_that_the_node_never_had_is_told_as_one_to_look_for(folder: Path) -> None:

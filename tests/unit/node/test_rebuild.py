@@ -14,7 +14,6 @@ import pytest
 from replicad.config.model import Config, parse
 from replicad.errors import DamagedError, DiskFailedError, NotMaster, Unavailable
 from replicad.log.batch import Append, Batch
-from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.state import NEW_MEMBER, Membership
 from replicad.node.follow import Followed, follow
@@ -44,7 +43,7 @@ class Old:
             store.append([*self.common, *self.tail], commit_size=COMMON)
 
     def open(self) -> SqliteStore:
-        return SqliteStore(self.data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records)
+        return SqliteStore(self.data_dir, cluster=CLUSTER, node=NODE)
 
     def damage(self, offset: int) -> None:
         with closing(sqlite3.connect(self.data_dir / "log.db")) as database, database:

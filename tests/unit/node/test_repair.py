@@ -14,7 +14,6 @@ import pytest
 from replicad.config.model import Config
 from replicad.errors import DamagedError
 from replicad.log.batch import Batch
-from replicad.log.body import decode_records
 from replicad.node.repair import repair_and_load
 from replicad.process.logger import get_logger
 from replicad.storage.sqlite import SqliteStore
@@ -28,7 +27,7 @@ async def mended(data_dir: Path, statement: str) -> StoreState:
     """The state that a node starts from whose last batch of three, at offset 6, was changed so."""
     log = LogMaker()
     appends = log.appends(3, 3, 3)
-    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records)) as store:
+    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store:
         store.set_promise(1, "b")
         store.append(appends, commit_size=9)
     batches = [append.batch for append in [*appends, *log.appends(3, 3)]]
@@ -38,7 +37,7 @@ async def mended(data_dir: Path, statement: str) -> StoreState:
     async def fetch(_: str, start: int, end: int) -> Sequence[Batch]:
         return [batch for batch in batches if start <= batch.first_offset and batch.end <= end]
 
-    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records)) as store:
+    with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store:
 
         async def load() -> StoreState:
             return store.load()

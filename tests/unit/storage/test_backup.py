@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import DamagedError, DataFolderError, DiskFullError
-from replicad.log.body import decode_records
 from replicad.log.state import Membership
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
@@ -45,7 +44,7 @@ class Node:
 
 
 def open_store(data_dir: Path, node: str) -> SqliteStore:
-    return SqliteStore(data_dir, cluster=CLUSTER, node=node, decode_records=decode_records)
+    return SqliteStore(data_dir, cluster=CLUSTER, node=node)
 
 
 @pytest.fixture
@@ -77,11 +76,11 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 
 def made_of(node: Node, target: Path, *, cluster: str = CLUSTER) -> Backup:
-    return back_up(node.data_dir, target, cluster=cluster, keyring=keyring(), decode_records=decode_records)
+    return back_up(node.data_dir, target, cluster=cluster, keyring=keyring())
 
 
 def proof(path: Path) -> Report:
-    return verify_folder(path, cluster=CLUSTER, keyring=keyring(), decode_records=decode_records)
+    return verify_folder(path, cluster=CLUSTER, keyring=keyring())
 
 
 def restored(file: Path, data_dir: Path, *, node: str = "n3", cluster: str = CLUSTER) -> Report:
@@ -93,7 +92,6 @@ def restored(file: Path, data_dir: Path, *, node: str = "n3", cluster: str = CLU
         log_id=7,
         leads=False,
         keyring=keyring(),
-        decode_records=decode_records,
     )
 
 

@@ -13,7 +13,6 @@ import pytest
 
 from replicad.errors import DamagedError, DataFolderError, ForgottenError, InvariantError
 from replicad.log.batch import Append, Batch
-from replicad.log.body import decode_records
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.tree import Tree
@@ -35,7 +34,7 @@ def data_dir(tmp_path: Path) -> Path:
 
 
 def opened(data_dir: Path) -> SqliteStore:
-    return SqliteStore(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records)
+    return SqliteStore(data_dir, cluster=CLUSTER, node=NODE)
 
 
 def filled(data_dir: Path, *, commit_size: int = BATCHES * RECORDS) -> LogMaker:
@@ -84,10 +83,10 @@ def test_a_promise_that_is_not_what_was_written_is_not_gone_by(data_dir: Path, s
         opened(data_dir)
     with (
         pytest.raises(DamagedError, match="with an empty data directory: it gets the log"),
-        rebuilding(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records),
+        rebuilding(data_dir, cluster=CLUSTER, node=NODE),
     ):
         pass
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring, decode_records=decode_records)
+    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert report.fault is not None
     assert (report.fault.offset, "checksum is wrong" in report.fault.reason) == (None, True)
 
@@ -152,7 +151,7 @@ def test_what_is_whole_before_and_after_it_is_read(damaged: SqliteStore, data_di
 
 def test_verify_names_it(damaged: SqliteStore, data_dir: Path) -> None:
     damaged.close()
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring, decode_records=decode_records)
+    report = verify_folder(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
     assert report.fault is not None
     assert report.fault.offset is not None
     assert BAD <= report.fault.offset < BAD + RECORDS
@@ -199,7 +198,7 @@ def test_a_log_without_checksums_is_verified_by_its_signatures(data_dir: Path) -
     log = filled(data_dir)
     without_checksums(data_dir)
     before = (data_dir / "log.db").read_bytes()
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring, decode_records=decode_records)
+    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert (report.fault, report.records, report.root) == (None, BATCHES * RECORDS, log.tree.root())
     assert (data_dir / "log.db").read_bytes() == before
 
@@ -212,7 +211,7 @@ def test_another_schema_version_is_refused_with_the_remedy(data_dir: Path, versi
     with pytest.raises(DataFolderError, match="run the release that wrote it"):
         opened(data_dir)
     with pytest.raises(DataFolderError, match="run the release that wrote it"):
-        verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring, decode_records=decode_records)
+        verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert (data_dir / "log.db").read_bytes() == before
 
 
@@ -238,7 +237,6 @@ def proven(log: LogMaker, store: SqliteStore, gap: Gap) -> list[Append]:
                 last_epoch=epoch,
                 cluster=CLUSTER,
                 keyring=log.key.keyring,
-                decode=decode_records,
             )
             appends.append(checked)
             epoch = append.batch.epoch
@@ -262,7 +260,7 @@ def test_a_scrub_finds_it_and_what_another_node_has_repairs_it(damaged: SqliteSt
     damaged.replace(gap, proven(log, damaged, gap))
     assert look_over(damaged).fault is None
     damaged.close()
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring, decode_records=decode_records)
+    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert (report.fault, report.records) == (None, BATCHES * RECORDS)
 
 
@@ -286,7 +284,7 @@ def test_what_is_kept_beside_the_log_is_made_again_of_the_log(data_dir: Path, st
         batch = fault.append.batch
         store.replace(Gap(batch.first_offset, batch.end, 1, None), [fault.append])
         assert look_over(store).fault is None
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring, decode_records=decode_records)
+    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert report.fault is None
 
 
@@ -330,7 +328,7 @@ def test_impossible_numbers_without_a_checksum_are_a_fault_as_any_other(data_dir
         fault = look_over(store).fault
         assert fault is not None
         assert (fault.offset, fault.append) == (BAD, None)
-    with rebuilding(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records) as (old, store):
+    with rebuilding(data_dir, cluster=CLUSTER, node=NODE) as (old, store):
         assert old.batch_at(BAD) is None
         store.append(LogMaker().appends(*[RECORDS] * BATCHES), commit_size=0)
 
@@ -487,10 +485,10 @@ def test_a_name_that_is_no_text_any_more_is_a_damage_and_not_another_programs_fi
     with pytest.raises(DamagedError, match="UTF-8"):
         opened(data_dir)
     with pytest.raises(DamagedError, match="UTF-8"):
-        verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring, decode_records=decode_records)
+        verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     with (
         pytest.raises(ForgottenError, match="UTF-8"),
-        rebuilding(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records),
+        rebuilding(data_dir, cluster=CLUSTER, node=NODE),
     ):
         pass
 
@@ -539,11 +537,11 @@ def test_a_flipped_bit_in_the_wal_takes_back_nothing_without_a_word(
     before = (data_dir / "log.db-wal").read_bytes()
     with pytest.raises(ForgottenError, match="start the node with an empty data directory"):
         opened(data_dir)
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring, decode_records=decode_records)
+    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert not report.ok
     with (
         pytest.raises(ForgottenError),
-        rebuilding(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records),
+        rebuilding(data_dir, cluster=CLUSTER, node=NODE),
     ):
         pass
     assert (data_dir / "log.db-wal").read_bytes() == before
@@ -587,7 +585,7 @@ def test_an_empty_database_is_not_taken_for_a_new_one(killed: tuple[Path, LogMak
         opened(data_dir)
     with (
         pytest.raises(ForgottenError, match=r"log\.db is empty"),
-        rebuilding(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records),
+        rebuilding(data_dir, cluster=CLUSTER, node=NODE),
     ):
         pass
 
@@ -600,7 +598,7 @@ def salvaged_size(data_dir: Path) -> int | None:
     sizes: list[int | None] = []
     with (
         pytest.raises(DamagedError, match=r"^only 0 of [0-9]+ records could be recovered"),
-        rebuilding(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records) as (old, _),
+        rebuilding(data_dir, cluster=CLUSTER, node=NODE) as (old, _),
     ):
         sizes.append(old.size)
     return sizes[0]
@@ -630,7 +628,7 @@ def test_what_root_rebuilds_is_the_owners_the_lock_included(data_dir: Path) -> N
     (data_dir / "lock").unlink()  # it is a copy
     for path in (data_dir, data_dir / "log.db"):
         os.chown(path, 65534, 65534)
-    with rebuilding(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records) as (_, store):
+    with rebuilding(data_dir, cluster=CLUSTER, node=NODE) as (_, store):
         store.append(LogMaker().appends(*[RECORDS] * BATCHES), commit_size=0)
     assert {path.stat().st_uid for path in (data_dir / "lock", data_dir / "log.db")} == {65534}
 
@@ -642,7 +640,7 @@ def test_records_of_a_later_epoch_raise_the_promise_with_them(data_dir: Path) ->
     appends = other.appends(*[RECORDS] * 2)
     other.epoch = 4
     appends += other.appends(*[RECORDS] * 5)
-    with rebuilding(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records) as (old, store):
+    with rebuilding(data_dir, cluster=CLUSTER, node=NODE) as (old, store):
         assert (old.promised_epoch, old.commit_size) == (1, BAD)
         store.append(appends, commit_size=0)
     with closing(opened(data_dir)) as store:
@@ -650,5 +648,5 @@ def test_records_of_a_later_epoch_raise_the_promise_with_them(data_dir: Path) ->
         assert (state.promised_epoch, state.promised_to, state.commit_size) == (4, "node-2", BAD)
         assert state.size == BATCHES * RECORDS + RECORDS
     keyring = Keyring({"node-2": [NodeKey(other.key.key_id, other.key)]})
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=keyring, decode_records=decode_records)
+    report = verify_folder(data_dir, cluster=CLUSTER, keyring=keyring)
     assert report.fault is None

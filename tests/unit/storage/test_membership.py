@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import DataFolderError
-from replicad.log.body import decode_records
 from replicad.log.state import Membership, StoreState
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.sqlite import SqliteStore
@@ -17,7 +16,7 @@ from tests.storage_log import CLUSTER, NODE, LogMaker
 
 
 def opened(data_dir: Path) -> closing[SqliteStore]:
-    return closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records))
+    return closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE))
 
 
 def loaded(data_dir: Path) -> StoreState:

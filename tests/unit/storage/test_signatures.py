@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import DamagedError, DataFolderError
-from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring
 from replicad.storage.schema import database_path
 from replicad.storage.signatures import last_signed
@@ -33,7 +32,7 @@ def write(folder: Path) -> SqliteStore:
     for generation, count in ((2, 3), (1, 1), (2, 1)):
         log.generation = generation
         log.add(count)
-    store = SqliteStore(folder, cluster=CLUSTER, node="n1", decode_records=decode_records)
+    store = SqliteStore(folder, cluster=CLUSTER, node="n1")
     store.set_promise(3, "n1")
     store.append(log.appends, commit_size=log.size)
     return store
@@ -82,7 +81,7 @@ def test_an_audit_names_the_first_batch_of_a_key_that_is_not_believed_there(
 ) -> None:
     write(tmp_path).close()
     ring = Keyring({"n1": [node_key("n1", 2), node_key("n1", until=until)], "n2": [node_key("n2")]})
-    report = verify_folder(tmp_path, cluster=CLUSTER, keyring=ring, decode_records=decode_records)
+    report = verify_folder(tmp_path, cluster=CLUSTER, keyring=ring)
     if offset is None:
         assert report.ok, report.fault
     else:

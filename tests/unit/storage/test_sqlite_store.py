@@ -22,6 +22,7 @@ import pytest
 from replicad.errors import DamagedError, DataFolderError, DiskFullError
 from replicad.files import our_user
 from replicad.log.body import decode_records
+from replicad.log.record import Records
 from replicad.storage import schema
 from replicad.storage.lock import FolderLock
 from replicad.storage.sqlite import SqliteStore
@@ -33,7 +34,7 @@ ROOT = Path(__file__).parents[3]
 
 
 def open_store(data_dir: Path, *, cluster: str = CLUSTER, node: str = NODE) -> SqliteStore:
-    return SqliteStore(data_dir, cluster=cluster, node=node, decode_records=decode_records)
+    return SqliteStore(data_dir, cluster=cluster, node=node)
 
 
 @pytest.fixture
@@ -208,19 +209,20 @@ def test_a_folder_whose_making_was_cut_short_is_made_whole(data_dir: Path) -> No
 # --- the start --------------------------------------------------------------------------------------------------
 
 
-def test_a_start_reads_the_last_batches_only(data_dir: Path) -> None:
+def test_a_start_reads_the_last_batches_only(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = LogMaker()
     store = open_store(data_dir)
     for _ in range(40):
         store.append(log.appends(100), commit_size=0)
     store.close()
     decoded: list[int] = []
-    store = SqliteStore(
-        data_dir,
-        cluster=CLUSTER,
-        node=NODE,
-        decode_records=lambda body: decoded.append(1) or decode_records(body),  # type: ignore[func-returns-value]
-    )
+
+    def counted(body: bytes) -> Records:
+        decoded.append(1)
+        return decode_records(body)
+
+    monkeypatch.setattr("replicad.storage.reader.decode_records", counted)
+    store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE)
     assert store.load().tree.root() == log.tree.root()
     store.close()
     assert len(decoded) <= 3  # 4000 records: 160 are in the tile that is not full
@@ -271,7 +273,7 @@ def test_what_a_killed_writer_had_answered_is_there_and_the_log_goes_on(data_dir
         assert state.promised_epoch == seed + 1
         assert store.root_at(state.size) == state.tree.root()
         store.close()
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring, decode_records=decode_records)
+    report = verify_folder(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
     assert report.fault is None
     assert report.epochs == 5
     assert report.records >= answered
@@ -441,7 +443,7 @@ def test_a_start_after_a_kill_keeps_what_the_wal_holds_while_it_grows_it(store: 
 
 def test_a_nearly_full_disk_does_not_take_the_blocks_in_which_promises_are_stored(data_dir: Path) -> None:
     everything = shutil.disk_usage(data_dir.parent).total
-    store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records, reserve_bytes=everything)
+    store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, reserve_bytes=everything)
     with pytest.raises(DiskFullError):
         store.check_room()
     store.shrink_wal()
@@ -453,7 +455,7 @@ def test_a_wal_that_was_shrunk_on_a_nearly_full_disk_is_not_shrunk_again_and_aga
     data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     everything = shutil.disk_usage(data_dir.parent).total
-    store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records, reserve_bytes=everything)
+    store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, reserve_bytes=everything)
     with pytest.raises(DiskFullError):
         store.check_room()
     store._kept_wal_bytes = schema.WAL_BYTES - 1  # as after a start with a WAL of an odd size

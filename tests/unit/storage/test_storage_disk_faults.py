@@ -21,7 +21,6 @@ from replicad.errors import (
     DuplicateIdError,
     InvariantError,
 )
-from replicad.log.body import decode_records
 from replicad.storage.errors import from_os, from_sqlite
 from replicad.storage.quarantine import DIRECTORY_NAME, write_quarantine
 from replicad.storage.sqlite import SqliteStore
@@ -32,9 +31,7 @@ ROOT = Path(__file__).parents[3]
 
 
 def open_store(data_dir: Path, *, reserve_bytes: int = 0) -> SqliteStore:
-    store = SqliteStore(
-        data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records, reserve_bytes=reserve_bytes
-    )
+    store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, reserve_bytes=reserve_bytes)
     if not store.load().promised_epoch:
         store.set_promise(1, NODE)  # as every node has before it takes a record
     return store
@@ -46,7 +43,7 @@ def repeated(call: Callable[[], None], times: int) -> None:
 
 
 def proves(data_dir: Path, log: LogMaker) -> bool:
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring, decode_records=decode_records)
+    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert report.fault is None
     return report.root == log.tree.root()
 
@@ -221,7 +218,7 @@ def test_a_disk_that_fails_a_write_stops_all_writing_until_the_next_start(tmp_pa
     store = open_store(data_dir)
     assert store.load().size >= lines[-1]
     store.close()
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring, decode_records=decode_records)
+    report = verify_folder(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
     assert report.fault is None
 
 

@@ -45,7 +45,7 @@ def opened(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Opened]:
     def start_sqlite(old: Store | None) -> Store:
         if old is not None:
             old.close()
-        return SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE, decode_records=decode_records)
+        return SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)
 
     def start_memory(old: Store | None) -> Store:
         return old.copy() if isinstance(old, MemoryStore) else MemoryStore(decode_records)
@@ -534,7 +534,7 @@ def test_what_either_store_reads_back_tells_an_encrypted_retry_from_a_conflict(o
         assert isinstance(asked, FindIds)
         [wanted] = posts.ids_found(1, store.find_ids(asked.ids), stored_size=3)
         assert isinstance(wanted, ReadContent)
-        contents = read_contents(store, wanted.offsets, decode_records)
+        contents = read_contents(store, wanted.offsets)
         return posts.content_read(1, contents, stored_size=3) + posts.reached([3])
 
     assert show_all(answer("alice")) == [

@@ -30,7 +30,7 @@ BEGINS = (0, 1, 4, 254, 264, 564, 565)
 def make_log(data_dir: Path, change: Callable[[list[Append]], list[Append]] = lambda appends: appends) -> LogMaker:
     """A log over epochs 1 and 2; ``change`` is what a master without scruples does to it before it is stored."""
     log = LogMaker()
-    store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, decode_records=decode_records)
+    store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE)
     appends = []
     for number, count in enumerate(COUNTS):
         log.epoch = 1 if number < 3 else 2
@@ -54,7 +54,7 @@ def folder(good: Path, tmp_path: Path) -> Path:
 
 
 def verify(data_dir: Path, *, cluster: str = CLUSTER, key: KeyPair | None = None) -> Report:
-    return verify_folder(data_dir, cluster=cluster, keyring=(key or KeyPair()).keyring, decode_records=decode_records)
+    return verify_folder(data_dir, cluster=cluster, keyring=(key or KeyPair()).keyring)
 
 
 def change(data_dir: Path, statement: str, *values: object) -> None:
@@ -78,20 +78,20 @@ def test_a_good_log_proves_and_is_counted(folder: Path) -> None:
         commit_size=565,
         fault=None,
     )
-    store = SqliteStore(folder, cluster=CLUSTER, node=NODE, decode_records=decode_records)
+    store = SqliteStore(folder, cluster=CLUSTER, node=NODE)
     assert report.root == store.load().tree.root()
     store.close()
 
 
 def test_an_empty_log_proves(tmp_path: Path) -> None:
-    SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE, decode_records=decode_records).close()
+    SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE).close()
     report = verify(tmp_path / "data")
     assert (report.ok, report.records, report.epochs) == (True, 0, 0)
 
 
 def test_a_log_with_tiles_on_three_levels_proves(tmp_path: Path) -> None:
     log = LogMaker()
-    store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE, decode_records=decode_records)
+    store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)
     store.set_promise(1, NODE)
     while log.size < 66_000:
         store.append([log.append(6000)], commit_size=0)
@@ -311,7 +311,7 @@ def test_a_leaf_that_fits_its_record_but_not_the_signed_root_is_found(tmp_path: 
 
 def test_an_epoch_that_falls_is_found_though_it_is_signed(tmp_path: Path) -> None:
     log = LogMaker()
-    store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE, decode_records=decode_records)
+    store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)
     store.set_promise(9, NODE)
     for epoch in (1, 3, 2):
         log.epoch = epoch
@@ -327,7 +327,7 @@ def test_a_fork_of_the_log_is_found_though_each_half_is_signed(tmp_path: Path) -
     log.append(10), other.append(10)
     ours, theirs = log.append(5), other.append(5)
     log.rewind(log.tree)
-    store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE, decode_records=decode_records)
+    store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)
     store.set_promise(1, NODE)
     first = LogMaker(1).append(10)
     store.append([first, theirs], commit_size=0)
@@ -360,7 +360,7 @@ def test_another_cluster_a_missing_folder_and_a_running_daemon_are_the_callers_t
         verify(folder, cluster="other")
     with pytest.raises(DataFolderError, match="has no log"):
         verify(tmp_path / "nowhere")
-    store = SqliteStore(folder, cluster=CLUSTER, node=NODE, decode_records=decode_records)
+    store = SqliteStore(folder, cluster=CLUSTER, node=NODE)
     with pytest.raises(DataFolderError, match=f"in use by process {os.getpid()}"):
         verify(folder)
     store.close()
