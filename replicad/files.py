@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 import pwd
 import re
 import stat
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+DEFAULT_CONFIG = "/etc/replicad.yaml"
 CREDENTIAL = "node.key"  # as in LoadCredential= of the unit
 TLS_CREDENTIAL = "tls.key"
 
@@ -28,20 +30,37 @@ def replace_whole(
     Raises OSError.
     """
     path = path.resolve() if follow_link else path
+    with _draft(path, content, mode=mode, owner=owner, must_own=False) as draft:
+        draft.replace(path)
+
+
+def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = None) -> None:
+    """Create a new file atomically, with mode 0600 and the user and group ``owner``. Raises OSError."""
+    if not path.name:  # "." or "/"
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
+    with _draft(path, content, mode=0o600, owner=owner, must_own=True) as draft:
+        os.link(draft, path, follow_symlinks=False)  # unlike rename, link does not replace an existing file
+
+
+@contextlib.contextmanager
+def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None, must_own: bool) -> Iterator[Path]:
+    """Yield a synced temporary file beside ``path``, which the block gives its name. Then sync the directory."""
     draft = path.with_name(f".{path.name}.{os.getpid()}.new")
-    with contextlib.suppress(FileNotFoundError):
-        draft.unlink()  # left by a killed process with the same pid
+    draft.unlink(missing_ok=True)  # left by a killed process with the same pid
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     try:
         with os.fdopen(descriptor, "wb") as file:
-            if owner is not None:
-                with contextlib.suppress(PermissionError):
+            try:
+                if owner is not None:
                     os.fchown(descriptor, *owner)
+            except PermissionError:
+                if must_own:
+                    raise
             os.fchmod(descriptor, mode)
             file.write(content)
             file.flush()
             os.fsync(descriptor)
-        draft.replace(path)
+        yield draft
     finally:
         draft.unlink(missing_ok=True)
     sync_folder(path.parent)

@@ -26,6 +26,7 @@ from replicad.config.units import DURATION_UNITS, SIZE_UNITS
 from replicad.daemon import command
 from replicad.dev import commands as dev
 from replicad.errors import ExitCode
+from replicad.files import DEFAULT_CONFIG
 from replicad.gateway import command as gateway
 from replicad.process.events import EVENTS
 from scripts.roff import Page, bold, italic, text
@@ -129,7 +130,7 @@ def daemon_page() -> str:
     for name, meaning in ENVIRONMENT.items():
         page.tagged(bold(name), text(meaning))
     page.section("FILES")
-    page.tagged(italic(command.DEFAULT_CONFIG), text("The default configuration file; see replicad.yaml(5)."))
+    page.tagged(italic(DEFAULT_CONFIG), text("The default configuration file; see replicad.yaml(5)."))
     page.tagged(italic("/var/lib/replicad"), text("The data directory of the packaged configuration."))
     retried = {ExitCode.TRY_AGAIN: "the address or the data directory is in use; systemd tries again"}
     exit_status(page, dict(sorted(({code: EXIT_CODES[code] for code in DAEMON_EXIT_CODES} | retried).items())))
@@ -159,7 +160,7 @@ def argparse_options(parser: argparse.ArgumentParser) -> Iterator[tuple[str, str
 def config_page() -> str:
     page = begin("replicad.yaml", 5, "configuration file of a replicad node")
     page.section("SYNOPSIS")
-    page.paragraph(italic(command.DEFAULT_CONFIG))
+    page.paragraph(italic(DEFAULT_CONFIG))
     page.section("DESCRIPTION")
     page.prose(
         "The file contains a YAML mapping. Keys without a default are required. `replicad --config FILE --check-config`"

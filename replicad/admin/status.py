@@ -18,10 +18,10 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from replicad.client.types import NodeStatus, Status
+from replicad.config.units import DAY_S
 from replicad.core.effects import Obstacle
 from replicad.errors import Forbidden, ServiceError, Unauthorized, Unavailable
 
-DAY_S = 86_400
 NOTICE_DAYS = 30  # the default of tls.notice_days
 NORMAL_STATES = ("open", "following")
 NO_VOTER = "not a voter"  # the only note that is not a problem

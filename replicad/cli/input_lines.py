@@ -8,8 +8,8 @@ import os
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 
 from replicad.cli.errors import input_failure
-from replicad.client.post.messages import MAX_PAYLOAD_BYTES
 from replicad.errors import TooLarge
+from replicad.log.limits import MAX_PAYLOAD_BYTES
 
 READ_BYTES = 256 << 10  # some thousand lines, so that the number of reads does not matter
 _UTF8_BYTES = 4  # of a character, at most

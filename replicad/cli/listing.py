@@ -12,7 +12,6 @@ import click
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run
 from replicad.cli.errors import service_failure
 from replicad.cli.options import (
-    LEVELS,
     Session,
     common_options,
     count,
@@ -25,6 +24,7 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.errors import Unavailable
+from replicad.log.limits import LEVELS
 
 FIELDS_HELP = """\
 Text output in a pipe has one record per line. The fields are separated by

@@ -12,14 +12,12 @@ from typing import Any, TypeVar
 
 import click
 
-from replicad.config.units import parse_duration, parse_size, parse_time
+from replicad.address import DEFAULT_ADDRESS
+from replicad.config.units import DAY_S, parse_duration, parse_size, parse_time
+from replicad.files import DEFAULT_CONFIG
+from replicad.log.limits import MAX_INT64, MAX_PAYLOAD_BYTES
 
 FORMATS = ("text", "json")
-DEFAULT_CONFIG = "/etc/replicad.yaml"
-LEVELS = ("committed", "local", "linearizable")
-DAY_S = 86_400.0  # a longer timeout would be a mistake
-MAX_OFFSET = (1 << 63) - 1
-MAX_PAYLOAD_BYTES = 64 << 20  # no log takes more: docs/understand/formats.md
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -95,7 +93,7 @@ def _set_file(ctx: click.Context, parameter: click.Parameter, value: str | None)
 
 
 def common_options(
-    function: _Function, *, address: str = "REPLICAD_ADDRESS, else 127.0.0.1:50052", ca: str = "no TLS"
+    function: _Function, *, address: str = f"REPLICAD_ADDRESS, else {DEFAULT_ADDRESS}", ca: str = "no TLS"
 ) -> _Function:
     """Add the options of all commands that connect to nodes.
 
@@ -177,8 +175,8 @@ def size(text: str) -> int:
 
 def offset(text: str, what: str = "an offset") -> int:
     """Return the offset of a record. ``what`` describes the valid values."""
-    if not (text.isascii() and text.isdigit() and len(text) <= 19 and int(text) <= MAX_OFFSET):
-        raise click.BadParameter(f"{text!r} is not {what}; use a number from 0 to {MAX_OFFSET}")
+    if not (text.isascii() and text.isdigit() and len(text) <= 19 and int(text) <= MAX_INT64):
+        raise click.BadParameter(f"{text!r} is not {what}; use a number from 0 to {MAX_INT64}")
     return int(text)
 
 

@@ -11,6 +11,7 @@ import click
 
 from replicad.cli.options import FilePath, Group, Session, count, epilog, output_option
 from replicad.cli.output import Output
+from replicad.config.units import DAY_S
 from replicad.errors import OperatorError
 from replicad.security import certificates, pki
 from replicad.security.pki import Authority, Entry
@@ -244,7 +245,7 @@ def _renewed(
     now = _now()
     entries = [_found(authority, name) for name in names] or [e for e in authority.entries() if e.kind != pki.CA]
     if within is not None:
-        end_s = now.timestamp() + within * certificates.DAY_S
+        end_s = now.timestamp() + within * DAY_S
         entries = [entry for entry in entries if entry.expires_s <= end_s]
     return [authority.renew(entry, days=days, now=now, keep_key=keep_key) for entry in entries]
 

@@ -27,8 +27,8 @@ from replicad.cli.options import (
 from replicad.cli.output import Output, posted_fields, posted_text
 from replicad.client import Encryption, Posted
 from replicad.client.ids import PROCESS_IDS
-from replicad.client.post.messages import MAX_PAYLOAD_BYTES
 from replicad.errors import ServiceError, TooLarge
+from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.security import fernet_keys
 
 

@@ -17,9 +17,10 @@ import click
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run, stoppable
 from replicad.cli.errors import service_failure
 from replicad.cli.listing import FIELDS_HELP, KEY_FILE_HELP, TWO_BEGINNINGS, filter_options
-from replicad.cli.options import LEVELS, Session, common_options, count, epilog, key_file_option, offset, timeout_option
+from replicad.cli.options import Session, common_options, count, epilog, key_file_option, offset, timeout_option
 from replicad.cli.output import Output, OutputClosed
 from replicad.errors import ServiceError
+from replicad.log.limits import LEVELS
 
 
 def _start(text: str) -> int:

@@ -12,12 +12,12 @@ from replicad.cli.errors import Failure
 from replicad.cli.options import FilePath, Group, Session, epilog, output_option, size
 from replicad.cli.output import Output, count_text
 from replicad.config.principals import RESERVED_NAMES, Principal, Role, Roles, time_text
+from replicad.config.units import DAY_S
 from replicad.config.values import is_name
 from replicad.errors import ExitCode
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
 
-DAY_S = 86_400
 MAX_DAYS = 36_500  # as for certificates; omit --expires for a token that does not expire
 _RELOAD = "to apply the change, run on each node that uses this file: systemctl reload replicad"
 

@@ -21,7 +21,6 @@ from replicad.client.post.bulk import post_async_iterable, post_iterable
 from replicad.client.post.encrypted import EncryptedPosts, Send, opened
 from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import (
-    MAX_PAYLOAD_BYTES,
     BulkMessage,
     Part,
     checked_id,
@@ -35,7 +34,6 @@ from replicad.client.presence import Presence
 from replicad.client.reading import list_or_tail, record_at
 from replicad.client.retry import Route
 from replicad.client.settings import (
-    LEVELS,
     checked_address,
     checked_concern,
     checked_last,
@@ -48,11 +46,11 @@ from replicad.client.status import status_of
 from replicad.client.tls import ClientTls
 from replicad.client.types import Filters, Leading, Outcome, Posted, PostResult, Record, RecordBatches, Status
 from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
+from replicad.log.limits import LEVELS, MAX_PAYLOAD_BYTES, MAX_UINT32
 from replicad.log.parsing import parse_peer
 from replicad.log.record import decode_headers
 from replicad.net import forking
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.errors import MAX_UINT32
 from replicad.wire.filters import Filter
 
 Results = list[PostResult]  # named here, because inside the class `list` is the method

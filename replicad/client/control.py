@@ -8,13 +8,13 @@ from collections.abc import Awaitable, Callable
 from replicad.client.connection import PROMOTE, SWITCHOVER, Connections
 from replicad.client.types import Leading, Status
 from replicad.errors import NotMaster, ServiceError, Unavailable
+from replicad.log.limits import MAX_UINT32
 from replicad.log.parsing import parse_peer
 from replicad.wire.v1 import control_pb2 as pb
 
 GRACE_S = 2.0  # for the answer, after the node's own timeout has ended
 LOOK_AGAIN_S = 0.02  # a new master opens its epoch in about this time
 
-MAX_MS = (1 << 32) - 1  # the field is a uint32
 
 AskStatus = Callable[[str], Awaitable[Status]]
 
@@ -57,4 +57,4 @@ async def switchover(
 
 
 def _ms(timeout_s: float) -> int:
-    return int(min(timeout_s * 1000, MAX_MS))
+    return int(min(timeout_s * 1000, MAX_UINT32))

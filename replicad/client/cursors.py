@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from replicad.client.connection import LIST, LIST_STORED, TAIL, TAIL_STORED
 from replicad.client.types import Record
 from replicad.errors import PeerError, ServiceError, Unavailable
-from replicad.log.parsing import MAX_PLACE, parse_peer
+from replicad.log.limits import MAX_INT64
+from replicad.log.parsing import parse_peer
 from replicad.v1 import log_pb2 as public
 from replicad.wire.filters import ALL_RECORDS, Filter
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, record_of
@@ -28,7 +29,7 @@ class Range:
     filter: Filter = ALL_RECORDS
     limit: int | None = None
     min_offset: int | None = None
-    end: int = MAX_PLACE  # the offset after the last one
+    end: int = MAX_INT64  # the offset after the last one
     follow: bool = False  # wait for new records
 
 
@@ -105,7 +106,7 @@ class Scan(Cursor):
         if wanted.follow:
             return log_pb2.TailRequest(from_offset=offset, level=wanted.level).SerializeToString()
         request = log_pb2.ListRequest(from_offset=offset, level=wanted.level, min_offset=wanted.min_offset)
-        if wanted.end < MAX_PLACE:
+        if wanted.end < MAX_INT64:
             request.limit = wanted.end - offset
         elif self.left and wanted.filter.include_system:  # the node would count those that the filter drops
             request.limit = self.left
@@ -113,7 +114,7 @@ class Scan(Cursor):
             request.since_ms, request.until_ms = wanted.filter.since_ms, wanted.filter.until_ms
         if self.commit_size > offset and wanted.level == "committed":
             # A list that continues on a node that is behind must not end earlier.
-            end = offset + request.limit if request.limit and not wanted.filter.has_times else MAX_PLACE
+            end = offset + request.limit if request.limit and not wanted.filter.has_times else MAX_INT64
             request.min_offset = max(min(end, self.commit_size) - 1, request.min_offset)
         return request.SerializeToString()
 

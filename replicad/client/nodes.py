@@ -17,9 +17,9 @@ from replicad.client.presence import Presence
 from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import RecordBatches
 from replicad.errors import Applied, InternalError, OutcomeUnknown, RateLimited, ServiceError, Unavailable
+from replicad.log.limits import MAX_UINT32
 from replicad.log.parsing import parse_peer
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.errors import MAX_UINT32
 
 T = TypeVar("T")
 

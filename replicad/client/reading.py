@@ -10,7 +10,8 @@ from replicad.client.connection import STATUS
 from replicad.client.cursors import Range, Scan, Search
 from replicad.client.nodes import Nodes, Waits
 from replicad.client.types import Record, RecordBatches
-from replicad.log.parsing import MAX_PLACE, parse_peer
+from replicad.log.limits import MAX_INT64
+from replicad.log.parsing import parse_peer
 from replicad.wire.filters import ALL_RECORDS
 from replicad.wire.v1 import log_pb2
 
@@ -61,7 +62,7 @@ def _is_search(wanted: Range) -> bool:
 
 async def _size(nodes: Nodes, wanted: Range) -> int:
     """Return the number of records that a read at this level sees."""
-    cursor = Scan(Range(MAX_PLACE - 1, wanted.level, min_offset=wanted.min_offset))
+    cursor = Scan(Range(MAX_INT64 - 1, wanted.level, min_offset=wanted.min_offset))
     if wanted.level != "local" or wanted.min_offset is not None:
         async for _ in nodes.read(cursor):
             pass  # there are no records at this offset, but the node waits for min_offset, and sends its commit size

@@ -11,8 +11,8 @@ from typing import TypeVar
 
 from replicad.address import DEFAULT_ADDRESS, is_local, split_address
 from replicad.client.tls import TlsFiles
-from replicad.config.values import MAX_OFFSET
 from replicad.errors import BadRequest
+from replicad.log.limits import MAX_INT64
 
 N = TypeVar("N", int, int | None)
 
@@ -21,7 +21,6 @@ TOKEN_VARIABLE = "AUTH_TOKEN"  # noqa: S105 - the variable's name
 CA_VARIABLE, CERTIFICATE_VARIABLE, KEY_VARIABLE = "REPLICAD_CA", "REPLICAD_CERTIFICATE", "REPLICAD_KEY"
 
 MAX_CONCERN_DIGITS = 9  # more nodes than any cluster has
-LEVELS = ("committed", "local", "linearizable")  # of a read
 LONGEST_S = 1e9  # 30 years; with more than about 200 years, gRPC ends a call at once
 
 
@@ -124,7 +123,7 @@ def checked_concern(write_concern: str | int | None) -> str:
 
 def checked_number(name: str, value: N) -> N:
     """Return the offset, count or time. Raises BadRequest if it is out of range."""
-    if value is not None and not 0 <= value <= MAX_OFFSET:
+    if value is not None and not 0 <= value <= MAX_INT64:
         raise BadRequest(f"{name} is {value}; give a number from 0 to 2**63 - 1")
     return value
 

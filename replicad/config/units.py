@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from datetime import UTC, date, datetime
 
+DAY_S = 86_400
 SIZE_UNITS = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1}
 DURATION_UNITS = {"h": 3600, "m": 60, "s": 1, "ms": 0.001}
 

@@ -12,11 +12,11 @@ from typing import Any, ClassVar
 from replicad.address import split_address
 from replicad.config.units import SIZE_UNITS, parse_duration, parse_size
 from replicad.errors import KeyFileError
+from replicad.log.limits import MAX_INT64
 from replicad.log.public_key import parse_vkey
 
 NAME_CHARS = 64  # names are part of every signed statement, log line and status table
 TEXT_CHARS = 4096  # PATH_MAX
-MAX_OFFSET = (1 << 63) - 1  # the largest integer of SQLite
 SHOWN_CHARS = 60  # an error message fits on a terminal line
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]*")
@@ -242,7 +242,7 @@ class Offset(Count):
     """An offset in the log, or a log size."""
 
     at_least: float = 0
-    at_most: float = MAX_OFFSET
+    at_most: float = MAX_INT64
 
     def show(self, value: Any) -> str:
         return "none" if value is None else str(value)

@@ -6,12 +6,13 @@ import heapq
 from collections.abc import Iterable
 
 from replicad.errors import BadRequest
+from replicad.log.voters import commit_quorum
 
 
 def resolve(text: str, *, voters: int) -> int:
     """Return the number of nodes for a write concern: "1" to "V", "majority" or "all". Raises BadRequest."""
     if text == "majority":
-        return voters // 2 + 1
+        return commit_quorum(voters)
     if text == "all":
         return voters
     if text.isascii() and text.isdigit() and len(text) <= 4 and 1 <= int(text) <= voters:

@@ -12,11 +12,11 @@ from importlib.util import find_spec
 
 from replicad import __version__
 from replicad.address import is_loopback, split_address
-from replicad.config.limits import MAX_PAYLOAD_BYTES
 from replicad.config.units import parse_size
 from replicad.errors import OperatorError, ReplicadError
 from replicad.files import fill_standard_streams
 from replicad.gateway.settings import Settings
+from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.net import event_loop, grpc_tuning
 from replicad.process import streams
 from replicad.process.hangup import Hangup

@@ -17,9 +17,9 @@ from replicad.client.cursors import Range
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.settings import checked_concern
 from replicad.config.units import parse_time
-from replicad.config.values import MAX_OFFSET
 from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.logins import REFUSAL
+from replicad.log.limits import MAX_INT64
 from replicad.log.record import id_fault
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
@@ -136,7 +136,7 @@ def _pairs(texts: Iterable[str]) -> dict[str, str]:
     return pairs
 
 
-def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int = MAX_OFFSET) -> int | None:
+def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int = MAX_INT64) -> int | None:
     if (text := options.get(name)) is None:
         return None
     if not re.fullmatch("[0-9]{1,19}", text) or not least <= int(text) <= most:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import resource
 import signal
 import ssl
 import time
@@ -14,7 +13,7 @@ from replicad.gateway.api import Api
 from replicad.gateway.cluster import Cluster
 from replicad.gateway.connections import Listener
 from replicad.gateway.settings import Settings
-from replicad.net.listening import listening_socket
+from replicad.net.listening import allow_files, listening_socket
 from replicad.process.hangup import Hangup
 from replicad.process.logger import get_logger
 from replicad.process.systemd import Notifier
@@ -28,8 +27,7 @@ _log = get_logger("replicad.gateway")
 async def serve(settings: Settings, hangup: Hangup) -> None:
     """Serve until SIGTERM or SIGINT. Raises OperatorError if a file or the listen address cannot be used."""
     loop, notifier, stop = asyncio.get_running_loop(), Notifier(), asyncio.Event()
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # the usual 1024 are too few
+    allow_files()
     cluster = Cluster(settings.addresses, ca_file=settings.ca)
     api = Api(cluster, settings)
     listener = Listener(api.handle, tls=_server_tls(settings), proxies=settings.trusted_proxies)

@@ -12,9 +12,6 @@ from replicad.errors import BadRequest, PeerError
 
 M = TypeVar("M", bound=Message)
 
-#: The largest size, offset, epoch or time (ms) that is accepted: the largest integer of SQLite.
-MAX_PLACE = (1 << 63) - 1
-
 
 # Debian's protobuf 3.21 stops at a zero byte or an end-group tag, warns, and returns what it has read so far. parse()
 # refuses such a message with an error, so the warning adds nothing.

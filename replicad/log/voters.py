@@ -18,7 +18,7 @@ VoterList = tuple[str, ...]  # node names: sorted, no duplicates
 MAX_VOTERS = 31  # the limit for nodes in a config
 MAX_PRIOR = 16  # each one needs a quorum of its own; a real change of voters leaves one or two
 MAX_IN_FORCE = MAX_PRIOR + 1
-MAX_PAYLOAD_BYTES = 65_536  # the longest valid payload has 36 KB
+MAX_LISTS_BYTES = 65_536  # the longest valid payload has 36 KB
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}")  # the same as in a config
 
@@ -61,8 +61,8 @@ def parse_lists(payload: bytes) -> EpochLists | None:
     """
     if not payload:
         return None
-    if len(payload) > MAX_PAYLOAD_BYTES:
-        raise ValueError(f"{len(payload)} bytes, at most {MAX_PAYLOAD_BYTES} are allowed")
+    if len(payload) > MAX_LISTS_BYTES:
+        raise ValueError(f"{len(payload)} bytes, at most {MAX_LISTS_BYTES} are allowed")
     try:
         fields = json.loads(payload)
     except (ValueError, RecursionError) as exc:

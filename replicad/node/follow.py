@@ -15,12 +15,12 @@ from replicad.config.model import Config
 from replicad.core.settings import READ_BYTES
 from replicad.errors import Unavailable
 from replicad.log.batch import Batch
+from replicad.log.limits import MAX_INT64
 from replicad.node.repair import Fetch
 from replicad.storage.lock import as_owner_of
 from replicad.storage.quarantine import Signing, write_quarantine
 from replicad.storage.reader import LogReader, log_end
 from replicad.storage.salvage import emptying
-from replicad.storage.store import NO_END
 from replicad.wire.frames import encode_batch
 
 
@@ -44,7 +44,7 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
         with old.snapshot() as connection:
             size = log_end(connection).size
         common = await _common_size(old, size, name, fetch)
-        if not common and not await fetch(name, 0, NO_END):
+        if not common and not await fetch(name, 0, MAX_INT64):
             raise Unavailable(f"{name} has no committed records; choose a node that has the log")
         with as_owner_of(data_dir):
             manifest = write_quarantine(

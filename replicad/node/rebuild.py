@@ -12,10 +12,10 @@ from replicad.errors import DamagedError, PeerError, ServiceError
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
+from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
 from replicad.storage.salvage import Salvaged, rebuilding
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import NO_END
 
 #: Return the log's size according to the named node, which must be the master: no node has acknowledged a record beyond
 #: it. Raises ServiceError, PeerError.
@@ -103,7 +103,7 @@ class _Rebuild:
         reasons: list[str] = []
         if not self._alone:
             end = self._old.next_after(start)
-            await self._ask(start, end if mine and end <= commit_size else NO_END, reasons)
+            await self._ask(start, end if mine and end <= commit_size else MAX_INT64, reasons)
             if self.tree.size > start:
                 return  # the next step continues from there
         if not mine:

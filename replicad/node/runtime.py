@@ -71,7 +71,6 @@ from replicad.node.rate_limit import Bucket
 from replicad.process.logger import Logger
 from replicad.storage.store import Store, StoreState
 
-LEVELS = ("committed", "local", "linearizable")
 COMMIT_WAIT_S = 1.0  # longest wait of a reader for the newest commit size, if the disk hangs
 CATCH_UP_BURST_S = 0.25  # a larger read is allowed, and the following ones wait longer
 DAMAGE_WAIT_S = 5.0  # longest wait of a post that must be compared with a damaged record; a repair takes less

@@ -27,7 +27,6 @@ from replicad.security.signing_key import read_file, read_private
 
 FILE_BYTES = 1 << 20  # a bundle of all public CAs has 220 KiB
 CHAIN_MAX = 8  # certificates from a node's own to its CA; usually two, or three with an intermediate
-DAY_S = 86_400
 
 _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 

@@ -37,7 +37,7 @@ def write_new_file(path: Path, key: str) -> None:
     Raises KeyFileError if the file cannot be written, or if it exists: data that was encrypted with an overwritten key
     would be lost.
     """
-    signing_key.write_private(path, [f"{key}\n".encode()], if_exists="add the new key to the file as the first line")
+    signing_key.write_private(path, f"{key}\n".encode(), if_exists="add the new key to the file as the first line")
 
 
 def checked(given: Iterable[tuple[str, str]]) -> tuple[str, ...]:

@@ -7,11 +7,9 @@ logs never contain key bytes.
 
 from __future__ import annotations
 
-import contextlib
-import errno
 import os
 import stat
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
 
@@ -27,7 +25,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from replicad.config.values import is_name
 from replicad.errors import KeyFileError
-from replicad.files import read_with_stat, sync_folder, unreadable
+from replicad.files import read_with_stat, unreadable, write_new
 from replicad.log.public_key import make_verifier, parse_vkey
 
 FILE_BYTES = 16 << 10  # a key file has less than 700; a larger file is not one
@@ -74,14 +72,14 @@ def generate(name: str, path: str | Path, *, owner: tuple[int, int] | None = Non
     private = Ed25519PrivateKey.generate()
     pem = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     line = Signer(name, private).verifier.line
-    write_private(path, [f"{line}\n".encode(), pem], if_exists="move the file away", owner=owner)
+    write_private(path, f"{line}\n".encode() + pem, if_exists="move the file away", owner=owner)
     return line
 
 
-def write_private(path: Path, parts: Iterable[bytes], *, if_exists: str, owner: tuple[int, int] | None = None) -> None:
-    """Create a key file as :func:`write_new` does. ``if_exists`` is a remedy if it exists. Raises KeyFileError."""
+def write_private(path: Path, content: bytes, *, if_exists: str, owner: tuple[int, int] | None = None) -> None:
+    """Create a new key file with mode 0600. ``if_exists`` is a remedy if it exists. Raises KeyFileError."""
     try:
-        write_new(path, parts, owner=owner)
+        write_new(path, content, owner=owner)
     except FileExistsError as exc:
         raise KeyFileError(f"{path} exists and is not overwritten; use another path, or {if_exists}") from exc
     except FileNotFoundError as exc:
@@ -197,25 +195,3 @@ def _parse_private(path: Path, pem: bytes, create: str) -> Ed25519PrivateKey:
 def _is_credential(path: Path, env: Mapping[str, str]) -> bool:
     folder = env.get("CREDENTIALS_DIRECTORY", "")
     return bool(folder) and path.resolve().is_relative_to(Path(folder).resolve())
-
-
-def write_new(path: Path, parts: Iterable[bytes], *, owner: tuple[int, int] | None = None) -> None:
-    """Create ``path`` with these parts atomically, with mode 0600 and the user and group ``owner``. Raises OSError."""
-    if not path.name:  # "." or "/"
-        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
-    draft = path.with_name(f".{path.name}.{os.getpid()}.new")
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-    descriptor = os.open(draft, flags, _OWNER_ONLY)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            os.fchmod(file.fileno(), _OWNER_ONLY)
-            if owner not in (None, (os.geteuid(), os.getegid())):
-                os.fchown(file.fileno(), *owner)
-            file.writelines(parts)
-            file.flush()
-            os.fsync(file.fileno())
-        os.link(draft, path, follow_symlinks=False)  # unlike rename, link does not replace an existing file
-    finally:
-        with contextlib.suppress(OSError):
-            draft.unlink()
-    sync_folder(path.parent)

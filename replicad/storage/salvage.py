@@ -16,6 +16,7 @@ from pathlib import Path
 from replicad.errors import DamagedError, ForgottenError
 from replicad.files import sync_folder
 from replicad.log.batch import Batch
+from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
 from replicad.storage import schema
 from replicad.storage.backup import draft_directory, sync_closed
@@ -24,7 +25,6 @@ from replicad.storage.lock import ANOTHER_INSTANCE_NAME, LOCK_NAME, FolderLock
 from replicad.storage.reader import LogReader, intact_state
 from replicad.storage.scrub import intact_batch, next_intact
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import NO_END
 
 _DRAFT = "rebuild.unfinished"
 
@@ -47,10 +47,10 @@ class Salvaged:
         return intact_batch(self.connection, offset)
 
     def next_after(self, offset: int) -> int:
-        """Return the offset of the next intact batch; NO_END if there is none."""
+        """Return the offset of the next intact batch; MAX_INT64 if there is none."""
         with suppress(sqlite3.DatabaseError):
             return next_intact(self.connection, offset)
-        return NO_END
+        return MAX_INT64
 
 
 @contextmanager

@@ -16,10 +16,10 @@ from replicad.errors import DamagedError, PeerError
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
 from replicad.log.check import check_records
+from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.storage.derived import Corruption, wrong_entry, wrong_time
 from replicad.storage.reader import stored_batches
-from replicad.storage.store import NO_END
 
 _PLACE_BEFORE = "SELECT max(first_offset) FROM batches WHERE first_offset < ?"
 _PLACE_AFTER = "SELECT min(first_offset) FROM batches WHERE first_offset > ?"
@@ -101,8 +101,8 @@ def _intact_batches(connection: sqlite3.Connection, next_place: str, place: int)
 
 
 def next_intact(connection: sqlite3.Connection, offset: int) -> int:
-    """Return the offset of the first intact batch after ``offset``; NO_END if there is none."""
-    return next((batch.first_offset for batch in _intact_batches(connection, _PLACE_AFTER, offset)), NO_END)
+    """Return the offset of the first intact batch after ``offset``; MAX_INT64 if there is none."""
+    return next((batch.first_offset for batch in _intact_batches(connection, _PLACE_AFTER, offset)), MAX_INT64)
 
 
 def intact_batch(connection: sqlite3.Connection, first_offset: int) -> Batch | None:

@@ -12,12 +12,12 @@ from typing import Protocol
 
 from replicad.errors import invariant
 from replicad.log.batch import Append, Batch
+from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership, StoreState
 from replicad.log.tree import Tree
 
-__all__ = ["NO_END", "READ_THREADS", "Store", "StoreState", "check_appends", "check_promise", "check_truncate"]
+__all__ = ["MAX_INT64", "READ_THREADS", "Store", "StoreState", "check_appends", "check_promise", "check_truncate"]
 
-NO_END = (1 << 63) - 1  # the largest offset and time, which is the largest integer of SQLite
 READ_THREADS = 2  # so that one slow read, such as a long List, does not block the others
 
 
@@ -68,9 +68,9 @@ class Store(Protocol):
         from_offset: int,
         *,
         max_bytes: int,
-        until_offset: int = NO_END,
+        until_offset: int = MAX_INT64,
         since_ms: int = 0,
-        until_ms: int = NO_END,
+        until_ms: int = MAX_INT64,
     ) -> list[Batch]:
         """Read batches in order, beginning with the one that contains ``from_offset``.
 

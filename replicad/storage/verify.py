@@ -18,6 +18,7 @@ from replicad.log.batch import Batch, Tile
 from replicad.log.body import decode_records
 from replicad.log.check import check_batch, check_records
 from replicad.log.keyring import Keyring
+from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
 from replicad.log.tree import Tree
 from replicad.storage import schema
@@ -25,7 +26,6 @@ from replicad.storage.derived import Corruption, wrong_entry, wrong_tile
 from replicad.storage.errors import opening, translated
 from replicad.storage.lock import FolderLock
 from replicad.storage.reader import StoredState, is_possible, stored_batches, stored_state
-from replicad.storage.store import NO_END
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +163,7 @@ class _Verification:
         except _ViolationError:
             self._check_surplus_ids(self.tree.size - 1)  # their offsets are lower than the one just found
             raise
-        self._check_surplus_ids(NO_END)
+        self._check_surplus_ids(MAX_INT64)
         self._check_end()
 
     def report(self, violation: Violation | None) -> Report:

@@ -10,7 +10,8 @@ from contextlib import aclosing, closing
 from replicad.config.live import LiveConfig
 from replicad.core.settings import BATCH_RECORDS, READ_BYTES
 from replicad.errors import NotMaster, OutcomeUnknown, ServiceError, SizeMismatch, Unavailable
-from replicad.log.parsing import MAX_PLACE, parse_request
+from replicad.log.limits import MAX_INT64
+from replicad.log.parsing import parse_request
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
 from replicad.transport.forwarding import ACCEPTED, RETRY_S, Forwarder
@@ -154,7 +155,7 @@ class PublicMethods:
             return
 
         def fill() -> None:
-            bodies, _ = cut_bodies(batches, start, end, MAX_PLACE)
+            bodies, _ = cut_bodies(batches, start, end, MAX_INT64)
             public.fill_page(page, (each for body in bodies for each in stored_records(body, commit_size)), query)
 
         async with self._page_turn:

@@ -13,9 +13,10 @@ from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DamagedError, StorageError, Unavailable
 from replicad.log.batch import Batch
 from replicad.log.body import decode_records, encode_records
-from replicad.log.parsing import MAX_PLACE, parse_request
+from replicad.log.limits import LEVELS, MAX_INT64
+from replicad.log.parsing import parse_request
 from replicad.net.quota import Quota, Share
-from replicad.node.runtime import LEVELS, Runtime
+from replicad.node.runtime import Runtime
 from replicad.transport.addresses import redirect
 from replicad.transport.gate import Context
 from replicad.wire.records import encode_list_response
@@ -63,10 +64,10 @@ class ReadMethods:
         query = parse_request(pb.ListRequest, request)
         stop = await self.readable_size(query.level, query.min_offset + 1 if query.HasField("min_offset") else 0)
         commit_size = await self._runtime.visible_size("committed")
-        left = query.limit or MAX_PLACE
+        left = query.limit or MAX_INT64
         if query.HasField("since_ms") or query.HasField("until_ms"):
-            since_ms = min(query.since_ms, MAX_PLACE)
-            until_ms = min(query.until_ms, MAX_PLACE) if query.HasField("until_ms") else MAX_PLACE
+            since_ms = min(query.since_ms, MAX_INT64)
+            until_ms = min(query.until_ms, MAX_INT64) if query.HasField("until_ms") else MAX_INT64
         else:
             since_ms, until_ms = None, None
             stop = min(stop, query.from_offset + left)
@@ -113,7 +114,7 @@ class ReadMethods:
                 if not batches:
                     raise await self.missing(share, offset)
                 held_bytes = _size_bytes(batches)
-                bodies, _ = cut_bodies(batches, offset, stop, MAX_PLACE)
+                bodies, _ = cut_bodies(batches, offset, stop, MAX_INT64)
                 offset = min(stop, batches[-1].end)
                 response = encode_list_response(commit_size, bodies)
                 del batches, bodies
@@ -160,10 +161,10 @@ class ReadMethods:
     ) -> asyncio.Task[list[Batch]]:
         """Start to read about READ_BYTES of batches in these ranges. They count for ``share``."""
         store, max_bytes = self._runtime.store, READ_BYTES
-        offset = min(offset, MAX_PLACE)
+        offset = min(offset, MAX_INT64)
 
         def read_store() -> list[Batch]:
-            since, until = since_ms or 0, MAX_PLACE if until_ms is None else until_ms
+            since, until = since_ms or 0, MAX_INT64 if until_ms is None else until_ms
             return store.read(offset, max_bytes=max_bytes, until_offset=stop, since_ms=since, until_ms=until)
 
         async def read() -> list[Batch]:

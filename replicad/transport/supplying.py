@@ -17,7 +17,8 @@ from replicad.core.messages import Supply
 from replicad.core.settings import READ_BYTES
 from replicad.errors import BadRequest, PeerError, Unavailable
 from replicad.log.batch import Batch
-from replicad.log.parsing import MAX_PLACE, parse_peer, parse_request
+from replicad.log.limits import MAX_INT64
+from replicad.log.parsing import parse_peer, parse_request
 from replicad.net.calls import next_message
 from replicad.node.runtime import Runtime
 from replicad.transport.gate import Context
@@ -47,7 +48,7 @@ class RepairMethods:
         query, runtime = parse_request(pb.BatchesRequest, request), self._runtime
         self._check_log(query)
         end = min(query.until_offset, await runtime.visible_size("committed"))
-        offset = min(query.from_offset, MAX_PLACE)
+        offset = min(query.from_offset, MAX_INT64)
         while offset < end and (batches := await self._read(offset, end)):
             yield encode_worker_frame(Supply(batches, end))
             offset = batches[-1].end

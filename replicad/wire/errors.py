@@ -11,6 +11,7 @@ from grpc import StatusCode
 from grpc.aio import AioRpcError
 
 from replicad.errors import SERVICE_ERRORS, Applied, InternalError, OutcomeUnknown, ServiceError
+from replicad.log.limits import MAX_UINT32
 from replicad.log.parsing import ParseError, parse
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.v1 import log_pb2, raw_pb2
@@ -19,7 +20,6 @@ STATUS_TRAILER = "grpc-status-details-bin"
 #: The longest error message. Trailers contain it three times, encoded in up to three times its length, and gRPC drops
 #: trailers of more than 8 KiB.
 TEXT_BYTES = 1000
-MAX_UINT32 = (1 << 32) - 1
 
 AnyDetail = pb.ErrorDetail | log_pb2.ErrorDetail  # the second one comes from nodes of release 0.3
 

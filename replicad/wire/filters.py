@@ -10,7 +10,7 @@ from typing import Self
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from replicad.errors import BadRequest
-from replicad.log.parsing import MAX_PLACE
+from replicad.log.limits import MAX_INT64
 from replicad.log.record import MAX_HEADERS
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.records import Record
@@ -26,7 +26,7 @@ class Filter:
     author: str = ""
     headers: Mapping[str, str] = field(default_factory=dict)
     since_ms: int = 0
-    until_ms: int = MAX_PLACE
+    until_ms: int = MAX_INT64
     include_system: bool = True
 
     @classmethod
@@ -58,20 +58,20 @@ class Filter:
         if len(message.headers) > MAX_HEADERS:
             raise BadRequest(f"filter.headers: a record has at most {MAX_HEADERS} headers; pass fewer")
         since_ms = _ms_rounded_up(message.since)
-        until_ms = _ms_rounded_up(message.until) if message.HasField("until") else MAX_PLACE
+        until_ms = _ms_rounded_up(message.until) if message.HasField("until") else MAX_INT64
         return cls(message.id, message.author, dict(message.headers), since_ms, until_ms, message.include_system)
 
     def encode(self) -> pb.Filter:
         """Return the filter for a request."""
         message = pb.Filter(id=self.id, author=self.author, headers=self.headers, include_system=self.include_system)
-        for time, ms, default in (message.since, self.since_ms, 0), (message.until, self.until_ms, MAX_PLACE):
+        for time, ms, default in (message.since, self.since_ms, 0), (message.until, self.until_ms, MAX_INT64):
             if ms != default:
                 time.seconds, time.nanos = ms // 1000, ms % 1000 * 1_000_000
         return message
 
     @property
     def has_times(self) -> bool:
-        return (self.since_ms, self.until_ms) != (0, MAX_PLACE)
+        return (self.since_ms, self.until_ms) != (0, MAX_INT64)
 
     def matches(self, record: Record) -> bool:
         return (
@@ -96,4 +96,4 @@ def _timestamp(name: str, time: datetime | None) -> Timestamp | None:
 
 
 def _ms_rounded_up(time: Timestamp) -> int:
-    return min(max(0, time.seconds * 1000 - (-time.nanos // 1_000_000)), MAX_PLACE)
+    return min(max(0, time.seconds * 1000 - (-time.nanos // 1_000_000)), MAX_INT64)

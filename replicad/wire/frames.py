@@ -32,7 +32,8 @@ from replicad.core.messages import (
     WorkerFrame,
 )
 from replicad.log.batch import Batch
-from replicad.log.parsing import MAX_PLACE, malformed, parse_peer
+from replicad.log.limits import MAX_INT64
+from replicad.log.parsing import malformed, parse_peer
 from replicad.log.splice import bytes_field, integer_field
 from replicad.log.tree import HASH_BYTES
 from replicad.wire.v1 import replication_pb2 as pb
@@ -157,7 +158,7 @@ def _batches(messages: Iterable[pb.Batch]) -> tuple[Batch, ...]:
 
 
 def _place(value: int) -> int:
-    if value > MAX_PLACE:
+    if value > MAX_INT64:
         raise malformed(f"{value} is larger than any size, offset, epoch or time can be")
     return value
 

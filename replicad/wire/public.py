@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from replicad.errors import BadRequest, ServiceError
-from replicad.log.parsing import MAX_PLACE, parse_request
+from replicad.log.limits import MAX_INT64
+from replicad.log.parsing import parse_request
 from replicad.log.record import ENCRYPTION_HEADER
 from replicad.log.results import FrameResult
 from replicad.log.splice import field_bytes
@@ -85,7 +86,7 @@ def decode_tail(data: bytes) -> Query:
     request = parse_request(pb.TailRequest, data)
     if request.level == pb.LEVEL_LINEARIZABLE:
         raise BadRequest("level: Tail does not support LEVEL_LINEARIZABLE; use LEVEL_COMMITTED")
-    return _query(request, limit=MAX_PLACE, min_size=0)
+    return _query(request, limit=MAX_INT64, min_size=0)
 
 
 def _query(request: pb.ListRequest | pb.TailRequest, *, limit: int, min_size: int) -> Query:

@@ -13,11 +13,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from replicad.errors import ReplicadError
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
+from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
 from replicad.log.tree import Tree
 from replicad.storage import schema
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import NO_END
 from replicad.storage.verify import verify_folder
 from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support import folders
@@ -116,7 +116,7 @@ class TwoStores(RuleBasedStateMachine):
         self.sqlite = self.open_sqlite()
         self.memory = self.memory.copy()
 
-    @rule(start=st.integers(0, 3000), room=st.integers(0, 200_000), until=st.just(NO_END) | st.integers(0, 3000))
+    @rule(start=st.integers(0, 3000), room=st.integers(0, 200_000), until=st.just(MAX_INT64) | st.integers(0, 3000))
     def read(self, start: int, room: int, until: int) -> None:
         self.both(lambda store: store.read(start, max_bytes=room, until_offset=until))
 

@@ -8,12 +8,13 @@ from copy import copy
 
 from replicad.errors import DuplicateIdError, invariant
 from replicad.log.batch import Append, Batch, Tile
+from replicad.log.limits import MAX_INT64
 from replicad.log.record import RESERVED_ID_PREFIX, Records, epoch_record_id, parse_leaf
 from replicad.log.state import NEW_MEMBER, EpochRecord, Membership, StoreState
 from replicad.log.tree import HASH_BYTES, Tree, leaf_hashes
 from replicad.storage.reader import stored_tile
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import NO_END, Store, check_appends, check_promise, check_truncate
+from replicad.storage.store import Store, check_appends, check_promise, check_truncate
 from replicad.storage.tiles import partial_tiles, restore_tree, stored_root_at
 
 
@@ -162,9 +163,9 @@ class MemoryStore:
         from_offset: int,
         *,
         max_bytes: int,
-        until_offset: int = NO_END,
+        until_offset: int = MAX_INT64,
         since_ms: int = 0,
-        until_ms: int = NO_END,
+        until_ms: int = MAX_INT64,
     ) -> list[Batch]:
         self._check_open()
         found: list[Batch] = []

@@ -18,12 +18,13 @@ from replicad.client.encryption import Encryption, Sealed, ciphertext_bytes
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.nodes import Nodes
 from replicad.client.post.frames import LaneKey
-from replicad.client.post.messages import MAX_PAYLOAD_BYTES, Content, split
+from replicad.client.post.messages import Content, split
 from replicad.client.post.poster import Poster
 from replicad.client.reading import record_at
 from replicad.client.retry import own_instance
 from replicad.client.types import Posted, PostResult, RecordBatches
 from replicad.errors import Applied, IdConflict, ReplicadError, ServiceError, TooLarge
+from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.record import encode_headers
 
 LARGE_BYTES = 256 << 10  # of a payload

@@ -20,11 +20,11 @@ from replicad.errors import (
     ServiceError,
     Unavailable,
 )
+from replicad.log.limits import MAX_UINT32
 from replicad.log.results import FrameResult, Run
 from replicad.wire.posts import encode_post_frame
 
 MAX_MARGIN_S = 0.5  # the server's timeout ends this much earlier, so that its answer, with offset and nodes, arrives
-_MAX_TIMEOUT_MS = (1 << 32) - 1  # the field is a uint32
 
 #: Posted(*values), but faster: it is called for each message.
 _make_posted = cast("partial[Posted]", partial(tuple.__new__, Posted))
@@ -66,7 +66,7 @@ class PendingFrame:
             self.payloads,
             self.headers if any(self.headers) else (),
             write_concern=self.key[0],
-            timeout_ms=min(max(1, timeout_ms), _MAX_TIMEOUT_MS),
+            timeout_ms=min(max(1, timeout_ms), MAX_UINT32),
         )
 
     def finish(self) -> bool:

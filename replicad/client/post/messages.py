@@ -12,7 +12,6 @@ from replicad.client.types import NewMessage
 from replicad.errors import BadRequest
 from replicad.log.record import encode_headers, header_key_fault, id_fault
 
-MAX_PAYLOAD_BYTES = 64 << 20  # the hard limit of every log: docs/understand/formats.md
 FRAME_BYTES = 512 << 10  # of payloads and headers; larger frames only delay the first answer
 FRAME_MESSAGES = 4096  # the server needs about 1 us for each message, and other clients wait meanwhile
 FIRST_READ = 64  # messages that are read before their size is known

@@ -27,7 +27,8 @@ from replicad.core.messages import (
 )
 from replicad.errors import BadRequest, NotFound, PeerError, RateLimited, ServiceError, TooLarge, WriteConcernTimeout
 from replicad.log.body import decode_records, encode_records
-from replicad.log.parsing import MAX_PLACE, ParseError, parse, parse_request
+from replicad.log.limits import MAX_INT64
+from replicad.log.parsing import ParseError, parse, parse_request
 from replicad.log.record import MAX_ID_BYTES, decode_headers, encode_headers, id_fault
 from replicad.log.results import FrameResult, Run
 from replicad.log.splice import bytes_field, integer_field
@@ -147,7 +148,7 @@ def master_frame(data: bytes) -> None:
     frame = decode_master_frame(data)
     if isinstance(frame, AppendBatch):
         assert frame.batch.count >= 1
-        assert frame.batch.end <= MAX_PLACE
+        assert frame.batch.end <= MAX_INT64
     assert decode_master_frame(encode_master_frame(frame)) == frame
 
 

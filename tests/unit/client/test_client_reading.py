@@ -12,8 +12,8 @@ import pytest
 from replicad.client import AsyncClient, Record
 from replicad.client.connection import Connections, read_response
 from replicad.client.nodes import Nodes
-from replicad.config.values import MAX_OFFSET
 from replicad.errors import BadRequest, NotMaster, OffsetExpired, PeerError, RateLimited, ServiceError, Unavailable
+from replicad.log.limits import MAX_INT64
 from replicad.v1 import log_pb2 as public
 from replicad.wire.v1 import log_pb2
 from tests.support.builders import LogBuilder, messages
@@ -93,7 +93,7 @@ async def test_the_last_records_are_counted_back_from_the_end_at_that_level(
     a.scripts += [[listing(commit_size=5)], [listing(second, commit_size=5)]]
     assert await offsets(client.list(last=2, level=level)) == [3, 4]
     assert a.requests == [
-        log_pb2.ListRequest(from_offset=MAX_OFFSET - 1, level=level),
+        log_pb2.ListRequest(from_offset=MAX_INT64 - 1, level=level),
         log_pb2.ListRequest(from_offset=3, limit=2, level=level, min_offset=4),
     ]
     a.scripts += [[listing(commit_size=3)], [listing(first, commit_size=3)]]

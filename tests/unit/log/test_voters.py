@@ -10,7 +10,7 @@ import pytest
 from replicad.core.settings import CoreSettings
 from replicad.core.voters_text import Need, shortfall, too_many
 from replicad.log.voters import (
-    MAX_PAYLOAD_BYTES,
+    MAX_LISTS_BYTES,
     MAX_PRIOR,
     MAX_VOTERS,
     EpochLists,
@@ -86,7 +86,7 @@ def test_whatever_else_is_refused(payload: bytes) -> None:
 def test_the_longest_lists_fit_and_longer_ones_are_refused() -> None:
     longest = [tuple(sorted(f"{of:02}{n:02}".ljust(64, "x") for n in range(MAX_VOTERS))) for of in range(MAX_PRIOR + 2)]
     lists = EpochLists(longest[0], tuple(longest[1 : MAX_PRIOR + 1]))
-    assert len(lists.encode()) < MAX_PAYLOAD_BYTES
+    assert len(lists.encode()) < MAX_LISTS_BYTES
     assert parse_lists(lists.encode()) == lists
     with pytest.raises(ValueError, match=f"at most {MAX_PRIOR} lists"):
         parse_lists(EpochLists(longest[0], tuple(longest[1:])).encode())
@@ -95,7 +95,7 @@ def test_the_longest_lists_fit_and_longer_ones_are_refused() -> None:
     with pytest.raises(ValueError, match=f"1 to {MAX_VOTERS} names"):
         parse_lists(EpochLists((*longest[0], "y")).encode())
     with pytest.raises(ValueError, match="bytes"):
-        parse_lists(json.dumps({"voters": ["n1"], "more": "x" * MAX_PAYLOAD_BYTES}).encode())
+        parse_lists(json.dumps({"voters": ["n1"], "more": "x" * MAX_LISTS_BYTES}).encode())
 
 
 # --- which lists are in force -----------------------------------------------------------------------------------

@@ -15,11 +15,11 @@ from replicad.errors import DamagedError, DataFolderError, ForgottenError, Invar
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
 from replicad.storage.salvage import rebuilding
 from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import NO_END
 from replicad.storage.verify import verify_folder
 from tests.storage_log import CLUSTER, NODE, LogMaker
 
@@ -145,7 +145,7 @@ def test_what_is_whole_before_and_after_it_is_read(damaged: SqliteStore, data_di
     assert [batch.first_offset for batch in after] == [RECORDS * number for number in range(3, BATCHES)]
     assert damaged.next_intact(BAD) == damaged.next_intact(BAD + 7) == BAD + RECORDS
     assert damaged.next_intact(BATCHES * RECORDS - 1) == BATCHES * RECORDS, "the end of the log"
-    early = damaged.read(0, since_ms=0, until_ms=NO_END, max_bytes=EVERYTHING, until_offset=BATCHES * RECORDS)
+    early = damaged.read(0, since_ms=0, until_ms=MAX_INT64, max_bytes=EVERYTHING, until_offset=BATCHES * RECORDS)
     assert [batch.first_offset for batch in early] == [0, RECORDS]
 
 

@@ -16,8 +16,8 @@ import pytest
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config, Tls, parse
+from replicad.config.units import DAY_S
 from replicad.errors import Unauthorized
-from replicad.security.certificates import DAY_S
 from replicad.security.pki import Authority
 from replicad.transport.access import peer_pem
 from replicad.transport.addresses import address_for_caller, address_of, by_mutual_port

@@ -1,0 +1,6 @@
+"""Limits and names that hold for every log, whatever its config. Imports nothing."""
+
+MAX_INT64 = (1 << 63) - 1  # the largest offset, size, epoch or time in ms: the largest integer of SQLite
+MAX_UINT32 = (1 << 32) - 1  # the largest timeout in ms that a request can carry
+MAX_PAYLOAD_BYTES = 64 << 20  # the largest limits.payload: a node holds several copies of a payload in memory
+LEVELS = ("committed", "local", "linearizable")  # of a read; a tail has only the first two
