@@ -95,11 +95,9 @@ def daemon_page() -> str:
         "`replicad dev` runs a whole cluster on this machine, for trying it out; `replicad dev --help` tells more."
     )
     page.section("OPTIONS")
-    for option, effect in argparse_options(command._parser()):
-        page.tagged(bold(option), text(effect))
+    click_options(page, command.command)
     page.subsection("replicad dev")
-    for option, effect in argparse_options(dev._parser()):
-        page.tagged(bold(option), text(effect))
+    click_options(page, dev.dev)
     page.section("SIGNALS")
     page.tagged(
         bold("SIGTERM, SIGINT"),
@@ -145,13 +143,6 @@ def daemon_page() -> str:
         page.tagged(f"{bold(event)}{' *' if kind.repeats else ''}", f"{text(kind.meaning)}\n.br\n{kind.message_id}")
     see_also(page, "replicad.yaml(5)", "replicad-cli(1)", "journalctl(1)", "systemctl(1)")
     return page.content()
-
-
-def argparse_options(parser: argparse.ArgumentParser) -> Iterator[tuple[str, str]]:
-    for action in parser._actions:  # argparse has no public list
-        value = "" if action.nargs == 0 else f" {action.metavar or action.dest.upper()}"
-        help_text = (action.help or "") % {"default": action.default, "prog": parser.prog}
-        yield ", ".join(f"{flag}{value}" for flag in action.option_strings) or str(action.metavar), help_text
 
 
 # --- replicad.yaml(5) -------------------------------------------------------------------------------------------------
@@ -262,7 +253,8 @@ def describe_command(page: Page, command: click.Command, parent: click.Context) 
                 describe_command(page, inner, context)
 
 
-def click_options(page: Page, command: click.Command, context: click.Context) -> None:
+def click_options(page: Page, command: click.Command, context: click.Context | None = None) -> None:
+    context = context or click.Context(command, help_option_names=["-h", "--help"])
     for parameter in command.get_params(context):
         record = None if isinstance(parameter, click.Argument) else parameter.get_help_record(context)
         if record is not None:  # arguments are described in the text
@@ -297,19 +289,17 @@ def blocks(page: Page, command: click.Command, *, but: tuple[str, ...] = ()) -> 
 
 
 def gateway_page() -> str:
-    parser = gateway._parser()
-    page = begin(parser.prog, 8, "post and read the messages of a replicad cluster over HTTP")
+    page = begin("replicad-gateway", 8, "post and read the messages of a replicad cluster over HTTP")
     page.section("SYNOPSIS")
-    page.synopsis(parser.prog, "[OPTION]...")
+    page.synopsis("replicad-gateway", "[OPTION]...")
     page.section("DESCRIPTION")
-    page.prose(f"{parser.description} {parser.epilog}")
+    page.prose(f"{gateway.command.help} {gateway.command.epilog}")
     page.prose(
         "SIGTERM and SIGINT stop the gateway after the open requests. `systemctl start` returns when it listens, also"
         " if no node answers. replicad(8) lists its log events."
     )
     page.section("OPTIONS")
-    for option, effect in argparse_options(parser):
-        page.tagged(bold(option), text(effect))
+    click_options(page, gateway.command)
     page.section("FILES")
     page.tagged(italic("/etc/default/replicad-gateway"), text("The environment variables of the service."))
     page.tagged(italic("/usr/share/doc/replicad-gateway/docs/operate/gateway.md"), text("How to set up the service."))

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import os
 import shlex
@@ -14,6 +13,9 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
+
+import click
 
 from replicad.config.model import MAX_NODES
 from replicad.dev import layout, process
@@ -21,6 +23,7 @@ from replicad.dev.cluster import DevCluster
 from replicad.dev.gateway import running_gateway
 from replicad.errors import ExitCode, OperatorError, ReplicadError
 from replicad.files import has_dev_cluster
+from replicad.process.command import invoke
 
 DEFAULT_DIR = Path("replicad-dev")
 DEFAULT_NODES = 3
@@ -29,42 +32,26 @@ DEFAULT_METRICS_PORT = 9469
 MAX_PORT = 65535
 POLL_S = 1.0  # how often to check which nodes run
 
-_DESCRIPTION = """\
-Run a cluster on this machine for development and tests: node-1, node-2, ...
-on consecutive ports of 127.0.0.1, and the HTTP gateway with its status page
-on port 8080 or a free one. Ctrl-C stops all nodes.
-
-The first run creates keys, certificates, configurations and a token in DIR.
-Later runs continue with the data in DIR."""
 _EPILOG = """\
+\b
 To use the cluster from another terminal:
   . DIR/env
   replicad-cli status
 
+\b
 To simulate a failure, kill a node and start it again:
   kill -9 $(cat DIR/node-3/pid)
   replicad dev start node-3
 
 The log of each node is in DIR/NODE/log."""
-_START_DESCRIPTION = """\
-Start one node of a cluster that `replicad dev` created, and return when it is ready. A node is ready when it
-leads or follows a master, or after 3 seconds without one."""
 
 
 def main(argv: list[str], *, command: Sequence[str] | None = None) -> int:
     """Run ``replicad dev`` with these arguments and return the exit code. ``command``: see :class:`DevCluster`."""
     try:
-        if argv[:1] == ["start"]:
-            return _start(_start_parser().parse_args(argv[1:]), command)
-        options = _parser().parse_args(argv)
-        return run(
-            options.dir,
-            nodes=options.nodes,
-            base_port=options.base_port,
-            tls=options.tls,
-            gateway=options.gateway,
-            command=command,
-        )
+        is_start = argv[:1] == ["start"]
+        exit_code: int = invoke(start if is_start else dev, argv[is_start:], obj=command)
+        return exit_code
     except ReplicadError as error:
         print(f"replicad dev: {error}", file=sys.stderr)
         return error.exit_code
@@ -76,73 +63,68 @@ def main(argv: list[str], *, command: Sequence[str] | None = None) -> int:
         return 128 + signal.SIGINT
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="replicad dev",
-        description=_DESCRIPTION,
-        epilog=_EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )
-    parser.add_argument(
-        "--nodes", type=_number(1, MAX_NODES), metavar="N", help=f"number of nodes (default: {DEFAULT_NODES})"
-    )
-    _add_dir(parser)
-    parser.add_argument(
-        "--base-port",
-        type=_number(1, MAX_PORT),
-        metavar="PORT",
-        help="port of node-1; the other ports follow, up to three for each node"
-        f" (default: {DEFAULT_BASE_PORT}, and metrics from {DEFAULT_METRICS_PORT} on)",
-    )
-    parser.add_argument(
-        "--tls",
-        action=argparse.BooleanOptionalAction,
-        default=None,
-        help="whether a new cluster uses TLS, with its own CA in DIR/pki (default: --tls)",
-    )
-    parser.add_argument("--no-gateway", dest="gateway", action="store_false", help="do not start the HTTP gateway")
-    return parser
-
-
-def _start_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="replicad dev start", description=_START_DESCRIPTION)
-    parser.add_argument("node", metavar="NODE", help="node-1, node-2, ...")
-    _add_dir(parser)
-    return parser
-
-
-def _add_dir(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--dir",
-        type=_folder,
-        default=DEFAULT_DIR,
-        metavar="DIR",
-        help="directory of the cluster (default: ./%(default)s)",
-    )
-
-
-def _folder(text: str) -> Path:
+def _directory(text: str | Path) -> Path:
     if not text:  # probably an unset shell variable
-        raise argparse.ArgumentTypeError("the path is empty")
+        raise click.BadParameter("the path is empty")
     try:
         return Path(text).resolve()
     except RuntimeError as exc:
-        raise argparse.ArgumentTypeError(f"{text}: {exc}") from exc
+        raise click.BadParameter(f"{text}: {exc}") from exc
 
 
-def _number(lowest: int, highest: int) -> Callable[[str], int]:
-    def number(text: str) -> int:
-        value = int(text)
-        if not lowest <= value <= highest:
-            raise argparse.ArgumentTypeError(f"{value} is not between {lowest} and {highest}")
-        return value
+_dir_option = click.option(
+    "--dir",
+    "folder",
+    type=_directory,
+    default=DEFAULT_DIR,
+    show_default=True,
+    metavar="DIR",
+    help="Directory of the cluster.",
+)
 
-    return number
+
+@click.command("replicad dev", epilog=_EPILOG)
+@click.option(
+    "--nodes", type=click.IntRange(1, MAX_NODES), metavar="N", help=f"Number of nodes, by default {DEFAULT_NODES}."
+)
+@_dir_option
+@click.option(
+    "--base-port",
+    type=click.IntRange(1, MAX_PORT),
+    metavar="PORT",
+    help=f"Port of node-1; the other ports follow, up to three for each node. By default {DEFAULT_BASE_PORT}, and "
+    f"metrics from {DEFAULT_METRICS_PORT} on.",
+)
+@click.option(
+    "--tls/--no-tls",
+    default=None,
+    help="Whether a new cluster uses TLS, with its own CA in DIR/pki.  [default: --tls]",
+)
+@click.option("--no-gateway", is_flag=True, help="Do not start the HTTP gateway.")
+@click.pass_obj
+def dev(command: Sequence[str] | None, /, *, no_gateway: bool, **options: Any) -> int:
+    """Run a cluster on this machine for development and tests.
+
+    It has node-1, node-2, ... on consecutive ports of 127.0.0.1, and the HTTP gateway with its status page on port 8080
+    or a free one. Ctrl-C stops all nodes.
+
+    The first run creates keys, certificates, configurations and a token in DIR. Later runs continue with the data in
+    DIR.
+    """
+    return run(**options, gateway=not no_gateway, command=command)
 
 
-def _start(options: argparse.Namespace, command: Sequence[str] | None) -> int:
-    cluster = DevCluster(layout.load(options.dir), command=command)
-    node = cluster.node(options.node)
+@click.command("replicad dev start")
+@click.argument("name", metavar="NODE")
+@_dir_option
+@click.pass_obj
+def start(command: Sequence[str] | None, *, name: str, folder: Path) -> int:
+    """Start one node of a cluster that `replicad dev` created, and return when it is ready.
+
+    NODE is node-1, node-2, ... A node is ready when it leads or follows a master, or after 3 seconds without one.
+    """
+    cluster = DevCluster(layout.load(folder), command=command)
+    node = cluster.node(name)
 
     def say(text: str) -> None:
         _say(text)

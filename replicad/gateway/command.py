@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-import argparse
 import ipaddress
 import os
 import signal
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Sequence
 from importlib.util import find_spec
+from types import SimpleNamespace
+from typing import Any
+
+import click
 
 from replicad import __version__
-from replicad.address import is_loopback, split_address
+from replicad.address import DEFAULT_ADDRESS, is_local, is_loopback, split_address
 from replicad.config.units import parse_size
 from replicad.errors import OperatorError, ReplicadError
 from replicad.files import fill_standard_streams
@@ -19,26 +22,10 @@ from replicad.gateway.settings import Settings
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.net import event_loop, grpc_tuning
 from replicad.process import streams
+from replicad.process.command import invoke
 from replicad.process.hangup import Hangup
 from replicad.process.logger import set_up_logging
 from replicad.process.systemd import Notifier
-
-#: For each option with a value: its variable, the name of the value, its default, and its help.
-_OPTIONS = {
-    "--address": ("REPLICAD_ADDRESS", "HOST:PORT,...", "127.0.0.1:50052", "addresses of the nodes"),
-    "--ca": ("REPLICAD_CA", "FILE", "", "CA bundle for the nodes' certificates; required unless all are on loopback"),
-    "--listen": ("REPLICAD_GATEWAY_LISTEN", "HOST:PORT", "127.0.0.1:8080", "address to listen on"),
-    "--tls-cert": ("REPLICAD_GATEWAY_TLS_CERT", "FILE", "", "certificate for HTTPS, with its chain"),
-    "--tls-key": ("REPLICAD_GATEWAY_TLS_KEY", "FILE", "", "private key of that certificate"),
-    "--trusted-proxy": (
-        "REPLICAD_GATEWAY_TRUSTED_PROXY",
-        "NETWORK,...",
-        "",
-        "addresses or networks of proxies whose X-Forwarded-For is believed",
-    ),
-    "--max-payload": ("REPLICAD_GATEWAY_MAX_PAYLOAD", "SIZE", "1MiB", "largest body; use the nodes' limits.payload"),
-}
-_PLAIN_HTTP = "REPLICAD_GATEWAY_PLAIN_HTTP"
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -47,7 +34,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     fill_standard_streams()
     grpc_tuning.tune(os.environ)
     try:
-        settings = parse(sys.argv[1:] if argv is None else argv, os.environ)
+        settings: Settings = invoke(command, sys.argv[1:] if argv is None else argv)
         if find_spec("aiohttp") is None:
             raise OperatorError("aiohttp is missing; install python3-aiohttp, or run: pip install 'replicad[gateway]'")
         from replicad.gateway.service import serve  # noqa: PLC0415 - imports aiohttp
@@ -63,25 +50,42 @@ def main(argv: Sequence[str] | None = None) -> int:
     return 0
 
 
-def parse(argv: Sequence[str], env: Mapping[str, str]) -> Settings:
-    """Return the settings. An option takes precedence over its variable. Exits with 2 if one is invalid."""
-    parser = _parser()
-    options = parser.parse_args(argv)
-    for option, (variable, _, default, _) in _OPTIONS.items():
-        if getattr(options, name := option[2:].replace("-", "_")) is None:
-            setattr(options, name, env.get(variable) or default)
-    options.plain_http |= env.get(_PLAIN_HTTP) == "1"
+def _option(name: str, variable: str, metavar: str, text: str, default: str = "") -> Callable[[Any], Any]:
+    return click.option(
+        name, envvar=variable, show_envvar=True, default=default, show_default=bool(default), metavar=metavar, help=text
+    )
+
+
+@click.command(
+    "replicad-gateway",
+    epilog="SIGHUP reloads the certificate, its key and the CA bundle. GET /openapi.json describes the API.",
+)
+@_option("--address", "REPLICAD_ADDRESS", "HOST:PORT,...", "Addresses of the nodes.", DEFAULT_ADDRESS)
+@_option("--ca", "REPLICAD_CA", "FILE", "CA bundle for the nodes' certificates; required unless all are on loopback.")
+@_option("--listen", "REPLICAD_GATEWAY_LISTEN", "HOST:PORT", "Address to listen on.", "127.0.0.1:8080")
+@_option("--tls-cert", "REPLICAD_GATEWAY_TLS_CERT", "FILE", "Certificate for HTTPS, with its chain.")
+@_option("--tls-key", "REPLICAD_GATEWAY_TLS_KEY", "FILE", "Private key of that certificate.")
+@_option("--trusted-proxy", "REPLICAD_GATEWAY_TRUSTED_PROXY", "NETWORK,...", "Proxies that may set X-Forwarded-For.")
+@_option("--max-payload", "REPLICAD_GATEWAY_MAX_PAYLOAD", "SIZE", "Largest body, as limits.payload.", "1MiB")
+@click.option(
+    "--plain-http",
+    is_flag=True,
+    envvar="REPLICAD_GATEWAY_PLAIN_HTTP",
+    show_envvar=True,
+    help="Listen without TLS on an address other than loopback; the variable must be 1.",
+)
+@click.version_option(__version__, prog_name="replicad-gateway", message="%(prog)s %(version)s")
+def command(**options: Any) -> Settings:
+    """Serve a replicad cluster over HTTP and JSON. The gateway has no rights but those of its callers."""
     try:
-        return _checked(options)
+        return _checked(SimpleNamespace(**options))
     except ValueError as exc:
         # The systemd unit has only the variables.
-        variables = {option: variable for option, (variable, *_) in _OPTIONS.items()} | {"--plain-http": _PLAIN_HTTP}
-        named = ", ".join(f"{option} is {variable}" for option, variable in variables.items() if option in str(exc))
-        parser.error(f"{exc} (in the environment, {named})" if named else str(exc))
+        named = ", ".join(f"{each.opts[0]} is {each.envvar}" for each in command.params if each.opts[0] in str(exc))
+        raise click.UsageError(f"{exc} (in the environment, {named})" if named else str(exc)) from exc
 
 
-def _checked(options: argparse.Namespace) -> Settings:
-    from replicad.address import is_local  # noqa: PLC0415 - imports gRPC
+def _checked(options: SimpleNamespace) -> Settings:
     from replicad.client.settings import checked_address  # noqa: PLC0415 - imports gRPC
 
     addresses = tuple(map(checked_address, _items(options.address)))
@@ -113,21 +117,3 @@ def _checked(options: argparse.Namespace) -> Settings:
 
 def _items(text: str) -> list[str]:
     return list(dict.fromkeys(text.replace(",", " ").split()))
-
-
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="replicad-gateway",
-        description="Serve a replicad cluster over HTTP and JSON. The gateway has no rights but those of its callers.",
-        epilog="SIGHUP reloads the certificate, its key and the CA bundle. GET /openapi.json describes the API.",
-    )
-    for option, (variable, metavar, default, text) in _OPTIONS.items():
-        fallback = f", else {default}" if default else ""
-        parser.add_argument(option, metavar=metavar, help=f"{text} (default: {variable}{fallback})")
-    parser.add_argument(
-        "--plain-http",
-        action="store_true",
-        help=f"listen without TLS on an address other than loopback (or set {_PLAIN_HTTP}=1)",
-    )
-    parser.add_argument("--version", action="version", version=f"replicad-gateway {__version__}")
-    return parser

@@ -15,7 +15,6 @@ EXEMPT = {
     "client.post.messages.split": "cuts what the caller of the library posts",
     "dev.layout.load": "reads configs by config.file.load_config",
     "dev.process.readable": "waits for descriptors",
-    "gateway.command.parse": "reads the operator's options; schemathesis fuzzes the requests of callers",
     "logging.spool.decode_entry": "reads lines that the same user has written, after a check of their CRC",
     "security.signing_key.read_again": "reads a key file by security.signing_key.load_signer",
     "security.signing_key.read_private": "returns bytes, which its callers parse",

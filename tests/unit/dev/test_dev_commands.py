@@ -31,8 +31,10 @@ def dev(tmp_path: Path) -> Iterator[Callable[..., Dev]]:
         def run(*arguments: str) -> Dev:
             if "start" not in arguments:
                 arguments += ("--no-gateway",)
+            if "--dir" not in arguments:
+                arguments += ("--dir", str(tmp_path))
             process = subprocess.Popen(
-                [sys.executable, "-c", RUN_DEV, *STAND_IN, *arguments, "--dir", str(tmp_path)],
+                [sys.executable, "-c", RUN_DEV, *STAND_IN, *arguments],
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 text=True,
@@ -210,11 +212,11 @@ def test_another_number_of_nodes_than_there_are_is_refused(dev: Callable[..., De
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
-        (["--dir", ""], "argument --dir: the path is empty"),
-        (["--nodes", "0"], "0 is not between 1 and 31"),
-        (["--base-port", "70000"], "70000 is not between 1 and 65535"),
-        (["--nodes", "many"], "invalid number value: 'many'"),
-        (["start"], "required: NODE"),
+        (["--dir", ""], "'--dir': the path is empty"),
+        (["--nodes", "0"], "0 is not in the range 1<=x<=31"),
+        (["--base-port", "70000"], "70000 is not in the range 1<=x<=65535"),
+        (["--nodes", "many"], "'many' is not a valid integer"),
+        (["start"], "Missing argument 'NODE'"),
     ],
 )
 def test_wrong_arguments_are_usage_errors(dev: Callable[..., Dev], arguments: list[str], complaint: str) -> None:

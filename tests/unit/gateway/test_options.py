@@ -1,14 +1,22 @@
 """The options of replicad-gateway, and whom it takes for a request's client."""
 
+import os
 import subprocess
 import sys
 from ipaddress import ip_address, ip_network
+from unittest.mock import patch
 
 import pytest
 
-from replicad.gateway.command import parse
+from replicad.gateway.command import command
 from replicad.gateway.connections import client_of
 from replicad.gateway.settings import Settings
+from replicad.process.command import invoke
+
+
+def parse(arguments: list[str], env: dict[str, str]) -> object:
+    with patch.dict(os.environ, env, clear=True):
+        return invoke(command, arguments)
 
 
 def test_an_option_takes_precedence_over_its_variable() -> None:
