@@ -33,27 +33,39 @@ from replicad.net import grpc_tuning
 
 PROGRAM = "replicad-cli"
 
-#: Each command's module in replicad.cli, and the first sentence of the command's help.
-COMMANDS: dict[str, tuple[str, str]] = {
-    "post": ("post", "Post a message, or one message per line of standard input."),
-    "list": ("listing", "Print records of the log."),
-    "tail": ("tail", "Print records of the log, and wait for new ones."),
-    "outcome": ("outcome", "Show whether a message is in the log, and at which offset."),
-    "status": ("status", "Show the state of all nodes."),
-    "doctor": ("doctor", "Check this host's node, and say what to do about each problem."),
-    "switchover": ("switchover", "Move the master role to another node without data loss."),
-    "promote": ("promote", "Make a node the master after the master has failed."),
-    "init": ("init", "Allow a node to begin the log of a new cluster."),
-    "verify": ("verify", "Verify a data directory or a backup offline."),
-    "backup": ("backup", "Back up a node's log to a file while the node runs."),
-    "restore": ("restore", "Restore a node's log from a backup, after all nodes of a cluster were lost."),
-    "rebuild": ("rebuild", "Rebuild a damaged log with records from other nodes."),
-    "quarantine": ("quarantine", "List, show and resubmit quarantined records."),
-    "keys": ("keys", "Create, show and rotate keys."),
-    "tokens": ("tokens", "Create, list and revoke access tokens."),
-    "pki": ("pki", "Create a CA and certificates for nodes and clients."),
-    "completion": ("completion", "Print the completion script for a shell."),
+#: By section of the help: each command's module in replicad.cli, and the first sentence of the command's help.
+SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
+    "Messages": {
+        "post": ("post", "Post a message, or one message per line of standard input."),
+        "list": ("listing", "Print records of the log."),
+        "tail": ("tail", "Print records of the log, and wait for new ones."),
+        "outcome": ("outcome", "Show whether a message is in the log, and at which offset."),
+    },
+    "Cluster": {
+        "status": ("status", "Show the state of all nodes."),
+        "switchover": ("switchover", "Move the master role to another node without data loss."),
+        "promote": ("promote", "Make a node the master after the master has failed."),
+    },
+    "This host's node": {
+        "init": ("init", "Allow a node to begin the log of a new cluster."),
+        "doctor": ("doctor", "Check this host's node, and say what to do about each problem."),
+        "verify": ("verify", "Verify a data directory or a backup offline."),
+        "backup": ("backup", "Back up a node's log to a file while the node runs."),
+        "restore": ("restore", "Restore a node's log from a backup, after all nodes of a cluster were lost."),
+        "rebuild": ("rebuild", "Rebuild a damaged log with records from other nodes."),
+        "reset": ("reset", "Give up this node's history for that of another node."),
+        "quarantine": ("quarantine", "List, show and resubmit quarantined records."),
+    },
+    "Credentials": {
+        "keys": ("keys", "Create, show and rotate keys."),
+        "tokens": ("tokens", "Create, list and revoke access tokens."),
+        "pki": ("pki", "Create a CA and certificates for nodes and clients."),
+    },
+    "Shell": {
+        "completion": ("completion", "Print the completion script for a shell."),
+    },
 }
+COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 
 _EXIT_CODES = "\n".join(f"  {code:>3}  {meaning}" for code, meaning in EXIT_CODES.items())
 _EPILOG = epilog(
@@ -100,8 +112,10 @@ class Commands(click.Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, help_line) for name, (_, help_line) in COMMANDS.items()])
+        width = max(map(len, COMMANDS))
+        for title, commands in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), help_line) for name, (_, help_line) in commands.items()])
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         names = [

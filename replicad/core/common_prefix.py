@@ -109,6 +109,6 @@ def fork_text(node: str, commit_size: int) -> str:
     return (
         f"fork: the logs of {node} and of this master differ in committed records, below offset {commit_size}: each may"
         " have acknowledged messages that the other does not have; do not delete the data directory of either node;"
-        " choose one log and run `replicad-cli rebuild --follow NODE` on the nodes with the other one: see"
+        " choose one log and run `replicad-cli reset --follow NODE` on the nodes with the other one: see"
         " /usr/share/doc/replicad/docs/operate/troubleshooting.md"
     )

@@ -40,7 +40,7 @@ def caller_refusal(settings: CoreSettings, log: OwnLog, frame: PreVote | Prepare
         text = (
             f"{settings.node} has log {log.membership.log_id:016x}, and {caller} has log {frame.log_id:016x}: one of "
             "them was restored or belongs to another cluster; correct the addresses under nodes, or run `replicad-cli "
-            "rebuild --follow NODE` on the node with the wrong log"
+            "reset --follow NODE` on the node with the wrong log"
         )
         return Refused("log", text, 0)
     if caller not in settings.workers:

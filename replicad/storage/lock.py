@@ -16,7 +16,7 @@ LOCK_NAME = "lock"
 ANOTHER_INSTANCE_NAME = "another-instance"  # a node that found a second instance of itself leaves this file
 ONE_INSTANCE = (
     "if this host is a copy, remove it; to use it instead of the other instance, stop that one and run `replicad-cli "
-    "rebuild --follow NODE` here, where NODE is the master"
+    "reset --follow NODE` here, where NODE is the master"
 )
 
 

@@ -135,7 +135,7 @@ def test_one_who_comes_back_with_what_the_restored_cluster_lost_is_left_out_and_
     restore_on(own.nodes[:2], file, cli)
     own.start("node-1", "node-2")
     own.start("node-3", wait=False)
-    told = "rebuild --follow"
+    told = "reset --follow"
     eventually_true(lambda: told in own.nodes[0].log_file.read_text(), what="the master to tell")
     tool.good("post", "-w", "majority", "the others go on")
     own.stop()

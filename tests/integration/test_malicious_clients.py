@@ -1,6 +1,6 @@
 """Clients with a token of their own, or somebody else's, who want more than it gives: over TLS, against real nodes.
 
-SECURITY.md names these tests. What no client at all may send is in test_wire_abuse.py; who may call, in
+The threat model names these tests. What no client at all may send is in test_wire_abuse.py; who may call, in
 test_who_may_call.py.
 """
 

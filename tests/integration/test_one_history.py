@@ -73,7 +73,7 @@ def test_a_clone_beside_the_running_master_stops_and_stays_stopped(own: DevClust
         assert "event=another_instance" in second.log
     code, _, error = daemon.run(*config_of(clone), env={"AUTH_TOKEN": TOKEN})
     assert code == ExitCode.CONFIG
-    assert "rebuild --follow" in error
+    assert "reset --follow" in error
     assert (clone.data_dir / ANOTHER_INSTANCE_NAME).exists()
     post(own, "after", write_concern="all")
     assert history(own) == ["first", "before", "after"]
@@ -120,7 +120,7 @@ def test_a_node_that_was_restored_alone_does_not_disturb_the_cluster(own: DevClu
     own.stop()
     [restored] = cli.objects("restore", backup, *config_of(node), "--yes")
     own.start()
-    eventually_true(lambda: "rebuild --follow" in str(statuses(own)), what="the status has the remedy")
+    eventually_true(lambda: "reset --follow" in str(statuses(own)), what="the status has the remedy")
     post(own, "after")
     *others, alone = statuses(own)
     assert (alone.log_id, alone.size, alone.state) == (restored["log_id"], restored["size"], "waiting")
@@ -132,7 +132,7 @@ def test_a_node_that_was_restored_alone_does_not_disturb_the_cluster(own: DevClu
     assert "this node has log" in cli.fails(ExitCode.STORAGE, "rebuild", *config_of(node))["message"]
     with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
         database.execute("UPDATE batches SET checksum = NULL WHERE first_offset = 0")
-    cli.good("rebuild", *config_of(node), "--follow", "node-1")
+    cli.good("reset", *config_of(node), "--follow", "node-1")
     own.start(node.name)
     assert history(own) == ["first", "after"]
 
@@ -154,11 +154,11 @@ def test_after_a_fork_an_operator_chooses_one_history_and_resubmits_the_other(ow
     post(own, "kept")
     own.start(node.name, wait=False)
     eventually_true(
-        lambda: any("rebuild --follow" in each.log_file.read_text() for each in own.nodes), what="the remedy is logged"
+        lambda: any("reset --follow" in each.log_file.read_text() for each in own.nodes), what="the remedy is logged"
     )
 
     own.stop(node.name)
-    [followed] = cli.objects("rebuild", *config_of(node), "--follow", "node-2")
+    [followed] = cli.objects("reset", *config_of(node), "--follow", "node-2")
     own.start(node.name)
     cli.good("quarantine", "resubmit", followed["entry"], *config_of(node))
     assert history(own) == ["first", "kept", "lost"]

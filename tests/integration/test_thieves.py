@@ -1,6 +1,6 @@
 """Who has stolen a node's signing key, its certificate, both, or the CA's key: what each can do, and what not.
 
-Over TLS, against real nodes. SECURITY.md names these tests.
+Over TLS, against real nodes. The threat model names these tests.
 """
 
 from __future__ import annotations

@@ -71,7 +71,7 @@ def test_a_node_of_another_log_neither_follows_nor_deposes_the_master() -> None:
     mesh.start("n3")
     assert mesh.after(3) == {"n1": 1}
     assert not mesh.post("a", w=3)
-    assert "rebuild --follow" in mesh["n3"].machine.detail
+    assert "reset --follow" in mesh["n3"].machine.detail
 
 
 def test_restored_nodes_open_with_manual_failover() -> None:

@@ -102,7 +102,7 @@ FAULTS: dict[str, Callable[[DevNode], object]] = {
     "failed tokens: *no such tokens file -> create it: *": lambda node: edit(node, tokens_file="none"),
     "warning tokens: *expired: shop -> *": expired_token,
     "failed data: *others may write to it -> chmod go-w *": lambda node: node.data_dir.chmod(0o777),
-    "failed data: *another instance* -> *rebuild --follow*": lambda n: (n.data_dir / ANOTHER_INSTANCE_NAME).touch(),
+    "failed data: *another instance* -> *reset --follow*": lambda n: (n.data_dir / ANOTHER_INSTANCE_NAME).touch(),
     "failed log: *belongs to node 'node-2'* -> give this node its own data_dir*": log_of_another_node,
     "failed log: * -> *replicad-cli rebuild": lambda node: (node.data_dir / "log.db").write_bytes(b"garbage" * 999),
 }

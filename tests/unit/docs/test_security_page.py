@@ -1,4 +1,4 @@
-"""SECURITY.md names tests that exist, and every row has a test or a reason."""
+"""The threat model names tests that exist, and every row has a test or a reason."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = (ROOT / "SECURITY.md").read_text()
+PAGE = (ROOT / "docs/understand/threat-model.md").read_text()
 NAMED = sorted(set(re.findall(r"`([\w/]+\.py::\w+)`", PAGE)))
-_THREATS = PAGE.partition("\n## What an attacker can")[2].partition("\n## ")[0]
-ROWS = [line for line in _THREATS.splitlines() if line.startswith("| ") and not line.startswith("| attempt")]
+ROWS = [line for line in PAGE.splitlines() if line.startswith("| ") and not line.startswith("| attempt")]
 
 
 @pytest.mark.parametrize("name", NAMED)
@@ -41,5 +40,5 @@ def test_every_row_has_a_test_or_says_that_it_is_not_defended(row: str) -> None:
 def test_the_events_to_watch_are_events() -> None:
     from replicad.process.events import EVENTS  # noqa: PLC0415 - the other tests need no catalogue
 
-    [line] = re.findall(r"Watch the log's events (.+?)\.", PAGE, re.DOTALL)
+    [line] = re.findall(r"Watch the log's events (.+?)\.", (ROOT / "SECURITY.md").read_text(), re.DOTALL)
     assert [name for name in re.findall(r"`([\w-]+)`", line) if name not in EVENTS] == []

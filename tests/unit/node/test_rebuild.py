@@ -155,7 +155,7 @@ async def test_a_rebuilt_log_keeps_its_membership(old: Old) -> None:
         assert store.load().membership == MEMBERSHIP
 
 
-# --- rebuild --follow ---------------------------------------------------------------------------------------------
+# --- reset --follow ---------------------------------------------------------------------------------------------
 
 
 async def followed(old: Old, others: Others) -> Followed:
