@@ -41,7 +41,7 @@ def commands_of(name: str, command: click.Command) -> Iterator[tuple[str, click.
 ALL = dict(commands())
 OFFLINE = (
     *("verify", "backup", "restore", "init", "rebuild", "quarantine", "keys", "tokens", "pki", "completion"),
-    "doctor",  # it takes the addresses from the config
+    *("doctor", "reset"),  # they take the addresses from the config
 )
 LEAVES = [name for name, command in ALL.items() if not isinstance(command, click.Group)]
 

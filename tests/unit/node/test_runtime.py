@@ -113,7 +113,8 @@ async def test_promises_of_a_lower_epoch_do_not_count_for_a_higher_one() -> None
         link = Link()
         node.runtime.peer_up("n1", link)
         node.runtime.feed(Promote())
-        node.runtime.frame_arrived("n1", link, PreVoteReply("n1", 0, "", 0, 0, granted=True))
+        asked_ms = node.runtime.machine.settings.uptime_ms(asyncio.get_running_loop().time())
+        node.runtime.frame_arrived("n1", link, PreVoteReply("n1", 0, "", 0, 0, granted=True, asked_ms=asked_ms))
         await until(lambda: Prepare(CLUSTER, "n2", 1) in link.sent, "the master asks for a promise")
         node.runtime.feed(Promote(accept_data_loss=True))
         with pytest.raises(Unavailable, match="changing its role"):

@@ -155,7 +155,7 @@ def change(data_dir: Path, statement: str, *values: object) -> None:
 def test_a_schema_of_another_version_is_refused_naming_both(data_dir: Path, version: str) -> None:
     open_store(data_dir).close()
     change(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
-    with pytest.raises(DataFolderError, match=f"schema version {version}, but this release supports only 2"):
+    with pytest.raises(DataFolderError, match=f"schema version {version}, but this release supports only 3"):
         open_store(data_dir)
 
 
