@@ -1,7 +1,7 @@
-"""The one survey of a cluster, and the one verdict on it.
+"""Ask all nodes for their status (a survey), and derive the verdict on the cluster.
 
 :func:`survey` asks all nodes. :func:`rows_of` combines their answers: each node reports its own state, and the master
-reports the health and the lag of the others. :func:`verdict_of` judges the rows. Whether posts can commit is the
+reports the health and the lag of the others. :func:`verdict_of` evaluates the rows. Whether posts can commit is the
 master's decision (:attr:`replicad.core.master.Master.obstacle`); the verdict adds what no single node knows.
 
 To report a new condition, write a function that returns its :class:`Verdict`, and add it to ``_CHECKS``.
@@ -99,7 +99,7 @@ async def reaches_size(ask: Ask, address: str, size: int, *, within_s: float) ->
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A node. 1. ``own`` is its answer; if it is None, ``error`` has the reason."""
+    """A node in a survey. ``own`` is the status that it reports itself; if that is None, ``error`` has the reason."""
 
     name: str
     address: str
@@ -239,7 +239,7 @@ def _tolerance_text(master: Status, workers: Sequence[Row]) -> str:
     spare = master.spare or 0
     ready = [row for row in workers if row.seen and row.seen.ready]
     if spare <= 0:
-        causes = "".join(f", {row.name} is {_unready(row)}" for row in workers if row not in ready)
+        causes = "".join(f", {row.name} is {_why_not_ready(row)}" for row in workers if row not in ready)
         return f"NONE{causes}: {'there is no majority' if spare else 'posts stop if one more node fails'}"
     obstacles = [_why_not_electable(row, ready, master.commit_quorum) for row in ready]
     if all(obstacles):
@@ -247,8 +247,8 @@ def _tolerance_text(master: Status, workers: Sequence[Row]) -> str:
     return f"automatic, {'one more node' if spare == 1 else f'{spare} more nodes'} may fail"
 
 
-def _unready(row: Row) -> str:
-    """Return why the master does not count on a worker."""
+def _why_not_ready(row: Row) -> str:
+    """Return why the master does not report a worker as ready."""
     if row.own is None:
         return "unreachable"
     if row.partial:
@@ -272,18 +272,16 @@ def _why_not_electable(row: Row, ready: Sequence[Row], quorum: int) -> str:
 # --- the verdict ----------------------------------------------------------------------------------------------------
 
 _NO_POSTS = "The cluster accepts no posts"
-_STILL = "the cluster still accepts posts"
-_NOTES = "follow the notes of the nodes"
+_STILL_ACCEPTS = "the cluster still accepts posts"
+_SEE_NOTES = "follow the notes of the nodes"
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """1. ``reason`` is a stable name for programs; ``summary`` and ``remedy`` are for people.
-    2. ``reason`` and ``remedy`` are empty only if the condition is OK.
-    """
+    """The condition of a cluster. ``reason`` and ``remedy`` are empty only if it is OK."""
 
     condition: Condition
-    reason: str
+    reason: str  # a stable name for programs; ``summary`` and ``remedy`` are for people
     summary: str  # "Headline: details"
     remedy: str
 
@@ -310,12 +308,12 @@ def verdict_of(rows: Sequence[Row]) -> Verdict:
 
 
 def _no_master(rows: Sequence[Row], own: Sequence[Status]) -> Verdict:
-    known, silent = next((each.master for each in own if each.master), ""), _silent(rows)
+    known, silent = next((each.master for each in own if each.master), ""), _unreachable(rows)
     # The node with the most records knows best what is missing; in a new cluster, any node does.
     best = max(own, key=lambda each: each.size)
     why = f"the master {known} does not answer" if known else f"no node is the master; {best.node}: {best.detail}"
     if any(each.failover == "automatic" for each in own) or not best.size:
-        remedy = f"start {silent}" if silent else f"wait a few seconds; then {_NOTES}"
+        remedy = f"start {silent}" if silent else f"wait a few seconds; then {_SEE_NOTES}"
     elif silent:
         remedy = f"start {silent}; if the master is lost, promote another node: replicad-cli promote NODE"
     else:
@@ -328,11 +326,11 @@ def _master_cannot_commit(master: Status, rows: Sequence[Row]) -> Verdict | None
     obstacle = _obstacle_of_0_3(master, rows) if master.obstacle is None else master.obstacle
     if not obstacle:
         return None
-    name, silent = master.node, _silent(rows)
+    name, silent = master.node, _unreachable(rows)
     why = f"{name} refuses them: {master.refusal}"
     if master.state != "open":
         why = f"the master {name} is {master.state}: {master.detail}"
-    summary, remedy = f"{_NO_POSTS}: {why}", f"start {silent}" if silent else _NOTES
+    summary, remedy = f"{_NO_POSTS}: {why}", f"start {silent}" if silent else _SEE_NOTES
     if obstacle == Obstacle.NOT_OPEN and not silent:
         remedy = f"wait; if the state does not change, check the log of {name}"
     elif obstacle == Obstacle.DISK_FULL:
@@ -357,29 +355,31 @@ def _obstacle_of_0_3(master: Status, rows: Sequence[Row]) -> Obstacle | None:
 
 
 def _node_unreachable(_: Status, rows: Sequence[Row]) -> Verdict | None:
-    if not (silent := _silent(rows)):
+    if not (silent := _unreachable(rows)):
         return None
-    summary = f"{silent} {'are' if ', ' in silent else 'is'} unreachable: {_STILL}"
+    summary = f"{silent} {'are' if ', ' in silent else 'is'} unreachable: {_STILL_ACCEPTS}"
     return Verdict(Condition.WARNING, "node_unreachable", summary, f"start {silent}")
 
 
 def _node_needs_attention(_: Status, rows: Sequence[Row]) -> Verdict | None:
     if not (names := [row.name for row in rows if row.condition is not Condition.OK]):
         return None
-    summary = f"{', '.join(names)} {'needs' if len(names) == 1 else 'need'} attention: {_STILL}"
-    return Verdict(Condition.WARNING, "node_needs_attention", summary, _NOTES)
+    summary = f"{', '.join(names)} {'needs' if len(names) == 1 else 'need'} attention: {_STILL_ACCEPTS}"
+    return Verdict(Condition.WARNING, "node_needs_attention", summary, _SEE_NOTES)
 
 
 def _no_failover(_: Status, rows: Sequence[Row]) -> Verdict | None:
     if not failover_text(rows).startswith("NONE"):
         return None
-    return Verdict(Condition.WARNING, "no_failover", f"There is no failover: {_STILL}", "see the reason under failover")
+    return Verdict(
+        Condition.WARNING, "no_failover", f"There is no failover: {_STILL_ACCEPTS}", "see the reason under failover"
+    )
 
 
 def _mixed_versions(_: Status, rows: Sequence[Row]) -> Verdict | None:
     if len(versions := sorted({row.own.version for row in rows if row.own})) == 1:
         return None
-    summary = f"The nodes run the versions {', '.join(versions)}: {_STILL}"
+    summary = f"The nodes run the versions {', '.join(versions)}: {_STILL_ACCEPTS}"
     return Verdict(Condition.WARNING, "mixed_versions", summary, "upgrade the older nodes, one at a time")
 
 
@@ -387,6 +387,6 @@ def _mixed_versions(_: Status, rows: Sequence[Row]) -> Verdict | None:
 _CHECKS = (_master_cannot_commit, _node_unreachable, _node_needs_attention, _no_failover, _mixed_versions)
 
 
-def _silent(rows: Sequence[Row]) -> str:
+def _unreachable(rows: Sequence[Row]) -> str:
     """Return the names of the nodes that do not answer; the address, if no node knows it."""
     return ", ".join(row.name if row.seen else row.address for row in rows if row.own is None)

@@ -50,7 +50,7 @@ def address_for(session: Session, node: Node) -> str:
     return node.mutual_address if by_certificate and node.mutual_address else node.address
 
 
-def complete(session: Session, config: Config) -> None:
+def fill_from_config(session: Session, config: Config) -> None:
     """Take addresses and CA from a node's config if neither the command line nor the environment has them."""
     if not session.addresses and not os.environ.get(ADDRESS_VARIABLE):
         session.addresses = [address_for(session, node) for node in config.nodes]
@@ -106,7 +106,7 @@ def run_posts(work: Coroutine[Any, Any, _Result]) -> _Result:
 
 @contextmanager
 def stoppable() -> Iterator[Callable[[Exception], None]]:
-    """Give a function that cancels the current task. The context then raises the exception that it was called with."""
+    """Yield a function that cancels the current task. The context then raises the exception that it was called with."""
     task, reasons = asyncio.current_task(), list[Exception]()
 
     def stop(reason: Exception) -> None:

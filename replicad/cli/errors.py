@@ -37,7 +37,7 @@ from replicad.errors import ExitCode as Exit
 from replicad.net import tls_errors
 from replicad.wire.json_text import to_json
 
-if TYPE_CHECKING:  # the client brings gRPC along
+if TYPE_CHECKING:  # the client imports gRPC, which is slow
     from replicad.client import Posted
 
 INTERRUPTED = 130  # 128 + SIGINT, as in a shell
@@ -102,8 +102,8 @@ class Interrupted(Exception):
 class Failure(Exception):
     """A complete error message with its exit code.
 
-    1. ``code`` and ``name`` are those of docs/understand/semantics.md. For an error that no node reported, ``code`` is
-    None and ``name`` is the exit code's. 2. ``facts`` are additional JSON fields.
+    ``code`` and ``name`` are those of docs/understand/semantics.md. For an error that no node reported, ``code`` is
+    None and ``name`` is the exit code's. ``facts`` are additional JSON fields.
     """
 
     message: str

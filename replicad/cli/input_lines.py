@@ -12,7 +12,7 @@ from replicad.errors import TooLarge
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 
 READ_BYTES = 256 << 10  # some thousand lines, so that the number of reads does not matter
-_UTF8_BYTES = 4  # of a character, at most
+_UTF8_BYTES = 4  # the maximum length of a character
 
 
 async def read_lines(descriptor: int, *, splits: bool = False) -> AsyncGenerator[list[bytes], None]:

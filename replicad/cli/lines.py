@@ -39,7 +39,7 @@ from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLa
 
 _COUNTER_MASK = (1 << 48) - 1
 ID_DIGITS = 32  # hexadecimal, of SHA-256; 128 bits make collisions impossible in practice
-WAIT_S = DEFAULT_TIMEOUT_S  # after this delay, a note reports that lines wait
+DELAY_NOTE_S = DEFAULT_TIMEOUT_S  # after this delay, a note reports that lines wait
 CHECK_INTERVAL_S = 1.0  # between two checks for waiting lines
 
 
@@ -175,8 +175,7 @@ class _Piece(bytes):
 class _Lines:
     """Posts lines in order and counts the confirmed ones.
 
-    1. ``_under_way`` has the messages that were given to the client and are not confirmed, starting with those of line
-    ``confirmed`` + 1.
+    ``_in_flight`` has the unconfirmed messages that the client has got, from line ``confirmed`` + 1 on.
     """
 
     ids: LineIds | TextIds
@@ -188,25 +187,25 @@ class _Lines:
     confirmed: int = 0
     confirmed_bytes: int = 0
     delay_reported: bool = False  # since the last confirmation
-    _under_way: deque[NewMessage] = field(default_factory=deque)
-    _moved_at: float = 0.0  # when a line was last confirmed; if none was under way, when the next was read
+    _in_flight: deque[NewMessage] = field(default_factory=deque)
+    _progress_at: float = 0.0  # when a line was last confirmed; if none was in flight, when the next was read
     _read: int = 0
     _duplicates: int = 0
     _first_offset: int = -1
     _last_offset: int = -1
-    _found_bad: bool = False  # line ``confirmed`` + 1 caused the error; later lines may be in the log
+    _line_refused: bool = False  # line ``confirmed`` + 1 caused the error; later lines may be in the log
 
     @property
     def applied(self) -> Applied:
         """Whether the lines that were read are in the log."""
-        if self._under_way:
+        if self._in_flight:
             return Applied.UNKNOWN
         return Applied.YES if self.confirmed else Applied.NO
 
     @property
     def waited_s(self) -> float:
         """How long lines have been waiting without any confirmation."""
-        return time.monotonic() - self._moved_at if self._under_way else 0.0
+        return time.monotonic() - self._progress_at if self._in_flight else 0.0
 
     async def post(self, client: AsyncClient, descriptor: int) -> AsyncIterator[list[Posted]]:
         """Post all lines and yield the results. Raises ServiceError, or Failure for a line that is too long."""
@@ -217,24 +216,24 @@ class _Lines:
                 yield posted
                 if len(posted) < len(results):
                     error = cast(ServiceError, results[len(posted)])
-                    self._found_bad = isinstance(error, BadRequest | TooLarge | IdConflict)
+                    self._line_refused = isinstance(error, BadRequest | TooLarge | IdConflict)
                     raise error
 
     async def _messages(self, descriptor: int) -> AsyncIterator[NewMessage]:
         line = 1
-        headers, under_way, line_max = self.headers, self._under_way, self.line_max
+        headers, in_flight, line_max = self.headers, self._in_flight, self.line_max
         async for payloads in read_lines(descriptor, splits=line_max is not None):
             self._read += len(payloads)
-            if not under_way:
-                self._moved_at = time.monotonic()
+            if not in_flight:
+                self._progress_at = time.monotonic()
             for payload, message_id in zip(payloads, self.ids.of_lines(line, payloads), strict=True):
                 if line_max is not None and len(payload) > line_max:
                     for message in self._split(payload, line_max, message_id):
-                        under_way.append(message)
+                        in_flight.append(message)
                         yield message
                     continue
                 message = NewMessage(payload, message_id, headers)
-                under_way.append(message)
+                in_flight.append(message)
                 yield message
             line += len(payloads)
 
@@ -248,8 +247,8 @@ class _Lines:
     def _confirm(self, results: Sequence[Posted]) -> None:
         if not results:
             return
-        self._moved_at = time.monotonic()
-        confirmed = [self._under_way.popleft() for _ in results]
+        self._progress_at = time.monotonic()
+        confirmed = [self._in_flight.popleft() for _ in results]
         self.confirmed += len(confirmed)
         if self.split:
             self.confirmed -= sum([type(message.payload) is _Piece for message in confirmed])
@@ -272,10 +271,10 @@ class _Lines:
         """Add to a failure which lines are confirmed and how to resume."""
         line = self.confirmed + 1
         message = f"line {line}: {failure.message}; {self._confirmed_text()}"
-        is_partial = bool(self.confirmed or self._found_bad or failure.applied is not Applied.NO)
+        is_partial = bool(self.confirmed or self._line_refused or failure.applied is not Applied.NO)
         if not self.is_file and self._read > self.confirmed:
             message += f"; read but not confirmed: {_lines_text(line, self._read)}"
-        if is_partial and self._under_way:
+        if is_partial and self._in_flight:
             message += "; later lines may also be in the log"
         return replace(
             failure,
@@ -301,7 +300,7 @@ class _Lines:
                 return f"{first}; then {resume}"
             if failure.name == BadRequest.name:
                 first = "correct the input"
-        if not is_partial or (failure.applied is Applied.YES and not self._under_way):
+        if not is_partial or (failure.applied is Applied.YES and not self._in_flight):
             return first
         return f"{first}; then {resume}" if first else resume
 
@@ -318,10 +317,10 @@ def _lines_text(first: int, last: int) -> str:
 
 
 async def _report_delays(posting: _Lines, client: AsyncClient, output: Output) -> None:
-    """Print a note whenever lines have waited for ``WAIT_S``."""
+    """Print a note whenever lines have waited for ``DELAY_NOTE_S``."""
     while True:
         await asyncio.sleep(CHECK_INTERVAL_S)
-        if not posting.delay_reported and posting.waited_s >= WAIT_S:
+        if not posting.delay_reported and posting.waited_s >= DELAY_NOTE_S:
             error = await client.delay_reason()
             reason = error.message if error else "no answer yet"
             posting.delay_reported = True

@@ -18,9 +18,9 @@ from replicad.cli.options import (
     epilog,
     header_option,
     key_file_option,
-    moment,
     offset,
     timeout_option,
+    timestamp,
 )
 from replicad.cli.output import Output
 from replicad.errors import Unavailable
@@ -38,7 +38,7 @@ JSON fields: offset, epoch, time, id, author, headers, committed, encrypted,
   decrypted, payload (base64), text (only if the payload is UTF-8).
 Encrypted payloads are decrypted if a matching key is available. Otherwise
   text output shows "(encrypted)" and the ciphertext."""
-TWO_BEGINNINGS = "--from and --last both set the first record: omit one of them."
+FROM_AND_LAST_ERROR = "--from and --last both set the first record: omit one of them."
 KEY_FILE_HELP = "File with keys to decrypt payloads.  [default: FERNET_KEY, else REPLICAD_FERNET_KEY_FILE]"
 
 
@@ -50,11 +50,11 @@ def filter_options(command: Callable[..., None]) -> Callable[..., None]:
         header_option("Print only records with this header; can be repeated."),
         click.option(
             "--since",
-            type=moment,
+            type=timestamp,
             metavar="TIME",
             help="Print records from this time on: ISO 8601 in UTC, or ms since 1970.",
         ),
-        click.option("--until", type=moment, metavar="TIME", help="Print records before this time."),
+        click.option("--until", type=timestamp, metavar="TIME", help="Print records before this time."),
         click.option(
             "--include-system/--no-include-system",
             default=True,
@@ -126,7 +126,7 @@ def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **w
     master: see --level and --min-offset. With filters, --last and --limit count the records that match.
     """
     if wanted["last"] is not None and wanted["from_offset"]:
-        raise click.UsageError(TWO_BEGINNINGS)
+        raise click.UsageError(FROM_AND_LAST_ERROR)
     output = Output(session)
     encryption = find_encryption(key_file)
 

@@ -26,7 +26,7 @@ from replicad.cli.errors import (
     unexpected_failure,
 )
 from replicad.cli.options import Session, common_options, epilog, wants_json
-from replicad.cli.output import Output, OutputClosed, abandon_output, never_fail_to_encode
+from replicad.cli.output import Output, OutputClosed, discard_output, escape_unencodable
 from replicad.errors import ExitCode
 from replicad.files import fill_standard_streams
 from replicad.net import grpc_tuning
@@ -150,7 +150,7 @@ def main(argv: Sequence[str] | None = None, *, program: click.Command = cli) -> 
     if program is cli and not arguments:
         arguments = ["--help"]
     grpc_tuning.tune(os.environ)  # before a command's module imports gRPC
-    never_fail_to_encode()
+    escape_unencodable()
     session, stdout = Session(json=wants_json(arguments)), sys.stdout
     try:
         result = program.main(arguments, prog_name=program.name, standalone_mode=False, obj=session)
@@ -159,10 +159,10 @@ def main(argv: Sequence[str] | None = None, *, program: click.Command = cli) -> 
     except (OutputClosed, SystemExit) as exc:
         if isinstance(exc, SystemExit) and sys.stdout is stdout:  # click replaces it to end `--help | true`
             raise
-        abandon_output()
+        discard_output()
         return CLOSED_OUTPUT
     except (Interrupted, click.Abort, KeyboardInterrupt):
-        abandon_output()
+        discard_output()
         if sys.stderr.isatty():
             print(file=sys.stderr)  # puts the shell's prompt on a new line after ^C
         return INTERRUPTED
@@ -170,7 +170,7 @@ def main(argv: Sequence[str] | None = None, *, program: click.Command = cli) -> 
         try:
             Output(session).flush()
         except (OutputClosed, Failure):
-            abandon_output()
+            discard_output()
         return _report(exc, session)
 
 

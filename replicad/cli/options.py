@@ -185,7 +185,7 @@ def count(text: str) -> int:
     return offset(text, "a count")
 
 
-def moment(text: str) -> datetime:
+def timestamp(text: str) -> datetime:
     """Return a time: see :func:`replicad.config.units.parse_time`. A number is in ms since 1970."""
     start = datetime(1970, 1, 1, tzinfo=UTC)
     try:

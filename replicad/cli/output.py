@@ -239,14 +239,14 @@ def confirm(question: str, answer: str) -> None:
         raise click.UsageError(f"The answer is not {answer}; nothing was changed.")
 
 
-def never_fail_to_encode() -> None:
+def escape_unencodable() -> None:
     """Escape characters that the terminal's encoding does not have."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")
 
 
-def abandon_output() -> None:
+def discard_output() -> None:
     """Discard the buffer of standard output. Otherwise the interpreter would flush it at exit, and report an error."""
     try:
         descriptor = os.open(os.devnull, os.O_WRONLY)

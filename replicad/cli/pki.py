@@ -231,7 +231,7 @@ def renew(
     if drop_old:
         raise click.UsageError("--drop-old requires the name ca.")
     with Authority.changing(directory) as authority:
-        renewed = _renewed(authority, names, within=within, days=days or pki.LEAF_DAYS, keep_key=keep_key)
+        renewed = _renew_entries(authority, names, within=within, days=days or pki.LEAF_DAYS, keep_key=keep_key)
     output = Output(session)
     _show(output, renewed)
     if not renewed:
@@ -239,11 +239,11 @@ def renew(
         output.hint(f"no certificate was renewed: {reason}")
 
 
-def _renewed(
+def _renew_entries(
     authority: Authority, names: Sequence[str], *, within: int | None, days: int, keep_key: bool
 ) -> list[Entry]:
     now = _now()
-    entries = [_found(authority, name) for name in names] or [e for e in authority.entries() if e.kind != pki.CA]
+    entries = [_entry(authority, name) for name in names] or [e for e in authority.entries() if e.kind != pki.CA]
     if within is not None:
         end_s = now.timestamp() + within * DAY_S
         entries = [entry for entry in entries if entry.expires_s <= end_s]
@@ -273,7 +273,7 @@ def show(session: Session, directory: Path) -> None:
     _show(Output(session), Authority.open(directory).entries())
 
 
-def _found(authority: Authority, name: str) -> Entry:
+def _entry(authority: Authority, name: str) -> Entry:
     entry = authority.find(name)
     if entry is None:
         raise OperatorError(f"{authority.folder}/{name}.crt does not exist; to list all names: replicad-cli pki show")

@@ -31,7 +31,7 @@ def spinner(text: str) -> Iterator[None]:
 def line_progress(descriptor: int) -> Iterator[Callable[[int, int], None]]:
     """Show a progress bar for lines read from ``descriptor``; for a pipe, whose size is unknown, only the count.
 
-    The context gives a function to call with the number of lines and bytes that are done.
+    The context yields a function to call with the number of lines and bytes that are done.
     """
     status = os.fstat(descriptor)
     total = status.st_size if stat.S_ISREG(status.st_mode) else None

@@ -9,7 +9,7 @@ from replicad.cli.connect import DEFAULT_TIMEOUT
 from replicad.cli.leadership import execute
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import confirm
-from replicad.client import AsyncClient, Leading
+from replicad.client import AsyncClient, NewMaster
 
 
 @click.command(
@@ -54,7 +54,7 @@ def command(session: Session, *, node: str, dry_run: bool, accept_data_loss: boo
     log records the decision.
     """
 
-    async def act(client: AsyncClient, address: str) -> Leading:
+    async def act(client: AsyncClient, address: str) -> NewMaster:
         return await client.promote(address, accept_data_loss=accept_data_loss, timeout_s=timeout_s)
 
     def ask() -> None:

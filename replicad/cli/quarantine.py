@@ -124,9 +124,9 @@ def show(session: Session, *, entry: str, config_file: Path, key_file: Path | No
         for records in _records(config, found):
             output.records(map(encryption.open, records) if encryption else records)
     except DamagedError:
-        _require_proven(found)
+        _require_verified(found)
         raise
-    _require_proven(found)
+    _require_verified(found)
 
 
 @command.command(
@@ -161,7 +161,7 @@ def resubmit(session: Session, *, entry: str, config_file: Path, write_concern: 
     from replicad.cli.resubmit import post_again  # noqa: PLC0415 - imports gRPC
 
     config = load_config(config_file, signs=False, dials=False)
-    _require_proven(found := _entry(config, entry))
+    _require_verified(found := _entry(config, entry))
     messages = (record for records in _records(config, found) for record in records if not record.is_system)
     post_again(session, config, messages, write_concern=write_concern)
 
@@ -185,7 +185,7 @@ def _entry(config: Config, name: str) -> QuarantineEntry:
     return found[name]
 
 
-def _require_proven(entry: QuarantineEntry) -> None:
+def _require_verified(entry: QuarantineEntry) -> None:
     if entry.state != "proven":
         text = f"{entry.name}: {entry.fault}"
         raise Failure(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see replicad-cli quarantine list")

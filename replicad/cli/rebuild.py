@@ -56,17 +56,17 @@ def command(session: Session, *, config_file: Path) -> None:
     client = repair_client(config)
     require_keys(config, config_file)
     with output.busy(f"rebuilding {config.data_dir} ..."):
-        made = asyncio.run(rebuild(config, keyring=keyring_of(config), fetch=client.batches, end=client.end))
+        result = asyncio.run(rebuild(config, keyring=keyring_of(config), fetch=client.batches, end=client.end))
     output.show_completed(
-        f"{config.data_dir}: node {made.node} has {count_text(made.size, 'record')}: {made.own} kept, "
-        f"{made.fetched} fetched from other nodes; root {made.root.hex()}",
+        f"{config.data_dir}: node {result.node} has {count_text(result.size, 'record')}: {result.own} kept, "
+        f"{result.fetched} fetched from other nodes; root {result.root.hex()}",
         {
             "data_dir": str(config.data_dir),
-            "node": made.node,
-            "size": made.size,
-            "own": made.own,
-            "fetched": made.fetched,
-            "root": made.root.hex(),
+            "node": result.node,
+            "size": result.size,
+            "own": result.own,
+            "fetched": result.fetched,
+            "root": result.root.hex(),
         },
     )
 

@@ -55,10 +55,10 @@ def command(session: Session, *, config_file: Path, name: str, key_file: Path | 
     signer = signing_key.load_signer(key_file or config.key_file, config.node)
     signing_key.check_matches(signer, config.this_node.signing_keys)
     with output.busy(f"comparing the log with that of {name} ..."):
-        made = asyncio.run(follow(config, name, fetch=repair_client(config).batches, signer=signer))
-    resubmit = f", then post them again: replicad-cli quarantine resubmit {made.entry}" if made.entry else ""
+        result = asyncio.run(follow(config, name, fetch=repair_client(config).batches, signer=signer))
+    resubmit = f", then post them again: replicad-cli quarantine resubmit {result.entry}" if result.entry else ""
     output.show_completed(
-        f"{config.data_dir}: {count_text(made.quarantined, 'record')} moved to quarantine; "
+        f"{config.data_dir}: {count_text(result.quarantined, 'record')} moved to quarantine; "
         f"start node {config.node}{resubmit}",
-        {"data_dir": str(config.data_dir), "node": config.node, **asdict(made)},
+        {"data_dir": str(config.data_dir), "node": config.node, **asdict(result)},
     )

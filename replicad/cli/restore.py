@@ -22,7 +22,7 @@ from replicad.security.keyring import keyring_of
 _WARNING = """\
 Restore only after the loss of all nodes. Every node of the cluster must be stopped, and must get the same file.
 Records that are newer than the backup are lost. To replace a single node, start it with an empty data directory."""
-_CONNECT_S = 2.0  # a node that accepts no connection in this time counts as stopped
+_CONNECT_TIMEOUT_S = 2.0  # a node that accepts no connection in this time counts as stopped
 
 
 def _parse_log_id(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
@@ -125,7 +125,7 @@ def _require_stopped(config: Config) -> None:
     """Raise Failure if an address of a configured node accepts a connection. This needs no credentials."""
     names = {address: node.name for node in config.nodes for address in (node.address, node.mutual_address) if address}
     with ThreadPoolExecutor(len(names)) as pool:
-        for address, answers in zip(names, pool.map(_answers, names), strict=True):
+        for address, answers in zip(names, pool.map(_is_listening, names), strict=True):
             if answers:
                 raise Failure(
                     f"Nothing was restored: {names[address]} answers at {address}",
@@ -135,9 +135,9 @@ def _require_stopped(config: Config) -> None:
                 )
 
 
-def _answers(address: str) -> bool:
+def _is_listening(address: str) -> bool:
     try:
-        socket.create_connection(split_address(address) or (address, 0), timeout=_CONNECT_S).close()
+        socket.create_connection(split_address(address) or (address, 0), timeout=_CONNECT_TIMEOUT_S).close()
     except OSError:
         return False
     return True

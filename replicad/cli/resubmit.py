@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from itertools import islice
 
-from replicad.cli.connect import complete, make_client, run
+from replicad.cli.connect import fill_from_config, make_client, run
 from replicad.cli.errors import Failure, service_failure
 from replicad.cli.options import Session
 from replicad.cli.output import Output, count_text
@@ -22,7 +22,7 @@ TIMEOUT_S = 30.0  # for each message; enough for a failover
 def post_again(session: Session, config: Config, records: Iterable[Record], *, write_concern: str) -> None:
     """Post each record with its id. Raises Failure if one cannot be posted, or has a conflict."""
     output, results = Output(session), Counter[str]()
-    complete(session, config)
+    fill_from_config(session, config)
 
     async def work() -> None:
         remaining = iter(records)

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import yaml
 
-from replicad.admin.rotation import STEPS, View, advice, delete_retired_keys, look
-from replicad.cli.connect import address_for, complete, make_client, run
+from replicad.admin.rotation import STEPS, KeyView, delete_retired_keys, fetch_view, next_step
+from replicad.cli.connect import address_for, fill_from_config, make_client, run
 from replicad.cli.options import Session
 from replicad.cli.output import Output
 from replicad.config.file import load_config
@@ -22,11 +22,11 @@ def run_step(name: str, session: Session, config_file: Path, key_file: Path | No
     options = f"--config {config_file}" + (f" --key {key_file}" if key_file else "")
     addresses = {node.name: address_for(session, node) for node in config.nodes}
     session.addresses = list(addresses.values())
-    complete(session, config)
+    fill_from_config(session, config)
 
-    async def step() -> View:
+    async def step() -> KeyView:
         async with make_client(session, timeout_s=timeout_s) as client:
-            view = await look(config, files, client.status, addresses, options=options, timeout_s=timeout_s)
+            view = await fetch_view(config, files, client.status, addresses, options=options, timeout_s=timeout_s)
             return await STEPS[name](view)
 
     view = run(step())
@@ -35,9 +35,9 @@ def run_step(name: str, session: Session, config_file: Path, key_file: Path | No
         delete_retired_keys(view)
 
 
-def _show(view: View, output: Output) -> None:
+def _show(view: KeyView, output: Output) -> None:
     """Print the keys, the entry for the configs and the next step."""
-    entry, step = view.entry, advice(view)
+    entry, step = view.entry, next_step(view)
     text = [f"key file:    {view.files.path}, key {view.current.key_id}"]
     text += [f"next key:    {view.files.next_path}, key {view.following.key_id}"] if view.following else []
     text += [f"old key:     {path}" for path in view.old.values()]

@@ -8,7 +8,7 @@ from replicad.admin.leadership import plan_switchover
 from replicad.cli.connect import DEFAULT_TIMEOUT
 from replicad.cli.leadership import execute
 from replicad.cli.options import Session, common_options, epilog, timeout_option
-from replicad.client import AsyncClient, Leading
+from replicad.client import AsyncClient, NewMaster
 
 
 @click.command(
@@ -41,7 +41,7 @@ def command(session: Session, to: str | None, dry_run: bool, timeout_s: float) -
     if to == "":  # an unset shell variable must not mean "any node"
         raise click.BadParameter("the name is empty; give a node's name, or omit --to", param_hint="'--to'")
 
-    async def act(client: AsyncClient, address: str) -> Leading:
+    async def act(client: AsyncClient, address: str) -> NewMaster:
         return await client.switchover(to or "", address=address, timeout_s=timeout_s)
 
     execute(session, lambda rows: plan_switchover(rows, to or ""), act, dry_run=dry_run, timeout_s=timeout_s)

@@ -16,7 +16,7 @@ import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run, stoppable
 from replicad.cli.errors import service_failure
-from replicad.cli.listing import FIELDS_HELP, KEY_FILE_HELP, TWO_BEGINNINGS, filter_options
+from replicad.cli.listing import FIELDS_HELP, FROM_AND_LAST_ERROR, KEY_FILE_HELP, filter_options
 from replicad.cli.options import Session, common_options, count, epilog, key_file_option, offset, timeout_option
 from replicad.cli.output import Output, OutputClosed
 from replicad.errors import ServiceError
@@ -75,7 +75,7 @@ def command(
     reports that on standard error. To stop it, press Ctrl-C; the exit code is then 130.
     """
     if last is not None and from_offset:
-        raise click.UsageError(TWO_BEGINNINGS)
+        raise click.UsageError(FROM_AND_LAST_ERROR)
     if from_offset < 0:
         from_offset, last = 0, 0
     output = Output(session)
@@ -90,7 +90,7 @@ def command(
     async def work() -> None:
         async with make_client(session, timeout_s=timeout_s, encryption=encryption) as client:
             batches = client.tail_batches(from_offset, last=last, waits=report, **wanted)
-            with _ended_when_output_closes():
+            with _stop_on_closed_output():
                 async with contextlib.aclosing(batches):  # also if the output is closed
                     async for records in batches:
                         output.records(records, flush=True)
@@ -99,7 +99,7 @@ def command(
 
 
 @contextlib.contextmanager
-def _ended_when_output_closes() -> Iterator[None]:
+def _stop_on_closed_output() -> Iterator[None]:
     """Raise OutputClosed as soon as the reader closes the pipe. The next write, which would fail, may be hours away."""
     loop, descriptor = asyncio.get_running_loop(), _output_pipe()
     if descriptor is None:

@@ -13,7 +13,7 @@ import replicad.net.forking  # noqa: F401 - before anything imports gRPC
 from replicad.client.aio import AsyncClient
 from replicad.client.encryption import Encryption
 from replicad.client.sync import Client
-from replicad.client.types import Leading, NewMessage, NodeKey, NodeStatus, Outcome, Posted, PostResult, Record, Status
+from replicad.client.types import NewMaster, NewMessage, NodeKey, NodeStatus, Outcome, Posted, PostResult, Status
 from replicad.errors import (
     Applied,
     BadRequest,
@@ -37,6 +37,7 @@ from replicad.errors import (
     Unavailable,
     WriteConcernTimeout,
 )
+from replicad.wire.records import Record
 
 __all__ = [
     "Applied",
@@ -49,7 +50,7 @@ __all__ = [
     "IdConflict",
     "InternalError",
     "KeyFileError",
-    "Leading",
+    "NewMaster",
     "NewMessage",
     "NodeKey",
     "NodeStatus",

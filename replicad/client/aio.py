@@ -1,4 +1,4 @@
-"""The asyncio client. :mod:`replicad.client.post.poster` describes the way of a post."""
+"""The asyncio client. :mod:`replicad.client.post.poster` describes how a post is sent."""
 
 from __future__ import annotations
 
@@ -11,14 +11,15 @@ from random import Random
 from typing import Self, Unpack
 
 from replicad.client import control
+from replicad.client.availability import Availability
 from replicad.client.connection import OUTCOME, STATUS, Connections
 from replicad.client.cursors import Range
 from replicad.client.encryption import Encryption
 from replicad.client.fork.relay import RelayedConnections
 from replicad.client.ids import PROCESS_IDS
-from replicad.client.nodes import Nodes, Waits
+from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.post.bulk import post_async_iterable, post_iterable
-from replicad.client.post.encrypted import EncryptedPosts, Send, opened
+from replicad.client.post.encrypted import EncryptedPosts, Send, decrypt_batches
 from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import (
     BulkMessage,
@@ -27,10 +28,9 @@ from replicad.client.post.messages import (
     headers_bytes,
     payload_bytes,
     record_headers_bytes,
-    refuse_single,
+    reject_single_message,
 )
 from replicad.client.post.poster import Poster
-from replicad.client.presence import Presence
 from replicad.client.reading import list_or_tail, record_at
 from replicad.client.retry import Route
 from replicad.client.settings import (
@@ -44,7 +44,7 @@ from replicad.client.settings import (
 )
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls
-from replicad.client.types import Filters, Leading, Outcome, Posted, PostResult, Record, RecordBatches, Status
+from replicad.client.types import Filters, NewMaster, Outcome, Posted, PostResult, Record, RecordBatches, Status
 from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
 from replicad.log.limits import LEVELS, MAX_PAYLOAD_BYTES, MAX_UINT32
 from replicad.log.parsing import parse_peer
@@ -116,10 +116,10 @@ class AsyncClient:
         forking.reset_in_child(self, AsyncClient._reset)
 
     def _reset(self) -> None:
-        """Begin without connections and waiting posts. In a forked child, those of before belong to the parent."""
+        """Start without connections and waiting posts. In a forked child, the existing ones belong to the parent."""
         settings = self._settings
         self._rng = Random()  # noqa: S311 - jitter
-        self._presence = Presence(settings.addresses)
+        self._availability = Availability(settings.addresses)
         kind = RelayedConnections if forking.needs_helper() else Connections
         self._connections = kind(settings.token, self._tls, closed=self._closed)
         self._nodes = self._nodes_at(settings.addresses)
@@ -127,7 +127,7 @@ class AsyncClient:
         self._encrypted: EncryptedPosts | None = None  # created with it
 
     def _nodes_at(self, addresses: Sequence[str]) -> Nodes:
-        return Nodes(addresses, self._connections, timeout_s=self._settings.timeout_s, presence=self._presence)
+        return Nodes(addresses, self._connections, timeout_s=self._settings.timeout_s, availability=self._availability)
 
     async def __aenter__(self) -> Self:
         return self
@@ -256,7 +256,7 @@ class AsyncClient:
         After an error that the message itself causes (BadRequest, TooLarge, IdConflict), the following messages are
         still posted. Any other error is also raised after its list; later messages may then be in the log.
         """
-        refuse_single(messages)
+        reject_single_message(messages)
         submit = partial(self._submit, self.lane_key(write_concern, timeout_s))
         if isinstance(messages, Iterable):
             return post_iterable(messages, submit)
@@ -290,7 +290,7 @@ class AsyncClient:
         if self._closed:
             raise Unavailable("the client was closed")
         route = Route(self._settings.addresses, self._rng)
-        self._poster = forking.never_free(Poster(route, self._connections, self._presence, self._rng))
+        self._poster = forking.never_free(Poster(route, self._connections, self._availability, self._rng))
         if self._encryption is not None:
             self._encrypted = EncryptedPosts(self._encryption, self._poster, self._nodes)
         return self._poster
@@ -315,7 +315,7 @@ class AsyncClient:
         **Parameters:**
 
         * **from_offset** - The offset to start at.
-        * **last** - Read the last this many records, instead of starting at ``from_offset``.
+        * **last** - Read this many records from the end, instead of starting at ``from_offset``.
         * **limit** - The maximum number of records.
         * **level** - "committed": records that can't be lost any more. "local": all records that the node has.
           "linearizable": as "committed", and includes everything committed before the call.
@@ -357,7 +357,7 @@ class AsyncClient:
             limit=checked_number("limit", limit),
             min_offset=checked_number("min_offset", min_offset),
         )
-        return self._opened(list_or_tail(self._nodes, wanted, last=checked_last(last, from_offset)))
+        return self._decrypted(list_or_tail(self._nodes, wanted, last=checked_last(last, from_offset)))
 
     def tail(
         self, from_offset: int = 0, *, last: int | None = None, level: str = "committed", **filters: Unpack[Filters]
@@ -385,7 +385,7 @@ class AsyncClient:
         *,
         last: int | None = None,
         level: str = "committed",
-        waits: Waits = lambda _: None,
+        waits: OnOutage = lambda _: None,
         **filters: Unpack[Filters],
     ) -> RecordBatches:
         """Read records as :meth:`tail` does, but yield lists of them, which is faster.
@@ -395,10 +395,10 @@ class AsyncClient:
         """
         offset = checked_number("from_offset", from_offset)
         wanted = Range(offset, checked_level(level, LEVELS[:2]), Filter.of(**filters), follow=True)
-        return self._opened(list_or_tail(self._nodes, wanted, last=checked_last(last, offset), waits=waits))
+        return self._decrypted(list_or_tail(self._nodes, wanted, last=checked_last(last, offset), waits=waits))
 
-    def _opened(self, batches: RecordBatches) -> RecordBatches:
-        return batches if self._encryption is None else opened(batches, self._encryption)
+    def _decrypted(self, batches: RecordBatches) -> RecordBatches:
+        return batches if self._encryption is None else decrypt_batches(batches, self._encryption)
 
     async def outcome(self, id: str) -> Outcome:
         """Return the offset of the message with this id, and whether it is committed.
@@ -428,7 +428,9 @@ class AsyncClient:
         connection = self._connections.to(checked_address(address))
         return status_of(await connection.unary(STATUS, b"", timeout_s=self._settings.timeout_s))
 
-    async def promote(self, address: str, *, accept_data_loss: bool = False, timeout_s: float | None = None) -> Leading:
+    async def promote(
+        self, address: str, *, accept_data_loss: bool = False, timeout_s: float | None = None
+    ) -> NewMaster:
         """Make the node at ``address`` the master of a cluster without one. Returns once it accepts posts.
 
         The node needs the promises of a quorum of voters (docs/understand/semantics.md). If promote is already running
@@ -436,7 +438,7 @@ class AsyncClient:
 
         **Parameters:**
 
-        * **accept_data_loss** - Do without the quorums of voters that only the log names. All voters in the node's
+        * **accept_data_loss** - Ignore the quorums of voters that only the log names. All voters in the node's
           config must answer. Records that only other nodes have are lost.
 
         Raises Unavailable if the node stays a worker or does not accept posts in time (it may still succeed);
@@ -446,7 +448,9 @@ class AsyncClient:
             self._connections, checked_address(address), self._timeout(timeout_s), accept_data_loss=accept_data_loss
         )
 
-    async def switchover(self, to: str = "", *, address: str | None = None, timeout_s: float | None = None) -> Leading:
+    async def switchover(
+        self, to: str = "", *, address: str | None = None, timeout_s: float | None = None
+    ) -> NewMaster:
         """Replace the master by another node without data loss. Returns once the new master accepts posts.
 
         Posts wait during the switchover.

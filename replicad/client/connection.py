@@ -79,8 +79,8 @@ class Connection:
 
     def __init__(self, address: str, token: str, tls: ClientTls | None = None, options: Options = ()) -> None:
         self.address, self._options = address, [*_OPTIONS, *options]
-        self._dial: Dial | None = None  # the latest
-        self._last_obstacle = ""  # of the latest that ended
+        self._dial: Dial | None = None  # the latest connection attempt
+        self._last_obstacle = ""  # the error of the latest attempt that has ended
         self._channel: grpc.aio.Channel | None = None
         self._connecting: asyncio.Task[str] | None = None
         self._token = token
@@ -94,7 +94,7 @@ class Connection:
         return self._channel is not None and self._channel.get_state() is grpc.ChannelConnectivity.READY
 
     async def prepare(self) -> None:
-        """Wait for what all connections of the client need before they can connect. Raises Unavailable."""
+        """Wait until the client can connect at all; a forked one needs its helper. Raises Unavailable."""
 
     async def ready(self) -> Self:
         """Wait for the connection and return it. Raises Unavailable.
@@ -138,7 +138,7 @@ class Connection:
         return await self._unary(method, request, deadline - asyncio.get_running_loop().time(), token)
 
     async def _unary(self, method: str, request: bytes, timeout_s: float, token: str | None) -> bytes:
-        call = self._open.unary_unary(method, _as_is, _as_is)(request, timeout=timeout_s, metadata=self._login(token))
+        call = self._open.unary_unary(method, _as_is, _as_is)(request, timeout=timeout_s, metadata=self._auth(token))
         self._calls.add(never_free(call))
         return await _answer(call, self.address)
 
@@ -159,14 +159,14 @@ class Connection:
         """Start a call that streams responses, and also requests if ``request`` is None. The caller must cancel it."""
         call: object
         if request is None:
-            call = self._open.stream_stream(method)(metadata=self._login(token))
+            call = self._open.stream_stream(method)(metadata=self._auth(token))
         else:
-            call = self._open.unary_stream(method, _as_is, _as_is)(request, metadata=self._login(token))
+            call = self._open.unary_stream(method, _as_is, _as_is)(request, metadata=self._auth(token))
         stream = cast(ResponseStream, never_free(call))
         self._calls.add(stream)
         return stream
 
-    def _login(self, token: str | None) -> tuple[tuple[str, str], ...]:
+    def _auth(self, token: str | None) -> tuple[tuple[str, str], ...]:
         """Return the metadata of a call with this token; None is the client's own."""
         token = self._token if token is None else token
         return (("authorization", f"Bearer {token}"),) if token and self._is_private else ()
@@ -227,8 +227,7 @@ async def first_ready(connections: Sequence[Connection], timeout_s: float | None
 class Connections:
     """The client's connections, by address.
 
-    1. After a change of the TLS files, new calls use new connections. Calls on the old ones continue until the files
-       change again.
+    After a change of the TLS files, new calls use new connections. Older calls continue until the next change.
     """
 
     def __init__(
@@ -236,10 +235,10 @@ class Connections:
     ) -> None:
         self._token, self._tls, self._options = token, tls, options
         self._by_address: dict[str, Connection] = {}
-        self._before: list[Connection] = []
+        self._retired: list[Connection] = []
         self._closing: set[asyncio.Task[None]] = set()
         self._closed = closed
-        self._loop: asyncio.AbstractEventLoop | None = None  # that they belong to
+        self._loop: asyncio.AbstractEventLoop | None = None  # the loop that owns the connections
 
     def to(self, address: str) -> Connection:
         """Return the connection to an address. Raises Unavailable if the client was closed."""
@@ -268,21 +267,21 @@ class Connections:
 
     async def drop(self, address: str) -> None:
         """End all calls to the address. The next call connects again."""
-        dropped = [each for each in (*self._by_address.values(), *self._before) if each.address == address]
+        dropped = [each for each in (*self._by_address.values(), *self._retired) if each.address == address]
         self._by_address.pop(address, None)
         await asyncio.gather(*(connection.close() for connection in dropped))
 
     def _retire(self) -> None:
-        for connection in self._before:
+        for connection in self._retired:
             closing = asyncio.get_running_loop().create_task(connection.close())
             self._closing.add(closing)
             closing.add_done_callback(self._closing.discard)
-        self._before, self._by_address = list(self._by_address.values()), {}
+        self._retired, self._by_address = list(self._by_address.values()), {}
 
     async def close(self) -> None:
         self._closed = True
-        connections = [*self._by_address.values(), *self._before]
-        self._by_address, self._before = {}, []
+        connections = [*self._by_address.values(), *self._retired]
+        self._by_address, self._retired = {}, []
         await asyncio.gather(*(connection.close() for connection in connections))
 
 

@@ -43,9 +43,9 @@ class Cursor(ABC):
 
     def __init__(self, wanted: Range) -> None:
         self.wanted = wanted
-        self.next_offset = wanted.from_offset  # all records before it are dealt with
+        self.next_offset = wanted.from_offset  # all records before it are processed
         self.left = wanted.limit
-        self.is_patient = False  # it is a tail, and a node has answered
+        self.waits_forever = False  # true for a tail after its first answer
         self.damage: ServiceError | None = None  # from the first node whose copy of the next record is damaged
         self.damaged_at = 0.0  # by the loop's clock
         self._has_more = True
@@ -75,7 +75,7 @@ class Cursor(ABC):
                 taken.append(records)
         if self.next_offset > before:
             self.damage = None
-        self.is_patient = wanted.follow
+        self.waits_forever = wanted.follow
         return taken
 
     def call_ended(self, address: str) -> None:

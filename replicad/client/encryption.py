@@ -99,7 +99,7 @@ class Encryption:
         Raises BadRequest if there are too many headers to add one.
         """
         key = self._keys[0]
-        before, after = _around(headers)
+        before, after = _split_headers(headers)
         tag = key.tag(message_id, headers, payload)
         return Sealed(key.fernet.encrypt(payload), b"".join((before, _HEADER_HEAD, _SCHEME, tag, after)))
 
@@ -149,7 +149,7 @@ def ciphertext_bytes(payload_bytes: int) -> int:
 
 
 @lru_cache(maxsize=256)  # many messages have the same headers
-def _around(headers: bytes) -> tuple[bytes, bytes]:
+def _split_headers(headers: bytes) -> tuple[bytes, bytes]:
     """Return the encoded headers that sort before and after the encryption header."""
     if not headers:
         return b"", b""

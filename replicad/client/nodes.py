@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import TypeVar
 
+from replicad.client.availability import Availability
 from replicad.client.connection import POST, Connection, Connections, ResponseStream, first_ready, read_response
 from replicad.client.cursors import Cursor
-from replicad.client.presence import Presence
 from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import RecordBatches
 from replicad.errors import Applied, InternalError, OutcomeUnknown, RateLimited, ServiceError, Unavailable
@@ -24,11 +24,11 @@ from replicad.v1 import log_pb2 as pb
 T = TypeVar("T")
 
 #: Called with an error if no node has served a tail for the client's timeout, and with None when one does again.
-Waits = Callable[[ServiceError | None], None]
+OnOutage = Callable[[ServiceError | None], None]
 
 TAIL_SILENCE_S = 10.0  # a node sends something on an idle tail each second
-LEAST_TRY_S = 1.0  # the shortest wait for an answer
-ANSWER_S = 1.0  # more for the last attempt of a post, so that the master's own timeout is reported
+MIN_ATTEMPT_S = 1.0  # the shortest wait for an answer
+GRACE_S = 1.0  # extra time for the last attempt of a post, so that the master's own timeout is reported
 MAX_DOUBLINGS = 6  # of a wait: enough for the largest record, 64 MiB, at 1 Mbit/s
 
 
@@ -41,17 +41,18 @@ class Nodes:
         connections: Connections,
         *,
         timeout_s: float,
-        share_s: float | None = None,
+        attempt_s: float | None = None,
         retries: Callable[[ServiceError], bool] = may_retry,
-        presence: Presence | None = None,
+        availability: Availability | None = None,
     ) -> None:
-        """``timeout_s`` is for all attempts of a call, and ``share_s`` for one: by default an equal part for each node,
+        """``timeout_s`` is for all attempts of a call, and ``attempt_s`` for one: by default an equal part per node,
         so that a node that hangs leaves time for the others. ``retries`` says whether an error is worth a retry.
         """
         self._rng = Random()  # noqa: S311 - jitter
         self.route = Route(addresses, self._rng)
-        self._connections, self._retries, self._presence = connections, retries, presence or Presence(addresses)
-        self._timeout_s, self._share_s = timeout_s, share_s or max(LEAST_TRY_S, timeout_s / len(addresses))
+        self._connections, self._retries = connections, retries
+        self._availability = availability or Availability(addresses)
+        self._timeout_s, self._attempt_s = timeout_s, attempt_s or max(MIN_ATTEMPT_S, timeout_s / len(addresses))
 
     async def retry(self, attempt: Callable[[Connection, float], Awaitable[T]], timeout_s: float | None = None) -> T:
         """Return the first result of ``attempt(connection, seconds left)``. Raises the last ServiceError."""
@@ -66,14 +67,14 @@ class Nodes:
             except ServiceError as error:
                 if not self._retries(error):
                     raise
-                delay_s = self._move_on(error, address)
+                delay_s = self._next_address(error, address)
                 if loop.time() + delay_s >= deadline:
-                    self._presence.failed(error)
+                    self._availability.failed(error)
                     raise
                 await asyncio.sleep(delay_s)
             else:
                 self.route.succeeded()
-                self._presence.answered()
+                self._availability.answered()
                 return result
 
     async def query(
@@ -83,7 +84,7 @@ class Nodes:
 
         async def attempt(connection: Connection, left_s: float) -> bytes:
             try:
-                return await connection.unary(method, request, token=token, timeout_s=min(left_s, self._share_s))
+                return await connection.unary(method, request, token=token, timeout_s=min(left_s, self._attempt_s))
             except OutcomeUnknown as exc:  # of a worker that has lost the master's answer
                 raise Unavailable(exc.message) from exc
 
@@ -100,7 +101,7 @@ class Nodes:
             nonlocal maybe_applied
             if request.timeout_ms:
                 request.timeout_ms = min(max(1, int(left_s * 1000)), MAX_UINT32)
-            wait_s = left_s + ANSWER_S if left_s <= self._share_s else self._share_s
+            wait_s = left_s + GRACE_S if left_s <= self._attempt_s else self._attempt_s
             try:
                 return await connection.unary(POST, request.SerializeToString(), token=token, timeout_s=wait_s)
             except ServiceError as error:
@@ -116,26 +117,28 @@ class Nodes:
                 raise OutcomeUnknown(text) from error
             raise
 
-    async def read(self, cursor: Cursor, *, token: str | None = None, waits: Waits = lambda _: None) -> RecordBatches:
+    async def read(
+        self, cursor: Cursor, *, token: str | None = None, waits: OnOutage = lambda _: None
+    ) -> RecordBatches:
         """Yield the cursor's records, from one call after another. Raises ServiceError, PeerError.
 
         An empty list shows that the read still runs. It fails if no node has answered for the timeout, but a tail does
         so only before its first answer. It also fails if the next record is damaged on all nodes for that long.
         """
         loop = asyncio.get_running_loop()
-        tries = 0  # that got neither a record nor an error
-        outage = _Outage(waits, self._presence, self._timeout_s)
+        tries = 0  # attempts that got neither a record nor an error
+        outage = _Outage(waits, self._availability, self._timeout_s)
         give_up_at = loop.time() + self._timeout_s
         while not cursor.is_done:
             address, candidates, heard = self.route.current, self._candidates(), False
             try:
-                connect_s = None if cursor.is_patient else max(0.001, give_up_at - loop.time())
+                connect_s = None if cursor.waits_forever else max(0.001, give_up_at - loop.time())
                 connection = await first_ready(candidates, connect_s)
                 address = self.route.current = connection.address
                 with connection.stream(cursor.method, cursor.request(), token=token) as stream:
                     while True:
                         left_s = give_up_at - loop.time()
-                        wait_s = self._wait_s(endless=cursor.is_patient, heard=heard, tries=tries, left_s=left_s)
+                        wait_s = self._wait_s(endless=cursor.waits_forever, heard=heard, tries=tries, left_s=left_s)
                         if (data := await _response(stream, address, wait_s)) is None:
                             break
                         taken = cursor.take(data)
@@ -155,7 +158,7 @@ class Nodes:
                     give_up_at = loop.time() + self._timeout_s
                 await self._pause(cursor, exc, address, give_up_at)
                 outage.failed(exc, loop.time())
-                if cursor.is_patient:
+                if cursor.waits_forever:
                     yield []
 
     async def _pause(self, cursor: Cursor, error: ServiceError, tried: str, give_up_at: float) -> None:
@@ -163,23 +166,23 @@ class Nodes:
         now = asyncio.get_running_loop().time()
         if not self._retries(error):
             raise error
-        delay_s, is_patient = self._move_on(error, tried), cursor.is_patient
+        delay_s, waits_forever = self._next_address(error, tried), cursor.waits_forever
         cursor.failed(error, now)
         if cursor.damage is not None:
-            error, is_patient, give_up_at = cursor.damage, False, cursor.damaged_at + self._timeout_s
-        if not is_patient and now + delay_s >= give_up_at:
-            self._presence.failed(error)
+            error, waits_forever, give_up_at = cursor.damage, False, cursor.damaged_at + self._timeout_s
+        if not waits_forever and now + delay_s >= give_up_at:
+            self._availability.failed(error)
             raise error
         await asyncio.sleep(delay_s)
 
     def _candidates(self) -> list[Connection]:
         return [self._connections.to(address) for address in self.route.candidates]
 
-    def _move_on(self, error: ServiceError, tried: str) -> float:
+    def _next_address(self, error: ServiceError, tried: str) -> float:
         """Choose the next address after an error. Return the seconds to wait first."""
         if isinstance(error, RateLimited):
             return max(error.retry_after_s or 0.0, next_delay(0, self._rng))
-        return self.route.failed(error.master_address, tried, hurry=expects_master(error))
+        return self.route.failed(error.master_address, tried, fast_retry=expects_master(error))
 
     def _wait_s(self, *, endless: bool, heard: bool, tries: int, left_s: float) -> float:
         """Return how long to wait for a complete response.
@@ -189,14 +192,14 @@ class Nodes:
         longer = 1 << min(tries, MAX_DOUBLINGS)
         if endless:
             return TAIL_SILENCE_S * longer
-        return self._timeout_s if heard else max(0.001, min(left_s, self._share_s * longer))
+        return self._timeout_s if heard else max(0.001, min(left_s, self._attempt_s * longer))
 
 
 class _Outage:
     """Reports that no node has served a read for ``timeout_s``, and that one does again, once each."""
 
-    def __init__(self, waits: Waits, presence: Presence, timeout_s: float) -> None:
-        self._waits, self._presence, self._timeout_s = waits, presence, timeout_s
+    def __init__(self, waits: OnOutage, availability: Availability, timeout_s: float) -> None:
+        self._waits, self._availability, self._timeout_s = waits, availability, timeout_s
         self._since: float | None = None  # when a node first failed, by the loop's clock
         self._reported = False
 
@@ -204,12 +207,12 @@ class _Outage:
         self._since = now if self._since is None else self._since
         if not self._reported and now - self._since >= self._timeout_s:
             self._reported = True
-            self._presence.failed(error)
+            self._availability.failed(error)
             self._waits(error)
 
     def over(self) -> None:
         self._since = None
-        self._presence.answered()
+        self._availability.answered()
         if self._reported:
             self._reported = False
             self._waits(None)

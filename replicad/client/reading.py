@@ -8,18 +8,18 @@ from dataclasses import replace
 
 from replicad.client.connection import STATUS
 from replicad.client.cursors import Range, Scan, Search
-from replicad.client.nodes import Nodes, Waits
+from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.types import Record, RecordBatches
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer
 from replicad.wire.filters import ALL_RECORDS
 from replicad.wire.v1 import log_pb2
 
-FIRST_WINDOW = 1024  # records at the end of the log in which the last matches are looked for first
+FIRST_WINDOW = 1024  # the search for the last matches starts with this many records at the end of the log
 
 
 async def list_or_tail(
-    nodes: Nodes, wanted: Range, *, last: int | None = None, waits: Waits = lambda _: None
+    nodes: Nodes, wanted: Range, *, last: int | None = None, waits: OnOutage = lambda _: None
 ) -> RecordBatches:
     """Yield the records, from ``wanted.from_offset`` or from the ``last`` ones on. Raises ServiceError, PeerError."""
     if last is not None or (_is_search(wanted) and not wanted.follow):
@@ -72,7 +72,7 @@ async def _size(nodes: Nodes, wanted: Range) -> int:
 
 
 async def _last_matches(nodes: Nodes, wanted: Range, count: int) -> list[Record]:
-    """Return the last ``count`` matches before ``wanted.end``. Looks at ever larger windows, back from there."""
+    """Return the last ``count`` matches before ``wanted.end``. Searches backwards in growing windows."""
     found: list[Record] = []
     end, width = wanted.end, max(FIRST_WINDOW, count)
     while end and len(found) < count:

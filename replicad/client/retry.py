@@ -42,21 +42,21 @@ def may_retry(error: ServiceError, left_s: float = 0.0) -> bool:
 
 
 def expects_master(error: ServiceError) -> bool:
-    """Return whether the error is the answer of a running node that another node is the master, or soon will be."""
+    """Return whether a running node has answered that another node is the master, or soon will be."""
     return isinstance(error, NotMaster) or (isinstance(error, Unavailable) and bool(error.retry_after_s))
 
 
-def own_instance(error: ServiceError, message: str | None = None, *, id: str = "") -> ServiceError:
+def copy_error(error: ServiceError, message: str | None = None, *, id: str = "") -> ServiceError:
     """Return a copy of the error, because each caller that it is raised to adds its own traceback.
 
     ``message`` and ``id`` replace those of the error.
     """
-    twin = copy(error)
+    result = copy(error)
     if message is not None:
-        twin.message, twin.args = message, (message,)
-    twin.id = id or error.id
-    twin.__cause__ = error.__cause__
-    return twin
+        result.message, result.args = message, (message,)
+    result.id = id or error.id
+    result.__cause__ = error.__cause__
+    return result
 
 
 class Route:
@@ -75,7 +75,7 @@ class Route:
         self._following = deque([*self.addresses[1:], self.current])  # in the order in which to try them
         self._failures = 0
         self._named: deque[str] = deque(maxlen=MAX_VOTERS)  # since the last success
-        self._hurry_until = 0  # a number of failures
+        self._fast_retry_until = 0  # a number of failures
         self._rng = rng
 
     @property
@@ -85,14 +85,14 @@ class Route:
 
     def succeeded(self) -> None:
         """Reset the delay: the current address works."""
-        self._failures = self._hurry_until = 0
+        self._failures = self._fast_retry_until = 0
         self._named.clear()
 
-    def failed(self, master_address: str = "", tried: str | None = None, *, hurry: bool = False) -> float:
+    def failed(self, master_address: str = "", tried: str | None = None, *, fast_retry: bool = False) -> float:
         """Go to the master that the current node has named, or to the next address if it named none.
 
         Stay if ``tried`` is no longer the current address: a concurrent request has moved on already. Return the
-        seconds to wait first. ``hurry``: see :func:`expects_master`.
+        seconds to wait first. ``fast_retry``: see :func:`expects_master`.
         """
         if master_address and master_address != self.current:
             self.current = master_address
@@ -102,11 +102,11 @@ class Route:
             self.current = self._following[0]
             self._following.rotate(-1)
         self._failures += 1
-        if hurry:
-            self._hurry_until = self._failures + len(self.addresses)
+        if fast_retry:
+            self._fast_retry_until = self._failures + len(self.addresses)
         if master_address and master_address not in self._named:
             self._named.append(master_address)
             return 0.0
         spare = self._failures - len(self.addresses)
-        high_s = ELECTION_DELAY_S if self._failures <= self._hurry_until else MAX_DELAY_S
+        high_s = ELECTION_DELAY_S if self._failures <= self._fast_retry_until else MAX_DELAY_S
         return 0.0 if spare <= 0 else backoff_s(spare - 1, low_s=FIRST_DELAY_S, high_s=high_s, rng=self._rng)

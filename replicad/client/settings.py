@@ -21,18 +21,16 @@ TOKEN_VARIABLE = "AUTH_TOKEN"  # noqa: S105 - the variable's name
 CA_VARIABLE, CERTIFICATE_VARIABLE, KEY_VARIABLE = "REPLICAD_CA", "REPLICAD_CERTIFICATE", "REPLICAD_KEY"
 
 MAX_CONCERN_DIGITS = 9  # more nodes than any cluster has
-LONGEST_S = 1e9  # 30 years; with more than about 200 years, gRPC ends a call at once
+MAX_TIMEOUT_S = 1e9  # 30 years; with more than about 200 years, gRPC ends a call at once
 
 
 @dataclass(frozen=True, slots=True)
 class ClientSettings:
-    """1. ``addresses`` has at least one HOST:PORT, and none twice. 2. ``timeout_s`` is positive and finite.
-    3. With a token and without ``tls``, all addresses are on this machine.
-    """
+    """The validated settings of a client. With a token and without ``tls``, all addresses are on this machine."""
 
-    addresses: tuple[str, ...]
+    addresses: tuple[str, ...]  # at least one HOST:PORT, and none twice
     token: str = field(repr=False)  # "" for none
-    timeout_s: float
+    timeout_s: float  # positive and finite
     write_concern: str  # "" for the server's default
     tls: TlsFiles | None = None
 
@@ -104,10 +102,10 @@ def _tls_files(ca: str | Path, certificate: str | Path, key: str | Path) -> TlsF
 
 
 def checked_timeout(timeout_s: float) -> float:
-    """Return the timeout, at most LONGEST_S. Raises ValueError if it is not positive."""
+    """Return the timeout, at most MAX_TIMEOUT_S. Raises ValueError if it is not positive."""
     if not timeout_s > 0:
         raise ValueError(f"timeout {timeout_s!r} is not a positive number of seconds")
-    return float(min(timeout_s, LONGEST_S))
+    return float(min(timeout_s, MAX_TIMEOUT_S))
 
 
 def checked_concern(write_concern: str | int | None) -> str:

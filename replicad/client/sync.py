@@ -17,13 +17,13 @@ from replicad.client.aio import AsyncClient
 from replicad.client.encryption import Encryption
 from replicad.client.post.bulk import check_results, submitted
 from replicad.client.post.frames import LaneKey
-from replicad.client.post.messages import BulkMessage, refuse_single
+from replicad.client.post.messages import BulkMessage, reject_single_message
 from replicad.client.types import PostResult, Record, RecordBatches
 from replicad.errors import Applied, Unavailable
 from replicad.net import forking
 
 THREAD_NAME = "replicad-client"
-CLOSE_S = 2.0  # that close() gives to running calls: more than the longest delay between two retries
+CLOSE_TIMEOUT_S = 2.0  # how long close() waits for running calls: more than the longest delay between two retries
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -51,7 +51,7 @@ def _each_batch(
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> RecordLists:
-        return self._read(forking.never_free(_Ahead(method(self._client, *args, **kwargs))), os.getpid())
+        return self._read(forking.never_free(_Prefetcher(method(self._client, *args, **kwargs))), os.getpid())
 
     return call
 
@@ -106,7 +106,7 @@ class Client:
         forking.reset_in_child(self, Client._reset)
 
     def _reset(self) -> None:
-        """Begin without a thread. The first call starts it, so a parent that only creates the client has none."""
+        """Start without a thread. The first call starts it, so a parent that only creates the client has none."""
         self._running: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
         self._process = os.getpid()
         # Keeps calls from starting while the loop stops. It is reentrant, because the garbage collector can close an
@@ -136,7 +136,7 @@ class Client:
         await self._client.close()
         others = asyncio.all_tasks() - {asyncio.current_task()}
         if others:
-            await asyncio.wait(others, timeout=CLOSE_S)  # they notice that the client was closed
+            await asyncio.wait(others, timeout=CLOSE_TIMEOUT_S)  # they notice that the client was closed
         for task in others:
             task.cancel()
         await asyncio.gather(*others, return_exceptions=True)
@@ -159,7 +159,7 @@ class Client:
 
         ``messages`` is read in the thread of the caller. If it blocks, messages read before can wait, too.
         """
-        refuse_single(messages)
+        reject_single_message(messages)
         return self._post_many(messages, self._client.lane_key(write_concern, timeout_s))
 
     def _post_many(self, messages: Iterable[BulkMessage], key: LaneKey) -> ResultLists:
@@ -216,7 +216,7 @@ class Client:
             waiter.cancel()  # after a KeyboardInterrupt
             raise
 
-    def _read(self, ahead: _Ahead, process: int) -> RecordLists:
+    def _read(self, ahead: _Prefetcher, process: int) -> RecordLists:
         """Yield from an async generator, which works on the next list while the caller uses the last one."""
         try:
             _check_process(process)
@@ -229,7 +229,7 @@ class Client:
                 self._start(ahead.close())  # without waiting: the garbage collector can run this in the loop's thread
 
 
-class _Ahead:
+class _Prefetcher:
     """Reads an async generator one step ahead."""
 
     def __init__(self, batches: RecordBatches) -> None:

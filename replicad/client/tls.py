@@ -10,14 +10,14 @@ import grpc
 
 from replicad.errors import ConfigError
 
-LOOK_AGAIN_S = 1.0  # between two checks of the files
+CHECK_INTERVAL_S = 1.0  # between two checks of the files
 
 Pem = tuple[bytes, bytes, bytes]  # CA bundle, certificate, key
 
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """PEM files. 1. ``certificate`` and ``key`` are both set or both "". Without them the client uses a token."""
+    """PEM files. ``certificate`` and ``key`` are both set or both "". Without them the client uses a token."""
 
     ca: str  # CA bundle that the nodes' certificates are checked with
     certificate: str = ""
@@ -25,13 +25,13 @@ class TlsFiles:
 
 
 class ClientTls:
-    """1. ``credentials`` come from files that belong together. New files with an error do not replace the old ones."""
+    """The gRPC credentials of a client. Invalid or mismatched new files do not replace the old ones."""
 
     def __init__(self, files: TlsFiles) -> None:
         """Read the files. Raises ConfigError."""
         self._files = files
-        self._signature = self._look()
-        self._looked = time.monotonic()
+        self._signature = self._stat_files()
+        self._checked_at = time.monotonic()
         self._use(_read(files))
 
     def __getstate__(self) -> tuple[TlsFiles, Pem]:
@@ -53,10 +53,10 @@ class ClientTls:
     def renewed(self) -> bool:
         """Read the files again if they have changed. Return whether ``credentials`` are new."""
         now = time.monotonic()
-        if now - self._looked < LOOK_AGAIN_S:
+        if now - self._checked_at < CHECK_INTERVAL_S:
             return False
-        self._looked = now
-        signature = self._look()
+        self._checked_at = now
+        signature = self._stat_files()
         if signature == self._signature:
             return False
         try:
@@ -66,7 +66,7 @@ class ClientTls:
         self._signature = signature
         return True
 
-    def _look(self) -> tuple[tuple[int, int, int] | None, ...]:
+    def _stat_files(self) -> tuple[tuple[int, int, int] | None, ...]:
         files = self._files
         return tuple(_stat(path) for path in (files.ca, files.certificate, files.key) if path)
 

@@ -39,15 +39,15 @@ class Posted(NamedTuple):
     id: str
     offset: int
     duplicate: bool  # it was in the log before, from an earlier post or an earlier attempt of this one
-    nodes: int  # that had it on disk at this time
+    nodes: int  # the number of nodes that had it on disk at this time
 
 
-#: What became of one message of :meth:`AsyncClient.post_many`.
+#: The result for one message of :meth:`AsyncClient.post_many`.
 PostResult = Posted | ServiceError
 
 
 class Outcome(NamedTuple):
-    """The record that has an id."""
+    """The position and state of the record with a given id."""
 
     id: str
     offset: int
@@ -82,7 +82,7 @@ class NodeStatus(NamedTuple):
     ready: bool = False  # only from the master: it is connected, healthy, not partial, and can store records
 
 
-class Leading(NamedTuple):
+class NewMaster(NamedTuple):
     """A node that has become the master and accepts posts."""
 
     node: str
@@ -103,7 +103,7 @@ class Status(NamedTuple):
     size: int  # records on disk
     commit_size: int  # committed records
     root: bytes  # of the Merkle tree over ``size`` records
-    master: str  # "" if the node hears none
+    master: str  # "" if the node has no contact with a master
     master_address: str
     uptime_ms: int
     rss_bytes: int

@@ -21,7 +21,7 @@ STOP_TIMEOUT_S = 10.0  # a node stops within 10 s of SIGTERM unless it hangs
 
 
 class DevCluster:
-    """The cluster that :func:`replicad.dev.layout.create` has created, or that ``load`` there has found.
+    """A cluster on one machine, from ``create`` or ``load`` of :mod:`replicad.dev.layout`.
 
     As a context manager, it stops all nodes at the end.
 
@@ -131,7 +131,7 @@ class DevCluster:
 
     def send_signal(self, name: str, number: signal.Signals) -> None:
         """Send a signal to a node. Raises OperatorError if it is not running."""
-        with process.held(self.node(name)) as node:
+        with process.open_process(self.node(name)) as node:
             if node is None:
                 raise OperatorError(f"{name} is not running")
             process.pidfd_send_signal(node.pidfd, number)
@@ -159,11 +159,11 @@ class DevCluster:
         self.stop(name)
         self.start(name, timeout_s=timeout_s)
 
-    def how_it_ended(self, pid: int) -> str:
+    def describe_exit(self, pid: int) -> str:
         """Return how the node with this pid ended, for messages."""
         child = self._children.get(pid)
         returncode = child.poll() if child else None
-        return "has ended" if returncode is None else process.how_it_ended(returncode)
+        return "has ended" if returncode is None else process.describe_exit(returncode)
 
     def _named(self, names: Sequence[str]) -> list[DevNode]:
         return [self.node(name) for name in names] if names else list(self.nodes)
@@ -174,5 +174,5 @@ class DevCluster:
         for child in self._children.values():
             child.poll()  # removes an ended process from the process table
         for node in nodes:
-            process.forget(node)
+            process.remove_pid_file(node)
         return left

@@ -236,7 +236,7 @@ def _watch(cluster: DevCluster, known: dict[str, int], stop_fd: int) -> None:
         now = cluster.running()
         for name, pid in known.items():
             if now.get(name) != pid:
-                how = cluster.how_it_ended(pid)
+                how = cluster.describe_exit(pid)
                 _say(f"{name} (pid {pid}) {how}; to start it again: {_start_command(cluster, name)}")
         for name, pid in now.items():
             if known.get(name) != pid:

@@ -30,7 +30,7 @@ def running_gateway(layout: Layout, *, say: Callable[[str], None]) -> Iterator[s
     for port in (DEFAULT_PORT, *free_ports(1)):
         gateway = DevNode("the gateway", "", f"127.0.0.1:{port}", folder)
         command = [*process.node_command("replicad.gateway"), "--listen", gateway.address, *nodes]
-        starting = process.launch(gateway, command, ends_with_us=True)
+        starting = process.launch(gateway, command, ends_with_parent=True)
         try:
             if _is_listening(starting, may_be_taken=port == DEFAULT_PORT, say=say):
                 yield f"http://{gateway.address}"

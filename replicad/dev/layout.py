@@ -34,7 +34,7 @@ from replicad.storage.bootstrap import mark_new_cluster
 
 CLUSTER = "dev"
 PKI = "pki"
-RENEWED_BEFORE = timedelta(days=60)
+RENEW_BEFORE = timedelta(days=60)
 FIRST_NODE = "node-1"
 TEST_PORTS = range(10_000, 32_768)  # net.ipv4.ip_local_port_range begins at 32768
 TOKEN_BYTES = 24
@@ -178,7 +178,7 @@ def renew_certificates(folder: Path, names: Sequence[str]) -> None:
     authority, _ = pki.Authority.create(folder / PKI, name="replicad dev CA", days=pki.CA_DAYS, now=now)
     for name in names:
         there = authority.find(name)
-        if there is None or there.expires_s < (now + RENEWED_BEFORE).timestamp():
+        if there is None or there.expires_s < (now + RENEW_BEFORE).timestamp():
             hosts = ["localhost", "127.0.0.1", "::1"]
             authority.issue(name, kind=pki.NODE, hosts=hosts, days=pki.LEAF_DAYS, now=now, force=there is not None)
 

@@ -30,7 +30,7 @@ from replicad.errors import OperatorError
 DATAGRAM_BYTES = 4096
 EXIT_TIMEOUT_S = 5.0
 LOG_LINES = 15  # of the node's output in an error message
-REPORT_S = 3.0  # after which a slow start is reported; the interval doubles each time
+REPORT_S = 3.0  # a slow start is reported after this time; the interval doubles each time
 
 #: Variables that configure a daemon: nodes must not inherit them from our environment.
 NOT_INHERITED = (
@@ -45,7 +45,7 @@ _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
 _PR_SET_PDEATHSIG = 1  # prctl(2)
 
 
-class Held(NamedTuple):
+class OpenProcess(NamedTuple):
     """A node's running process. ``pidfd`` refers to this process even after its end."""
 
     pid: int
@@ -53,7 +53,7 @@ class Held(NamedTuple):
 
 
 @contextlib.contextmanager
-def held(node: DevNode) -> Iterator[Held | None]:
+def open_process(node: DevNode) -> Iterator[OpenProcess | None]:
     """Open the node's process for the duration of the context; None if it is not running."""
     pid, pidfd = 0, -1
     try:
@@ -65,7 +65,7 @@ def held(node: DevNode) -> Iterator[Held | None]:
     except (OSError, ValueError):  # no pid file, no pid in it, or no such process
         command_line = b""
     try:
-        yield Held(pid, pidfd) if os.fsencode(node.config_file) in command_line.split(b"\0") else None
+        yield OpenProcess(pid, pidfd) if os.fsencode(node.config_file) in command_line.split(b"\0") else None
     finally:
         if pidfd >= 0:
             os.close(pidfd)
@@ -91,7 +91,7 @@ def _system_call(number: int, *arguments: int) -> int:
 
 def pid_of(node: DevNode) -> int | None:
     """Return the node's pid, None if it is not running."""
-    with held(node) as process:
+    with open_process(node) as process:
         return process.pid if process else None
 
 
@@ -99,7 +99,7 @@ def end(nodes: Iterable[DevNode], *numbers: signal.Signals, timeout_s: float) ->
     """Send the signals to the nodes and wait for their end. Returns those that still run after ``timeout_s``."""
     deadline = time.monotonic() + timeout_s
     with contextlib.ExitStack() as stack:
-        found = [(node, stack.enter_context(held(node))) for node in nodes]
+        found = [(node, stack.enter_context(open_process(node))) for node in nodes]
         left = {process.pidfd: node for node, process in found if process}
         for pidfd in left:
             for number in numbers:
@@ -111,7 +111,7 @@ def end(nodes: Iterable[DevNode], *numbers: signal.Signals, timeout_s: float) ->
         return list(left.values())
 
 
-def forget(node: DevNode) -> None:
+def remove_pid_file(node: DevNode) -> None:
     """Remove the pid file of a node that is not running."""
     with locked(node.folder):
         if pid_of(node) is None:
@@ -168,10 +168,10 @@ def spawn(node: DevNode, *, command: Sequence[str], token: str) -> Starting:
     return starting
 
 
-def launch(node: DevNode, command: Sequence[str], *, token: str = "", ends_with_us: bool = False) -> Starting:
+def launch(node: DevNode, command: Sequence[str], *, token: str = "", ends_with_parent: bool = False) -> Starting:
     """Start a program that logs to the node's log file, and notifies us as it would systemd.
 
-    With ``ends_with_us``, it gets SIGTERM when the calling thread ends, even by SIGKILL.
+    With ``ends_with_parent``, it gets SIGTERM when the calling thread ends, even by SIGKILL.
     """
     # An abstract address, because a socket's path is limited to 107 bytes.
     address = f"replicad-dev-{secrets.token_hex(16)}"
@@ -188,7 +188,7 @@ def launch(node: DevNode, command: Sequence[str], *, token: str = "", ends_with_
             cwd=node.folder,
             env=_node_env(os.environ, token=token) | {"NOTIFY_SOCKET": f"@{address}"},
             start_new_session=True,  # Ctrl-C must reach only `replicad dev`, which stops the nodes in order
-            preexec_fn=set_death_signal if ends_with_us else None,  # noqa: PLW1509 - one system call, no locks
+            preexec_fn=set_death_signal if ends_with_parent else None,  # noqa: PLW1509 - one system call, no locks
         )
     return Starting(node, child, notifications, log_start)
 
@@ -212,14 +212,14 @@ def wait_ready(
         while waiting := [each for each in starting if not each.ready]:
             sockets = {each.notifications.fileno(): each for each in waiting}
             left_s = max(0.0, began + min(timeout_s, report_s) - time.monotonic())
-            said = readable([*sockets, *ends, *interrupts], timeout_s=left_s)
-            if interrupt_fd in said:
+            ready_fds = readable([*sockets, *ends, *interrupts], timeout_s=left_s)
+            if interrupt_fd in ready_fds:
                 return False
-            for descriptor in said & sockets.keys():
+            for descriptor in ready_fds & sockets.keys():
                 sockets[descriptor].take_notification()
-            for descriptor in said & ends.keys():
+            for descriptor in ready_fds & ends.keys():
                 ended = ends[descriptor]
-                raise ended.failed(f"{how_it_ended(ended.child.wait())} before it was ready")
+                raise ended.failed(f"{describe_exit(ended.child.wait())} before it was ready")
             waited_s = time.monotonic() - began
             waiting = [each for each in waiting if not each.ready]
             if waiting and waited_s >= timeout_s:
@@ -232,7 +232,7 @@ def wait_ready(
     return True
 
 
-def how_it_ended(returncode: int) -> str:
+def describe_exit(returncode: int) -> str:
     """Return a description of Popen.returncode."""
     return f"was killed by {signal.Signals(-returncode).name}" if returncode < 0 else f"ended with status {returncode}"
 

@@ -15,7 +15,7 @@ from replicad.dev.layout import DevNode, Layout
 from replicad.errors import Unavailable
 
 _TIMEOUT_S = 5.0
-# Without a pool of its own, a new channel inherits the pause that gRPC makes after a failed connection.
+# Without a pool of its own, a new channel inherits gRPC's backoff after a failed connection.
 _OPTIONS = (("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0))
 
 

@@ -30,14 +30,14 @@ from replicad.wire.json_text import record_json, to_json
 from replicad.wire.public import record_of
 from replicad.wire.records import Record
 
-BODY_S = 20.0  # for a body to arrive: the largest payload of 64 MiB at 30 Mbit/s
-SEND_S = 60.0  # for the client to read a response, or a part of a stream
-STATUS_S = 3.0  # to prove a token for the status: its caller wants to know soon that no node answers
+BODY_TIMEOUT_S = 20.0  # for a body to arrive: the largest payload of 64 MiB at 30 Mbit/s
+SEND_TIMEOUT_S = 60.0  # for the client to read a response, or a part of a stream
+STATUS_TIMEOUT_S = 3.0  # to verify a token for the status, which must report an outage quickly
 WRITE_BYTES = 64 << 10  # of a stream at a time: aiohttp and the transport keep copies
 BODIES_BYTES = 64 << 20  # of all posts and pages in flight; in memory they take several times as much
 TOKEN_BODIES_BYTES = BODIES_BYTES // 4
-STREAMS = 256  # a stream whose client does not read holds about 5 MiB
-TOKEN_STREAMS = STREAMS // 4
+MAX_STREAMS = 256  # a stream whose client does not read holds about 5 MiB
+TOKEN_STREAMS = MAX_STREAMS // 4
 
 _RECORD = "/v1/records/"
 
@@ -47,8 +47,9 @@ _log = get_logger("replicad.gateway")
 
 
 class Api:
-    """1. No body is read before a node has accepted the caller's token.
-    2. A body or page counts for the memory limits until its response is sent.
+    """The HTTP endpoints.
+
+    No body is read before a node has accepted the token. A body or page counts for the memory limits until answered.
     """
 
     def __init__(self, cluster: Cluster, settings: Settings) -> None:
@@ -107,12 +108,12 @@ class Api:
                 await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         body = bytearray()
         try:
-            async with asyncio.timeout(BODY_S):
+            async with asyncio.timeout(BODY_TIMEOUT_S):
                 while part := await request.content.readany():
                     self._check_size(len(body) + len(part))
                     body += part
         except TimeoutError as exc:
-            raise RequestTimeout(f"the body did not arrive within {BODY_S:g} s; post it again") from exc
+            raise RequestTimeout(f"the body did not arrive within {BODY_TIMEOUT_S:g} s; post it again") from exc
         except (OSError, HttpProcessingError, web.RequestPayloadError) as exc:
             raise BadRequest("the body is incomplete or malformed; post it again") from exc
         return bytes(body)
@@ -162,8 +163,8 @@ class Api:
     @contextmanager
     def _counted_stream(self, token: str) -> Iterator[None]:
         own = Counter([hash_of(token)])
-        if self._streams.total() >= STREAMS or self._streams[hash_of(token)] >= TOKEN_STREAMS:
-            text = f"too many streams: the limits are {TOKEN_STREAMS} for a token and {STREAMS} in all; close one"
+        if self._streams.total() >= MAX_STREAMS or self._streams[hash_of(token)] >= TOKEN_STREAMS:
+            text = f"too many streams: the limits are {TOKEN_STREAMS} for a token and {MAX_STREAMS} in all; close one"
             raise RateLimited(text, retry_after_s=1)
         self._streams += own
         try:
@@ -174,7 +175,7 @@ class Api:
     async def _status(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token = requests.token_of(request)
         requests.no_query(request)
-        async with self._admitted(token, peer, timeout_s=STATUS_S):
+        async with self._admitted(token, peer, timeout_s=STATUS_TIMEOUT_S):
             answers = await self._cluster.survey(token)
         return await _send(request, json_response(to_json(status_fields(answers))))
 
@@ -196,8 +197,8 @@ class Api:
     async def _admitted(
         self, token: str, peer: str, size_bytes: int = 0, *, timeout_s: float = TIMEOUT_S
     ) -> AsyncIterator[None]:
-        """Enter when the token is proven, and ``size_bytes`` of memory are reserved. Raises ServiceError."""
-        async with self._logins.proven(token, peer, timeout_s=timeout_s):
+        """Enter when the token is verified, and ``size_bytes`` of memory are reserved. Raises ServiceError."""
+        async with self._logins.verified(token, peer, timeout_s=timeout_s):
             with closing(self._token_memory.share(hash_of(token))) as own, closing(self._memory.share("")) as common:
                 try:
                     async with asyncio.timeout(timeout_s):
@@ -225,7 +226,7 @@ async def _write(request: web.BaseRequest, response: web.StreamResponse, data: b
     if transport is None or transport.is_closing():
         return False
     try:
-        async with asyncio.timeout(SEND_S):
+        async with asyncio.timeout(SEND_TIMEOUT_S):
             await response.prepare(request)
             if data is None:
                 await response.write_eof()

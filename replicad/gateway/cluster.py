@@ -10,7 +10,7 @@ from contextlib import aclosing, suppress
 
 from replicad.address import is_local
 from replicad.admin.status import Answer, survey
-from replicad.client import presence
+from replicad.client import availability
 from replicad.client.connection import LIST, STATUS, Connection, Connections, first_ready
 from replicad.client.cursors import Range, Search
 from replicad.client.nodes import Nodes
@@ -25,9 +25,9 @@ from replicad.wire.health import CHECK, POSTS
 from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
 TIMEOUT_S = 20.0  # for all attempts of a call: several elections, and less than the 30 s of many HTTP clients
-CONNECT_S = 10.0
-CHECK_S = 1.0  # between two health checks
-SILENT_S = 3.0  # without an answer to a health check, the node counts as failed and its calls end
+CONNECT_TIMEOUT_S = 10.0
+CHECK_INTERVAL_S = 1.0  # between two health checks
+CHECK_TIMEOUT_S = 3.0  # without an answer to a health check, the node counts as failed and its calls end
 IDLE_PAGES = 5  # empty responses of a Tail in a row, after which the stream moves: its node may be cut off
 STRAGGLER_S = 1.0  # a node whose status comes this much later than the first one counts as unreachable
 
@@ -42,17 +42,17 @@ _log = get_logger("replicad.gateway")
 class Cluster:
     """Calls one node until it fails; that node forwards calls to the master if necessary.
 
-    A node stops trusting a connection that shows a wrong token, so tokens that are not proven yet have their own.
+    A node stops trusting a connection that sends a wrong token, so unverified tokens use separate connections.
     """
 
     def __init__(self, addresses: Sequence[str], *, ca_file: str) -> None:
         """``ca_file`` is "" for no TLS. Raises ConfigError."""
-        logging.getLogger(presence.LOGGER_NAME).disabled = True  # the health checks report each node
+        logging.getLogger(availability.LOGGER_NAME).disabled = True  # the health checks report each node
         self._addresses, self._has_tls = addresses, bool(ca_file)
-        self._proven, self._unproven = (
+        self._verified, self._unverified = (
             Connections("", ClientTls(TlsFiles(ca_file)) if ca_file else None, options=_SMALL_WINDOW) for _ in range(2)
         )
-        self._nodes, self._provers = _nodes(addresses, self._proven), _nodes(addresses, self._unproven)
+        self._nodes, self._login_nodes = _nodes(addresses, self._verified), _nodes(addresses, self._unverified)
         self._faults: dict[str, str] = {}  # by address, after its first health check; "" while the node answers
         self._ready: set[str] = set()  # the addresses at which a post with the default write concern can commit
         self._surveys: dict[str, asyncio.Task[dict[str, Answer]]] = {}  # those that are running, by token
@@ -62,15 +62,15 @@ class Cluster:
         try:
             await asyncio.gather(*map(self._watch, self._addresses))
         finally:
-            await self._proven.close()
-            await self._unproven.close()
+            await self._verified.close()
+            await self._unverified.close()
 
     async def _watch(self, address: str) -> None:
         while True:
             fault = await self._check(address)
             if fault:
                 self._ready.discard(address)
-                for route in self._nodes.route, self._provers.route:
+                for route in self._nodes.route, self._login_nodes.route:
                     if route.current == address:
                         route.failed()
             if fault != self._faults.get(address):
@@ -79,22 +79,22 @@ class Cluster:
                 else:
                     _log.info("gateway_connected", f"connected to {address}", peer=address)
             self._faults[address] = fault
-            await asyncio.sleep(CHECK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
 
     async def _check(self, address: str) -> str:
         """Update ``_ready``. Return why the node does not answer, or ""."""
         try:
-            for connections in self._proven, self._unproven:
-                await first_ready([connections.to(address)], CONNECT_S)
+            for connections in self._verified, self._unverified:
+                await first_ready([connections.to(address)], CONNECT_TIMEOUT_S)
         except Unavailable as error:
             return error.message
         try:  # on the other connection, the check could wait behind large messages
-            answer = await self._unproven.to(address).unary(CHECK, _READINESS, timeout_s=SILENT_S)
+            answer = await self._unverified.to(address).unary(CHECK, _READINESS, timeout_s=CHECK_TIMEOUT_S)
         except ServiceError as error:
             if error.from_node:  # a refusal is an answer
                 return ""
-            await self._proven.drop(address)
-            await self._unproven.drop(address)
+            await self._verified.drop(address)
+            await self._unverified.drop(address)
             return error.message
         (self._ready.add if answer == _SERVING else self._ready.discard)(address)
         return ""
@@ -106,7 +106,7 @@ class Cluster:
             return "no node answers; see the gateway's log"
         return "" if self._ready else "the cluster accepts no posts; see /v1/status"
 
-    async def prove(self, token: str, *, timeout_s: float) -> None:
+    async def verify_token(self, token: str, *, timeout_s: float) -> None:
         """Return if a node knows this token, whatever its roles. Raises Unauthorized or another ServiceError."""
 
         async def attempt(connection: Connection, _: float) -> None:
@@ -114,7 +114,7 @@ class Cluster:
             await connection.unary("/replicad.v1.Log/Status", b"", token=token, timeout_s=2 * AUTH_DELAY_S)
 
         with suppress(Forbidden):
-            await self._provers.retry(attempt, timeout_s)
+            await self._login_nodes.retry(attempt, timeout_s)
 
     async def post(self, token: str, request: pb.PostRequest) -> pb.PostResponse:
         """Post within ``request.timeout_ms``, or TIMEOUT_S. An error's ``applied`` covers all attempts."""
@@ -131,7 +131,7 @@ class Cluster:
         """
         addresses, cursor = self._nodes.route.candidates, Search(wanted)
         while True:
-            nodes, idle_pages, offset = _nodes(addresses, self._proven), 0, cursor.next_offset
+            nodes, idle_pages, offset = _nodes(addresses, self._verified), 0, cursor.next_offset
             async with aclosing(nodes.read(cursor, token=token)) as pages:
                 async for records in pages:
                     yield records
@@ -153,7 +153,7 @@ class Cluster:
                 raise Unavailable(fault)
             if not (self._has_tls or is_local(address)):
                 raise Unavailable(f"{address}: not asked; without TLS, the gateway sends tokens only to this host")
-            connection = self._proven.to(address)
+            connection = self._verified.to(address)
             return status_of(await connection.unary(STATUS, b"", token=token, timeout_s=2 * AUTH_DELAY_S))
 
         def forget(task: asyncio.Task[dict[str, Answer]]) -> None:
@@ -170,7 +170,7 @@ class Cluster:
 
 def _nodes(addresses: Sequence[str], connections: Connections) -> Nodes:
     # An attempt may take all the time: the health checks end the calls of a node that hangs.
-    return Nodes(addresses, connections, timeout_s=TIMEOUT_S, share_s=math.inf, retries=_retries)
+    return Nodes(addresses, connections, timeout_s=TIMEOUT_S, attempt_s=math.inf, retries=_retries)
 
 
 def _retries(error: ServiceError) -> bool:

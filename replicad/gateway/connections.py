@@ -27,12 +27,12 @@ from replicad.process.logger import get_logger
 
 CONNECTIONS = 1000  # each has at most one call to a node, which allows 1024 calls on a connection
 ADDRESS_CONNECTIONS = 250  # of one address that is not a trusted proxy
-HEAD_S = 10.0  # for the TLS handshake, and for the head of a request
-IDLE_S = 75.0  # between two requests: longer than the 60 s after which most proxies close their side
+HEAD_TIMEOUT_S = 10.0  # for the TLS handshake, and for the head of a request
+IDLE_TIMEOUT_S = 75.0  # between two requests: longer than the 60 s after which most proxies close their side
 HEAD_BYTES = 32 << 10  # of an incomplete head; aiohttp alone would keep 1 MiB
-PIPELINED = 16  # requests that wait for their turn; aiohttp 3.8 has no limit
+MAX_PIPELINED = 16  # queued requests; aiohttp 3.8 has no limit
 BUFFER_BYTES = 16 << 10  # aiohttp stops reading a body that has twice as many unread bytes
-ACCEPT_AGAIN_S = 0.1
+ACCEPT_RETRY_S = 0.1
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 #: Gets a request and its client, named as gRPC names a peer.
@@ -61,7 +61,7 @@ def _peer_name(address: Address) -> str:
 
 
 class Listener:
-    """1. A connection counts until it is closed and its request has ended. One beyond the limits is closed at once."""
+    """Accepts connections and closes those beyond the limits. Each counts until it is closed and its request ends."""
 
     def __init__(self, handler: Handler, *, tls: ssl.SSLContext | None, proxies: Sequence[Network]) -> None:
         self.tls = tls  # for new connections
@@ -78,7 +78,7 @@ class Listener:
                     accepted, (host, *_) = await asyncio.get_running_loop().sock_accept(server)
                 except OSError as exc:
                     _log.warning("no_files", f"the gateway cannot accept a connection: {exc.strerror}")
-                    await asyncio.sleep(ACCEPT_AGAIN_S)
+                    await asyncio.sleep(ACCEPT_RETRY_S)
                 else:
                     self._admit(accepted, _address(host))
                     await asyncio.sleep(0)  # a flood of connections must not starve the requests
@@ -120,7 +120,7 @@ class Listener:
 
 
 class _Connection(web.RequestHandler):
-    """1. While no request is handled, a timer runs that drops the connection."""
+    """An HTTP connection. While no request is handled, an idle timer runs that drops it."""
 
     def __init__(self, server: web.Server, peer: Address) -> None:
         loop = asyncio.get_running_loop()
@@ -130,7 +130,7 @@ class _Connection(web.RequestHandler):
         self.peer = peer
         self._link: asyncio.Transport | None = None  # aiohttp forgets its transport before the last bytes are sent
         self._timer: asyncio.TimerHandle | None = None
-        self._gone, self._handling = asyncio.Event(), False
+        self._disconnected, self._handling = asyncio.Event(), False
         self._handled = asyncio.Event()
         self._finishing = False
         self._body: StreamReader | None = None  # of the newest request
@@ -140,9 +140,9 @@ class _Connection(web.RequestHandler):
         """Return when the connection is closed, and its request has ended."""
         with suppress(OSError):  # the handshake has failed
             await asyncio.get_running_loop().connect_accepted_socket(
-                lambda: self, accepted, ssl=tls, ssl_handshake_timeout=HEAD_S if tls else None
+                lambda: self, accepted, ssl=tls, ssl_handshake_timeout=HEAD_TIMEOUT_S if tls else None
             )
-            await self._gone.wait()
+            await self._disconnected.wait()
             if self._handling:
                 await self._handled.wait()
 
@@ -154,7 +154,7 @@ class _Connection(web.RequestHandler):
     def end_request(self) -> None:
         self._handling = False
         self._handled.set()
-        self._drop_in(IDLE_S)
+        self._drop_in(IDLE_TIMEOUT_S)
         if self._finishing:
             self.finish()
 
@@ -166,26 +166,26 @@ class _Connection(web.RequestHandler):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._link = cast(asyncio.Transport, transport)
-        self._drop_in(HEAD_S)
+        self._drop_in(HEAD_TIMEOUT_S)
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._link = None
         self._drop_in(None)
-        self._gone.set()
+        self._disconnected.set()
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
         if data and (self._body is None or self._body.is_eof()):
             if not self._head_bytes and not self._handling:
-                self._drop_in(HEAD_S)
+                self._drop_in(HEAD_TIMEOUT_S)
             self._head_bytes += len(data)
         waiting = self._messages  # aiohttp has no public name for the requests that it has parsed
         before = len(waiting)
         super().data_received(data)
         if len(waiting) > before:
             self._body, self._head_bytes = waiting[-1][1], 0
-        if self._head_bytes > HEAD_BYTES or len(waiting) > PIPELINED:
+        if self._head_bytes > HEAD_BYTES or len(waiting) > MAX_PIPELINED:
             self._drop()
 
     def handle_error(

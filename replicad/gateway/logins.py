@@ -1,4 +1,4 @@
-"""Prove the callers' tokens, so that wrong ones cost only the address that sends them (docs/understand/adr/0034).
+"""Verify the callers' tokens, so that wrong ones delay only the address that sends them (docs/understand/adr/0034).
 
 A node sees all callers of the gateway as one address. It delays its answers to wrong tokens, and while AUTH_WAITING
 answers to an address are delayed, it refuses new connections of that address. So the gateway lets it delay fewer.
@@ -19,55 +19,55 @@ from replicad.net.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard,
 from replicad.process.logger import get_logger
 from replicad.security.roles import Refused, hash_of
 
-ADDRESS_PROOFS = 4  # at a time for one address
-PROOFS = AUTH_WAITING // 4  # at a time for addresses with recent failures, and as many for all others
-PROVEN = 16_384  # pairs of token and address that are remembered: about 300 bytes each
+ADDRESS_CHECKS = 4  # at a time for one address
+MAX_CHECKS = AUTH_WAITING // 4  # at a time for addresses with recent failures, and as many for all others
+MAX_VERIFIED = 16_384  # pairs of token and address that are remembered: about 300 bytes each
 
 REFUSAL = "missing or invalid token: send `Authorization: Bearer TOKEN`, or the token as the password of Basic"
 
 
 class _Queue:
-    """The requests of one address that wait for a proof."""
+    """The requests of one address that wait for a token check."""
 
     def __init__(self) -> None:
-        self.turns = asyncio.Semaphore(ADDRESS_PROOFS)
+        self.turns = asyncio.Semaphore(ADDRESS_CHECKS)
         self.length = 0
 
 
 class Logins:
-    """1. A proof grants nothing: the nodes check the token again with each call.
-    2. A token is proven for one address. Otherwise a locked-out guesser could try proven tokens at full speed.
-    3. Only hashes of tokens are kept.
+    """Remembers the hashes of verified tokens. This grants nothing: the nodes check the token again with each call.
+
+    A token is verified for one address. Otherwise a locked-out attacker could guess verified tokens at full speed.
     """
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         log = get_logger("replicad.gateway")
         self._guard = Guard(free=AUTH_FAILURES, waiting=AUTH_WAITING, longest_s=AUTH_DELAY_S, log=log)
-        self._proven: OrderedDict[tuple[str, str], None] = OrderedDict()
+        self._verified: OrderedDict[tuple[str, str], None] = OrderedDict()
         self._queues = WeakValueDictionary[str, _Queue]()
-        self._turns = {has_failed: asyncio.Semaphore(PROOFS) for has_failed in (False, True)}
+        self._turns = {has_failed: asyncio.Semaphore(MAX_CHECKS) for has_failed in (False, True)}
 
     @asynccontextmanager
-    async def proven(self, token: str, peer: str, *, timeout_s: float) -> AsyncIterator[None]:
+    async def verified(self, token: str, peer: str, *, timeout_s: float) -> AsyncIterator[None]:
         """Enter when a node has accepted the token from this peer. Raises ServiceError.
 
         Unauthorized, also from the block, counts as a failed login and is delayed.
         """
         key = (hash_of(token), host_of(peer))
         try:
-            if key not in self._proven:
+            if key not in self._verified:
                 self._guard.check(peer)
                 async with self._turn(peer, timeout_s):
-                    if key not in self._proven:
-                        await self._cluster.prove(token, timeout_s=timeout_s)
-            self._proven[key] = None
-            self._proven.move_to_end(key)
-            if len(self._proven) > PROVEN:
-                self._proven.popitem(last=False)
+                    if key not in self._verified:
+                        await self._cluster.verify_token(token, timeout_s=timeout_s)
+            self._verified[key] = None
+            self._verified.move_to_end(key)
+            if len(self._verified) > MAX_VERIFIED:
+                self._verified.popitem(last=False)
             yield
         except Unauthorized as exc:
-            self._proven.pop(key, None)
+            self._verified.pop(key, None)
             await self._guard.failed(peer, Refused("wrong"))
             raise Unauthorized(REFUSAL) from exc
 

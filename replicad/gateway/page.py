@@ -9,7 +9,7 @@ from aiohttp import web
 
 from replicad.gateway.problems import HEADERS
 
-#: Records are hostile. Only the page's own files may run, and no script can turn a text into HTML.
+#: Records are untrusted. Only the page's own files may run, and no script can turn a text into HTML.
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none';"
     " form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"

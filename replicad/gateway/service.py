@@ -19,7 +19,7 @@ from replicad.process.logger import get_logger
 from replicad.process.systemd import Notifier
 from replicad.security import certificates
 
-STOP_S = 8.0  # for open requests to end: long enough for a failover
+STOP_TIMEOUT_S = 8.0  # for open requests to end: long enough for a failover
 
 _log = get_logger("replicad.gateway")
 
@@ -63,7 +63,7 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
         notifier.stopping()
         accepting.cancel()
         api.stopping = True
-        await listener.close(STOP_S)
+        await listener.close(STOP_TIMEOUT_S)
         connecting.cancel()
 
 

@@ -10,7 +10,7 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """1. ``tls_cert`` and ``tls_key`` are both set or both "". 2. Without ``ca``, all nodes are on this machine."""
+    """Validated options. ``tls_cert`` and ``tls_key`` are both set or both "". Without ``ca``, all nodes are local."""
 
     addresses: tuple[str, ...]
     ca: str

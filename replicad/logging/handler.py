@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
-from replicad.client import Client, Encryption, NewMessage, presence, sync
+from replicad.client import Client, Encryption, NewMessage, availability, sync
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import headers_bytes
 from replicad.files import sync_folder
@@ -18,10 +18,10 @@ from replicad.logging import sender
 from replicad.logging.spool import Spool
 from replicad.net import forking
 
-CLOSE_S = 2.0  # that close() waits, and so a program at its exit
+CLOSE_TIMEOUT_S = 2.0  # how long close() waits; this can delay a program's exit
 EXCERPT_LENGTH = 200  # of a lost record, in the report
 
-_OWN_LOGGERS = (presence.LOGGER_NAME, sender.LOGGER_NAME)
+_OWN_LOGGERS = (availability.LOGGER_NAME, sender.LOGGER_NAME)
 _OWN_THREADS = (sync.THREAD_NAME, sender.THREAD_NAME)
 
 
@@ -36,7 +36,7 @@ class AuditHandler(logging.Handler):
     **Parameters:**
 
     * **spool** - A directory on a local disk; it is created if it is missing. A record is on that disk when the logging
-      call returns, and a thread posts it. The thread also posts what processes that have ended left there.
+      call returns, and a thread posts it. The thread also posts the records that ended processes left there.
     * **max_bytes** - The size limit of this process's file in the spool.
     * **strict** - The logging call posts the record itself, waits, and raises the errors of :meth:`Client.post`.
     * **headers** - More headers for each record.
@@ -87,7 +87,7 @@ class AuditHandler(logging.Handler):
             encryption=encryption,
         )
         self._client: Client | None = self._new_client()  # None after close()
-        self._folder = _created(Path(spool).absolute()) if spool else None
+        self._folder = _make_directory(Path(spool).absolute()) if spool else None
         super().__init__(level)
         self._reset()
         forking.reset_in_child(self, AuditHandler._reset)
@@ -95,7 +95,7 @@ class AuditHandler(logging.Handler):
             self._open_sender(self._folder).wake()
 
     def _reset(self) -> None:
-        """Begin without a spool file and a thread. In a forked child, those of before belong to the parent."""
+        """Start without a spool file and a thread. In a forked child, the existing ones belong to the parent."""
         self.dropped = 0
         self._sender: sender.Sender | None = None
         self._lock = threading.RLock()  # not the lock of logging.Handler, which logging holds while it calls close()
@@ -131,7 +131,7 @@ class AuditHandler(logging.Handler):
         with self._lock:
             current, client, self._sender, self._client = self._sender, self._client, None, None
         if current is not None:
-            current.stop(CLOSE_S)  # it closes the client
+            current.stop(CLOSE_TIMEOUT_S)  # it closes the client
         elif client is not None:
             # In a thread: logging.config holds a lock here that the client's thread needs to log.
             with suppress(RuntimeError):  # no thread can start now
@@ -174,10 +174,10 @@ def _report(text: str) -> logging.LogRecord:
     return logging.makeLogRecord({"name": __package__, "msg": text[:EXCERPT_LENGTH]})
 
 
-def _created(folder: Path) -> Path:
+def _make_directory(folder: Path) -> Path:
     """Create the directory and its parents if they are missing, and return it. Raises OSError."""
     if not folder.is_dir():
-        _created(folder.parent)
+        _make_directory(folder.parent)
         folder.mkdir(mode=0o700, exist_ok=True)
         sync_folder(folder.parent)
     return folder

@@ -17,7 +17,7 @@ from replicad.logging.spool import SUFFIX, Spool, SpoolFile, decode_entry
 LOGGER_NAME = "replicad.logging"
 THREAD_NAME = "replicad-audit"
 RETRY_S = 1.0  # after a failure; the client has already retried until its timeout
-SEARCH_S = 5.0  # between two searches for the files of processes that have ended
+SEARCH_INTERVAL_S = 5.0  # between two searches for the files of processes that have ended
 
 #: Called inside an ``except`` block, with a text for the user.
 Report = Callable[[str], None]
@@ -69,16 +69,16 @@ class Sender:
                 if not self._attempt():
                     self._stopping.wait(RETRY_S)
                 elif not self._stopping.is_set():
-                    self._work.wait(SEARCH_S)
+                    self._work.wait(SEARCH_INTERVAL_S)
             self._attempt()
 
     def _attempt(self) -> bool:
         """Send until the spool is empty. Return False after an error."""
         try:
-            self._send_left_files()
+            self._send_orphaned_files()
             while lines := self.spool.next_lines():
                 self.spool.mark_sent(self._send(lines))
-                self._send_left_files()
+                self._send_orphaned_files()
         except Exception as error:  # nothing may end the thread
             if not (isinstance(error, ServiceError) and may_retry(error)):
                 error.__cause__, error.__suppress_context__ = None, True  # gRPC's tracebacks would hide the reason
@@ -91,7 +91,7 @@ class Sender:
             self._reported = True
             self._stalled(f"log records stay in {self.spool.folder} until they can be posted")
 
-    def _send_left_files(self) -> None:
+    def _send_orphaned_files(self) -> None:
         if time.monotonic() < self._search_at:
             return
         for path in sorted(self.spool.folder.glob(f"*{SUFFIX}")):
@@ -100,7 +100,7 @@ class Sender:
                     self._send_file(file)
             except OSError:  # a file that can't be read must not block the others
                 self._report_once()
-        self._search_at = time.monotonic() + SEARCH_S
+        self._search_at = time.monotonic() + SEARCH_INTERVAL_S
 
     def _send_file(self, file: SpoolFile) -> None:
         with closing(file):

@@ -46,7 +46,7 @@ def decode_entry(line: bytes) -> NewMessage | None:
 class SpoolFile:
     """A file of the spool that this process has locked. All methods raise OSError.
 
-    1. The first ``sent_bytes`` of the file are entries that need not be sent again.
+    The first ``sent_bytes`` of the file are entries that need not be sent again.
     """
 
     def __init__(self, path: Path, flags: int) -> None:
@@ -160,7 +160,7 @@ class Spool:
             return self._file.next_lines() if self._file else []
 
     def mark_sent(self, size_bytes: int) -> None:
-        """Note that the next entries were sent, and give back their space if that is cheap."""
+        """Note that the next entries were sent, and free their space if that is cheap."""
         with self._lock:
             if (file := self._file) is None:
                 return

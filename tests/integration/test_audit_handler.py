@@ -99,7 +99,7 @@ def test_records_are_posted_in_order_and_a_too_large_one_is_dropped(
 def test_a_full_spool_drops_and_reports_and_the_next_handler_sends_the_rest(
     host: Host, new_handler: NewHandler, spool: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sender, "SEARCH_S", 0.05)
+    monkeypatch.setattr(sender, "SEARCH_INTERVAL_S", 0.05)
     handler = new_handler(NOBODY, max_bytes=1000, timeout_s=0.1)
     texts = [f"record {number}" for number in range(10)]
     for text in texts:

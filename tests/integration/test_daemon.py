@@ -406,7 +406,7 @@ async def stopped_by_itself(cluster: DevCluster, name: str) -> None:
     pid = cluster.pid(name)
     assert pid is not None
     await asyncio.to_thread(cluster.stop, name, timeout_s=PATIENCE_S)
-    assert cluster.how_it_ended(pid) == "ended with status 0"
+    assert cluster.describe_exit(pid) == "ended with status 0"
 
 
 async def test_sigterm_tells_those_who_wait_for_a_node_that_is_down_that_it_is_not_known(

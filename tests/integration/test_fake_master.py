@@ -222,7 +222,7 @@ async def test_a_master_that_asks_to_drop_what_is_committed_stops_the_worker_and
         await eventually(lambda: _has_ended(scene.cluster), what="the worker stops")
 
     assert pid is not None
-    assert scene.cluster.how_it_ended(pid) == "ended with status 1"
+    assert scene.cluster.describe_exit(pid) == "ended with status 1"
     assert events(scene.cluster.node(WORKER))[-3:] == ["fatal", "stopping", "stopped"]
     await asyncio.to_thread(scene.cluster.start, WORKER)
     after = await scene.state()

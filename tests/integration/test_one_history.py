@@ -180,6 +180,6 @@ def test_a_node_starts_without_the_others_and_stops_when_they_have_removed_it(tm
 
         cluster.start("node-1", "node-2", wait=False)
         eventually_true(lambda: cluster.pid(removed.name) is None, what="the removed node stops")
-        assert cluster.how_it_ended(pid) == "ended with status 3"
+        assert cluster.describe_exit(pid) == "ended with status 3"
         assert "removed" in events(removed)
         CommandLine.of(cluster).good("post", "-w", "all", "the others go on")

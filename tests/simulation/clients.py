@@ -14,7 +14,7 @@ from tests.simulation.history import Attempt, Message
 from tests.simulation.node import Node
 
 HEADERS = encode_headers({"kind": "simulated"})
-FRAMES_UNDER_WAY = 3  # of one client
+MAX_FRAMES_IN_FLIGHT = 3  # of one client
 
 
 class Poster:
@@ -46,7 +46,7 @@ class Poster:
 
     def _act(self) -> None:
         is_paused = self._world.now < self._cluster.posts_pause_until
-        if not is_paused and self._under_way < FRAMES_UNDER_WAY and (self._retry or not self.stopped):
+        if not is_paused and self._under_way < MAX_FRAMES_IN_FLIGHT and (self._retry or not self.stopped):
             self._post(self._compose())
         self._think()
 

@@ -1,4 +1,4 @@
-"""Judge the answers of the nodes. Pure."""
+"""Turn the answers of the nodes into findings. Does no I/O."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from replicad.config.model import Config
 from replicad.errors import Forbidden, Unauthorized
 from replicad.security.keyring import keys_of
 
-SKEW_S = 1.0  # synchronized clocks differ by milliseconds
+MAX_SKEW_S = 1.0  # synchronized clocks differ by milliseconds
 STARTING_MS = 10_000  # a node tries to reach another at least every 5 s
-PAGE = "see /usr/share/doc/replicad/docs/operate/troubleshooting.md"
+SEE_DOCS = "see /usr/share/doc/replicad/docs/operate/troubleshooting.md"
 
 
 class Cluster:
@@ -29,10 +29,10 @@ class Cluster:
         self._site, self._config, self._name = site, config, config.node
         self._own = next(each for each in probes if each.node.name == config.node)
         self._others = [each for each in probes if each is not self._own]
-        #: By name, without the answers of other nodes than the expected ones.
-        self._answers = {each.node.name: each.status for each in probes if each.status and not self._impostor(each)}
+        #: By node name. An answer from an unexpected node is left out.
+        self._answers = {each.node.name: each.status for each in probes if each.status and not self._other_node(each)}
         self._runs = runs is not False or self._name in self._answers
-        self._is_sure = runs is not None or self._name in self._answers
+        self._state_is_known = runs is not None or self._name in self._answers
 
     def findings(self) -> Iterator[Finding]:
         """Yield the findings of all checks."""
@@ -51,7 +51,7 @@ class Cluster:
         if self._others:
             yield self._clock()
 
-    def _impostor(self, probe: Probe) -> str:
+    def _other_node(self, probe: Probe) -> str:
         """Return who answers at the node's address if that is not the node; else ""."""
         status = probe.status
         if status is None or (status.cluster, status.node) == (self._config.cluster, probe.node.name):
@@ -63,7 +63,7 @@ class Cluster:
         name, error = probe.node.name, probe.error
         if (
             probe.status
-            or probe.is_stranger
+            or probe.refuses_certificate
             or probe.node_address in (*probe.unresolved, *probe.closed, *probe.rejected)
         ):
             return skipped(check, f"{name} cannot be asked")
@@ -88,7 +88,7 @@ class Cluster:
             return failed("node", f"{role}: {note}", "wait for the automatic repair; if it fails: replicad-cli rebuild")
         if status.state not in NORMAL_STATES or row.partial or status.quarantined:
             problem = failed if status.state in ("waiting", "read-only") else warning
-            return problem("node", f"{role}, state {status.state}: {note}", f"{site.read_log}; {PAGE}")
+            return problem("node", f"{role}, state {status.state}: {note}", f"{site.read_log}; {SEE_DOCS}")
         return ok("node", f"{role}{f', and follows {status.master}' if status.state == 'following' else ''}")
 
     # --- connections ------------------------------------------------------------------------------------------------
@@ -106,10 +106,10 @@ class Cluster:
             yield self._closed(probe)
         if probe.rejected:
             yield self._rejected(probe)
-        if impostor := self._impostor(probe):
+        if other := self._other_node(probe):
             remedy = "correct its address in `nodes`, or `node` and `cluster` in the config there"
-            yield failed("outbound", f"{probe.node_address} is not {name}, but {impostor}", remedy)
-        elif probe.is_stranger:
+            yield failed("outbound", f"{probe.node_address} is not {name}, but {other}", remedy)
+        elif probe.refuses_certificate:
             remedy = f"add {self._name} to `nodes` on {name}, and restart it"
             yield failed("outbound", f"{name} does not accept this host's certificate as that of a node", remedy)
         elif not (probe.unresolved or probe.closed or probe.rejected):
@@ -160,7 +160,7 @@ class Cluster:
             return ok("inbound", f"{name} reaches this node")
         address = self._own.node_address
         text = f"{name} has no connection to this node at {address}{f' ({entry.detail})' if entry.detail else ''}"
-        if probe.node_address not in probe.closed and self._is_sure:
+        if probe.node_address not in probe.closed and self._state_is_known:
             text = f"one-way connection: this host reaches {name}, but {text}"
         allow = f"allow TCP port {host_and_port(address)[1]} from {name} to this host in the firewalls"
         return self._link_down("inbound", text, f"{allow}; if it is open, run replicad-cli doctor on {name}", name)
@@ -230,7 +230,7 @@ class Cluster:
         timed = [each for each in self._others if each.status]
         if not timed:
             return skipped("clock", "no other node reports its time")
-        skewed = [each for each in timed if abs(each.ahead_s) - each.margin_s > SKEW_S]
+        skewed = [each for each in timed if abs(each.ahead_s) - each.margin_s > MAX_SKEW_S]
         if not skewed:
             bound_s = max(abs(each.ahead_s) + each.margin_s for each in timed)
             names = ", ".join(each.node.name for each in timed)

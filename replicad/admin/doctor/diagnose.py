@@ -32,7 +32,7 @@ async def diagnose(config_file: Path, *, timeout_s: float) -> list[Finding]:
         await _blocking(collect, timeout_s)
         files = list(findings)
     except TimeoutError:
-        files = [*findings, _hangs(timeout_s)]
+        files = [*findings, _disk_timeout(timeout_s)]
     if site.config is None:
         return [*files, host.check_time_sync(), skipped("others", "all other checks need a valid config")]
     service, network = await asyncio.gather(_service(site, files, timeout_s), _network(site, site.config, timeout_s))
@@ -59,7 +59,7 @@ async def _network(site: Site, config: Config, timeout_s: float) -> list[Finding
     return [*host.check_names(targets), *ports, *Cluster(site, config, probes, runs=runs).findings()]
 
 
-def _hangs(timeout_s: float) -> Finding:
+def _disk_timeout(timeout_s: float) -> Finding:
     text = f"reading the node's files takes more than {timeout_s:g} s; the remaining files are not checked"
     return failed("disk", text, "look for disk errors: journalctl -k; if the disk is only busy, raise --timeout")
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from replicad.admin.doctor.finding import Finding, Result, failed, of_error, ok, skipped, warning
+from replicad.admin.doctor.finding import Finding, Result, failed, from_error, ok, skipped, warning
 from replicad.config.file import load_config
 from replicad.config.model import Config, Tls
 from replicad.errors import ConfigError, DamagedError, DataFolderError, KeyFileError, StorageError
@@ -26,17 +26,17 @@ from replicad.transport import tls
 
 SYSTEMD = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
 CREDENTIAL_STORES = ("/etc/credstore", "/run/credstore", "/usr/lib/credstore")  # in the order of systemd.exec(5)
-FULL_SHARE = 0.8  # as docs/operate/disk-space.md advises for monitoring
+DISK_WARNING_RATIO = 0.8  # as docs/operate/disk-space.md advises for monitoring
 
 _AS_ROOT = "run this command as root"
 
 
 @dataclass(slots=True)
 class Site:
-    """A node's config file, and what :func:`check_files` has read so far."""
+    """The node on this host: its config file, and what :func:`check_files` has read so far."""
 
     config_file: Path
-    unit: str = ""  # that runs the node, without ".service"
+    unit: str = ""  # the systemd unit that runs the node, without ".service"
     is_dev: bool = False  # the node belongs to `replicad dev`
     config: Config | None = None
     ca_pem: bytes = b""
@@ -70,20 +70,20 @@ def check_files(site: Site) -> Iterator[Finding]:
     try:
         config = site.config = _load_config(path, site.unit)
     except ConfigError as exc:
-        yield from (of_error("config", fault) for fault in exc.faults)
+        yield from (from_error("config", fault) for fault in exc.faults)
         return
     yield ok("config", f"{path}: node {config.node} of cluster {config.cluster}")
     data_dir = Path(config.data_dir)
     is_daemon = _owns(data_dir)
     # Under systemd the keys belong to root, and the daemon gets copies.
-    reads_keys = os.geteuid() == 0 or (is_daemon and not site.unit)
-    yield _no_rights("key", config.key_file, must_read=reads_keys) or _key(config)
+    can_read_keys = os.geteuid() == 0 or (is_daemon and not site.unit)
+    yield _skip_if_denied("key", config.key_file, must_read=can_read_keys) or _key(config)
     if config.tls is not None:
-        yield from _certificate(site, config, config.tls, reads_keys=reads_keys)
+        yield from _certificate(site, config, config.tls, can_read_keys=can_read_keys)
     codecs.lookup("ascii")  # imports a module, which the directory's owner may have no right to read
-    with lock.as_owner_of(data_dir):  # root sees the permissions as the daemon does, and SQLite's files stay its own
+    with lock.as_owner_of(data_dir):  # root gets the daemon's permissions, and SQLite's files keep their owner
         if config.tokens_file:
-            denied = _no_rights("tokens", config.tokens_file, must_read=is_daemon)
+            denied = _skip_if_denied("tokens", config.tokens_file, must_read=is_daemon)
             yield from [denied] if denied else _tokens(config)
         data = _data(config) if is_daemon else skipped("data", f"{data_dir} belongs to another user", _AS_ROOT)
         yield data
@@ -127,7 +127,7 @@ def _is_denied(path: str | Path) -> bool:
     return False
 
 
-def _no_rights(check: str, path: str, *, must_read: bool) -> Finding | None:
+def _skip_if_denied(check: str, path: str, *, must_read: bool) -> Finding | None:
     """Return why the check is skipped if only the daemon can read the file. ``must_read``: we have its rights."""
     if path == os.devnull:
         return skipped(check, "the key is not in the config; systemd must pass it as a credential")
@@ -141,11 +141,11 @@ def _key(config: Config) -> Finding:
         signer = signing_key.load_signer(config.key_file, config.node)
         signing_key.check_matches(signer, config.this_node.signing_keys)
     except KeyFileError as exc:
-        return of_error("key", str(exc))
+        return from_error("key", str(exc))
     return ok("key", f"{config.key_file} matches the public key in the config")
 
 
-def _certificate(site: Site, config: Config, section: Tls, *, reads_keys: bool) -> Iterator[Finding]:
+def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: bool) -> Iterator[Finding]:
     now_s = time.time()
     with suppress(ConfigError):  # reported below
         site.ca_pem, _, _ = certificates.load_client(section.ca, "", "", now_s=now_s)
@@ -155,7 +155,7 @@ def _certificate(site: Site, config: Config, section: Tls, *, reads_keys: bool) 
         files = {"tls.certificate": section.certificate, "tls.key": section.key_file, "tls.ca": section.ca}
         for fault in exc.faults:
             file = files[fault.partition(":")[0]]
-            yield _no_rights("certificate", file, must_read=reads_keys) or of_error("certificate", fault)
+            yield _skip_if_denied("certificate", file, must_read=can_read_keys) or from_error("certificate", fault)
         return
     if identity is not None:
         until = f"{os.path.normpath(section.certificate)} is valid until {certificates.day(identity.expires_s)}"
@@ -169,7 +169,7 @@ def _tokens(config: Config) -> list[Finding]:
     try:
         principals = tokens_file.with_principals(config).principals
     except ConfigError as exc:
-        return [of_error("tokens", fault) for fault in exc.faults]
+        return [from_error("tokens", fault) for fault in exc.faults]
     now_s = time.time()
     valid = {each.name for each in principals if not each.expired(now_s)}
     if expired := sorted({each.name for each in principals} - valid):
@@ -184,7 +184,7 @@ def _data(config: Config) -> Finding:
         lock.check_folder(data_dir)
         lock.check_one_instance(data_dir, config.node)
     except DataFolderError as exc:
-        return of_error("data", str(exc))
+        return from_error("data", str(exc))
     if not data_dir.exists():
         return ok("data", f"{data_dir} does not exist yet; the node creates it")
     database = schema.database_path(data_dir)
@@ -207,7 +207,7 @@ def _disk(config: Config) -> Finding:
     if free < max(1, reserve):
         why = f"the node stores no records with less than limits.disk_reserve ({_size_text(reserve)})"
         return failed("disk", f"{text}: {why}", remedy)
-    return warning("disk", text, remedy) if share >= FULL_SHARE else ok("disk", text)
+    return warning("disk", text, remedy) if share >= DISK_WARNING_RATIO else ok("disk", text)
 
 
 def _size_text(size_bytes: int) -> str:
@@ -223,7 +223,7 @@ def _log(config: Config) -> list[Finding]:
         with opened_unchanged(path) as connection:
             schema.check_meta(connection, path, cluster=config.cluster, node=config.node)
     except DataFolderError as exc:
-        return [of_error("log", str(exc))]
+        return [from_error("log", str(exc))]
     except DamagedError as exc:
         return [failed("log", str(exc), "stop the node, and fetch the log from the others: replicad-cli rebuild")]
     except StorageError as exc:

@@ -15,7 +15,7 @@ class Result(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A line of the report. 1. A warning and a failure have a remedy."""
+    """A line of the report. Warnings and failures have a remedy."""
 
     check: str
     result: Result
@@ -29,7 +29,7 @@ def ok(check: str, message: str) -> Finding:
 
 
 def warning(check: str, message: str, remedy: str) -> Finding:
-    """Return a problem with which the node works."""
+    """Return a problem that does not stop the node."""
     return Finding(check, Result.WARNING, message, remedy)
 
 
@@ -43,7 +43,7 @@ def skipped(check: str, why: str, remedy: str = "") -> Finding:
     return Finding(check, Result.SKIPPED, why, remedy)
 
 
-def of_error(check: str, text: str, result: Result = Result.FAILED) -> Finding:
+def from_error(check: str, text: str, result: Result = Result.FAILED) -> Finding:
     """Return the finding for an error in the form ``what happened; what to do``, or ``what happened: what to do``."""
     message, _, remedy = text.partition("; " if "; " in text else ": ")
     return Finding(check, result, message, remedy)

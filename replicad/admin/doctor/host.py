@@ -15,13 +15,13 @@ from pathlib import Path
 
 from replicad.address import is_loopback, split_address
 from replicad.admin.doctor.files import Site
-from replicad.admin.doctor.finding import Finding, failed, of_error, ok, skipped, warning
+from replicad.admin.doctor.finding import Finding, failed, from_error, ok, skipped, warning
 from replicad.config.model import Config
 from replicad.errors import DataFolderError, FolderInUseError
 from replicad.net.dial import resolve, unresolved
 from replicad.storage.lock import FolderLock
 
-SERVICE_S = 30.0  # at least: two programs start, one after the other
+SERVICE_TIMEOUT_S = 30.0  # the minimum: two programs start, one after the other
 UNSYNCHRONIZED_US = 16_000_000  # the kernel's maximum error without synchronization; timedatectl(1) uses it too
 SYNCHRONIZE = "timedatectl set-ntp true, or install chrony"
 
@@ -63,7 +63,7 @@ async def resolve_all(config: Config, *, timeout_s: float) -> Targets:
 def check_names(targets: Targets) -> list[Finding]:
     """Return a failure for each host name that does not resolve."""
     errors = dict.fromkeys(str(each) for each in targets.values() if isinstance(each, ConnectionError))
-    return [of_error("names", error) for error in errors] or [ok("names", "all addresses in the config resolve")]
+    return [from_error("names", error) for error in errors] or [ok("names", "all addresses in the config resolve")]
 
 
 def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Finding]]:
@@ -72,11 +72,11 @@ def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Fin
     errors = {key: _bind_errors(targets[address]) for key, address in addresses.items()}
     # The lock is tried only if a port is taken. Otherwise it could refuse a daemon that is just starting.
     runs = _is_locked(Path(config.data_dir)) if any(errno.EADDRINUSE in each for each in errors.values()) else False
-    is_spread = not all(_is_loopback(targets[node.address]) for node in config.nodes)
+    is_multi_host = not all(_is_loopback(targets[node.address]) for node in config.nodes)
     findings = []
     for key, address in addresses.items():
         finding = _port(key, address, errors[key], runs=runs)
-        if is_spread and key != "metrics.listen" and errors[key] and _is_loopback(targets[address]):
+        if is_multi_host and key != "metrics.listen" and errors[key] and _is_loopback(targets[address]):
             remedy = f"set `{key}` to 0.0.0.0:{host_and_port(address)[1]}, unless a proxy forwards the port"
             finding = warning("listen", f"{address} ({key}) is a loopback address: no other host reaches it", remedy)
         findings.append(finding)
@@ -88,7 +88,7 @@ def _is_loopback(targets: list[str] | ConnectionError) -> bool:
 
 
 def _bind_errors(targets: list[str] | ConnectionError) -> set[int]:
-    """Return the errno of a bind to each target, 0 for success. A socket that does not listen hinders no server."""
+    """Return the errno of a bind to each target, 0 for success. The socket never listens, so it blocks no server."""
     errors = set()
     for host, port in map(host_and_port, [] if isinstance(targets, ConnectionError) else targets):
         try:
@@ -153,7 +153,7 @@ async def check_service(site: Site, *, timeout_s: float) -> list[Finding]:
         stderr=subprocess.PIPE,
     )
     try:
-        _, errors = await asyncio.wait_for(child.communicate(), max(SERVICE_S, timeout_s))
+        _, errors = await asyncio.wait_for(child.communicate(), max(SERVICE_TIMEOUT_S, timeout_s))
     except TimeoutError:
         return [
             skipped("service", f"the check with the rights of {site.unit} hangs", f"replicad {' '.join(arguments)}")
@@ -168,4 +168,4 @@ async def check_service(site: Site, *, timeout_s: float) -> list[Finding]:
 
 def _service_errors(text: str, command: str) -> Iterator[Finding]:
     for line in text.splitlines() or ["the check with the rights of the unit failed"]:
-        yield of_error("service", line) if "; " in line else failed("service", line, command)
+        yield from_error("service", line) if "; " in line else failed("service", line, command)

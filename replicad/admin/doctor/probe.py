@@ -1,6 +1,6 @@
 """Connect to a node's ports and ask for its status, with the credentials of this host's node.
 
-A node gets at most one failed login for each kind of credential, far below what slows down an address.
+A node gets at most one failed login for each kind of credential, far fewer than trigger its delay of logins.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ class Probe:
     rejected: dict[str, str] = field(default_factory=dict)  # by address: why TLS or gRPC then failed; "": no answer
     status: Status | None = None
     error: ServiceError | None = None
-    is_stranger: bool = False  # the node has refused this node's certificate as that of no node
-    ahead_s: float = 0.0  # of the node's clock against this host's
+    refuses_certificate: bool = False  # the node does not accept this host's certificate as a node certificate
+    ahead_s: float = 0.0  # how far the node's clock is ahead of this host's
     margin_s: float = 0.0  # the largest error of ``ahead_s``: half the round trip
 
     @property
@@ -73,10 +73,10 @@ class Prober:
             for_nodes, for_clients = channels[0], channels[-1]
             if for_nodes is not None and (config.tls or may_call):
                 await self._ask(probe, for_nodes, NODE_STATUS, with_token=not config.tls)
-                probe.is_stranger = bool(config.tls) and isinstance(probe.error, Unauthorized)
+                probe.refuses_certificate = bool(config.tls) and isinstance(probe.error, Unauthorized)
             # Forbidden: the token is not a node's.
-            is_next = probe.error is None or probe.is_stranger or isinstance(probe.error, Forbidden)
-            if probe.status is None and for_clients is not None and may_call and is_next:
+            may_fall_back = probe.error is None or probe.refuses_certificate or isinstance(probe.error, Forbidden)
+            if probe.status is None and for_clients is not None and may_call and may_fall_back:
                 await self._ask(probe, for_clients, STATUS, with_token=True)
         return probe
 
@@ -87,7 +87,7 @@ class Prober:
             probe.unresolved.append(address)
             return None
         try:
-            await asyncio.wait_for(first_of([partial(_touch, target) for target in targets]), self._timeout_s)
+            await asyncio.wait_for(first_of([partial(_try_connect, target) for target in targets]), self._timeout_s)
         except OSError as exc:
             probe.closed[address] = os.strerror(exc.errno).lower() if exc.errno else "no answer"
             return None
@@ -126,7 +126,7 @@ class Prober:
             probe.ahead_s = probe.status.time_ms / 1000 - (sent_s + probe.margin_s)
 
 
-async def _touch(target: str) -> None:
+async def _try_connect(target: str) -> None:
     """Open a TCP connection to IP:PORT and close it. Raises OSError."""
     _, writer = await asyncio.open_connection(*host_and_port(target))
     writer.close()

@@ -39,7 +39,7 @@ _numbers = count()
 class Helper:
     """A helper process. It belongs to the event loop in which it is created.
 
-    1. ``end`` is why the process has ended, or "" while it runs. After its end, all requests raise Unavailable.
+    ``ended`` is why the process has ended, or "" while it runs. After its end, all requests raise Unavailable.
     """
 
     def __init__(self) -> None:
@@ -61,7 +61,7 @@ class Helper:
                     ours.close()
                     raise
             forking.reset_in_child(ours, _close_in_child)
-        self.end = ""
+        self.ended = ""
         self.has_answered = False
         self._waiters: dict[int, asyncio.Future[Any]] = {}
         self._link = Link(self._answered, self._lost)
@@ -69,7 +69,7 @@ class Helper:
         self._opening = loop.create_task(loop.create_unix_connection(lambda: self._link, sock=ours))
         forking.never_free(self)
 
-    def tell(self, name: str, *arguments: object) -> int:
+    def send(self, name: str, *arguments: object) -> int:
         """Send a request without waiting for its answer, and return its number."""
         number = next(_numbers)
         self._link.send(number, name, *arguments)
@@ -77,16 +77,16 @@ class Helper:
 
     def ask(self, name: str, *arguments: object) -> asyncio.Future[Any]:
         """Send a request and return the future of its answer. Cancel the future to cancel the request."""
-        if self.end:
-            raise Unavailable(self.end)
-        number = self.tell(name, *arguments)
+        if self.ended:
+            raise Unavailable(self.ended)
+        number = self.send(name, *arguments)
         self._waiters[number] = waiter = asyncio.get_running_loop().create_future()
         waiter.add_done_callback(lambda _: self._forget(number))
         return waiter
 
     def _forget(self, number: int) -> None:
         if self._waiters.pop(number).cancelled():
-            self.tell("cancel", number)
+            self.send("cancel", number)
 
     def _answered(self, number: int, answer: object) -> None:
         self.has_answered = True
@@ -101,13 +101,13 @@ class Helper:
     def _lost(self) -> None:
         self._process.kill()
         self._process.wait()
-        self.end = self.end or f"the client's helper process ({sys.executable}) has ended; see standard error"
+        self.ended = self.ended or f"the client's helper process ({sys.executable}) has ended; see standard error"
         for number in list(self._waiters):
-            self._answered(number, Unavailable(self.end))
+            self._answered(number, Unavailable(self.ended))
 
     async def close(self) -> None:
         """End the process."""
-        self.end = "the client was closed"
+        self.ended = "the client was closed"
         transport, _ = await self._opening
         transport.abort()
         self._lost()
@@ -135,7 +135,7 @@ class RelayedStream:
         return grpc.aio.EOF if response is None else response
 
     async def write(self, request: bytes) -> None:
-        if self._cancelled or self._helper.end:
+        if self._cancelled or self._helper.ended:
             raise asyncio.InvalidStateError  # the request is not sent
         try:
             await self._ask("write", request)
@@ -144,11 +144,11 @@ class RelayedStream:
 
     async def done_writing(self) -> None:
         if not self._cancelled:
-            self._helper.tell("done_writing", self.number)
+            self._helper.send("done_writing", self.number)
 
     def cancel(self) -> bool:
         self._cancelled = True
-        self._helper.tell("cancel", self.number)
+        self._helper.send("cancel", self.number)
         for waiter in self._waiters:
             waiter.cancel()
         return True
@@ -165,7 +165,7 @@ class RelayedStream:
 class RelayedConnection(Connection):
     """A connection in the helper."""
 
-    _helper: Helper  # in which it was last ready
+    _helper: Helper  # the helper in which it was last ready
 
     def __init__(self, address: str, token: str, tls: ClientTls | None, owner: RelayedConnections) -> None:
         super().__init__(address, token, tls)
@@ -218,14 +218,14 @@ class RelayedConnection(Connection):
         if self._closed:
             stream.cancel()
         else:
-            self._helper.tell("start", self._number, stream.number, method, request, token)
+            self._helper.send("start", self._number, stream.number, method, request, token)
         return stream
 
     async def close(self) -> None:
         self._closed = True
         await super().close()
         if self._owner.helper is not None:
-            self._owner.helper.tell("close", self._number)
+            self._owner.helper.send("close", self._number)
 
     def _check_open(self) -> None:
         if self._closed:
@@ -240,7 +240,7 @@ class RelayedConnections(Connections):
 
     def running_helper(self) -> Helper:
         """Return the helper, and start one if there is none. Raises Unavailable."""
-        if self.helper is None or (self.helper.end and time.monotonic() >= self._restart_at):
+        if self.helper is None or (self.helper.ended and time.monotonic() >= self._restart_at):
             self._restart_at = time.monotonic() + RESTART_S
             try:
                 self.helper = Helper()

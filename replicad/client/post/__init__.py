@@ -1,1 +1,1 @@
-"""Posts on a stream to the master. :mod:`replicad.client.post.poster` describes the way of a post."""
+"""Posts on a stream to the master. :mod:`replicad.client.post.poster` describes how a post is sent."""

@@ -1,7 +1,4 @@
-"""Collect messages in frames and choose which frame to send next.
-
-See :mod:`replicad.client.post.poster` for the way of a post.
-"""
+"""Collect messages in frames and choose which frame to send next. See :mod:`replicad.client.post.poster`."""
 
 from __future__ import annotations
 
@@ -17,7 +14,7 @@ from replicad.client.types import Posted
 
 WINDOW_BYTES = 8 << 20  # of a lane, sent and not answered: two round trips at 1 Gbit/s and 30 ms
 MAX_SPREAD_S = 0.05  # between the first and the last message of a frame, which share the first one's deadline
-_IDLE_LANES = 64  # kept; a program that computes each timeout needs a new lane for each post
+_IDLE_LANES = 64  # how many are kept; a program that computes each timeout needs a new lane for each post
 
 
 class Lane:
@@ -33,7 +30,7 @@ class Lane:
         self.open: CallsFrame | None = None
         self.ready: deque[PendingFrame] = deque()
         self.in_flight_bytes = 0
-        self.pauses = 0  # that the server has asked for and that have not ended
+        self.pauses = 0  # the number of running pauses that the server has requested
         self.spread_s = min(MAX_SPREAD_S, key[1] / 10)
 
     def next(self) -> PendingFrame | None:

@@ -1,4 +1,4 @@
-"""``post_many``: keep several frames under way and return their results in the order of the input."""
+"""``post_many``: keep several frames in flight and return their results in the order of the input."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from replicad.client.post.messages import (
     FRAME_MESSAGES,
     BulkMessage,
     Part,
-    cut_frames,
+    iter_frames,
     parts_of,
 )
 from replicad.client.types import NewMessage, Posted, PostResult
 from replicad.errors import BadRequest, IdConflict, TooLarge
 
-FRAMES_UNDER_WAY = 8  # keeps the master busy during a round trip
+MAX_FRAMES_IN_FLIGHT = 8  # keeps the master busy during a round trip
 
 Submit = Callable[[Part], asyncio.Future[list[PostResult]]]
 
@@ -40,22 +40,22 @@ def submitted(messages: Iterable[BulkMessage], submit: Callable[[Part], W]) -> G
     An error of the input, or of ``submit``, is raised after all futures of the frames before it: those frames may be in
     the log. When the generator is closed, it cancels the futures that it has not yielded.
     """
-    under_way: deque[W] = deque()
+    in_flight: deque[W] = deque()
     error: Exception | None = None
     try:
         try:
-            for content in cut_frames(messages, PROCESS_IDS):
-                under_way.append(submit(content))
-                if len(under_way) >= FRAMES_UNDER_WAY:
-                    yield under_way.popleft()
+            for content in iter_frames(messages, PROCESS_IDS):
+                in_flight.append(submit(content))
+                if len(in_flight) >= MAX_FRAMES_IN_FLIGHT:
+                    yield in_flight.popleft()
         except Exception as exc:  # whatever the caller's iterable raises
             error = exc
-        while under_way:
-            yield under_way.popleft()
+        while in_flight:
+            yield in_flight.popleft()
         if error is not None:
             raise error
     finally:
-        for waiter in under_way:
+        for waiter in in_flight:
             waiter.cancel()
 
 
@@ -73,17 +73,17 @@ async def post_async_iterable(
 ) -> AsyncGenerator[list[PostResult], None]:
     """Post the messages of an async iterable.
 
-    A full frame is sent at once. A smaller one is sent when no other is under way, so a slow input has no extra delay.
+    A full frame is sent at once. A smaller one is sent when no other is in flight, so a slow input has no extra delay.
     """
     ahead: list[BulkMessage] = []  # read and not submitted yet
     ahead_bytes = 0
-    under_way: deque[asyncio.Future[list[PostResult]]] = deque()
-    room, news = asyncio.Event(), asyncio.Event()
+    in_flight: deque[asyncio.Future[list[PostResult]]] = deque()
+    room, progress = asyncio.Event(), asyncio.Event()
 
     def submit_all() -> None:
         nonlocal ahead, ahead_bytes
         taken, ahead, ahead_bytes = ahead, [], 0
-        under_way.extend(map(submit, parts_of(taken, PROCESS_IDS)))
+        in_flight.extend(map(submit, parts_of(taken, PROCESS_IDS)))
 
     async def read() -> None:
         nonlocal ahead_bytes
@@ -92,22 +92,22 @@ async def post_async_iterable(
                 ahead.append(message)
                 payload = message.payload if isinstance(message, NewMessage) else message
                 ahead_bytes += len(payload) if isinstance(payload, Sized) else 0  # content_of() refuses other types
-                news.set()
+                progress.set()
                 while len(ahead) >= FRAME_MESSAGES or ahead_bytes >= FRAME_BYTES:
-                    if len(under_way) < FRAMES_UNDER_WAY:
+                    if len(in_flight) < MAX_FRAMES_IN_FLIGHT:
                         submit_all()
                     else:
                         room.clear()
                         await room.wait()
         finally:
-            news.set()
+            progress.set()
 
     reader = asyncio.create_task(read())
     try:
         while True:
-            news.clear()
-            if under_way:
-                results = await under_way.popleft()
+            progress.clear()
+            if in_flight:
+                results = await in_flight.popleft()
                 room.set()
                 yield results
                 check_results(results)
@@ -118,11 +118,11 @@ async def post_async_iterable(
                 reader.result()  # raises the error of the input
                 return
             else:
-                await news.wait()
+                await progress.wait()
     finally:
         reader.cancel()
         await asyncio.gather(reader, return_exceptions=True)
-        for waiter in under_way:
+        for waiter in in_flight:
             waiter.cancel()
 
 

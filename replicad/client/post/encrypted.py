@@ -21,14 +21,14 @@ from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import Content, split
 from replicad.client.post.poster import Poster
 from replicad.client.reading import record_at
-from replicad.client.retry import own_instance
+from replicad.client.retry import copy_error
 from replicad.client.types import Posted, PostResult, RecordBatches
 from replicad.errors import Applied, IdConflict, ReplicadError, ServiceError, TooLarge
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.record import encode_headers
 
-LARGE_BYTES = 256 << 10  # of a payload
-COMPARED_AT_ONCE = 16  # conflicts of a frame that are compared at the same time
+LARGE_BYTES = 256 << 10  # a larger payload is encrypted in a thread
+MAX_COMPARISONS = 16  # conflicts of a frame that are compared at the same time
 
 #: Posts the id, payload and encoded headers of one message.
 Send = Callable[[LaneKey, str, bytes, bytes], Awaitable[Posted]]
@@ -49,7 +49,7 @@ class EncryptedPosts:
         self._encryption = encryption
         self._poster = poster
         self._nodes = nodes
-        self._turn = asyncio.Lock()  # keeps the frames in order
+        self._order_lock = asyncio.Lock()  # keeps the frames in order
 
     async def add(self, send: Send, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
         """Post one message with ``send``. A ``message_id`` of "" creates one. Raises as :meth:`AsyncClient.post`."""
@@ -65,8 +65,8 @@ class EncryptedPosts:
     async def _post_all(self, key: LaneKey, content: Content) -> list[PostResult]:
         headers = content.headers or [b""] * len(content.ids)
         messages = list(map(Message, content.ids, content.payloads, headers))
-        room = asyncio.Semaphore(COMPARED_AT_ONCE)
-        async with self._turn:
+        room = asyncio.Semaphore(MAX_COMPARISONS)
+        async with self._order_lock:
             try:
                 sealed = await asyncio.to_thread(self._seal_all, messages)
             except TooLarge as error:  # such a message has a frame of its own
@@ -98,7 +98,7 @@ class EncryptedPosts:
         """Return the result if the error is a conflict with the same plaintext. Otherwise raise an error."""
         if isinstance(error, TooLarge):
             sizes = f"its {len(message.payload)} bytes are {ciphertext_bytes(len(message.payload))} bytes if encrypted"
-            raise own_instance(error, f"{error.message}; {sizes}")
+            raise copy_error(error, f"{error.message}; {sizes}")
         if not isinstance(error, IdConflict):
             raise error
         stored = await self._same_message(error, message, deadline)
@@ -116,14 +116,14 @@ class EncryptedPosts:
             async with asyncio.timeout_at(deadline):
                 record = await record_at(self._nodes, conflict.offset)
         except (ReplicadError, TimeoutError) as exc:
-            raise _undecided(conflict, f"the record can't be read: {str(exc) or 'no answer in time'}") from exc
+            raise _unknown_conflict(conflict, f"the record can't be read: {str(exc) or 'no answer in time'}") from exc
         if record is None or record.id != message.id:
-            raise _undecided(conflict, "the node that answered does not have the record")
+            raise _unknown_conflict(conflict, "the node that answered does not have the record")
         if not record.encrypted:
             raise conflict
         opened = self._encryption.open(record)
         if not opened.decrypted:
-            raise _undecided(conflict, "the client has no key for it")
+            raise _unknown_conflict(conflict, "the client has no key for it")
         if opened.payload != message.payload or encode_headers(opened.headers) != message.headers:
             raise conflict
         return Sealed(record.payload, encode_headers(record.headers))
@@ -147,7 +147,7 @@ class EncryptedPosts:
         return Content([message.id for message in messages], payloads, headers, size_bytes)
 
 
-async def opened(batches: RecordBatches, encryption: Encryption) -> RecordBatches:
+async def decrypt_batches(batches: RecordBatches, encryption: Encryption) -> RecordBatches:
     """Yield the records, decrypted if a key fits."""
     async with aclosing(batches):
         async for records in batches:
@@ -157,9 +157,9 @@ async def opened(batches: RecordBatches, encryption: Encryption) -> RecordBatche
                 yield records
 
 
-def _undecided(conflict: IdConflict, reason: str) -> ServiceError:
+def _unknown_conflict(conflict: IdConflict, reason: str) -> ServiceError:
     """Return the conflict with ``applied`` unknown: the record may be the same message, encrypted differently."""
-    error = own_instance(
+    error = copy_error(
         conflict,
         f"{conflict.message} (it may be the same message, encrypted earlier, but they can't be compared: {reason})",
     )

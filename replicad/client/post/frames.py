@@ -1,4 +1,4 @@
-"""Frames that wait for their result. See :mod:`replicad.client.post.poster` for the way of a post."""
+"""Frames that wait for their result. See :mod:`replicad.client.post.poster` for an overview."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import cast
 
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import Content
-from replicad.client.retry import own_instance
+from replicad.client.retry import copy_error
 from replicad.client.types import Posted, PostResult
 from replicad.errors import (
     Applied,
@@ -175,7 +175,7 @@ def final_error(frame: PendingFrame, error: ServiceError, index: int) -> Service
     If an earlier attempt got no answer, a refusal of the latest one does not show that the message is not in the log:
     limits and voters may have changed since. An IdConflict does show it.
     """
-    mine = own_instance(error, id=frame.ids[index])
+    mine = copy_error(error, id=frame.ids[index])
     if frame.lost and mine.applied is Applied.NO and not isinstance(error, IdConflict):
         mine.applied = Applied.UNKNOWN
     return mine
@@ -192,7 +192,7 @@ def timeout_error(frame: PendingFrame, cause: ServiceError | None) -> ServiceErr
             + (f" (last error: {cause})" if cause else "")
         )
     else:
-        error = own_instance(cause) if cause else Unavailable("no node accepted the message in time")
+        error = copy_error(cause) if cause else Unavailable("no node accepted the message in time")
     error.__cause__ = cause
     return error
 
@@ -203,14 +203,14 @@ def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
     for run in result.runs:
         start, stop = run.first_index, run.first_index + run.count
         if stop > len(ids) or outcomes[start:stop].count(None) != run.count:
-            raise _misfit(result)
+            raise _mismatch(result)
         outcomes[start:stop] = _posted(ids[start:stop], run, result.nodes)
     for index, error in result.errors:
         if index >= len(ids) or outcomes[index] is not None:
-            raise _misfit(result)
+            raise _mismatch(result)
         outcomes[index] = error
     if outcomes.count(None):
-        raise _misfit(result)
+        raise _mismatch(result)
     return cast(list[PostResult], outcomes)
 
 
@@ -219,5 +219,5 @@ def _posted(ids: Sequence[str], run: Run, nodes: int) -> list[Posted]:
     return list(map(_make_posted, zip(ids, offsets, repeat(run.duplicate), repeat(nodes), strict=False)))
 
 
-def _misfit(result: FrameResult) -> PeerError:
+def _mismatch(result: FrameResult) -> PeerError:
     return PeerError("malformed", f"the result of frame {result.sequence} does not match its messages")

@@ -15,7 +15,7 @@ from replicad.log.parsing import parse_peer
 from replicad.wire.v1 import log_pb2
 
 SILENCE_S = 0.4  # a majority usually answers in a few milliseconds
-ASK_S = 1.0  # for a node's answer
+ASK_TIMEOUT_S = 1.0  # for a node's answer
 
 
 async def find_master(connections: Connections, address: str, *, known: tuple[str, ...]) -> tuple[str, int]:
@@ -25,10 +25,10 @@ async def find_master(connections: Connections, address: str, *, known: tuple[st
     """
     with suppress(ServiceError, PeerError, TimeoutError):
         try:
-            return address, await _led_epoch(connections, address)
+            return address, await _master_epoch(connections, address)
         except NotMaster as error:
             if error.master_address not in ("", *known):
-                return error.master_address, await _led_epoch(connections, error.master_address)
+                return error.master_address, await _master_epoch(connections, error.master_address)
     return address, 0
 
 
@@ -37,8 +37,8 @@ def epoch_of(greeting: bytes) -> int:
     return parse_peer(log_pb2.PostFrameResults, greeting).epoch
 
 
-async def _led_epoch(connections: Connections, address: str) -> int:
-    async with asyncio.timeout(ASK_S):
+async def _master_epoch(connections: Connections, address: str) -> int:
+    async with asyncio.timeout(ASK_TIMEOUT_S):
         connection = await connections.to(address).ready()
         call = connection.duplex(POST_STREAM)
         try:

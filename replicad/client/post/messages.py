@@ -1,4 +1,4 @@
-"""Check messages and cut them into frames. See :mod:`replicad.client.post.poster` for the way of a post."""
+"""Check messages and cut them into frames. See :mod:`replicad.client.post.poster` for an overview."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Content(NamedTuple):
     size_bytes: int  # of payloads and headers
 
 
-Part = Content | BadRequest  # of the input of post_many
+Part = Content | BadRequest  # a frame of the input of post_many, or the error of an invalid message
 
 
 def payload_bytes(payload: object) -> bytes:
@@ -71,7 +71,7 @@ def record_headers_bytes(headers: Mapping[str, str] | None) -> bytes:
         raise BadRequest(f"headers is {headers!r:.100}; use a mapping of text to text, such as a dict") from exc
 
 
-def cut_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Part]:
+def iter_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Part]:
     """Yield the messages in frames, reading about one frame ahead."""
     iterator = iter(messages)
     want = FIRST_READ
@@ -129,7 +129,7 @@ def split(content: Content) -> Iterator[Content]:
         start, before = stop, ends[stop - 1]
 
 
-def refuse_single(messages: object) -> None:
+def reject_single_message(messages: object) -> None:
     """Raise BadRequest if ``messages`` is one message: a text would be posted character by character."""
     if isinstance(messages, str | bytes | bytearray | memoryview | NewMessage):
         raise BadRequest(f"messages is {type(messages).__name__}; give an iterable of messages, such as a list")

@@ -1,4 +1,4 @@
-"""The way of a post, from the call to its result.
+"""How a post is sent, from the call to its result.
 
 1. **Check and encode.** ``AsyncClient.post`` encodes payload and headers (:mod:`replicad.client.post.messages`) and
    calls :meth:`Poster.add`, which returns a future. ``post_many`` cuts its messages into whole frames
@@ -6,12 +6,12 @@
 2. **Collect.** Messages of concurrent calls share a frame if they have the same write concern and timeout. Each such
    pair has a lane of its own (:mod:`replicad.client.post.batching`), so a frame that waits for three nodes does not
    delay one that waits for one.
-3. **Send.** One task, :meth:`Poster._pump`, takes the next frame and writes it to a gRPC stream to the master. There is
-   one stream at a time. :class:`replicad.client.retry.Route` chooses the address.
+3. **Send.** One task, :meth:`Poster._send_loop`, takes the next frame and writes it to a gRPC stream to the master.
+   There is one stream at a time. :class:`replicad.client.retry.Route` chooses the address.
 4. **Wait.** Many frames are in flight on the stream, each known by its sequence number. :meth:`Poster._read` reads the
    results and settles the futures of the callers (:mod:`replicad.client.post.frames`).
-5. **Retry.** If the stream breaks, or the server refuses a frame for a reason that can pass, the frame is queued again
-   with the same ids, so the log recognises duplicates. The retries end at the frame's deadline.
+5. **Retry.** If the stream breaks, or the server refuses a frame for a temporary reason, the frame is queued again
+   with the same ids, so the log recognizes duplicates. The retries end at the frame's deadline.
 6. **Report.** An error shows whether the message is in the log. It is "not applied" only if no attempt can have been
    applied; otherwise it is OutcomeUnknown.
 
@@ -30,12 +30,12 @@ from random import Random
 
 import grpc.aio
 
+from replicad.client.availability import UNAVAILABLE_S, Availability
 from replicad.client.connection import POST_STREAM, Connections, DuplexStream, first_ready, read_response
 from replicad.client.post.batching import WINDOW_BYTES, Lane, Lanes
 from replicad.client.post.frames import BulkFrame, LaneKey, PendingFrame, outcomes_of, timeout_error
 from replicad.client.post.liveness import SILENCE_S, epoch_of, find_master
 from replicad.client.post.messages import Content
-from replicad.client.presence import AWAY_S, Presence
 from replicad.client.retry import ELECTION_DELAY_S, MAX_DELAY_S, Route, expects_master, may_retry, next_delay
 from replicad.client.types import Posted, PostResult
 from replicad.errors import (
@@ -58,7 +58,7 @@ from replicad.wire.posts import decode_post_results
 
 #: A refused frame is not sent again with less time left. The timeout would end before the next answer, and a message
 #: that is known not to be in the log would get the error OutcomeUnknown.
-LAST_TRY_S = 0.05
+MIN_RETRY_LEFT_S = 0.05
 
 #: A replicad server sends an empty response when it accepts a stream. After this time the client sends without it.
 GREETING_S = 0.25
@@ -76,8 +76,8 @@ class PostStream:
         self.heard = asyncio.Event()  # set by the first response, or by the end of the stream
         self.heard_at = 0.0  # by the loop's clock
         self.epoch = 0  # of the master; 0 if it is not known
-        self.left = False  # nothing more is sent on it, but it may still have answers
-        self.over = False
+        self.draining = False  # nothing more is sent on it, but it may still have answers
+        self.ended = False
         self.unanswered_bytes = 0  # of the largest frame whose timeout ended without an answer
 
     @property
@@ -88,23 +88,23 @@ class PostStream:
 class Poster:
     """Posts messages to the master. It belongs to the event loop in which it is created."""
 
-    def __init__(self, route: Route, connections: Connections, presence: Presence, rng: Random) -> None:
+    def __init__(self, route: Route, connections: Connections, availability: Availability, rng: Random) -> None:
         self._loop = asyncio.get_running_loop()
         self._route = route
         self._connections = connections
-        self._presence = presence
+        self._availability = availability
         self._rng = rng
         self._lanes = Lanes(self._loop, self._started)
         self._work = asyncio.Event()  # set when a frame may be ready to go
         self._stream: PostStream | None = None  # for new frames
         self._streams: set[PostStream] = set()
-        self._resting: dict[PendingFrame, asyncio.TimerHandle] = {}  # frames that wait for their next attempt
+        self._delayed: dict[PendingFrame, asyncio.TimerHandle] = {}  # frames that wait for their next attempt
         self._reopen_at = 0.0
         self._last_sequence = 0
         self._last_error: ServiceError | None = None  # why there is no stream
         self._closed = False
         self._tasks: set[asyncio.Task[None]] = set()
-        self._pump_task = self._run(self._pump())
+        self._send_task = self._run(self._send_loop())
 
     # --- taking messages --------------------------------------------------------------------------------------------
 
@@ -139,14 +139,14 @@ class Poster:
                 frame.lost = True
         for frame in self._waiting():
             frame.fail(timeout_error(frame, reason))
-        for handle in self._resting.values():
+        for handle in self._delayed.values():
             handle.cancel()
-        self._resting.clear()
+        self._delayed.clear()
 
     def _waiting(self) -> list[PendingFrame]:
         """Return all frames without a result."""
         sent = chain.from_iterable(stream.in_flight.values() for stream in self._streams)
-        return [*sent, *self._resting, *self._lanes.pending()]
+        return [*sent, *self._delayed, *self._lanes.pending()]
 
     def _check_open(self) -> None:
         if self._closed:
@@ -160,8 +160,8 @@ class Poster:
 
     # --- sending ----------------------------------------------------------------------------------------------------
 
-    async def _pump(self) -> None:
-        """Send frames for ever."""
+    async def _send_loop(self) -> None:
+        """Send frames until the task is cancelled."""
         while True:
             await self._work.wait()
             if self._stream is None and self._lanes.is_empty():  # open no stream without need
@@ -173,7 +173,7 @@ class Poster:
             frame = self._lanes.take()
             if frame is None:
                 self._work.clear()
-            elif frame.last_error is not None and not frame.lost and self._left_s(frame) < LAST_TRY_S:
+            elif frame.last_error is not None and not frame.lost and self._left_s(frame) < MIN_RETRY_LEFT_S:
                 self._time_out(frame)
             else:
                 await self._send(stream, frame)
@@ -186,10 +186,9 @@ class Poster:
         return timeout_s - self._left_s(frame)
 
     async def _open(self) -> PostStream | None:
-        """Open a stream to the route's address, or return None. Frames wait meanwhile, so they are known not to be
-        applied."""
-        if any(self._waited_s(frame) >= AWAY_S for frame in self._waiting()):
-            self._presence.failed(self.delay_reason(), post=True)
+        """Open a stream to the route's address, or return None. No frame is sent meanwhile, so none can be applied."""
+        if any(self._waited_s(frame) >= UNAVAILABLE_S for frame in self._waiting()):
+            self._availability.failed(self.delay_reason(), post=True)
         await asyncio.sleep(self._reopen_at - self._loop.time())
         candidates = [self._connections.to(address) for address in self._route.candidates]
         try:
@@ -207,7 +206,7 @@ class Poster:
         with suppress(TimeoutError):
             async with asyncio.timeout(GREETING_S):
                 await stream.heard.wait()
-        if stream.over:
+        if stream.ended:
             return None
         self._last_error = None
         self._stream = stream
@@ -219,7 +218,7 @@ class Poster:
     async def _watch(self, stream: PostStream, address: str) -> None:
         """End the stream if it is silent and the node at ``address`` is a newer master, or names one."""
         known = (stream.address, *self._route.addresses)
-        while not stream.over:
+        while not stream.ended:
             if not self._is_silent(stream):
                 await asyncio.sleep(SILENCE_S - self._silent_s(stream))
                 continue
@@ -254,7 +253,7 @@ class Poster:
             written = True
         except asyncio.InvalidStateError:  # the call had ended before, so the frame was not sent
             if frame.sequence in stream.in_flight:
-                self._landed(stream, frame)
+                self._remove_in_flight(stream, frame)
                 self._queue_again(frame)
         except (asyncio.CancelledError, grpc.aio.AioRpcError):
             pass  # the call has ended, or this task is cancelled
@@ -279,7 +278,7 @@ class Poster:
             error = exc
             if expects_master(exc) and not stream.heard.is_set():  # the node has refused the stream, and read no frame
                 for frame in list(stream.in_flight.values()):
-                    self._landed(stream, frame)
+                    self._remove_in_flight(stream, frame)
                     self._queue_again(frame)
         except PeerError as exc:
             error = InternalError(f"{stream.address} sent an invalid result: {exc}")
@@ -290,13 +289,13 @@ class Poster:
         if frame is None:
             return  # its timeout has ended
         if result.error is not None:
-            self._landed(stream, frame)
+            self._remove_in_flight(stream, frame)
             self._refused(stream, frame, result.error)
             return
         outcomes = outcomes_of(frame.ids, result)
-        self._landed(stream, frame)
+        self._remove_in_flight(stream, frame)
         self._route.succeeded()
-        self._presence.answered(post=True)
+        self._availability.answered(post=True)
         left_s = self._left_s(frame)
         again = {index: error for index, error in result.errors if may_retry(error, left_s)}
         if not again:
@@ -308,9 +307,9 @@ class Poster:
         part.last_error = again[min(again)]
         part.lost = part.lost or any(error.applied is not Applied.NO for error in again.values())
         self._started(part)
-        self._rest(part)
+        self._retry_later(part)
 
-    def _landed(self, stream: PostStream, frame: PendingFrame) -> None:
+    def _remove_in_flight(self, stream: PostStream, frame: PendingFrame) -> None:
         """Remove the frame from those in flight."""
         del stream.in_flight[frame.sequence]
         lane = self._lanes.of(frame.key)
@@ -336,10 +335,10 @@ class Poster:
         match error:
             case NotMaster() | Unavailable():
                 if stream is self._stream:  # send nothing more on it
-                    stream.left = True
+                    stream.draining = True
                     self._stream = None
                     self._run(self._half_close(stream))
-                    self._reopen_at = now + self._route.failed(error.master_address, hurry=expects_master(error))
+                    self._reopen_at = now + self._route.failed(error.master_address, fast_retry=expects_master(error))
                 self._queue_again(frame)
             case RateLimited() | StorageFull():
                 delay = max(error.retry_after_s or 0.0, next_delay(frame.tries - 1, self._rng))
@@ -351,12 +350,12 @@ class Poster:
                 self._loop.call_later(delay, self._resume, lane)
                 self._queue_again(frame)
             case _:
-                self._rest(frame)
+                self._retry_later(frame)
 
-    def _rest(self, frame: PendingFrame) -> None:
+    def _retry_later(self, frame: PendingFrame) -> None:
         """Send the frame again after a delay. Other frames are sent meanwhile."""
         delay = next_delay(frame.tries - 1, self._rng)
-        self._resting[frame] = self._loop.call_later(delay, self._queue_again, frame)
+        self._delayed[frame] = self._loop.call_later(delay, self._queue_again, frame)
 
     def _resume(self, lane: Lane) -> None:
         """End a pause that the server asked for."""
@@ -364,7 +363,7 @@ class Poster:
         self._work.set()
 
     def _queue_again(self, frame: PendingFrame) -> None:
-        self._resting.pop(frame, None)
+        self._delayed.pop(frame, None)
         self._lanes.queue(frame)
         self._work.set()
 
@@ -376,15 +375,15 @@ class Poster:
 
     def _end(self, stream: PostStream, error: ServiceError) -> None:
         """End the stream, and retry its frames on the next one."""
-        if stream.over:
+        if stream.ended:
             return
-        stream.over = True
+        stream.ended = True
         self._streams.discard(stream)
         stream.call.cancel()
         self._last_error = error
-        if not stream.left:
+        if not stream.draining:
             self._stream = None
-            wait_s = self._route.failed(error.master_address, hurry=expects_master(error))
+            wait_s = self._route.failed(error.master_address, fast_retry=expects_master(error))
             self._reopen_at = max(self._reopen_at, self._loop.time() + wait_s)
         # Before the server accepts a stream, such an error is about the client, so it holds for all frames, and none
         # was applied. Later it does not show whether the frames sent before were applied.
@@ -393,10 +392,10 @@ class Poster:
         if isinstance(error, TooLarge) and stream.in_flight:  # gRPC refused a message: it is the largest
             frame = max(stream.in_flight.values(), key=lambda each: each.size_bytes)
             if frame.size_bytes > stream.unanswered_bytes:
-                self._landed(stream, frame)
+                self._remove_in_flight(stream, frame)
                 self._refused(stream, frame, error)
         for frame in list(stream.in_flight.values()):
-            self._landed(stream, frame)
+            self._remove_in_flight(stream, frame)
             frame.last_error = error
             frame.lost = frame.lost or not refused
             self._queue_again(frame)
@@ -408,18 +407,18 @@ class Poster:
         """End the frame at its deadline."""
         stream = next((each for each in self._streams if frame.sequence in each.in_flight), None)
         if stream is not None:
-            self._landed(stream, frame)
+            self._remove_in_flight(stream, frame)
             stream.unanswered_bytes = max(stream.unanswered_bytes, frame.size_bytes)
             frame.lost = True
         self._time_out(frame)
         if stream is not None and stream.heard_at <= frame.sent_at:  # uvloop's clock has a resolution of 1 ms
             silence = Unavailable(f"{stream.address} does not answer")
-            self._presence.failed(silence, post=True)
+            self._availability.failed(silence, post=True)
             self._end(stream, silence)
 
     def _time_out(self, frame: PendingFrame) -> None:
         reason = self._reason(frame)
-        self._presence.failed(reason, post=True)
+        self._availability.failed(reason, post=True)
         frame.fail(timeout_error(frame, reason))
 
     def delay_reason(self) -> ServiceError | None:
@@ -451,7 +450,7 @@ class Poster:
     def _finished(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         cause = None if task.cancelled() else task.exception()
-        if cause is None and (self._closed or task is not self._pump_task):
+        if cause is None and (self._closed or task is not self._send_task):
             return
         self._closed = True  # a bug in this library: end all calls, because no answer can come
         bug = InternalError(f"bug in the client library: {cause!r}")

@@ -1,7 +1,7 @@
 // Calls of the gateway. All URLs are relative, so the page also works below a path of a reverse proxy.
 
-const ANSWER_MS = 25_000; // the gateway gives up after 20 s
-const SILENT_MS = 15_000; // of a stream, which has a comment about once a second
+const RESPONSE_TIMEOUT_MS = 25_000; // the gateway gives up after 20 s
+const IDLE_TIMEOUT_MS = 15_000; // for a stream; the gateway sends a comment about once a second
 const TOKEN_KEY = `replicad token ${location.pathname}`;
 // In JSON text, a quote inside a string follows a backslash, so this matches only fields.
 const COUNTS = /([{,]"(?:offset|next_offset|size|commit_size|lag|epoch)":)(\d+)/g;
@@ -42,7 +42,7 @@ export function parse(text) {
 /** Return the JSON of a path. Throws Problem. */
 export async function get(path, query, signal) {
   try {
-    const response = await call(path, query, AbortSignal.any([signal, AbortSignal.timeout(ANSWER_MS)]));
+    const response = await call(path, query, AbortSignal.any([signal, AbortSignal.timeout(RESPONSE_TIMEOUT_MS)]));
     return parse(await response.text());
   } catch (error) {
     throw problemOf(error);
@@ -52,13 +52,13 @@ export async function get(path, query, signal) {
 /** Yield the records from an offset on, as lists of JSON texts; about once a second, an empty one. Throws Problem. */
 export async function* stream(from, signal) {
   const end = new AbortController();
-  let silence = setTimeout(() => end.abort(), ANSWER_MS);
+  let silence = setTimeout(() => end.abort(), RESPONSE_TIMEOUT_MS);
   try {
     const response = await call("v1/stream", { from, include_system: true }, AbortSignal.any([signal, end.signal]));
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = "", part; !(part = await reader.read()).done; ) {
       clearTimeout(silence);
-      silence = setTimeout(() => end.abort(), SILENT_MS);
+      silence = setTimeout(() => end.abort(), IDLE_TIMEOUT_MS);
       const lines = part.value.split("\n");
       lines[0] = rest + lines[0];
       rest = lines.pop();

@@ -1,4 +1,4 @@
-// Show the status of the cluster. The gateway judges it; this only shows its judgement.
+// Show the status of the cluster. The gateway computes the verdict; this module only displays it.
 
 import { $, countText, durationText, numberText, setText, visible } from "./text.js";
 
@@ -6,7 +6,7 @@ const MARKS = { ok: "✓", warning: "!", critical: "✕", unknown: "?" };
 
 let last = null; // of the latest status: { committed, atMs, time }
 
-/** Return the number of committed records, as the node knows it that is furthest ahead. */
+/** Return the highest commit size that a node reports. */
 export function committedOf(nodes) {
   return nodes.reduce((most, { commit_size: size }) => (size > most ? size : most), 0n);
 }
@@ -64,11 +64,11 @@ function showFigures({ nodes, spare, failover }) {
 }
 
 function showNode(card, node) {
-  const isJudged = ["open", "following"].includes(node.state) && node.health !== "unknown";
+  const hasHealth = ["open", "following"].includes(node.state) && node.health !== "unknown";
   const fields = {
     name: node.name,
     role: node.state === "unreachable" ? "" : node.role,
-    state: isJudged ? node.health.toLowerCase() : node.state,
+    state: hasHealth ? node.health.toLowerCase() : node.state,
     where: [node.address, node.version].filter(Boolean).join(" · "),
     size: numberText(node.size),
     lag: numberText(node.lag),

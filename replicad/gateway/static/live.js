@@ -1,4 +1,4 @@
-// The latest records, as they come.
+// The latest records, as they arrive.
 //
 // A stream has all records, which may be far more than anybody can read. So it ends when it exceeds a budget, and the
 // next status opens a new one near the end of the log. This bounds the work of both the browser and the gateway.
@@ -15,11 +15,11 @@ const DRAW_MS = 200;
 const body = $("live-rows");
 let logId = null;
 let next = 0n; // the offset after the newest record that was read
-let shown = 0n; // the same, of the table
+let shown = 0n; // the offset after the newest record in the table
 let waiting = []; // rows that are not in the table yet, oldest first
 let spent = { records: 0, chars: 0 };
 let following = null; // the AbortController of the open stream
-let trouble = "Connecting…";
+let problem = "Connecting…";
 let isPaused = false;
 let isForbidden = false;
 
@@ -33,7 +33,7 @@ $("pause").addEventListener("click", () => {
 
 /** Renew the budget, and open a stream if there is none. `committed` is the size of the log. */
 export function followLog(id, committed) {
-  // A hidden tab gives its stream back: a browser has only six connections to one host.
+  // A hidden tab closes its stream: a browser has only six connections to one host.
   if (id !== logId || document.hidden || $("live").hidden) stopFollowing("Connecting…");
   if (id !== logId) {
     [logId, next, shown, waiting] = [id, 0n, 0n, []];
@@ -48,15 +48,15 @@ export function followLog(id, committed) {
 /** Close the stream, and show why. */
 export function stopFollowing(why) {
   following?.abort();
-  [following, trouble] = [null, why];
+  [following, problem] = [null, why];
   draw();
 }
 
-async function follow(own) {
+async function follow(controller) {
   try {
-    for await (const texts of stream(next, own.signal)) {
-      if (own.signal.aborted) break;
-      trouble = "";
+    for await (const texts of stream(next, controller.signal)) {
+      if (controller.signal.aborted) break;
+      problem = "";
       for (const record of texts.slice(-ROWS).map(parse)) {
         waiting.push(rowOf(record));
         next = record.offset + 1n;
@@ -68,9 +68,9 @@ async function follow(own) {
     }
   } catch (error) {
     if (error.status === 403) showForbidden();
-    if (!own.signal.aborted) trouble = `Not live: ${visible(error.message)}`;
+    if (!controller.signal.aborted) problem = `Not live: ${visible(error.message)}`;
   }
-  if (following === own) following = null;
+  if (following === controller) following = null;
 }
 
 function showForbidden() {
@@ -88,14 +88,14 @@ function isInUse() {
 }
 
 function draw() {
-  const isHeld = isPaused || isInUse();
-  if (!isHeld && waiting.length) {
+  const isFrozen = isPaused || isInUse();
+  if (!isFrozen && waiting.length) {
     body.prepend(...waiting.reverse());
     [waiting, shown] = [[], next];
     while (body.children.length > ROWS) body.lastElementChild.remove();
   }
   const news = waiting.length ? `: ${countText(next - shown, "new record")}` : "";
   const held = `${isPaused ? "Paused" : "Held while you are in the list"}${news}`;
-  setText($("live-state"), trouble || (isHeld ? held : "Live, newest first"));
-  $("live-state").classList.toggle("is-live", !trouble && !isHeld);
+  setText($("live-state"), problem || (isFrozen ? held : "Live, newest first"));
+  $("live-state").classList.toggle("is-live", !problem && !isFrozen);
 }

@@ -7,7 +7,7 @@ import "./search.js";
 import { $, setText } from "./text.js";
 
 const POLL_MS = 1000;
-const STALE_MS = 5000; // a request for the status that takes longer ends the claim that the last one is current
+const STALE_MS = 5000; // if a request for the status takes longer, the page marks the last status as stale
 const STATUS_MS = 15_000; // the refusal of a wrong token may be delayed by 10 s
 const REFUSALS = {
   401: "The cluster does not accept this token. Check that it is complete, and not expired or revoked.",

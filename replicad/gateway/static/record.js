@@ -1,4 +1,4 @@
-// One record: as a row of a table, and in full. Everything in a record is hostile.
+// One record: as a row of a table, and in full. Everything in a record is untrusted.
 
 import { get } from "./api.js";
 import { $, countText, element, hexDump, oneLine, setText, visible } from "./text.js";

@@ -25,14 +25,14 @@ $("search-more").addEventListener("click", () => (running ? running.abort() : se
 /** Continue until the page is full, the log ends, or the reader stops it. */
 async function search() {
   running?.abort();
-  const own = (running = new AbortController());
+  const controller = (running = new AbortController());
   let [hasMore, failure] = [true, ""];
   let room = ROWS - (body.children.length % ROWS);
   showState("Searching…", "Stop");
   try {
     while (hasMore && room) {
-      const page = await get("v1/records", { ...query, limit: room }, own.signal);
-      own.signal.throwIfAborted();
+      const page = await get("v1/records", { ...query, limit: room }, controller.signal);
+      controller.signal.throwIfAborted();
       if (page.records.length && body.children.length === ROWS) {
         earlier += ROWS;
         body.replaceChildren();
@@ -42,9 +42,9 @@ async function search() {
       setText($("search-progress"), hasMore ? `Searched ${countText(query.from, "record")} so far.` : "");
     }
   } catch (error) {
-    if (!own.signal.aborted) failure = `The search failed: ${visible(error.message)}.`;
+    if (!controller.signal.aborted) failure = `The search failed: ${visible(error.message)}.`;
   }
-  if (running !== own) return;
+  if (running !== controller) return;
   running = null;
   showState(failure || resultText(hasMore), hasMore ? "Continue" : "");
 }

@@ -1,4 +1,4 @@
-// Turn values into text, and put it on the page. Nothing here or elsewhere makes HTML of a text.
+// Turn values into text, and put it on the page. The page never interprets text as HTML.
 
 // Characters that are invisible, or that reorder or break the text around them; but not tab and newline.
 const HIDDEN = /(?![\t\n])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu;

@@ -163,7 +163,7 @@ _OPTIONS: tuple[Callable[[str], object], ...] = (
     options.duration,
     options.size,
     options.offset,
-    options.moment,
+    options.timestamp,
     options.write_concern,
 )
 

@@ -55,7 +55,7 @@ def test_tail_ends_when_the_reader_of_its_output_is_gone(pipe: Pipe, monkeypatch
 
     async def wait() -> None:
         asyncio.get_running_loop().call_later(0.01, reading.close)
-        with tail._ended_when_output_closes():
+        with tail._stop_on_closed_output():
             await asyncio.sleep(5)
 
     with pytest.raises(OutputClosed):

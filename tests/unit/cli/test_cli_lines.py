@@ -250,7 +250,7 @@ def test_lines_of_a_pipe_wait_for_the_cluster_and_standard_error_says_so_once(
 
     server.run(server.server.stop())
     server.server.on_frame = accept
-    monkeypatch.setattr(lines_module, "WAIT_S", 0.01)
+    monkeypatch.setattr(lines_module, "DELAY_NOTE_S", 0.01)
     monkeypatch.setattr(lines_module, "CHECK_INTERVAL_S", 0.01)
     monkeypatch.setattr(lines_module, "DEFAULT_TIMEOUT_S", 0.001)
     monkeypatch.setattr("replicad.cli.output.Output.note", note)

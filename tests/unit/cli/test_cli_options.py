@@ -6,7 +6,7 @@ import click
 import pytest
 
 from replicad.cli.main import main
-from replicad.cli.options import duration, moment, offset, size, wants_json, write_concern
+from replicad.cli.options import duration, offset, size, timestamp, wants_json, write_concern
 from replicad.cli.post import command
 
 
@@ -36,13 +36,13 @@ def test_what_is_no_duration_is_refused(text: str) -> None:
     ],
 )
 def test_a_time_is_iso_8601_in_utc_unless_it_says_otherwise_or_ms(text: str, ms: int) -> None:
-    assert moment(text).timestamp() == ms / 1000
+    assert timestamp(text).timestamp() == ms / 1000
 
 
 @pytest.mark.parametrize("text", ["", "yesterday", "1969-12-31", "2026-13-01", "-5", "12:00"])
 def test_what_is_no_time_is_refused(text: str) -> None:
     with pytest.raises(click.BadParameter):
-        moment(text)
+        timestamp(text)
 
 
 @pytest.mark.parametrize(("text", "number"), [("0", 0), ("12", 12), (str((1 << 63) - 1), (1 << 63) - 1)])

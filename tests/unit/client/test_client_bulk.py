@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from replicad.client import AsyncClient, NewMessage, Posted
-from replicad.client.post.bulk import FRAMES_UNDER_WAY
+from replicad.client.post.bulk import MAX_FRAMES_IN_FLIGHT
 from replicad.client.post.messages import FRAME_BYTES, FRAME_MESSAGES
 from replicad.errors import BadRequest, IdConflict, OutcomeUnknown, StorageFull, TooLarge, Unavailable
 from replicad.log.results import FrameResult, Run
@@ -131,7 +131,7 @@ async def test_the_input_is_read_only_some_frames_ahead(server: ScriptedServer, 
     batches = client.post_many(messages())
     first = asyncio.ensure_future(anext(batches))
     call = await server.call()
-    frames = [await call.frame() for _ in range(FRAMES_UNDER_WAY)]
+    frames = [await call.frame() for _ in range(MAX_FRAMES_IN_FLIGHT)]
     probe = asyncio.ensure_future(client.post("probe", write_concern=1))
     assert (await call.frame()).messages.payloads == [b"probe"]  # and no further frame of the bulk before it
     ahead = read

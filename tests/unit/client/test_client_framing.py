@@ -16,8 +16,8 @@ from replicad.client.post.messages import (
     Content,
     checked_id,
     content_of,
-    cut_frames,
     headers_bytes,
+    iter_frames,
     payload_bytes,
     split,
 )
@@ -29,7 +29,7 @@ IDS = UuidV7Source()
 
 
 def frames_of(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Content]:
-    for part in cut_frames(messages, ids):
+    for part in iter_frames(messages, ids):
         assert isinstance(part, Content), part
         yield part
 

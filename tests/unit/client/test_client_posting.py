@@ -224,7 +224,7 @@ async def test_a_refused_message_is_not_sent_again_with_no_time_left_for_an_answ
     a: ScriptedServer, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its fate is known now, and would not be with one more try under way when the time is over."""
-    monkeypatch.setattr("replicad.client.post.poster.LAST_TRY_S", 60.0)
+    monkeypatch.setattr("replicad.client.post.poster.MIN_RETRY_LEFT_S", 60.0)
     [post] = posting(client, "x")
     call = await a.call()
     call.refuse(await call.frame(), Unavailable("only 1 of 3 nodes is there"))

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from replicad.client.retry import FIRST_DELAY_S, MAX_DELAY_S, Route, may_retry, next_delay, own_instance
+from replicad.client.retry import FIRST_DELAY_S, MAX_DELAY_S, Route, copy_error, may_retry, next_delay
 from replicad.errors import (
     SERVICE_ERRORS,
     Applied,
@@ -82,7 +82,7 @@ def test_nodes_that_name_each_other_the_master_do_not_make_us_spin() -> None:
 
 def test_delays_stay_short_while_a_node_expects_a_master_and_a_new_master_is_tried_at_once() -> None:
     way = route("a", "b", "c")
-    assert max(way.failed(hurry=way.current == "b") for _ in range(30)) == 0.05
+    assert max(way.failed(fast_retry=way.current == "b") for _ in range(30)) == 0.05
     assert max(way.failed() for _ in range(4)) == 1.0
     assert way.failed("c") == 0.0
 
@@ -123,11 +123,11 @@ def test_an_own_instance_has_all_that_the_original_says() -> None:
     original = Unavailable("x", offset=3, nodes=2, master="m", master_address="a", retry_after_s=1.5)
     original.applied = Applied.UNKNOWN
     original.__cause__ = ValueError("why")
-    twin = own_instance(original)
+    twin = copy_error(original)
     assert twin is not original
     assert vars(twin) == vars(original)
     assert twin.__cause__ is original.__cause__
-    assert own_instance(original, "y").message == "y"
+    assert copy_error(original, "y").message == "y"
 
 
 def test_of_several_that_met_the_same_failure_one_moves_on() -> None:

@@ -21,7 +21,7 @@ def shown(tmp_path: Path) -> Shown:
 
 @pytest.fixture
 def files(shown: Shown, monkeypatch: pytest.MonkeyPatch) -> TlsFiles:
-    monkeypatch.setattr(tls, "LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr(tls, "CHECK_INTERVAL_S", 0.0)
     return TlsFiles(str(shown.ca), str(shown.certificate), str(shown.key))
 
 
@@ -49,7 +49,7 @@ def test_half_a_change_is_not_taken_until_the_rest_is_there(files: TlsFiles) -> 
 
 
 def test_the_files_are_not_looked_at_for_every_call(files: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tls, "LOOK_AGAIN_S", 60.0)
+    monkeypatch.setattr(tls, "CHECK_INTERVAL_S", 60.0)
     mine = ClientTls(files)
     Path(files.ca).touch()
     assert not mine.renewed()
@@ -62,10 +62,10 @@ async def test_a_change_makes_new_connections_and_those_from_before_go_on_for_on
     os.utime(files.ca)
     second = connections.to("127.0.0.1:1")
     assert second is not first
-    assert connections._before == [first]
+    assert connections._retired == [first]
     os.utime(files.ca)
     assert connections.to("127.0.0.1:1") is not second
-    assert connections._before == [second]
+    assert connections._retired == [second]
     await connections.close()
 
 
@@ -86,5 +86,5 @@ async def test_an_address_that_a_node_has_named_gets_no_token_in_the_clear(files
         ("192.0.2.1:1", ClientTls(files), sent),
     ):
         connection = Connection(address, "t", tls_of_it)
-        assert list(connection._login(None)) == expected
+        assert list(connection._auth(None)) == expected
         await connection.close()

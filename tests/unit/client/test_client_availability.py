@@ -48,7 +48,7 @@ async def test_a_post_that_waits_long_logs_before_its_timeout(
     async def lines() -> list[str]:
         return said(caplog)
 
-    monkeypatch.setattr(poster, "AWAY_S", 0.05)
+    monkeypatch.setattr(poster, "UNAVAILABLE_S", 0.05)
     await server.stop()
     async with AsyncClient(server.address, token="", timeout_s=math.inf) as client:
         waiting = asyncio.create_task(client.post("x"))

@@ -1,4 +1,4 @@
-"""Log that the cluster is away and that it is back, once each."""
+"""Log once when the cluster becomes unavailable, and once when it is available again."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from collections.abc import Sequence
 from replicad.errors import NotMaster, ServiceError, Unavailable
 
 LOGGER_NAME = "replicad.client"
-AWAY_S = 5.0  # that a post waits before the cluster counts as away: longer than a usual failover
+UNAVAILABLE_S = 5.0  # a post that waits this long indicates an outage: longer than a usual failover
 
 _logger = logging.getLogger(LOGGER_NAME)
 _logger.addHandler(logging.NullHandler())  # a program that has not set up logging prints nothing
 
 
-class Presence:
+class Availability:
     """Whether a client reaches its cluster.
 
-    1. If posts have failed, only a post shows that the cluster is back: nodes without a master still answer reads.
+    If posts have failed, only a post shows that the cluster is back: nodes without a master still answer reads.
     """
 
     def __init__(self, addresses: Sequence[str]) -> None:
         self._addresses = ",".join(addresses)
-        self._away_at: float | None = None  # by the monotonic clock
+        self._outage_at: float | None = None  # by the monotonic clock
         self._posts_fail = False
 
     def failed(self, error: ServiceError | None, *, post: bool = False) -> None:
@@ -31,13 +31,13 @@ class Presence:
         if not isinstance(error, NotMaster | Unavailable) or error.offset is not None:
             return
         self._posts_fail |= post
-        if self._away_at is None:
-            self._away_at = time.monotonic()
+        if self._outage_at is None:
+            self._outage_at = time.monotonic()
             _logger.warning("the cluster at %s is unavailable: %s", self._addresses, error)
 
     def answered(self, *, post: bool = False) -> None:
         """Note that a node has answered a call."""
-        if self._away_at is not None and (post or not self._posts_fail):
-            away_s, self._away_at, self._posts_fail = time.monotonic() - self._away_at, None, False
-            # A warning, too: whoever sees that the cluster is away must see that it is back.
-            _logger.warning("the cluster at %s is available again after %.1f s", self._addresses, away_s)
+        if self._outage_at is not None and (post or not self._posts_fail):
+            outage_s, self._outage_at, self._posts_fail = time.monotonic() - self._outage_at, None, False
+            # A warning, too: a log that shows the outage must also show its end.
+            _logger.warning("the cluster at %s is available again after %.1f s", self._addresses, outage_s)
