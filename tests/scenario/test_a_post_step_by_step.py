@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from replicad.core.messages import Ack, AppendBatch, Heartbeat
 from replicad.wire.frames import decode_master_frame
-from tests.support.cluster_stage import ClusterStage
+from tests.support.core_cluster import ManualCluster
 from tests.support.script import MasterScript, WorkerScript, promise
 
 
@@ -49,41 +49,41 @@ def test_a_worker_from_its_start_to_a_committed_post() -> None:
 
 
 def test_three_nodes_get_in_sync_and_all_learn_the_commit_size() -> None:
-    stage = ClusterStage().connect()
-    assert stage.settle() == ["n2: state following", "n3: state following", "n1: state open"]
-    stage.post("a", "b", w=3)
-    stage.post("c", w=1)
-    assert stage.settle() == ["n1: answer #2: [0]@3 new, on 1", "n1: answer #1: [0-1]@1 new, on 3"]
-    stage.assert_in_sync()
-    assert stage.ids("n3") == ["replicad:epoch:1", "a", "b", "c"]
-    stage.tick(0.01)
-    assert stage.commit_sizes == {"n1": 4, "n2": 4, "n3": 4}
+    cluster = ManualCluster().connect()
+    assert cluster.settle() == ["n2: state following", "n3: state following", "n1: state open"]
+    cluster.post("a", "b", w=3)
+    cluster.post("c", w=1)
+    assert cluster.settle() == ["n1: answer #2: [0]@3 new, on 1", "n1: answer #1: [0-1]@1 new, on 3"]
+    cluster.assert_in_sync()
+    assert cluster.ids("n3") == ["replicad:epoch:1", "a", "b", "c"]
+    cluster.tick(0.01)
+    assert cluster.commit_sizes == {"n1": 4, "n2": 4, "n3": 4}
 
 
 def test_the_order_of_a_batch_and_its_acknowledgement_is_disk_first_on_every_node() -> None:
-    stage = ClusterStage().connect()
-    stage.settle()
-    stage.post("a", w=3)
-    assert stage.settle(but=["n1", "n2", "n3"]) == []
-    stage.deliver("n2")
-    stage.collect("n2")
-    assert stage.sizes == {"n1": 1, "n2": 1, "n3": 1}  # sent and taken in, and nowhere on disk
-    stage.disk("n2")
-    stage.collect("n2")
-    stage.deliver("n3")
-    stage.disk("n3")
-    stage.collect("n3")
-    assert stage.sizes == {"n1": 1, "n2": 2, "n3": 2}
-    assert not any("answer" in line for line in stage.seen)
-    stage.disk("n1")
-    assert stage.seen[-1] == "n1: answer #1: [0]@1 new, on 3"
+    cluster = ManualCluster().connect()
+    cluster.settle()
+    cluster.post("a", w=3)
+    assert cluster.settle(but=["n1", "n2", "n3"]) == []
+    cluster.deliver("n2")
+    cluster.collect("n2")
+    assert cluster.sizes == {"n1": 1, "n2": 1, "n3": 1}  # sent and taken in, and nowhere on disk
+    cluster.disk("n2")
+    cluster.collect("n2")
+    cluster.deliver("n3")
+    cluster.disk("n3")
+    cluster.collect("n3")
+    assert cluster.sizes == {"n1": 1, "n2": 2, "n3": 2}
+    assert not any("answer" in line for line in cluster.seen)
+    cluster.disk("n1")
+    assert cluster.seen[-1] == "n1: answer #1: [0]@1 new, on 3"
 
 
 def test_frames_on_the_stream_are_what_the_codec_makes_of_them() -> None:
-    stage = ClusterStage().connect("n2")
-    stage.settle()
-    stage.post("a")
-    (frame,) = stage.streams["n2"].to_worker
-    batch = stage.master.machine.log.recent.beginning_at(1)
+    cluster = ManualCluster().connect("n2")
+    cluster.settle()
+    cluster.post("a")
+    (frame,) = cluster.streams["n1", "n2"].to_callee
+    batch = cluster.master.machine.log.recent.beginning_at(1)
     assert batch is not None
     assert decode_master_frame(frame) == AppendBatch(batch, 1)

@@ -8,90 +8,90 @@ from replicad.core.effects import State
 from replicad.core.messages import Truncate
 from replicad.errors import InvariantError
 from replicad.wire.frames import decode_master_frame, encode_master_frame
-from tests.support.cluster_stage import ClusterStage
+from tests.support.core_cluster import ManualCluster
 
 
-def in_sync(voters: int = 3, master: str = "n1") -> ClusterStage:
-    stage = ClusterStage(voters=voters, master=master).connect()
-    stage.settle()
-    return stage
+def in_sync(voters: int = 3, master: str = "n1") -> ManualCluster:
+    cluster = ManualCluster(voters=voters, master=master).connect()
+    cluster.settle()
+    return cluster
 
 
 # --- the same master again --------------------------------------------------------------------------------------
 
 
 def test_a_master_that_restarts_takes_a_new_epoch_and_knows_every_id() -> None:
-    stage = in_sync()
-    stage.post("a", "b", w=2)
-    stage.settle()
-    stage.restart("n1")
-    stage.connect()
-    assert "n1: state open" in stage.settle()
-    stage.post("b", w=3)
-    stage.post("c", w=3)
-    assert sorted(line for line in stage.settle() if "answer" in line) == [
+    cluster = in_sync()
+    cluster.post("a", "b", w=2)
+    cluster.settle()
+    cluster.restart("n1")
+    cluster.connect()
+    assert "n1: state open" in cluster.settle()
+    cluster.post("b", w=3)
+    cluster.post("c", w=3)
+    assert sorted(line for line in cluster.settle() if "answer" in line) == [
         "n1: answer #1: [0]@2 duplicate, on 3",
         "n1: answer #2: [0]@4 new, on 3",
     ]
-    assert stage.ids("n2") == ["replicad:epoch:1", "a", "b", "replicad:epoch:2", "c"]
-    stage.assert_in_sync()
+    assert cluster.ids("n2") == ["replicad:epoch:1", "a", "b", "replicad:epoch:2", "c"]
+    cluster.assert_in_sync()
 
 
 def test_a_master_that_loses_what_was_not_synced_fetches_it_from_a_worker_that_has_it() -> None:
     """The worker stored the record before the master did. The post was not answered, and the record is kept."""
-    stage = in_sync()
-    stage.post("a", w=1)
-    stage.deliver("n2")
-    stage.disk("n2")
-    assert stage.sizes == {"n1": 1, "n2": 2, "n3": 1}
-    stage.restart("n1")
-    stage.connect("n2")
-    assert "n1: state open" in stage.settle()
-    assert stage.ids("n1") == ["replicad:epoch:1", "a", "replicad:epoch:2"]
-    stage.post("a", w=2)
-    assert stage.settle() == ["n1: answer #1: [0]@1 duplicate, on 2"]
+    cluster = in_sync()
+    cluster.post("a", w=1)
+    cluster.deliver("n2")
+    cluster.disk("n2")
+    assert cluster.sizes == {"n1": 1, "n2": 2, "n3": 1}
+    cluster.restart("n1")
+    cluster.connect("n2")
+    assert "n1: state open" in cluster.settle()
+    assert cluster.ids("n1") == ["replicad:epoch:1", "a", "replicad:epoch:2"]
+    cluster.post("a", w=2)
+    assert cluster.settle() == ["n1: answer #1: [0]@1 duplicate, on 2"]
 
 
 def test_a_worker_quarantines_a_record_that_no_other_node_has() -> None:
-    stage = in_sync()
-    stage.post("a", w=1)
-    stage.deliver("n2")
-    stage.disk("n2")
-    stage.restart("n1")
-    stage.connect("n3")
-    stage.settle()
-    stage.post("b", w=2)
-    stage.settle()
-    stage.connect("n2")
-    stage.settle()
-    assert stage.workers["n2"].dropped == [(1, 2)]
-    assert stage.ids("n2") == ["replicad:epoch:1", "replicad:epoch:2", "b"]
-    stage.assert_in_sync()
+    cluster = in_sync()
+    cluster.post("a", w=1)
+    cluster.deliver("n2")
+    cluster.disk("n2")
+    cluster.restart("n1")
+    cluster.connect("n3")
+    cluster.settle()
+    cluster.post("b", w=2)
+    cluster.settle()
+    cluster.connect("n2")
+    cluster.settle()
+    assert cluster["n2"].dropped == [(1, 2)]
+    assert cluster.ids("n2") == ["replicad:epoch:1", "replicad:epoch:2", "b"]
+    cluster.assert_in_sync()
 
 
 def test_a_worker_that_restarts_in_the_middle_goes_on_from_its_disk() -> None:
-    stage = in_sync()
+    cluster = in_sync()
     for n in range(5):
-        stage.post(f"m{n}", w=2)
-        stage.deliver("n3", 1)  # taken in, and lost with the restart
-    stage.restart("n3")
-    stage.settle()
-    stage.connect("n3")
-    stage.settle()
-    stage.assert_in_sync()
+        cluster.post(f"m{n}", w=2)
+        cluster.deliver("n3", 1)  # taken in, and lost with the restart
+    cluster.restart("n3")
+    cluster.settle()
+    cluster.connect("n3")
+    cluster.settle()
+    cluster.assert_in_sync()
 
 
 def test_a_master_with_no_quorum_stays_closed_and_opens_when_there_is_one() -> None:
-    stage = in_sync(voters=5)
-    stage.restart("n1")
-    stage.connect("n2")
-    assert stage.settle() == ["n2: state following"]
-    stage.post("early", w=1)
-    assert stage.settle() == []
-    assert stage.seen[-1] == "n1: answer #1: all UNAVAILABLE applied=no"
-    stage.connect("n3")
-    assert "n1: state open" in stage.settle()
-    assert "early" not in stage.ids("n1")
+    cluster = in_sync(voters=5)
+    cluster.restart("n1")
+    cluster.connect("n2")
+    assert cluster.settle() == ["n2: state following"]
+    cluster.post("early", w=1)
+    assert cluster.settle() == []
+    assert cluster.seen[-1] == "n1: answer #1: all UNAVAILABLE applied=no"
+    cluster.connect("n3")
+    assert "n1: state open" in cluster.settle()
+    assert "early" not in cluster.ids("n1")
 
 
 # --- another master ---------------------------------------------------------------------------------------------
@@ -111,8 +111,8 @@ def test_records_that_only_the_old_master_has_are_quarantined_when_it_returns_as
     new.settle()
     new.connect("n1")
     new.settle()
-    assert new.workers["n1"].dropped == [(2, 3)]
-    assert new.workers["n1"].events_noted.count("quarantined") == 1
+    assert new["n1"].dropped == [(2, 3)]
+    assert new["n1"].events_noted.count("quarantined") == 1
     assert new.ids("n1") == ["replicad:epoch:1", "kept", "replicad:epoch:2", "new"]
     new.assert_in_sync()
 
@@ -161,7 +161,7 @@ def test_a_new_master_whose_own_epoch_number_is_taken_gives_way_and_opens_the_ne
 
 
 def test_an_old_master_that_meets_a_promise_to_another_is_deposed_and_says_what_is_not_known() -> None:
-    """Two stages share the disk of n3: it follows n2 in epoch 2, while n1 still believes that it is the master."""
+    """Two clusters share the disk of n3: it follows n2 in epoch 2, while n1 still believes that it is the master."""
     old = in_sync()
     old.cut("n2", "n3")
     old.post("waits", w=2)
@@ -201,87 +201,87 @@ def test_an_old_master_cannot_confirm_a_read_once_the_others_follow_another() ->
 
 
 def test_masters_one_after_the_other_leave_one_log() -> None:
-    stage = in_sync()
+    cluster = in_sync()
     offsets: dict[str, int] = {}
     for turn, master in enumerate(["n2", "n3", "n1", "n3", "n2", "n1"]):
-        stage.post(f"turn {turn}", w=2)
-        offsets[f"turn {turn}"] = stage.master.machine.log.tip - 1
-        stage.settle()
-        stage = stage.under(master)
+        cluster.post(f"turn {turn}", w=2)
+        offsets[f"turn {turn}"] = cluster.master.machine.log.tip - 1
+        cluster.settle()
+        cluster = cluster.under(master)
         for _ in range(4):  # an epoch that is taken already costs a round
-            stage.connect(*[name for name in stage.workers if name not in stage.streams])
-            stage.settle()
-        assert stage.master.machine.state is State.OPEN
-    stage.assert_in_sync()
-    assert [i for i in stage.ids("n1") if i.startswith("turn")] == list(offsets)
+            cluster.connect(*[name for name in cluster.workers if not cluster.stream_to(name)])
+            cluster.settle()
+        assert cluster.master.machine.state is State.OPEN
+    cluster.assert_in_sync()
+    assert [i for i in cluster.ids("n1") if i.startswith("turn")] == list(offsets)
     for message_id, offset in offsets.items():
-        stage.post(message_id, w=3)
-        assert stage.settle()[-1].split(": ", 2)[2] == f"[0]@{offset} duplicate, on 3"
+        cluster.post(message_id, w=3)
+        assert cluster.settle()[-1].split(": ", 2)[2] == f"[0]@{offset} duplicate, on 3"
 
 
 # --- what must not be -------------------------------------------------------------------------------------------
 
 
 def test_a_batch_changed_on_the_way_is_refused_and_sent_again_over_a_new_stream() -> None:
-    stage = in_sync()
-    stage.post("a", w=3)
-    frames = stage.streams["n2"].to_worker
+    cluster = in_sync()
+    cluster.post("a", w=3)
+    frames = cluster.streams["n1", "n2"].to_callee
     changed = encode_master_frame(decode_master_frame(frames.popleft())).replace(b"payload of a", b"payload of b")
     frames.appendleft(changed)
-    lines = stage.settle()
+    lines = cluster.settle()
     assert "n2: hang up n1#1: payload" in lines
-    assert stage.sizes == {"n1": 2, "n2": 1, "n3": 2}
-    stage.connect("n2")
-    assert stage.settle()[-1] == "n1: answer #1: [0]@1 new, on 3"
-    stage.assert_in_sync()
+    assert cluster.sizes == {"n1": 2, "n2": 1, "n3": 2}
+    cluster.connect("n2")
+    assert cluster.settle()[-1] == "n1: answer #1: [0]@1 new, on 3"
+    cluster.assert_in_sync()
 
 
 def test_a_worker_with_a_full_disk_delays_no_post_and_catches_up_when_there_is_space() -> None:
-    stage = in_sync()
-    stage.workers["n3"].full = True
-    stage.post("a", w=2)
-    stage.post("b", w=3)
-    lines = stage.settle()
+    cluster = in_sync()
+    cluster["n3"].full = True
+    cluster.post("a", w=2)
+    cluster.post("b", w=3)
+    lines = cluster.settle()
     assert "n1: answer #1: [0]@1 new, on 2" in lines
     assert "n3: hang up n1#2: full" in lines
-    stage.workers["n3"].full = False
-    stage.connect("n3")
-    assert stage.settle()[-1] == "n1: answer #2: [0]@2 new, on 3"
-    stage.assert_in_sync()
+    cluster["n3"].full = False
+    cluster.connect("n3")
+    assert cluster.settle()[-1] == "n1: answer #2: [0]@2 new, on 3"
+    cluster.assert_in_sync()
 
 
 def test_a_data_folder_of_another_log_is_neither_followed_nor_truncated() -> None:
-    stage = in_sync()
-    stage.post("a", w=3)
-    stage.settle()
-    stage.tick(0.01)
-    other = ClusterStage(generation=50).connect()
+    cluster = in_sync()
+    cluster.post("a", w=3)
+    cluster.settle()
+    cluster.tick(0.01)
+    other = ManualCluster(generation=50).connect()
     other.settle()
     other.post("x", w=3)
     other.settle()
     other.tick(0.01)
     other.publish()
-    stage.cut("n3")
-    stage.stores["n3"] = other.stores["n3"]
-    stage.restart("n3")
-    stage.connect("n3")
-    assert "n1: hang up n3: fork" in stage.settle()
-    assert stage.workers["n3"].dropped == []
-    assert stage.ids("n3") == ["replicad:epoch:1", "x"]
+    cluster.cut("n3")
+    cluster.stores["n3"] = other.stores["n3"]
+    cluster.restart("n3")
+    cluster.connect("n3")
+    assert "n1: hang up n3: fork" in cluster.settle()
+    assert cluster["n3"].dropped == []
+    assert cluster.ids("n3") == ["replicad:epoch:1", "x"]
 
 
 def test_a_node_never_truncates_what_it_knows_to_be_committed() -> None:
     """The request shows a serious error, so the node stops."""
-    stage = in_sync()
-    stage.post("a", w=3)
-    stage.settle()
-    stage.tick(0.01)
-    stage.publish()
-    new = stage.under("n2").connect("n3")
+    cluster = in_sync()
+    cluster.post("a", w=3)
+    cluster.settle()
+    cluster.tick(0.01)
+    cluster.publish()
+    new = cluster.under("n2").connect("n3")
     new.disk("n2")
     new.deliver("n3")
     new.disk("n3")
-    new.streams["n3"].to_worker.append(encode_master_frame(Truncate(1)))
+    new.streams[new.master_name, "n3"].to_callee.append(encode_master_frame(Truncate(1)))
     with pytest.raises(InvariantError, match="2 are committed here"):
         new.deliver("n3")
     assert new.ids("n3") == ["replicad:epoch:1", "a"]

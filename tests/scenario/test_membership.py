@@ -6,145 +6,145 @@ import pytest
 
 from replicad.core.effects import Promote
 from replicad.log.state import Membership
-from tests.support.mesh import LOG_ID, STEP_S, Mesh, new_disk, running
+from tests.support.core_cluster import LOG_ID, STEP_S, TimedCluster, new_disk, running
 
 
 def test_empty_nodes_without_the_mark_wait_and_name_the_command() -> None:
-    mesh = Mesh()
-    mesh.start("n1", disk=new_disk())
-    assert mesh.after(11) == {}
-    assert all("replicad-cli init" in node.machine.detail for node in mesh.nodes.values())
+    cluster = TimedCluster()
+    cluster.start("n1", disk=new_disk())
+    assert cluster.after(11) == {}
+    assert all("replicad-cli init" in node.machine.detail for node in cluster.nodes.values())
 
 
 def test_a_new_cluster_waits_for_all_voters_also_after_a_failed_promotion() -> None:
-    mesh = Mesh()
-    mesh.kill("n3")
-    mesh["n1"].feed(Promote(accept_data_loss=True))
-    assert mesh.after(11) == {}
-    assert "a new cluster needs all voters in the config; no answer from n3" in mesh["n1"].machine.detail
-    mesh.start("n3")
-    assert mesh.after(1) == {"n1": 1}
+    cluster = TimedCluster()
+    cluster.kill("n3")
+    cluster["n1"].feed(Promote(accept_data_loss=True))
+    assert cluster.after(11) == {}
+    assert "a new cluster needs all voters in the config; no answer from n3" in cluster["n1"].machine.detail
+    cluster.start("n3")
+    assert cluster.after(1) == {"n1": 1}
 
 
 @pytest.mark.parametrize("crashing", [["n1"], ["n2", "n3"], ["n1", "n2", "n3"]], ids="+".join)
 def test_a_new_cluster_opens_after_a_crash_at_any_step(crashing: list[str]) -> None:
     was_open = False
     for steps in range(4, 22):
-        mesh = Mesh(automatic_failover=False)
-        mesh.run(steps * STEP_S)
-        was_open = bool(mesh.masters)
-        mesh.start(*crashing)
-        assert list(mesh.after(3)) == ["n1"], steps
-        assert {node.store.load().membership for node in mesh.nodes.values()} == {Membership(LOG_ID)}, steps
+        cluster = TimedCluster(automatic_failover=False)
+        cluster.run(steps * STEP_S)
+        was_open = bool(cluster.masters)
+        cluster.start(*crashing)
+        assert list(cluster.after(3)) == ["n1"], steps
+        assert {node.store.load().membership for node in cluster.nodes.values()} == {Membership(LOG_ID)}, steps
     assert was_open
 
 
 def test_a_new_cluster_does_not_take_an_epoch_each_time_that_its_workers_refuse_the_first_record() -> None:
-    mesh = Mesh()
-    mesh["n2"].full = mesh["n3"].full = True
-    assert mesh.after(3) == {}
-    assert mesh["n1"].machine.epoch == 1
-    mesh["n2"].full = mesh["n3"].full = False
-    assert mesh.after(2) == {"n1": 2}
+    cluster = TimedCluster()
+    cluster["n2"].full = cluster["n3"].full = True
+    assert cluster.after(3) == {}
+    assert cluster["n1"].machine.epoch == 1
+    cluster["n2"].full = cluster["n3"].full = False
+    assert cluster.after(2) == {"n1": 2}
 
 
 def test_two_marked_nodes_begin_one_log() -> None:
-    mesh = Mesh()
-    mesh.start("n2", disk=new_disk(LOG_ID + 1))
-    assert len(mesh.after(5)) == 1
-    assert mesh.post("a", w=3)
+    cluster = TimedCluster()
+    cluster.start("n2", disk=new_disk(LOG_ID + 1))
+    assert len(cluster.after(5)) == 1
+    assert cluster.post("a", w=3)
 
 
 def test_a_node_that_is_marked_by_mistake_joins_the_existing_log() -> None:
-    mesh = running(automatic_failover=False)
-    mesh.start("n1", disk=new_disk(LOG_ID + 1))
-    assert mesh.after(3) == {}
-    assert "does not begin a new log" in mesh["n1"].machine.detail
-    mesh["n2"].feed(Promote())
-    assert mesh.after(2) == {"n2": 2}
-    assert mesh.stores["n1"].load().membership == Membership(LOG_ID)
+    cluster = running(automatic_failover=False)
+    cluster.start("n1", disk=new_disk(LOG_ID + 1))
+    assert cluster.after(3) == {}
+    assert "does not begin a new log" in cluster["n1"].machine.detail
+    cluster["n2"].feed(Promote())
+    assert cluster.after(2) == {"n2": 2}
+    assert cluster.stores["n1"].load().membership == Membership(LOG_ID)
 
 
 def test_a_node_of_another_log_neither_follows_nor_deposes_the_master() -> None:
-    mesh = running()
-    mesh.stores["n3"].set_promise(1_000_001, "n3", Membership(LOG_ID + 1))
-    mesh.start("n3")
-    assert mesh.after(3) == {"n1": 1}
-    assert not mesh.post("a", w=3)
-    assert "reset --follow" in mesh["n3"].machine.detail
+    cluster = running()
+    cluster.stores["n3"].set_promise(1_000_001, "n3", Membership(LOG_ID + 1))
+    cluster.start("n3")
+    assert cluster.after(3) == {"n1": 1}
+    assert not cluster.post("a", w=3)
+    assert "reset --follow" in cluster["n3"].machine.detail
 
 
 def test_restored_nodes_open_with_manual_failover() -> None:
-    mesh = running(automatic_failover=False)
+    cluster = running(automatic_failover=False)
     for name in ("n1", "n2", "n3"):
-        mesh.stores[name].set_promise(1000, "n2" if name == "n2" else "", Membership(LOG_ID + 1))
-        mesh.start(name)
-    assert mesh.after(1) == {"n2": 1001}
+        cluster.stores[name].set_promise(1000, "n2" if name == "n2" else "", Membership(LOG_ID + 1))
+        cluster.start(name)
+    assert cluster.after(1) == {"n2": 1001}
 
 
 @pytest.mark.parametrize("voters", [2, 3, 5])
 def test_a_node_with_a_new_disk_counts_again_without_a_new_epoch(voters: int) -> None:
-    mesh = running(voters)
-    mesh.start("n2", disk=new_disk())
-    assert mesh.after(1) == {"n1": 1}
-    assert mesh["n2"].events_noted == ["partial", "following", "whole"]
-    assert mesh.post("a", w=voters)
+    cluster = running(voters)
+    cluster.start("n2", disk=new_disk())
+    assert cluster.after(1) == {"n1": 1}
+    assert cluster["n2"].events_noted == ["partial", "following", "whole"]
+    assert cluster.post("a", w=voters)
 
 
 def test_an_open_master_whose_workers_lost_their_disks_commits_only_after_accepted_data_loss() -> None:
-    mesh = running(automatic_failover=False)
-    mesh.start("n2", "n3", disk=new_disk())
-    mesh.run(1)
-    mesh.start("n2", "n3")  # they have the log now, and stay partial
-    mesh.run(1)
-    assert not mesh.post("a")
-    mesh["n1"].feed(Promote(accept_data_loss=True))
-    assert mesh.after(1.5) == {"n1": 2}
-    assert mesh.post("b", w=3)
+    cluster = running(automatic_failover=False)
+    cluster.start("n2", "n3", disk=new_disk())
+    cluster.run(1)
+    cluster.start("n2", "n3")  # they have the log now, and stay partial
+    cluster.run(1)
+    assert not cluster.post("a")
+    cluster["n1"].feed(Promote(accept_data_loss=True))
+    assert cluster.after(1.5) == {"n1": 2}
+    assert cluster.post("b", w=3)
 
 
 @pytest.mark.parametrize("voters", [2, 3, 5])
 def test_a_single_node_keeps_its_list_of_voters_until_the_new_voters_are_whole(voters: int) -> None:
-    mesh = running(1)
-    mesh.voters = voters
-    new = list(mesh.stores)[1:voters]
-    mesh.start("n1", *new)
+    cluster = running(1)
+    cluster.voters = voters
+    new = list(cluster.stores)[1:voters]
+    cluster.start("n1", *new)
     for name in new:
-        mesh[name].disk_hangs = True
-    assert mesh.after(2) == {"n1": 2}
-    assert mesh.post("a", w=1)
-    assert not mesh.post("b", w=2)
+        cluster[name].disk_hangs = True
+    assert cluster.after(2) == {"n1": 2}
+    assert cluster.post("a", w=1)
+    assert not cluster.post("b", w=2)
     for name in new:
-        mesh[name].disk_hangs = False
-    assert mesh.after(2) == {"n1": 3}
-    assert mesh.post("c", w=voters)
+        cluster[name].disk_hangs = False
+    assert cluster.after(2) == {"n1": 3}
+    assert cluster.post("c", w=voters)
 
 
 def test_a_removed_node_stops_and_a_node_that_is_not_added_yet_waits() -> None:
-    mesh = running(4, unhealthy_s=3.0)
-    mesh.voters = 3
-    mesh.start("n1", "n2", "n3")
-    mesh.voters = 5
-    mesh.start("n5")
-    assert list(mesh.after(4).values()) == [2]
-    assert mesh["n4"].lines[-1] == "stop: removed"
-    assert mesh["n5"].turn is None
+    cluster = running(4, unhealthy_s=3.0)
+    cluster.voters = 3
+    cluster.start("n1", "n2", "n3")
+    cluster.voters = 5
+    cluster.start("n5")
+    assert list(cluster.after(4).values()) == [2]
+    assert cluster["n4"].lines[-1] == "stop: removed"
+    assert cluster["n5"].turn is None
 
 
 def test_a_node_that_only_a_minority_does_not_know_keeps_running() -> None:
-    mesh = running(unhealthy_s=3.0)
-    mesh.kill("n1")
-    mesh.voters = 2
-    mesh.start("n2")
-    mesh.run(5)
-    assert "n2 refuses" in mesh["n3"].machine.detail
-    assert mesh["n3"].turn is None
+    cluster = running(unhealthy_s=3.0)
+    cluster.kill("n1")
+    cluster.voters = 2
+    cluster.start("n2")
+    cluster.run(5)
+    assert "n2 refuses" in cluster["n3"].machine.detail
+    assert cluster["n3"].turn is None
 
 
 @pytest.mark.parametrize("automatic", [False, True])
 def test_a_voter_whose_own_epoch_never_began_costs_one_epoch(automatic: bool) -> None:
-    mesh = running(automatic_failover=automatic)
-    mesh.stores["n3"].set_promise(7, "n3")
-    mesh.start("n3")
-    assert mesh.after(3) == {"n1": 8}
-    assert mesh.post("a", w=3)
+    cluster = running(automatic_failover=automatic)
+    cluster.stores["n3"].set_promise(7, "n3")
+    cluster.start("n3")
+    assert cluster.after(3) == {"n1": 8}
+    assert cluster.post("a", w=3)

@@ -11,8 +11,8 @@ from replicad.core.effects import Confirm, Follow, FrameArrived, Promote, Submit
 from replicad.core.messages import Ack, Heartbeat, PreVote, PreVoteReply, TimeoutNow
 from replicad.core.worker import Worker
 from tests.support.builders import CLUSTER, keyring, messages
+from tests.support.core_cluster import new_disk
 from tests.support.memory_store import MemoryStore
-from tests.support.mesh import new_disk
 from tests.support.script import (
     AUTOMATIC,
     FAILOVER_S,

@@ -9,7 +9,7 @@ import pytest
 from replicad.core.effects import PeerDown
 from replicad.core.instances import IS_COPY
 from replicad.core.messages import Ack, Heartbeat, TimeoutNow
-from tests.support.mesh import new_disk
+from tests.support.core_cluster import new_disk
 from tests.support.script import AUTOMATIC, HEARTBEAT_S, MasterScript, WorkerScript, opened, promise
 
 
