@@ -134,7 +134,7 @@ groups:
         annotations:
           summary: The master of {{ $labels.job }} changes again and again.
           description: >-
-            Run `journalctl -u replicad EVENT=campaigns EVENT=stood_still` on the nodes. Check the network and the load of the
+            Run `journalctl -u replicad EVENT=campaign_started EVENT=process_paused` on the nodes. Check the network and the load of the
             hosts, or raise timeouts.failover.
 
       - alert: ReplicadLoginsRefused
@@ -180,5 +180,5 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not verified its whole log for more than a week."
           description: >-
-            Run `journalctl -u replicad EVENT=scrubbed EVENT=scrub_ended` on its host. If the log has grown, raise
+            Run `journalctl -u replicad EVENT=scrubbed EVENT=scrub_aborted` on its host. If the log has grown, raise
             limits.scrub_rate.

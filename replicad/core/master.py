@@ -370,7 +370,7 @@ class Master:
         self._no_space, self._hand_over_at = event.text, self._now + self.settings.failover_s
         if self.state is State.OPENING:
             text = f"epoch {self.epoch} waits for free space on this node's disk: {event.text}"
-            return [Note("error", "no_room", text, {"epoch": self.epoch})]
+            return [Note("error", "disk_full", text, {"epoch": self.epoch})]
         effects = self._refuse_queued(self._full_error())
         if self.state is State.OPEN:
             effects += self._change(State.READ_ONLY, event.text)
@@ -443,7 +443,9 @@ class Master:
             text = f"a write to this node's disk has not finished for {self._now - self._disk_moved_at:.1f} s"
         else:
             text = f"epoch {self.epoch} did not open: {self.detail}"
-        note = Note("warning", "no_majority" if cause == "majority" else "gave_up", text, {"epoch": self.epoch})
+        note = Note(
+            "warning", "no_majority" if cause == "majority" else "leadership_abandoned", text, {"epoch": self.epoch}
+        )
         gave_up = cause == "disk" or self._opening is not None
         *effects, follow = self._leave(text, Follow(self.epoch, self.settings.node, text, gave_up))
         if isinstance(event, _FROM_OUTSIDE):
@@ -515,7 +517,9 @@ class Master:
         self._hand_over_at = self._now + 2 * self.settings.failover_s
         if not (to := self.successor):
             return []
-        note = Note("warning", "hands_over", f"switchover to {to}, because this node's disk is full", {"peer": to})
+        note = Note(
+            "warning", "automatic_switchover", f"switchover to {to}, because this node's disk is full", {"peer": to}
+        )
         return [note, *self._start_switchover(Switchover(0, to, self._now + self.settings.failover_s))]
 
     def _start_switchover(self, event: Switchover) -> list[Effect]:

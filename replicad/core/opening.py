@@ -212,7 +212,7 @@ class Opening:
         if self.detail == self._reported:
             return []
         self._reported = self.detail
-        return [Note("error", "voters", self.detail, {"epoch": self._replication.epoch})]
+        return [Note("error", "unknown_voters", self.detail, {"epoch": self._replication.epoch})]
 
     # --- the most recent log -----------------------------------------------------------------------
 

@@ -168,7 +168,7 @@ class Progress:
             return [Send(self.name, Truncate(agreed))]
         text = f"{self.name} has {surplus} records that were never committed; it moves them to quarantine"
         fields = {"peer": self.name, "size": agreed, "peer_size": self.promise.size}
-        return [Note("warning", "align", text, fields), Send(self.name, Truncate(agreed))]
+        return [Note("warning", "truncation_requested", text, fields), Send(self.name, Truncate(agreed))]
 
     def _fork(self) -> list[Effect]:
         committed = self.promise.commit_size if self.promise else 0
@@ -180,7 +180,10 @@ class Progress:
         self.phase, self.acked_size, self.next_offset = Phase.REPLICATING, size, size
         behind = log.tip - size
         note = Note(
-            "info", "follows", f"{self.name} replicates, {behind} records behind", {"peer": self.name, "size": size}
+            "info",
+            "worker_replicating",
+            f"{self.name} replicates, {behind} records behind",
+            {"peer": self.name, "size": size},
         )
         return [note, *self.feed(log)]
 

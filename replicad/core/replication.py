@@ -87,7 +87,9 @@ class Replication:
         worker.down(event.reason)
         if event.reason == IS_COPY:  # the original may not have what the copy acknowledged
             worker.acked_size = worker.probe_acked = 0
-        return [Note("warning", "lost", f"lost {event.peer}: {event.reason}", {"peer": event.peer})] if was_up else []
+        return (
+            [Note("warning", "peer_lost", f"lost {event.peer}: {event.reason}", {"peer": event.peer})] if was_up else []
+        )
 
     def frame(self, worker: Progress, frame: WorkerFrame) -> list[Effect]:
         """Handle a worker's answer. One that belongs to an earlier phase is ignored."""
@@ -106,14 +108,19 @@ class Replication:
     def _promise(self, worker: Progress, promise: Promise) -> list[Effect]:
         if promise.node != worker.name:
             worker.fault = f"node {promise.node} answers at the address of {worker.name}; correct nodes in the config"
-            return [Note("error", "misplaced", worker.fault, {"peer": worker.name}), Hangup(worker.name, "misplaced")]
+            return [
+                Note("error", "wrong_peer_address", worker.fault, {"peer": worker.name}),
+                Hangup(worker.name, "misplaced"),
+            ]
         effects: list[Effect] = []
         if promise.size < worker.acked_size:
             text = (
                 f"{worker.name} has {promise.size} records, but it had acknowledged {worker.acked_size}: its data "
                 "directory was emptied or replaced by an older copy"
             )
-            effects.append(Note("warning" if promise.partial else "error", "older_disk", text, {"peer": worker.name}))
+            effects.append(
+                Note("warning" if promise.partial else "error", "worker_lost_records", text, {"peer": worker.name})
+            )
         if effects or worker.partial or promise.partial:  # the acknowledgements may be those of another disk
             worker.acked_size = 0
         worker.promise, worker.phase, worker.partial = promise, Phase.HELD, promise.partial

@@ -286,7 +286,7 @@ class Worker:
         self._session = None
         self.election.lost_master(self._now)
         self.state, self._detail = State.WAITING, f"lost {self.master}: {event.reason}"
-        note = Note("warning", "lost", self._detail, {"peer": self.master, "epoch": self.epoch})
+        note = Note("warning", "peer_lost", self._detail, {"peer": self.master, "epoch": self.epoch})
         return [note, StateChanged(self.state, self._detail)]
 
     def _tick(self, _: Tick) -> list[Effect]:
@@ -320,7 +320,7 @@ class Worker:
             return self._end_session("unfit", error.message)
         self.election.requested(frame, self._now)
         fields: dict[str, object] = {"peer": self.master, "epoch": frame.epoch}
-        return [Note("info", "takes_over", f"switchover from {self.master} to this node", fields)]
+        return [Note("info", "takeover_requested", f"switchover from {self.master} to this node", fields)]
 
     def promotion_error(self, *, accept_data_loss: bool) -> ServiceError | None:
         """Return why this node cannot be promoted to master; None if it can."""
@@ -334,7 +334,7 @@ class Worker:
 
     def _promote(self, event: Promote) -> list[Effect]:
         if (error := self.promotion_error(accept_data_loss=event.accept_data_loss)) is not None:
-            return [Note("warning", "unfit", error.message, {})]
+            return [Note("warning", "cannot_become_master", error.message, {})]
         self.election.requested(event, self._now)
         return []
 

@@ -115,7 +115,7 @@ async def run_node(kit: Kit, config_file: str, hangup: Hangup) -> int:
     )
     if not event_loop.IS_UVLOOP:
         _log.warning(
-            "slow_loop",
+            "uvloop_missing",
             "uvloop is not installed; using the slower asyncio event loop: install python3-uvloop and restart",
         )
     node = Node(kit, machine, store, notifier, config_file=config_file, reload_asked=reload_asked)
@@ -287,10 +287,10 @@ class Node:
                 "no tokens_file and no AUTH_TOKEN: every program on this machine can post, read and replicate; "
                 "set one of them"
             )
-            _log.warning("open_to_all", text)
+            _log.warning("authentication_disabled", text)
         else:
             text = "no tokens_file and no AUTH_TOKEN: every client is refused, even with a certificate; set one of them"
-            _log.warning("shut_to_all", text)
+            _log.warning("no_client_credentials", text)
 
     async def _apply_config(self, config: Config, signer: signing_key.Signer) -> None:
         """Put a reloaded config and signing key into use."""
@@ -362,7 +362,7 @@ class Node:
         while True:
             held_wal, no_space = await disk.written(store.shrink_wal), ""
             if held_wal and not self._held_wal:
-                _log.warning("held_wal", held_wal)
+                _log.warning("checkpoint_blocked", held_wal)
             self._held_wal = held_wal
             try:
                 await disk.read(store.check_room)
@@ -373,7 +373,7 @@ class Node:
                 self._update_fitness()
                 if no_space and isinstance(self._runtime.machine, Worker):  # a master reports it itself
                     _log.warning(
-                        "no_room", f"{no_space}; until there is free space, this node cannot become the master"
+                        "disk_full", f"{no_space}; until there is free space, this node cannot become the master"
                     )
             self._runtime.quarantined = await self._runtime.read(lambda: quarantined_records(data_dir))
             await asyncio.sleep(SPACE_CHECK_S)
@@ -445,7 +445,7 @@ class Node:
         """Make another node the master, if this one leads and the others can continue. Return False if that fails."""
         machine = self._runtime.machine
         if isinstance(machine, Master) and (to := machine.successor):
-            _log.info("hands_over", f"switchover to {to}, because this node stops", peer=to)
+            _log.info("automatic_switchover", f"switchover to {to}, because this node stops", peer=to)
             try:
                 await asyncio.wait_for(self._runtime.switchover(to, HAND_OVER_S), HAND_OVER_S)
             except (ServiceError, TimeoutError):

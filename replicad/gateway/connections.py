@@ -77,7 +77,7 @@ class Listener:
                 try:
                     accepted, (host, *_) = await asyncio.get_running_loop().sock_accept(server)
                 except OSError as exc:
-                    _log.warning("no_files", f"the gateway cannot accept a connection: {exc.strerror}")
+                    _log.warning("no_file_descriptors", f"the gateway cannot accept a connection: {exc.strerror}")
                     await asyncio.sleep(ACCEPT_RETRY_S)
                 else:
                     self._admit(accepted, _address(host))

@@ -72,7 +72,7 @@ async def watch(journal: Logger, *, besides: socket.socket | None = None) -> Non
         except OSError as exc:  # no free file descriptor: no release of gRPC can accept now
             if has_files:
                 remedy = "raise LimitNOFILE= in the unit, or limit connections in a firewall"
-                journal.warning("no_files", f"new connections have to wait: {exc.strerror}; {remedy}")
+                journal.warning("no_file_descriptors", f"new connections have to wait: {exc.strerror}; {remedy}")
             has_files = False
             continue
         has_files = True

@@ -458,7 +458,7 @@ class Runtime:
     def _tick(self) -> None:
         if (late_s := self._loop.time() - self._timer_due) >= self.machine.settings.failover_s / 2:
             text = f"this process did not run for {late_s:.1f} s; check the host for overload, swapping or a paused VM"
-            self._log.warning("stood_still", text)
+            self._log.warning("process_paused", text)
         self._timer, self._timer_due = None, float("inf")
         try:
             if self._wake_at() > self._loop.time():
@@ -500,7 +500,7 @@ class Runtime:
 
     def _note(self, effect: Note) -> None:
         text, recent = effect.text, sum(at > self._loop.time() - FREQUENT_S for at in self._changed_at)
-        if effect.event == "campaigns" and recent == FREQUENT_CHANGES:
+        if effect.event == "campaign_started" and recent == FREQUENT_CHANGES:
             text += "; the master changes often: raise timeouts.failover, or check the network between the nodes"
         getattr(self._log, effect.level)(effect.event, text, **effect.fields)
         self.sizes.wake()  # a promotion can fail without a change of state

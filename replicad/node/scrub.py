@@ -106,7 +106,7 @@ class Scrubbing:
                 again, met = met == fault, fault
                 passed = None if again else await self._mend(tree, look.fault)
                 if passed is None:
-                    self._log.warning("scrub_ended", f"the scrub ended at offset {tree.size}: {met[1]}")
+                    self._log.warning("scrub_aborted", f"the scrub ended at offset {tree.size}: {met[1]}")
                     return
                 faults, tree = faults + 1, passed
             rate = self._live.config.limits.scrub_rate

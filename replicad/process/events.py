@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class EventKind:
     """A kind of event. Its id was created as in sd-id128(3)."""
 
     message_id: str
@@ -17,256 +17,260 @@ class Kind:
     repeats: bool = False  # peers or clients can cause it any number of times: the log limits it
 
 
-EVENTS: dict[str, Kind] = {
-    "starting": Kind("5a93c9359abb467ca40e007d46eac1a0", "The node has read its log from disk and starts."),
-    "slow_loop": Kind(
+EVENTS: dict[str, EventKind] = {
+    "starting": EventKind("5a93c9359abb467ca40e007d46eac1a0", "The node has read its log from disk and starts."),
+    "uvloop_missing": EventKind(
         "a591b01e39c240b58576282708d8c1b2", "uvloop is not installed; the node uses the slower asyncio event loop."
     ),
-    "listening": Kind("b2a2d66e959d428db4eacfa49da586cb", "The node accepts calls at its address."),
-    "open": Kind("f9a9f6db87e24c5ebd9363510a7a89fa", "The master has opened its epoch and accepts posts."),
-    "read-only": Kind(
+    "listening": EventKind("b2a2d66e959d428db4eacfa49da586cb", "The node accepts calls at its address."),
+    "open": EventKind("f9a9f6db87e24c5ebd9363510a7a89fa", "The master has opened its epoch and accepts posts."),
+    "read-only": EventKind(
         "3f8ea3e672c6491a8ad9c490ced84de5",
         "The master's disk is full. It refuses posts and serves reads until there is free space again.",
     ),
-    "deposed": Kind(
+    "deposed": EventKind(
         "90d13f61878941ee8249bdaeabe7f7f6",
         "This node is not the master any more: another node has a higher epoch, or it has lost the majority of the"
         " voters. It accepts no more posts.",
     ),
-    "campaigns": Kind(
+    "campaign_started": EventKind(
         "a9739937ca0e4b87b4ed5ad7df0929e0",
         "A majority of the voters hears no master, and this node tries to become the master.",
     ),
-    "no_majority": Kind(
+    "no_majority": EventKind(
         "cb103f799f54412eacab835dc685b63d",
         "The master has not heard from a majority of the voters, and becomes a worker.",
     ),
-    "gave_up": Kind(
+    "leadership_abandoned": EventKind(
         "3c9465e869ba4db69d62757cf784801a",
         "The node gives up a promotion, a switchover or its epoch; the text has the reason.",
     ),
-    "failover_blocked": Kind(
+    "failover_blocked": EventKind(
         "dd5e4174c0014378a2758c7270dbf86f",
         "The node hears no master and cannot become it; the text says why, and what to do.",
     ),
-    "stood_still": Kind(
+    "process_paused": EventKind(
         "3023f41489554fbcbe4009bdf2382724",
         "The process did not run for a while. A master that pauses for too long is replaced.",
     ),
-    "hands_over": Kind(
+    "automatic_switchover": EventKind(
         "6797587766e648f9a05a9dd8c52c04b6", "The master starts a switchover, because it stops or its disk is full."
     ),
-    "partial": Kind(
+    "partial": EventKind(
         "d8bc8f2519a14175bbfbce2f390426d1",
         "The node's data directory is new. It counts in no majority until it is in sync.",
     ),
-    "whole": Kind(
+    "whole": EventKind(
         "5d663ef54cc841ffa848345a84658d4b", "A node with a new data directory is in sync, and counts from now on."
     ),
-    "older_disk": Kind(
+    "worker_lost_records": EventKind(
         "04dc82fedb94434480b99ddad0312dd8",
         "A worker has fewer records than it had acknowledged: its data directory was emptied or replaced.",
     ),
-    "another_instance": Kind(
+    "another_instance": EventKind(
         "b99cec95c0644f4f9005f10965e95aed",
         "Two processes run under one node's name. The younger one stops, and does not start again.",
     ),
-    "removed": Kind(
+    "removed": EventKind(
         "46b76ac4fbb443ed98b39a5e8b022151", "The other nodes no longer have this node in their configs. It stops."
     ),
-    "handing-over": Kind(
+    "handing-over": EventKind(
         "0711e4dd20764860a47d3dc98162ac06",
         "A switchover has begun: the master accepts no posts until another node is the master.",
     ),
-    "takes_over": Kind("347315c87a0743feb400b613811aba1f", "The master has asked this worker to take over."),
-    "promote": Kind("30bc375fb6ea43f89a440d8a46326aed", "An operator, PRINCIPAL, has run promote on this node."),
-    "switchover": Kind(
+    "takeover_requested": EventKind(
+        "347315c87a0743feb400b613811aba1f", "The master has asked this worker to take over."
+    ),
+    "promote": EventKind("30bc375fb6ea43f89a440d8a46326aed", "An operator, PRINCIPAL, has run promote on this node."),
+    "switchover": EventKind(
         "a91384d9d925427b9672c879adebd21a", "An operator, PRINCIPAL, has started a switchover to another node."
     ),
-    "following": Kind("c966c1d8d25445d6ba59a70484fe2772", "A worker has joined the master PEER.", repeats=True),
-    "follows": Kind(
+    "following": EventKind("c966c1d8d25445d6ba59a70484fe2772", "A worker has joined the master PEER.", repeats=True),
+    "worker_replicating": EventKind(
         "eb12d804128e47428b6869c4b624e3d1",
-        "A worker is in sync with the master: their logs agree up to SIZE.",
+        "A worker replicates the master's log: their logs agree up to SIZE.",
         repeats=True,
     ),
-    "unreachable": Kind(
+    "unreachable": EventKind(
         "240c975c641b4c6e874973228d25bc9e",
         "The master can't connect to a worker, and keeps trying. It is logged again only if the reason changes.",
         repeats=True,
     ),
-    "lost": Kind("4089fc6336dd4297b77492837b325d64", "The connection to a peer has ended.", repeats=True),
-    "suspected": Kind(
+    "peer_lost": EventKind("4089fc6336dd4297b77492837b325d64", "The connection to a peer has ended.", repeats=True),
+    "suspected": EventKind(
         "f8e298191c6c436e9ee25b50cbaf26fd", "A peer has sent nothing for longer than timeouts.suspect.", repeats=True
     ),
-    "refused": Kind(
+    "refused": EventKind(
         "7288e90055d4435d87197a58a1da77c1",
         "A peer, or data that it sent, failed a check; REASON names the check. The log was not changed.",
         repeats=True,
     ),
-    "misplaced": Kind(
+    "wrong_peer_address": EventKind(
         "c8ff257ca76b4814b094195fa35cb88e", "A peer's address in the config belongs to another node.", repeats=True
     ),
-    "fork": Kind(
+    "fork": EventKind(
         "de26dd3ac50741cc996011d2d6f00db8",
         "The logs of two nodes differ in committed records. Do not delete either data directory.",
         repeats=True,
     ),
-    "fetch": Kind(
+    "fetch": EventKind(
         "0361916c23d34f7cb5ece5e92bf64bdb",
         "A new master fetches the end of the log from a peer that has more records.",
         repeats=True,
     ),
-    "voters": Kind(
+    "unknown_voters": EventKind(
         "5c0f8e3b7d6a4b0f9a2e6d41c7b89f35",
         "A new master can't open its epoch: its log names voters that its config does not have.",
     ),
-    "align": Kind(
+    "truncation_requested": EventKind(
         "857891521e984a49a2f30c7af2fd9353",
         "A worker has uncommitted records that the master does not have. The worker moves them to quarantine.",
         repeats=True,
     ),
-    "quarantined": Kind(
+    "quarantined": EventKind(
         "412426a79bcf409b9355ba15f34d0664",
         "Uncommitted records were moved to the directory quarantine in the data directory.",
     ),
-    "reloaded": Kind(
+    "reloaded": EventKind(
         "e18e2101b978416e9dd7f62a3a6bb489", "A reload has applied the settings that can change without a restart."
     ),
-    "needs_restart": Kind(
+    "needs_restart": EventKind(
         "b3cc07fe79df47b98ae044ceb1ab3292", "The reloaded config changes KEY, which takes effect only after a restart."
     ),
-    "data_loss_accepted": Kind(
+    "data_loss_accepted": EventKind(
         "701bbab7f5624bc2a8f2e1658649a7bb",
         "A master opens its epoch without a quorum of earlier voters, because an operator ran promote"
         " with --accept-data-loss.",
     ),
-    "damaged": Kind(
+    "damaged": EventKind(
         "2a3053aeb5264c8dbcf7b377ba1ab15f", "The data on disk at OFFSET is damaged. The node does not serve it."
     ),
-    "repaired": Kind(
+    "repaired": EventKind(
         "fa60bff52f9a464da285545414a43d88", "RECORDS damaged records from OFFSET on were replaced by a verified copy."
     ),
-    "not_repaired": Kind(
+    "not_repaired": EventKind(
         "59cae9baae2d4107add11bd7d25b89bb",
         "The damaged data at OFFSET can't be repaired now. The node tries again.",
         repeats=True,
     ),
-    "scrubbed": Kind("38a135fef7464d3c9f844909121ffea2", "A scrub has read the whole log and found FAULTS errors."),
-    "scrub_ended": Kind(
+    "scrubbed": EventKind(
+        "38a135fef7464d3c9f844909121ffea2", "A scrub has read the whole log and found FAULTS errors."
+    ),
+    "scrub_aborted": EventKind(
         "7b54b7f442f843758c73a497703301bb", "A scrub stopped at damaged data and did not read the rest of the log."
     ),
-    "unfit": Kind(
+    "cannot_become_master": EventKind(
         "5639316dae594f8dbfb16ae5c72c46d3",
         "This node should have become the master, but its log is damaged or its disk is full.",
     ),
-    "no_room": Kind(
+    "disk_full": EventKind(
         "56ac83eb2b0e452aa70d212dcb083abf",
         "The node's disk is full, so it can't become the master, or can't open its epoch. It tries again.",
         repeats=True,
     ),
-    "held_wal": Kind(
+    "checkpoint_blocked": EventKind(
         "f167fa0177d74a8baff0ce89823e51a2",
         "Another program keeps a long read transaction open on the database, so its write-ahead log only grows.",
     ),
-    "no_files": Kind(
+    "no_file_descriptors": EventKind(
         "cda3b37fb9ab42458c772ad21ee35b9c",
         "The process has no free file descriptor, so it accepts no new connections.",
         repeats=True,
     ),
-    "reload_refused": Kind(
+    "reload_refused": EventKind(
         "cf629b2b7ced444fa19bced7b05fc8cd", "The new config has an error. The node keeps all of its old settings."
     ),
-    "rekeyed": Kind(
+    "rekeyed": EventKind(
         "d09f7f84381547b7b4f83a58f9d4e210",
         "A reload found a new key in the key file. The node now signs with KEY_ID instead of FORMER_KEY_ID.",
     ),
-    "key_refused": Kind(
+    "key_refused": EventKind(
         "0a16372103cf44568829f0a003eb0a92",
         "The key in the key file is not in the reloaded config. The node still signs with KEY_ID.",
     ),
-    "missing_key": Kind(
+    "missing_key": EventKind(
         "44ed0f7cc3ae4cc6bb4443f620d0a8be",
         "The config lacks a key that has signed this node's log. The text has the lines to add.",
     ),
-    "audit_waits": Kind(
+    "audit_delayed": EventKind(
         "9f83ebf819df4ac5a6e420ca29cbf50d",
-        "The master PEER does not take this node's audit events. They wait, and the node keeps trying.",
+        "The master PEER does not accept this node's audit events. They wait, and the node keeps trying.",
         repeats=True,
     ),
-    "audit_dropped": Kind(
+    "audit_dropped": EventKind(
         "18fc1bd00aa54c91b10e83cfd0eeba6a",
         "The queue of audit events is full. The node drops new events, and records their number later.",
         repeats=True,
     ),
-    "audit_file": Kind(
+    "audit_file_error": EventKind(
         "a3fdb7c5a3194558bf97f4c3cba19ec1",
         "The file with the waiting audit events can't be read or written. Auditing goes on without it.",
         repeats=True,
     ),
-    "call_failed": Kind(
+    "call_failed": EventKind(
         "0ab05fb2786b452daab5ffa0953bf14c", "A call failed because of a bug in replicad. The client got error 500."
     ),
-    "open_to_all": Kind(
+    "authentication_disabled": EventKind(
         "05c133a63b234569918d4c039973ea9d",
         "Neither tokens_file nor AUTH_TOKEN is set, so every program on this machine can use the node.",
     ),
-    "shut_to_all": Kind(
+    "no_client_credentials": EventKind(
         "6710b3997c8e4c5bbb5c025a0e6055aa",
         "TLS is on, but neither tokens_file nor AUTH_TOKEN is set, so no client can use the node, even"
         " with a certificate.",
     ),
-    "short_token": Kind("281b51a08269490f98ab0ba42fe23380", "AUTH_TOKEN is short enough to be guessed."),
-    "unauthorized": Kind(
+    "short_token": EventKind("281b51a08269490f98ab0ba42fe23380", "AUTH_TOKEN is short enough to be guessed."),
+    "unauthorized": EventKind(
         "d07abb1fb4e14f94b08d87eecd517263",
         "A call was refused because of its token or certificate; REASON is missing, wrong, unknown,"
         " expired or revoked.",
         repeats=True,
     ),
-    "call_ended": Kind(
+    "call_ended": EventKind(
         "4a62add0d4ee44258782b0bd4792472d",
         "The node ended an open stream because its token was revoked, has expired or has lost the role.",
         repeats=True,
     ),
-    "stalled": Kind(
+    "stalled": EventKind(
         "8854e5895baa4a7da4e9207e0f0ca834",
         "The node ended a stream because its client read nothing from it for a minute.",
         repeats=True,
     ),
-    "certificate_taken": Kind(
+    "certificate_reloaded": EventKind(
         "4a4019c179564bba93d0493f40afd887", "The node now uses a new certificate, key or CA bundle."
     ),
-    "certificate_refused": Kind(
+    "certificate_refused": EventKind(
         "613ceaf1c161497ca616db4d278d367f",
         "The new files of the config section tls have an error. The node keeps the old certificate.",
         repeats=True,
     ),
-    "certificate_ends": Kind(
+    "certificate_expiry": EventKind(
         "cd9235aa774c421082f917ddb26304cc", "The certificate, or a CA that issued it, expires soon or has expired."
     ),
-    "certificate_awaited": Kind(
+    "waiting_for_certificate": EventKind(
         "eab29fe0f160464fa513207e24f2ed80",
         "The node waits to start: by this host's clock its certificate is not valid yet, or has expired.",
     ),
-    "not_started": Kind("4bda738a035a4705bc4fabac86cdc44f", "The node did not start; the text has the reason."),
-    "fatal": Kind(
+    "not_started": EventKind("4bda738a035a4705bc4fabac86cdc44f", "The node did not start; the text has the reason."),
+    "fatal": EventKind(
         "3ab4dafe490c485facc6400d0b330cb1", "The node stops because of an error that it can't continue after."
     ),
-    "stopping": Kind("98635a641d4d4ba28b4d7553e51e8da1", "The node is stopping."),
-    "stopped": Kind("aeb7613a70c74f5396598336a1812e02", "The node has stopped and closed its log."),
-    "gateway_connected": Kind(
+    "stopping": EventKind("98635a641d4d4ba28b4d7553e51e8da1", "The node is stopping."),
+    "stopped": EventKind("aeb7613a70c74f5396598336a1812e02", "The node has stopped and closed its log."),
+    "gateway_connected": EventKind(
         "90ae6e5a7a6e4a348ab3c689a2929f26", "The gateway has connected to the node at PEER.", repeats=True
     ),
-    "gateway_disconnected": Kind(
+    "gateway_disconnected": EventKind(
         "a847a2a64dbb41d39fb351bfe6b1f981",
         "The gateway has no connection to the node at PEER, and keeps trying. It uses the other nodes.",
         repeats=True,
     ),
-    "gateway_full": Kind(
+    "gateway_full": EventKind(
         "5f25f5034554497d8533848e90cd0d4a",
         "The gateway closed a new connection from PEER: that address, or all together, have too many.",
         repeats=True,
     ),
-    "library": Kind(
+    "library": EventKind(
         "e63f6aa06a8c410695e25d01c962e8af", "A library has logged a warning or an error; LOGGER is its name."
     ),
 }

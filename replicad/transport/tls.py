@@ -163,7 +163,7 @@ class NodeTls:
         self._warned_s = float("-inf")
         self._ends_of_peers.clear()
         cas = f"{len(read.cas)} CA{'' if len(read.cas) == 1 else 's'}"
-        self._log.info("certificate_taken", f"valid until {certificates.day(read.expires_s)}, {cas} in the bundle")
+        self._log.info("certificate_reloaded", f"valid until {certificates.day(read.expires_s)}, {cas} in the bundle")
         if set(before.cas) - set(read.cas):
             self.on_ca_removed()
 
@@ -176,11 +176,11 @@ class NodeTls:
             self._warned_s = now_s
             text = f"{self._config.certificate}: {self._end_text()}; renew it and replace the file"
             if notice[0] == "info":
-                self._log.info("certificate_ends", text)
+                self._log.info("certificate_expiry", text)
             elif notice[0] == "warning":
-                self._log.warning("certificate_ends", text)
+                self._log.warning("certificate_expiry", text)
             else:
-                self._log.error("certificate_ends", text)
+                self._log.error("certificate_expiry", text)
 
     def _end_text(self) -> str:
         left_s = self.identity.expires_s - self._clock()

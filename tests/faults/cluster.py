@@ -240,4 +240,5 @@ class FaultCluster:
 
     def stalls(self) -> int:
         """Return how often nodes stood still. On an overloaded machine, this changes the master without a fault."""
-        return sum(self.log_text(name).count("event=stood_still") for name in self.names)
+        events = ("process_paused", "stood_still")  # the second is its name in release 0.3
+        return sum(self.log_text(name).count(f"event={event}") for name in self.names for event in events)

@@ -94,7 +94,7 @@ async def all_have_cas(cluster: DevCluster, cas: int) -> None:
 
     async def taken() -> bool:
         last = [
-            [line for line in log_lines(node) if " event=certificate_taken " in line][-1:] for node in cluster.nodes
+            [line for line in log_lines(node) if " event=certificate_reloaded " in line][-1:] for node in cluster.nodes
         ]
         return all(lines and re.search(rf"{cas} CAs? in the bundle", lines[0]) for lines in last)
 
@@ -131,16 +131,21 @@ async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_
             mutual = cluster.master.mutual_address
             assert await refusal(mutual, Shown(client.ca, old.certificate, old.key), token=TOKEN) == "OK", "an overlap"
 
-            links = {node.name: len(told(cluster.master, "follows", peer=node.name)) for node in cluster.nodes[1:]}
+            links = {
+                node.name: len(told(cluster.master, "worker_replicating", peer=node.name)) for node in cluster.nodes[1:]
+            }
             ca.drop_old_cas(force=False)
             await all_have_cas(cluster, 1)
             await load.goes_on()
 
             async def redialled() -> bool:
-                return all(len(told(cluster.master, "follows", peer=name)) > before for name, before in links.items())
+                return all(
+                    len(told(cluster.master, "worker_replicating", peer=name)) > before
+                    for name, before in links.items()
+                )
 
             await eventually(redialled, what="both links were made anew")
-            assert any("was removed; " in line for line in told(cluster.master, "lost"))
+            assert any("was removed; " in line for line in told(cluster.master, "peer_lost"))
             await load.goes_on()
         assert not load.failed, load.failed[:3]
         said = await refusal(mutual, Shown(client.ca, old.certificate, old.key), token=TOKEN)

@@ -179,7 +179,7 @@ async def test_workers_come_and_go_while_a_client_posts_and_nothing_is_lost(clus
     await asyncio.to_thread(cluster.stop)
     for node in cluster.nodes[:4]:
         assert verified(cluster, node).records > 0
-        assert "voters" not in events(node)
+        assert "unknown_voters" not in events(node)
 
 
 async def blocked(log: RawLog) -> str:

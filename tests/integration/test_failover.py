@@ -338,10 +338,10 @@ async def test_a_clean_stop_of_the_master_hands_over_and_fails_no_post(clusters:
     async with load_on(cluster) as load:
         await all_follow(cluster)
         master = cluster.node(await master_of(cluster))
-        before = events(master).count("hands_over")
+        before = events(master).count("automatic_switchover")
         await asyncio.to_thread(cluster.stop, master.name)
         await load.goes_on()
-        assert events(master).count("hands_over") == before + 1
+        assert events(master).count("automatic_switchover") == before + 1
         ran = await asyncio.to_thread(CommandLine.of(cluster).run, "status")
         assert ran.out.endswith(f"failover: NONE, {master.name} is unreachable: posts stop if one more node fails\n")
         await asyncio.to_thread(cluster.start, master.name)

@@ -296,7 +296,7 @@ async def test_a_node_without_room_for_a_record_is_not_handed_to_and_the_master_
     fill(node, left=RESERVE_BYTES // 2)
 
     async def known() -> bool:
-        return "no_room" in events(node) and not (await logs["node-1"].status()).nodes[1].ready
+        return "disk_full" in events(node) and not (await logs["node-1"].status()).nodes[1].ready
 
     await eventually(known, what="it and the master see that its disk is full, though nothing is written")
     async with AsyncClient(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client:

@@ -82,7 +82,7 @@ async def test_callers_get_in_again_after_strangers_held_all_file_descriptors(tm
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (FILES, FILES))
 
         async def no_file_is_free() -> bool:
-            return "no_files" in events(node)
+            return "no_file_descriptors" in events(node)
 
         async with RawLog(node.address, token=TOKEN) as log:
             await log.post(b"before")

@@ -153,7 +153,7 @@ async def test_a_worker_that_was_silent_until_it_was_given_up_is_dialled_again(c
     async def in_log(event: str) -> bool:
         return any(f"event={event} peer=node-2 " in line for line in log_lines(cluster.master)[seen:])
 
-    await eventually(lambda: in_log("lost"), what="the silent worker is given up")
+    await eventually(lambda: in_log("peer_lost"), what="the silent worker is given up")
     health = {node.name: node.health for node in (await logs["node-1"].status()).nodes}
     assert health == {"node-1": "self", "node-2": "UNHEALTHY", "node-3": "HEALTHY"}
     posted = await logs["node-1"].post(b"without it", w=2)

@@ -484,6 +484,6 @@ async def bundle_taken(node: DevNode, text: str) -> None:
     """Wait until the node has read its files, and says so."""
 
     async def look() -> bool:
-        return any(" event=certificate_taken " in line and text in line for line in log_lines(node))
+        return any(" event=certificate_reloaded " in line and text in line for line in log_lines(node))
 
     await eventually(look, what=text)

@@ -70,7 +70,7 @@ async def test_a_post_is_on_all_nodes_by_either_port_whichever_node_is_asked(
     assert status.master_address == cluster.master.mutual_address
 
 
-async def test_status_shows_when_each_certificate_ends(cluster: DevCluster, ca: Authority) -> None:
+async def test_status_shows_when_each_certificate_expiry(cluster: DevCluster, ca: Authority) -> None:
     rows = await asyncio.to_thread(CommandLine.of(cluster).objects, "status")
     ends = {name: int(entry.expires_s * 1000) for name in ("node-1", "node-2", "node-3") if (entry := ca.find(name))}
     assert {row["node"]: row["certificate_expires_ms"] for row in rows} == ends
@@ -195,15 +195,15 @@ def test_a_worker_of_another_ca_is_not_spoken_to_until_it_has_a_good_certificate
             return [line for line in lines if "its certificate is not from a CA in the bundle" in line]
 
         eventually_true(told, what="why node-2 is not reached")
-        assert "follows" not in [event for line in log_lines(cluster.master) if "peer=node-2" in line
+        assert "worker_replicating" not in [event for line in log_lines(cluster.master) if "peer=node-2" in line
                                  for event in re.findall(r"event=(\S+)", line)]  # fmt: skip
         for name in ("ca.crt", "node-2.key", "node-2.crt"):
             shutil.copy(own / name, theirs / name)
         eventually_true(
-            lambda: [line for line in log_lines(cluster.master) if " event=follows peer=node-2 " in line],
+            lambda: [line for line in log_lines(cluster.master) if " event=worker_replicating peer=node-2 " in line],
             what="node-2 follows",
         )
-        assert "certificate_refused" in events(cluster.nodes[1]) or "certificate_taken" in events(cluster.nodes[1])
+        assert "certificate_refused" in events(cluster.nodes[1]) or "certificate_reloaded" in events(cluster.nodes[1])
 
 
 def test_check_config_says_what_is_wrong_with_the_files_and_the_daemon_does_not_start(tmp_path: Path) -> None:
@@ -236,10 +236,10 @@ async def test_a_certificate_that_ends_soon_is_told_of_in_the_log_the_status_lin
             await asyncio.to_thread(daemon.wait_status, "certificate expires in 20.0 days, on ")
 
             async def told() -> bool:
-                return " level=info event=certificate_ends " in daemon.log
+                return " level=info event=certificate_expiry " in daemon.log
 
-            await eventually(told, what="certificate_ends in the log")
-            assert daemon.log.count("event=certificate_ends ") == 1
+            await eventually(told, what="certificate_expiry in the log")
+            assert daemon.log.count("event=certificate_expiry ") == 1
             ran = await asyncio.to_thread(CommandLine.of(cluster).good, "status")
             assert "certificate expires in 20.0 days" in ran.out
             await asyncio.to_thread(daemon.terminate)

@@ -514,7 +514,7 @@ async def test_without_a_token_anywhere_a_node_is_open_and_says_so(tmp_path: Pat
         Daemon(cluster.master.config_file) as daemon,
     ):
         await asyncio.to_thread(daemon.wait_ready)
-        assert " event=open_to_all " in daemon.log
+        assert " event=authentication_disabled " in daemon.log
         assert " event=short_token " not in daemon.log
         async with RawLog(cluster.master.address) as log:
             posted = await log.post(b"anybody")
@@ -531,7 +531,7 @@ async def test_without_a_token_anywhere_a_node_is_open_and_says_so(tmp_path: Pat
             for _ in range(2):
                 await asyncio.to_thread(daemon.reload)
                 await log.status()
-            assert daemon.log.count(" event=open_to_all ") == 2, "at the start, and when it is open again"
+            assert daemon.log.count(" event=authentication_disabled ") == 2, "at the start, and when it is open again"
         await asyncio.to_thread(daemon.terminate)
 
 
@@ -541,8 +541,8 @@ async def test_over_tls_without_a_token_anywhere_no_client_may_call_and_the_node
         Daemon(cluster.master.config_file) as daemon,
     ):
         await asyncio.to_thread(daemon.wait_ready)
-        assert " event=shut_to_all " in daemon.log
-        assert " event=open_to_all " not in daemon.log
+        assert " event=no_client_credentials " in daemon.log
+        assert " event=authentication_disabled " not in daemon.log
         await asyncio.to_thread(daemon.terminate)
 
 

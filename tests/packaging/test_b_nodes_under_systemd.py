@@ -78,7 +78,9 @@ def test_a_start_returns_without_a_majority_and_the_status_says_so(single: Insta
 def test_a_master_that_is_stopped_switches_over(single: Instances) -> None:
     master, since = single.wait_for_master(), moment(single)
     single.host.ssh(f"systemctl stop {single.unit(master)} && journalctl --sync")
-    assert single.host.says(f"journalctl --quiet --unit {single.unit(master)} --since='{since}' EVENT=hands_over")
+    assert single.host.says(
+        f"journalctl --quiet --unit {single.unit(master)} --since='{since}' EVENT=automatic_switchover"
+    )
     post(single.host, "without the former master", w=2)
     single.start()
 
@@ -93,15 +95,15 @@ def test_the_journal_has_fields_to_search_by(single: Instances) -> None:
         return [json.loads(line) for line in single.host.says(search).splitlines()]
 
     def on_the_master() -> list[dict[str, str]]:
-        lost = found(single.unit(master), f"MESSAGE_ID={EVENTS['lost'].message_id}")
-        follows = found(single.unit(master), f"PEER={name}", "EVENT=follows")
+        lost = found(single.unit(master), f"MESSAGE_ID={EVENTS['peer_lost'].message_id}")
+        follows = found(single.unit(master), f"PEER={name}", "EVENT=worker_replicating")
         return [*lost, follows[-1]] if lost and follows else []
 
     # what was within the same second as the restart may stand before
     *_, lost, follows = eventually_true(on_the_master, within_s=RESTART_S, what="the master's lines about its worker")
-    assert (lost["EVENT"], lost["PEER"], lost["PRIORITY"]) == ("lost", name, "4")
+    assert (lost["EVENT"], lost["PEER"], lost["PRIORITY"]) == ("peer_lost", name, "4")
     assert (follows["PEER"], follows["PRIORITY"]) == (name, "6")
-    assert follows["MESSAGE_ID"] == EVENTS["follows"].message_id
+    assert follows["MESSAGE_ID"] == EVENTS["worker_replicating"].message_id
     *_, following = found(single.unit(name), "EVENT=following")
     assert (following["PEER"], int(following["EPOCH"]) > 0) == (master, True)
     assert found(single.unit(master), "--priority=err") == []

@@ -80,7 +80,7 @@ def shows_its_certificate(three: ThreeHosts, name: str) -> bool:
 
 def journal(host: Host, event: str) -> list[str]:
     """Return the journal's messages of an event, with the command of README.Debian."""
-    command = told("journalctl -u replicad EVENT=certificate_taken").replace("certificate_taken", event)
+    command = told("journalctl -u replicad EVENT=certificate_reloaded").replace("certificate_reloaded", event)
     return [line for line in host.says(f"{command}; true").splitlines() if not line.startswith("-- ")]
 
 
@@ -204,7 +204,7 @@ def test_certificates_are_renewed_by_a_reload_while_posts_go_on(three: ThreeHost
                 within_s=RELOADED_S,
                 what=f"the new certificate of {name}",
             )
-            assert len(journal(host, "certificate_taken")) == 1
+            assert len(journal(host, "certificate_reloaded")) == 1
             go_on()
     for host in three.hosts:
         assert properties(host, "replicad")["NRestarts"] == "0"

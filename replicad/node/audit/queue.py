@@ -47,7 +47,9 @@ class AuditQueue:
         except FileNotFoundError:
             pass
         except (OSError, ValueError, KeyError) as exc:
-            self._log.warning("audit_file", f"{self._path} cannot be read: {exc}; the audit events in it are lost")
+            self._log.warning(
+                "audit_file_error", f"{self._path} cannot be read: {exc}; the audit events in it are lost"
+            )
             self.add("queue_lost", {})
 
     def add(self, name: str, fields: Mapping[str, object]) -> None:
@@ -107,7 +109,7 @@ class AuditQueue:
             except OSError as exc:
                 text = f"{self._path} cannot be written: {exc.strerror}; a restart can lose or repeat audit events"
                 if not self._write_failed:
-                    self._log.warning("audit_file", text)
+                    self._log.warning("audit_file_error", text)
                 self._write_failed = True
             self._saved_version = version
 

@@ -362,7 +362,7 @@ def test_losing_a_worker_is_noted_once() -> None:
     script = opened()
     script.down("n2")
     script.down("n2")
-    assert script.events_noted.count("lost") == 1
+    assert script.events_noted.count("peer_lost") == 1
 
 
 # --- min_nodes --------------------------------------------------------------------------------------------------

@@ -197,7 +197,7 @@ def test_another_node_at_a_workers_address_is_sent_away() -> None:
     script.disk()
     script.up("n2")
     assert script.says("n2", promise("n3")) == ["hang up n2: misplaced"]
-    assert script.events_noted[-1] == "misplaced"
+    assert script.events_noted[-1] == "wrong_peer_address"
     assert script.machine.state is State.OPENING
 
 
@@ -476,7 +476,7 @@ def test_a_disk_that_is_full_when_the_epoch_begins_is_tried_again() -> None:
     assert script.says("n2", promise("n2")) == ["disk: store 0..1 e1 commit=0", "n2 < append 0..1 e1 commit=0"]
     assert script.disk() == []
     assert script.machine.detail == "waiting for free space on this node's disk: disk says full"
-    assert script.events_noted[-1] == "no_room"
+    assert script.events_noted[-1] == "disk_full"
     assert script.acks("n2", 1) == []
     assert script.tick(0.5) == ["n2 < heartbeat commit=0 probe=0"]
     script.full = False

@@ -73,7 +73,7 @@ def test_a_jump_to_other_nodes_does_not_open_and_says_why_once() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=NEW)
     all_promise(script, "n4", "n5")
     (note,) = script.notes
-    assert (note.level, note.event, note.text) == ("error", "voters", script.machine.detail)
+    assert (note.level, note.event, note.text) == ("error", "unknown_voters", script.machine.detail)
     assert script.machine.detail == (
         "the voters n1, n2, n3 may still be in force, and 2 must promise the new epoch;"
         " not under nodes in this config: n2, n3; add 1 of them to nodes again, with voter: false, and"
@@ -84,7 +84,7 @@ def test_a_jump_to_other_nodes_does_not_open_and_says_why_once() -> None:
     script.down("n5")
     script.up("n5")
     all_promise(script, "n5")
-    assert script.events_noted.count("voters") == 1
+    assert script.events_noted.count("unknown_voters") == 1
 
 
 def test_with_a_former_voter_among_the_nodes_the_same_list_opens() -> None:
@@ -172,7 +172,7 @@ def test_fetched_records_may_replace_the_list_of_voters() -> None:
     assert script.says("n4", RootAnswer(2, mine.tree.root())) == ["n4 < fetch 2"]
     script.says("n4", Supply(tuple(append.batch for append in theirs.appends[2:]), theirs.size))
     assert began(script) == EpochLists(NEW)
-    assert script.events_noted == ["fetch", "follows"], "it never was blocked"
+    assert script.events_noted == ["fetch", "worker_replicating"], "it never was blocked"
 
 
 def test_fetched_records_may_add_a_list_of_voters() -> None:
@@ -225,7 +225,7 @@ def test_with_too_many_lists_of_voters_the_epoch_does_not_begin() -> None:
     all_promise(script, "n3", "n2", *members)
     assert script.machine.detail.startswith("18 lists of voters may still be in force")
     assert script.store.load().size == 2
-    assert "voters" in script.events_noted
+    assert "unknown_voters" in script.events_noted
 
 
 # --- when an operator accepts that data is lost -----------------------------------------------------------------
@@ -242,7 +242,7 @@ def test_an_operator_waives_the_voters_that_are_gone_and_the_log_says_so() -> No
     all_promise(script, "n4")
     assert began(script) == EpochLists(("n1", "n4"), (), (OLD,))
     waived, follows = script.notes
-    assert [waived.event, follows.event] == ["data_loss_accepted", "follows"]
+    assert [waived.event, follows.event] == ["data_loss_accepted", "worker_replicating"]
     assert waived.level == "error"
     assert waived.text == (
         "data loss accepted: this epoch begins without a quorum of the voters n1, n2, n3: they may have other records"
@@ -275,7 +275,7 @@ def test_forced_where_all_quorums_are_there_nothing_is_waived() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=("n1", "n2"), accept_data_loss=True)
     all_promise(script, "n2")
     assert began(script) == EpochLists(("n1", "n2"), (OLD,))
-    assert script.events_noted == ["follows"]
+    assert script.events_noted == ["worker_replicating"]
 
 
 def test_with_accept_data_loss_a_dead_voter_is_not_needed_once_the_old_list_has_its_quorum() -> None:

@@ -39,7 +39,7 @@ def test_the_acknowledgements_of_a_lost_disk_are_forgotten() -> None:
     script.acks("n2", 2)
     emptied(script)
     assert script.acks("n3", 2) == []
-    assert "older_disk" in script.events_noted
+    assert "worker_lost_records" in script.events_noted
 
 
 def test_the_acknowledgements_of_a_refused_copy_are_forgotten() -> None:

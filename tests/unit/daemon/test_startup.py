@@ -152,7 +152,7 @@ def test_a_start_waits_while_only_the_dates_of_the_certificate_are_wrong(
     assert kit.identity is not None
     [text] = journal.texts  # once, however often it looks
     assert text.startswith(
-        f"certificate_awaited: {complete}: tls.certificate: {complete.parent}/node-1.crt: 'CN=node-1' "
+        f"waiting_for_certificate: {complete}: tls.certificate: {complete.parent}/node-1.crt: 'CN=node-1' "
     )
     assert fault in text
     waits = [line for line in notifier.lines if line.startswith("STATUS=waiting to start: ")]

@@ -24,7 +24,7 @@ PACKAGE = Path(replicad.__file__).parent
 SOURCES = sorted(PACKAGE.rglob("*.py"))
 
 
-def record(level: int = logging.INFO, event: str | None = "lost", **fields: object) -> logging.LogRecord:
+def record(level: int = logging.INFO, event: str | None = "peer_lost", **fields: object) -> logging.LogRecord:
     made = logging.LogRecord("replicad.daemon.node", level, "", 0, "the text", None, None)
     if event is not None:
         made.replicad_event, made.replicad_fields = event, fields
@@ -51,14 +51,16 @@ def test_the_journal_is_known_by_the_device_and_inode_of_the_very_stream(tmp_pat
 
 
 def test_a_record_has_its_fields_in_capitals_and_its_events_id() -> None:
-    fields = journal_fields(record(peer="node-2", epoch=3, size=10), "event=lost ...", {"peer": "node-2", "epoch": 3})
+    fields = journal_fields(
+        record(peer="node-2", epoch=3, size=10), "event=peer_lost ...", {"peer": "node-2", "epoch": 3}
+    )
     assert fields == [
-        "MESSAGE=event=lost ...",
+        "MESSAGE=event=peer_lost ...",
         "PRIORITY=6",
         "SYSLOG_IDENTIFIER=replicad",
-        "EVENT=lost",
+        "EVENT=peer_lost",
         "LOGGER=replicad.daemon.node",
-        f"MESSAGE_ID={EVENTS['lost'].message_id}",
+        f"MESSAGE_ID={EVENTS['peer_lost'].message_id}",
         "PEER=node-2",
         "EPOCH=3",
     ]
@@ -67,10 +69,10 @@ def test_a_record_has_its_fields_in_capitals_and_its_events_id() -> None:
 @pytest.mark.parametrize(
     ("level", "event", "priority"),
     [
-        (logging.DEBUG, "lost", 7),
-        (logging.INFO, "lost", 6),
-        (logging.WARNING, "lost", 4),
-        (logging.ERROR, "lost", 3),
+        (logging.DEBUG, "peer_lost", 7),
+        (logging.INFO, "peer_lost", 6),
+        (logging.WARNING, "peer_lost", 4),
+        (logging.ERROR, "peer_lost", 3),
         (logging.CRITICAL, None, 3),
         (logging.ERROR, "fatal", 2),
     ],
@@ -98,7 +100,7 @@ def test_the_journals_own_protocol_is_used_where_the_library_is(
             status = os.fstat(stream.fileno())
             monkeypatch.setenv("JOURNAL_STREAM", f"{status.st_dev}:{status.st_ino}")
             set_up_logging(stream=stream)
-            get_logger("replicad.test").warning("lost", "gone", peer="n\n2", root=b"\x01\x02", config=object())  # type: ignore[arg-type]
+            get_logger("replicad.test").warning("peer_lost", "gone", peer="n\n2", root=b"\x01\x02", config=object())  # type: ignore[arg-type]
             stream.seek(0)
             assert stream.read() == ""
     finally:
@@ -107,7 +109,7 @@ def test_the_journals_own_protocol_is_used_where_the_library_is(
         logging.getLogger("replicad").setLevel(levels[1])
         logging.captureWarnings(False)
     (fields,) = sent
-    assert fields[0] == 'MESSAGE=event=lost peer="n\\n2" root=0102 config=<object> msg=gone'
+    assert fields[0] == 'MESSAGE=event=peer_lost peer="n\\n2" root=0102 config=<object> msg=gone'
     assert fields[1] == "PRIORITY=4"
     assert fields[-3:] == ("PEER=n\n2", "ROOT=0102", "CONFIG=<object>")
 
@@ -120,11 +122,11 @@ os.environ["JOURNAL_STREAM"] = f"{status.st_dev}:{status.st_ino}"
 sys.modules["systemd"] = None  # as if python3-systemd were not installed
 from replicad.process.logger import get_logger, set_up_logging
 set_up_logging()
-get_logger("replicad").warning("lost", "gone")
+get_logger("replicad").warning("peer_lost", "gone")
 """
     env = {**os.environ, "PYTHONPATH": str(PACKAGE.parent)}
     ran = subprocess.run([sys.executable, "-c", program], env=env, stderr=subprocess.PIPE, text=True, check=True)
-    assert re.fullmatch("time=[^ ]+ level=warning event=lost msg=gone\n", ran.stderr)
+    assert re.fullmatch("time=[^ ]+ level=warning event=peer_lost msg=gone\n", ran.stderr)
 
 
 # --- the catalogue ----------------------------------------------------------------------------------------------
@@ -173,7 +175,7 @@ def test_every_warning_and_error_is_in_the_table_of_the_troubleshooting_page() -
     page = (PACKAGE.parent / "docs/operate/troubleshooting.md").read_text().partition("## Log events")[2]
     explained = {event for cell in re.findall(r"(?m)^\| (.+?) \|", page) for event in re.findall(r"`([\w-]+)`", cell)}
     problems = {event for event, levels in logged_events().items() if levels - {"debug", "info"}}
-    assert {"fork", "campaigns", "unauthorized"} <= problems
+    assert {"fork", "campaign_started", "unauthorized"} <= problems
     assert (problems | COMPUTED | {State.READ_ONLY.value, State.DEPOSED.value}) - explained == set()
 
 

@@ -44,7 +44,7 @@ def test_another_peer_reason_or_event_is_logged_at_once() -> None:
     assert [log.event(peer="node-2", reason="signature") for _ in range(BURST + 1)] == [True] * BURST + [False]
     assert log.event(peer="node-3", reason="signature")
     assert log.event(peer="node-2", reason="epoch")
-    assert log.event("lost", peer="node-2")
+    assert log.event("peer_lost", peer="node-2")
 
 
 def test_a_principal_has_one_limit_for_all_its_connections() -> None:
@@ -57,7 +57,7 @@ def test_other_events_and_level_debug_have_no_limit() -> None:
     log = Log()
     assert all(log.event("promote", principal="admin") for _ in range(100))
     assert all(log.event("not in the catalogue") for _ in range(100))
-    assert all(log.event("lost", level=logging.DEBUG, peer="node-2") for _ in range(100))
+    assert all(log.event("peer_lost", level=logging.DEBUG, peer="node-2") for _ in range(100))
 
 
 def test_the_burst_is_allowed_again_after_a_quiet_time() -> None:

@@ -124,11 +124,11 @@ def test_no_more_is_told_of_the_end_than_its_interval_allows(stage: Stage) -> No
     for hour in range(3 * 24):
         stage.tls._log_expiry()
         stage.now_s += 3600
-        assert stage.log.count("info certificate_ends") == hour // 24 + 1
+        assert stage.log.count("info certificate_expiry") == hour // 24 + 1
     assert "expires in 17.0 days, on " in stage.tls.remark
     stage.now_s += 20 * DAY_S
     stage.tls._log_expiry()
-    assert stage.log.events[-1][0] == "error certificate_ends"
+    assert stage.log.events[-1][0] == "error certificate_expiry"
     assert "expired on " in stage.log.events[-1][1]
 
 
@@ -144,9 +144,9 @@ async def test_a_whole_renewal_is_taken_once(stage: Stage) -> None:
     with stage.running():
         before = stage.tls.identity
         node_of(stage.ca, "node-1", days=60)
-        await stage.told("info certificate_taken")
+        await stage.told("info certificate_reloaded")
         assert stage.tls.identity.expires_s > before.expires_s
-    assert stage.log.count("info certificate_taken") == 1
+    assert stage.log.count("info certificate_reloaded") == 1
     assert stage.removed == 0
 
 
@@ -198,7 +198,7 @@ async def test_a_look_at_the_files_that_began_before_a_reload_does_not_undo_it(
         go_on.set()
         await reload
         assert stage.tls.identity.key_pem == other.tls.identity.key_pem
-        assert stage.log.events[-1][0] == "info certificate_taken"
+        assert stage.log.events[-1][0] == "info certificate_reloaded"
 
 
 async def test_a_reload_takes_other_paths_and_a_config_without_tls_changes_nothing(
@@ -209,7 +209,7 @@ async def test_a_reload_takes_other_paths_and_a_config_without_tls_changes_nothi
     assert renewed.certificate
     shutil.move(renewed.certificate, other)
     await stage.reload(stage.config(certificate=str(other)))
-    assert stage.log.events[-1][0] == "info certificate_taken"
+    assert stage.log.events[-1][0] == "info certificate_reloaded"
 
 
 async def test_a_call_whose_ca_has_gone_is_refused(stage: Stage, tmp_path: Path) -> None:
