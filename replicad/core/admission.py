@@ -40,8 +40,9 @@ _CONFLICT = "id {id!r} is already used at offset {offset} with another payload o
 
 @dataclass(slots=True)
 class Post:
-    """1. ``runs`` and ``errors`` are set at admission; ``end`` is the size of the log that covers all runs.
-    2. From then on ``messages`` is empty, to free the memory: a post may wait for a long time.
+    """A post from its arrival to its answer. ``end`` is the log size that covers all its runs.
+
+    Admission sets ``runs`` and ``errors``, and empties ``messages`` to free memory: a post may wait for a long time.
     """
 
     ticket: int
@@ -59,8 +60,9 @@ class Post:
 
 
 class Posts:
-    """1. Messages get their offsets at admission. The first one in the queue has the offset of the log's tip, and
-    nothing else is appended while the queue is not empty.
+    """The master's pending posts. Messages get their offsets at admission.
+
+    The first queued message has the offset of the log's tip. Nothing else is appended while the queue is not empty.
     """
 
     def __init__(self, *, next_offset: int, recent_ids: int, greatest_id: str, waiting_frames: int) -> None:
@@ -134,7 +136,7 @@ class Posts:
         self._held_bytes -= post.messages.size_bytes
 
     def _offset(self, post: Post, message_id: str) -> int | None:
-        """Return the id's offset; None for a new id. Memory goes first: it has ids added since the look-up."""
+        """Return the id's offset; None for a new id. Check memory first: it has ids added since the look-up."""
         offset = self.ids.get(message_id)
         return post.looked_up.get(message_id) if offset is None else offset
 
@@ -159,7 +161,7 @@ class Posts:
                 continue
             if same and is_stored:
                 _add(post.runs, index, offset, duplicate=True)
-            elif same:  # a run of its own: it shares the fate of the first one, which may still be refused
+            elif same:  # a separate run: it fails if the first message with this id is refused
                 post.runs.append(Run(index, 1, offset, duplicate=True))
             else:
                 text = _CONFLICT.format(id=message_id, offset=offset)
@@ -187,7 +189,7 @@ class Posts:
         post = self._held.pop(ticket, None)
         if post is None:
             return []
-        for message_id in post.asked:  # the answer holds for no other id
+        for message_id in post.asked:  # the result is valid only for these ids
             post.looked_up[message_id] = offsets.get(message_id)
         return self._resolve(post, stored_size)
 

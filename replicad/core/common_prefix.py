@@ -1,7 +1,7 @@
 """Find the largest size at which two logs agree, by a binary search over the roots of their trees.
 
 Two logs with the same root at a size have the same records below it, so log2(n) comparisons are enough. Raft searches
-backwards one entry at a time (or one term); with roots the number of questions does not depend on how much differs.
+backwards one entry (or one term) at a time; here the number of queries does not depend on how many records differ.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ class CommonSize:
 
     The logs are assumed to agree at ``low``. The assumption is checked too, before the search ends.
 
-    1. Compare the roots at size :attr:`question` and call :meth:`answer`, until :attr:`question` is None. Then
-       :attr:`agreed` is the result, or -1 if the logs differ below ``low``.
+    Compare the roots at size :attr:`next_size` and call :meth:`answer`, until :attr:`next_size` is None. Then
+    :attr:`agreed` is the result, or -1 if the logs differ below ``low``.
     """
 
     __slots__ = ("_compared", "_differs", "_low", "question")
 
     def __init__(self, *, low: int, high: int) -> None:
         self._low, self._differs = low, high + 1
-        self._compared = False  # the roots at _low
+        self._compared = False  # whether the roots at _low were compared
         self.question: int | None = high
 
     @property

@@ -1,4 +1,4 @@
-"""The interface between a machine and its runtime: effects go out, events come in.
+"""The interface between a state machine and its runtime: effects go out, events come in.
 
 The runtime performs the effects of one event in their order, before it feeds the next event. Nothing is acknowledged
 before it is on disk, because a machine returns the acknowledgement only in answer to :class:`Stored` or
@@ -147,7 +147,7 @@ class Lead:
     voters: VoterList
     bootstrap: bool = False  # for the first epoch of a new cluster
     accept_data_loss: bool = False
-    log_id: int | None = None  # a node without records takes this one
+    log_id: int | None = None  # a node without records adopts this log id
 
     @property
     def needs_all(self) -> bool:
@@ -234,7 +234,7 @@ class Submit:
     nodes: int  # the write concern
     deadline: float  # on the clock of `now`
     expected_size: int | None = None  # for a post of one message: if it is new, it must get this offset
-    more_until: float = 0.0  # another post has begun to arrive: the batch waits for it until then at most
+    more_until: float = 0.0  # another post is arriving: the batch waits for it until this time at most
 
 
 @dataclass(frozen=True, slots=True)
@@ -372,7 +372,7 @@ class Tick:
 class Reconfigured:
     """The config was reloaded: limits, timeouts and keys may differ; the cluster and its nodes are the same.
 
-    1. ``keyring`` accepts the key of ``sealer`` at every offset.
+    ``keyring`` accepts the key of ``sealer`` at every offset.
     """
 
     settings: CoreSettings

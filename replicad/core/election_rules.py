@@ -1,4 +1,4 @@
-"""Rules that master and worker share: which callers a node accepts, and what it tells them about itself."""
+"""Rules that master and worker share: which callers a node accepts, and what it reports about itself."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from replicad.core.settings import CoreSettings
 
 
 def pre_vote(settings: CoreSettings, log: OwnLog, now: float) -> PreVote:
-    """Return this node's question to another one."""
+    """Return this node's PreVote."""
     uptime_ms, log_id = settings.uptime_ms(now), log.membership.log_id
     return PreVote(settings.cluster, settings.node, settings.start_id, uptime_ms, log_id, log.tip)
 

@@ -1,7 +1,7 @@
 """Detect two running instances of one node, such as a cloned virtual machine, and stop the younger one.
 
-Each process draws a start id, and sends it with its uptime in the first frame of each stream. If a node has streams
-with two start ids of one name, it pings the older process, and holds back the frames of the younger one. An answer
+Each process has a random start id, and sends it with its uptime in the first frame of each stream. If a node sees two
+start ids for one node name, it pings the older process, and holds back the frames of the younger one. An answer
 proves that both run. Without an answer, the node has restarted.
 
 One :class:`Instances` lasts as long as the process. The runtime passes each event through it to the machine.
@@ -20,7 +20,7 @@ from replicad.core.settings import CoreSettings
 
 PING_HEARTBEATS = 2  # how long the older process has to answer
 ANOTHER_INSTANCE = "another_instance"  # the reason of the refusal, and the log event
-IS_COPY = "another instance is running"  # the reason for the end of its streams
+IS_COPY = "another instance is running"  # the hang-up reason for the younger process's streams
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class _Conflict(NamedTuple):
 
 
 class Instances:
-    """1. A process is refused only if another one of its name has answered a ping that was sent after it was seen."""
+    """Tracks the processes of peers. It refuses one only if an older one of the same node then answers a ping."""
 
     def __init__(self) -> None:
         self._processes: dict[str, _Process] = {}  # by stream
@@ -96,7 +96,7 @@ class Instances:
         return self._refuse(conflict, settings.node, now) if conflict else []
 
     def _meet(self, peer: str, process: _Process, *, deadline: float) -> list[Effect]:
-        """Note whose stream this is. If another process has the same name, ping the older one."""
+        """Record the process behind a stream. If another process has the same node name, ping the older one."""
         others = dict.fromkeys(each for each in self._processes.values() if each.conflicts_with(process))
         self._processes[peer] = process
         effects: list[Effect] = []

@@ -1,6 +1,6 @@
 """The master's machine: it gives posts their offsets, replicates them and answers them.
 
-A master first opens its epoch (:mod:`replicad.core.opening`). Then a post takes this way:
+A master first opens its epoch (:mod:`replicad.core.opening`). Then a post passes these steps:
 
 1. Admission (:mod:`replicad.core.admission`) detects duplicates, gives new messages their offsets and queues them.
 2. Queued messages become a batch, which goes to disk and to all workers at the same time. Posts that arrive while
@@ -84,11 +84,11 @@ from replicad.log.state import StoreState
 from replicad.log.voters import EpochLists, has_majority
 
 _FROM_OUTSIDE = (Submit, Confirm, Switchover)  # each needs an answer
-HUNG_DISK_TIMEOUTS = 4  # a write that takes so many times `failover_s` is taken for a disk that hangs
+HUNG_DISK_TIMEOUTS = 4  # the disk counts as hung if a write takes this many times `failover_s`
 
 
 class Master:
-    """1. ``_unstored`` holds the appended batches that are not on disk yet, in order."""
+    """The master's state machine. ``_unstored`` holds the appended batches that are not on disk yet, in order."""
 
     def __init__(
         self,
@@ -120,9 +120,9 @@ class Master:
         self._unstored: deque[Append] = deque()
         self._disk_moved_at = 0.0  # when the current write began
         self._no_space = ""  # the disk's error, while batches wait for free space
-        self._is_disk_full = False  # as the runtime has last checked it
+        self._is_disk_full = False  # from the runtime's latest check
         self._retry_store_at = self._hand_over_at = float("inf")
-        self._commit_moved_at = float("inf")  # when the oldest commit size was reached that no batch has carried
+        self._commit_moved_at = float("inf")  # since when the workers have not been sent the current commit size
         self._gather_until = float("inf")  # the next batch waits for an expected post until then; inf: it does not wait
         self._read_index = ReadIndex()
         self._switchover: OngoingSwitchover | None = None
@@ -270,7 +270,7 @@ class Master:
         return Unavailable(f"this master is deposed: {self.detail}")
 
     def _full_error(self) -> ServiceError:
-        if self.successor:  # clients repeat the post, so they see only a pause
+        if self.successor:  # clients retry the post, so they see only a pause
             return Unavailable("the master's disk is full; another node takes over", retry_after_s=0.2)
         return StorageFull("the master's disk is full; it accepts posts again when there is free space")
 
@@ -283,7 +283,7 @@ class Master:
     def obstacle(self) -> Obstacle | None:
         """Why a post with the default write concern cannot commit now; None if it can.
 
-        This is the only place that decides it. Status, probes and metrics report it, and heartbeats carry it.
+        This is the only place that decides it. Status, probes and metrics report it, and heartbeats include it.
         """
         settings = self.settings
         if self._is_disk_full or self.state is State.READ_ONLY:
@@ -292,14 +292,14 @@ class Master:
             return Obstacle.NOT_OPEN
         if self.reachable < settings.min_nodes:
             return Obstacle.MIN_NODES
-        # A worker that refuses batches reconnects again and again; its fault remains meanwhile.
+        # A worker that refuses batches reconnects repeatedly; its fault stays set meanwhile.
         storing = 1 + sum(worker.is_reachable and not worker.fault for worker in self._replication.voting)
         if storing < settings.commit_quorum:
             return Obstacle.NO_MAJORITY
         return Obstacle.WRITE_CONCERN if storing < settings.default_nodes else None
 
     def _build(self, effects: list[Effect]) -> None:
-        """Make batches of queued messages, up to the limit of batches that are not on disk."""
+        """Build batches from queued messages, until the limit of unstored batches is reached."""
         settings = self.settings
         while self.posts.queued and len(self._unstored) < settings.unstored_batches and self.state is State.OPEN:
             parts = self.posts.take(max_bytes=settings.batch_bytes, max_records=settings.batch_records)
@@ -312,7 +312,7 @@ class Master:
         if not self._unstored:
             self._disk_moved_at = self._now
         self._unstored.append(append)
-        self._commit_moved_at = float("inf")  # this batch carries it to the workers
+        self._commit_moved_at = float("inf")  # this batch sends the commit size to the workers
         return [StoreBatch(append, log.commit_size), *self._replication.feed()]
 
     # --- disk and commit ---------------------------------------------------------------------------
@@ -351,11 +351,11 @@ class Master:
         return self.posts.reached(self._replication.sizes())
 
     def _refuse_queued(self, error: ServiceError) -> list[Effect]:
-        """Refuse the queued messages. A post that has only duplicates left may then have its write concern."""
+        """Refuse the queued messages. A post that has only duplicates left may then meet its write concern."""
         return self.posts.refuse_queued(error, tip=self.log.tip) + self._reached()
 
     def _unfit(self, event: Unfit) -> list[Effect]:
-        """Note a full disk. A master with a damaged record still serves all others, so it stays."""
+        """Record whether the disk is full. A damaged record is no reason to step down: the others are still served."""
         self._is_disk_full = event.no_space
         return []
 
@@ -417,7 +417,7 @@ class Master:
     # --- the end of an epoch -----------------------------------------------------------------------
 
     def _deadlines(self) -> dict[str, float]:
-        """Return when this master must step down unless something moves, by cause.
+        """Return, by cause, when this master must step down unless there is progress.
 
         Without a majority, it steps down before the other voters can have elected another master.
         """
@@ -457,7 +457,7 @@ class Master:
     def _outdated(self, epoch: int, master: str) -> list[Effect]:
         """Step down: a node has promised ``epoch``, which is not below this master's, to ``master``.
 
-        If no other node can be leading that epoch, this node takes over the promise, and may campaign above it.
+        If no other node can be leading that epoch, this node promises it to itself, and may campaign above it.
         """
         if epoch > self.epoch and master not in ("", self.settings.node):
             text = f"epoch {epoch}, above this master's epoch {self.epoch}, is promised to {master}"

@@ -12,7 +12,7 @@
 7. The master appends the epoch's first record. The epoch is open when a majority of each list has it on disk.
 
 Partial voters count in no step. There are two exceptions: a new cluster, and --accept-data-loss. If all configured
-voters have promised then, no other records can turn up, so partial voters become whole with the first record.
+voters have promised in these cases, no other records can exist, so partial voters become whole with the first record.
 --accept-data-loss also ignores ("waives") other lists without a majority.
 """
 
@@ -61,11 +61,11 @@ class Opening:
         self._replication, self._log, self.lead = replication, replication.log, lead
         self._append_fetched, self._append_first = append_fetched, append_first
         self._node, self._voters = replication.settings.node, replication.settings.voter_list
-        self._membership = self._log.membership  # as it is being written
+        self._membership = self._log.membership  # the latest value, which may not be on disk yet
         self._source: Progress | None = None  # the worker whose records are being fetched
         self._source_promise: Promise | None = None
         self._search: RootSearch | None = None
-        self._fetching = False  # a Fetch has no answer yet
+        self._fetching = False  # a Fetch is outstanding
         self._truncating = False
         self._probed: set[tuple[str, int]] = set()  # the workers and sessions that got the last probe
         self._trusted: dict[str, int] = {}  # the sessions of partial workers that become whole with the first record
@@ -116,7 +116,7 @@ class Opening:
         return []
 
     def _note_progress(self, now: float) -> None:
-        """Compare with the best so far: a worker that comes and goes is no progress."""
+        """Update ``progress_at``. Only a new maximum counts, so a worker that keeps reconnecting is not progress."""
         workers = self._replication.workers.values()
         reached = {
             "promises": len(self._promises),
@@ -186,7 +186,7 @@ class Opening:
     def _is_confirmed(self, lists: Collection[VoterList], counted: set[str]) -> bool:
         """Return whether enough promises were on disks at the same time.
 
-        One worker alone needs no probe: this node's promise was on disk when that worker gave its own.
+        A single worker needs no probe: this node's promise was on disk when that worker promised.
         """
         replication = self._replication
         probed = [w for w in replication.workers.values() if (w.name, w.session) in self._probed]
@@ -228,7 +228,7 @@ class Opening:
         return [note, *self._search.ask(log)]
 
     def _fetch(self) -> list[Effect]:
-        """Take the next step with the source: end the search for the last common size, truncate, or fetch."""
+        """Take the next step with the source: end the search for the common prefix, truncate, or fetch."""
         log, promise = self._log, self._source_promise
         if promise is None or self._fetching or self._is_writing:
             return []

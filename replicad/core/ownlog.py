@@ -1,4 +1,4 @@
-"""A node's own log as its machine sees it: how much is appended, on disk and committed, and its newest batches."""
+"""A node's view of its own log: how much is appended, on disk and committed, and its newest batches."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from replicad.log.voters import EpochLists, VoterList, lists_in_force, parse_lis
 
 
 class RecentBatches:
-    """The newest batches in memory, so that workers that are in sync are not fed from disk.
+    """The newest batches in memory, so that workers that are in sync need no reads from disk.
 
     1. Batches are consecutive and end at the log's tip.
     2. A batch is dropped only when it is on disk and more than ``limit_bytes`` of bodies are held.
@@ -54,7 +54,7 @@ class RecentBatches:
 
 @dataclass(slots=True)
 class OwnLog:
-    """1. commit_size <= stored_size <= tip; commit_size never decreases."""
+    """The sizes and the tree of the local log. commit_size <= stored_size <= tip; commit_size never decreases."""
 
     tree: Tree  # over all appended records, on disk or not
     stored_size: int
@@ -64,7 +64,7 @@ class OwnLog:
     epoch_offset: int = -1  # of the last epoch's first record; -1 for an empty log
     lists: EpochLists | None = None  # the lists of voters in that record
     membership: Membership = Membership()  # as it is on disk
-    roots_asked: int = 0  # ReadRoot effects without an answer yet: the log must not be truncated meanwhile
+    roots_asked: int = 0  # outstanding ReadRoot effects: the log must not be truncated meanwhile
 
     @classmethod
     def restore(cls, start: StoreState, cache_bytes: int) -> OwnLog:
@@ -104,7 +104,7 @@ class OwnLog:
         self.recent.clear()
 
     def lists_in_force(self, configured: VoterList) -> tuple[VoterList, ...]:
-        """Return the lists of voters of which a master that opens on this log needs a quorum."""
+        """Return the lists of voters in which a new master with this log needs a quorum."""
         return lists_in_force(self.lists, committed=self.epoch_offset < self.commit_size, configured=configured)
 
     def known_root(self, size: int) -> bytes | None:

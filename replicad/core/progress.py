@@ -47,7 +47,9 @@ class Health(StrEnum):
 
 @dataclass(slots=True)
 class Progress:
-    """1. The worker has the first ``acked_size`` records of this master's log on disk.
+    """The replication state of one worker.
+
+    1. The worker has the first ``acked_size`` records of this master's log on disk.
     2. ``window`` holds (end, bytes) of each batch that was sent and not acknowledged, in order.
     3. ``fault`` is kept while the worker reconnects, until it acknowledges a batch or cannot be reached any more.
     """
@@ -65,13 +67,13 @@ class Progress:
     next_offset: int = 0
     commit_sent: int = 0  # the latest commit size that was sent
     partial: bool = False
-    whole_size: int = 0  # a partial worker needs these records
+    whole_size: int = 0  # to become whole, a partial worker must have this many records
     whole_probe: int = 0  # and a majority must have answered this probe
     declared_whole: bool = False  # in this session
     unfit: bool = False  # it cannot become the master now
     connected_at: float = 0.0
     last_heard: float = 0.0  # on a stream that this master opened
-    asked_at: float = 0.0  # when it last sent a PreVote, on a stream of its own
+    asked_at: float = 0.0  # when it last sent a PreVote, on a stream that it opened
     last_sent: float = 0.0
     promise: Promise | None = None
     window: deque[tuple[int, int]] = field(default_factory=deque)
@@ -86,7 +88,7 @@ class Progress:
 
     @property
     def heard_at(self) -> float:
-        """When this worker last helped the master to a majority. An Ack can wait behind batches, a PreVote cannot."""
+        """When a voting worker was last heard. PreVotes count too, because an Ack can be delayed behind batches."""
         return 0.0 if self.partial else max(self.last_heard, self.asked_at)
 
     @property
@@ -111,7 +113,7 @@ class Progress:
         self.in_flight_bytes = 0
 
     def down(self, reason: str) -> None:
-        """End the session, or note a failed attempt to connect. ``acked_size`` stays: the worker keeps its disk."""
+        """End the session, or record a failed connection attempt. ``acked_size`` stays: the worker keeps its disk."""
         if self.phase is Phase.DOWN:
             self.fault, self.unfit = "", False
         self.promise = None
@@ -125,14 +127,14 @@ class Progress:
         return Hangup(self.name, reason)
 
     def asked(self, now: float) -> None:
-        """Note a PreVote. It counts only if the worker gets the log, or refuses it because its disk is full."""
+        """Record a PreVote. It counts only if the worker gets the log, or refuses it because its disk is full."""
         if self.phase is not Phase.DOWN or self.unfit:
             self.asked_at = now
 
     def heard(self, now: float) -> None:
         self.last_heard, self.health = now, Health.HEALTHY
 
-    # --- the last common size ----------------------------------------------------------------------
+    # --- the common prefix -------------------------------------------------------------------------
 
     def begin_search(self, log: OwnLog) -> list[Effect]:
         """Find the last size at which both logs agree, starting from the largest size that both have."""
@@ -190,7 +192,7 @@ class Progress:
     # --- batches -----------------------------------------------------------------------------------
 
     def feed(self, log: OwnLog) -> list[Effect]:
-        """Send the next batches, as far as the window allows. Read those from disk that are not in memory."""
+        """Send the next batches that fit in the window. Read them from disk if they are not in memory."""
         effects: list[Effect] = []
         while (
             self.phase is Phase.REPLICATING and self.next_offset < log.tip and self.in_flight_bytes < self.window_bytes

@@ -1,8 +1,8 @@
 """Linearizable reads, by Raft's ReadIndex (Ongaro's dissertation, 6.4).
 
 A read must not return old data from a master that was replaced without noticing. So the master sends its workers a
-numbered probe in a heartbeat. A worker that echoes the probe had not promised a higher epoch when the read was asked
-for. When a majority has echoed it, the read may proceed.
+numbered probe in a heartbeat. A worker that echoes the probe had not promised a higher epoch when the read was
+requested. When a majority has echoed it, the read may proceed.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class ReadIndex:
         return len(self._waiting)
 
     def ask(self, ticket: int, *, probe: int, now: float) -> None:
-        """Let a read wait for a probe that was just sent."""
+        """Queue a read until a probe that was just sent is answered."""
         self._waiting.append((probe, ticket, now))
 
     def answered(self, probe: int) -> list[Effect]:

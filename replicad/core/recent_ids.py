@@ -1,4 +1,4 @@
-"""Duplicate detection in memory: whether an id is new, without reading from disk for almost every post."""
+"""Duplicate detection in memory, so that almost no post needs a read from disk."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ class RecentIds:
     """The ids of the newest records with their offsets, and the greatest id among all older records.
 
     An id that is greater, in string order, than every older id cannot be among them. The client library's ids are
-    UUIDv7, which increase with time. So only ids that arrive late, that a user chose, or that are retried need the
-    index on disk. So do reserved ids: they are greater than every UUID, so they must not count for the greatest id.
+    UUIDv7, which increase with time. So only late, user-chosen or retried ids need the index on disk. Reserved ids need
+    it too: they are greater than every UUID, so they are excluded from the greatest id.
 
     1. Every id in the log or admitted to it is in ``_offsets``, or is reserved, or is not greater than ``_floor``.
     2. Between :meth:`hold` and :meth:`release` no id is dropped that the answer from disk may not include.
@@ -25,7 +25,7 @@ class RecentIds:
         self._limit = limit
         self._offsets: dict[str, int] = {}  # in order of admission
         self._floor = greatest_id
-        self._held: dict[int, int] = {}  # by ticket: the size on disk when the index was asked
+        self._held: dict[int, int] = {}  # by ticket: the size on disk when the index was queried
 
     def all_new(self, ids: Sequence[str]) -> bool:
         """Return whether memory alone shows that no id is in the log and that they all differ.
@@ -47,7 +47,7 @@ class RecentIds:
         self._offsets.update(zip(ids, range(first_offset, first_offset + len(ids)), strict=True))
 
     def fetched(self, ids: Sequence[str]) -> None:
-        """Note ids of records that an opening master fetched from a worker: only the disk has their offsets."""
+        """Record ids that an opening master fetched from a worker: only the disk has their offsets."""
         self._floor = max(self._floor, max((i for i in ids if not i.startswith(RESERVED_ID_PREFIX)), default=""))
 
     def remove(self, ids: Sequence[str]) -> None:
@@ -66,9 +66,9 @@ class RecentIds:
         self._held.pop(ticket, None)
 
     def trim(self, *, stored_size: int) -> None:
-        """Drop the oldest ids beyond the limit, as far as every pending and future answer from disk includes them."""
+        """Drop the oldest ids beyond the limit, if every pending and future look-up on disk will find them."""
         excess = len(self._offsets) - self._limit
-        if excess <= self._limit // 4:  # many at once: dropping them one by one costs more than it frees
+        if excess <= self._limit // 4:  # drop in bulk, which is cheaper than one by one
             return
         known_size = min(self._held.values(), default=stored_size)
         oldest = [(i, offset) for i, offset in islice(self._offsets.items(), excess) if offset < known_size]

@@ -18,14 +18,14 @@ from replicad.core.settings import CoreSettings
 
 
 class Replication:
-    """1. No Prepare is sent before the master's own promise is on disk."""
+    """The sessions with all workers. No Prepare is sent before the master's own promise is on disk."""
 
     def __init__(self, settings: CoreSettings, log: OwnLog, epoch: int, *, can_commit: Callable[[], bool]) -> None:
         self.settings, self.log, self.epoch, self._can_commit = settings, log, epoch, can_commit
         self.workers = {name: Progress(name, settings.window_bytes, settings.read_bytes) for name in settings.workers}
         self.voting = [worker for worker in self.workers.values() if worker.name not in settings.non_voters]
         self.is_promised = False
-        self.probe = 0  # number of the latest probe; each heartbeat has it
+        self.probe = 0  # the number of the latest probe; each heartbeat includes it
 
     def reconfigure(self, settings: CoreSettings) -> None:
         self.settings = settings
@@ -51,7 +51,7 @@ class Replication:
     # --- sessions ----------------------------------------------------------------------------------
 
     def promised(self) -> list[Effect]:
-        """Ask for promises: this node's own is on disk."""
+        """Send Prepare to the workers, now that this node's own promise is on disk."""
         if self.is_promised:
             return []
         self.is_promised = True
@@ -62,7 +62,7 @@ class Replication:
         return Send(worker.name, Prepare(settings.cluster, settings.node, self.epoch, self.log.membership.log_id))
 
     def began(self) -> list[Effect]:
-        """Compare the logs of the workers that have promised: the epoch's first record is appended."""
+        """Start to compare logs with the workers that have promised, now that the epoch's first record is appended."""
         held = [worker for worker in self.workers.values() if worker.phase is Phase.HELD]
         return [effect for worker in held for effect in self._begin_session(worker)]
 
@@ -150,10 +150,10 @@ class Replication:
         return effects
 
     def _may_be_whole(self, worker: Progress) -> bool:
-        """Return whether the worker again has all records and promises that its lost disk can have had."""
+        """Return whether the worker has recovered every record and promise that its lost disk may have had."""
         if worker.acked_size < worker.whole_size:
             return False
-        if [each.name for each in self.voting] == [worker.name]:  # of two voters, none can lead without the other
+        if [each.name for each in self.voting] == [worker.name]:  # with two voters, neither can lead without the other
             return True
         return self.log.commit_size >= worker.whole_size and self.confirmed_probe() >= worker.whole_probe
 
@@ -194,6 +194,6 @@ class Replication:
                 worker.health = Health.SUSPECTED
                 effects.append(Note("warning", "suspected", f"{worker.name} does not answer", {"peer": worker.name}))
             outdated = announce and worker.phase is Phase.REPLICATING and worker.commit_sent < self.log.commit_size
-            if outdated or now >= worker.last_sent + settings.heartbeat_s:  # the sum of wake_at(), to the last bit
+            if outdated or now >= worker.last_sent + settings.heartbeat_s:  # computed as in wake_at(), to round alike
                 effects.append(self._heartbeat(worker, now))
         return effects

@@ -1,4 +1,4 @@
-"""The part of the config that the machines need."""
+"""The part of the config that the state machines need."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from functools import cached_property
 
 from replicad.log.voters import VoterList, commit_quorum
 
-BATCH_BYTES = 1 << 20  # a batch with these payloads is closed; larger batches only add delay
-BATCH_RECORDS = 8192  # a batch with these records is closed; hashing it blocks each node for about 8 ms
+BATCH_BYTES = 1 << 20  # a batch is closed at this payload size; larger batches only add delay
+BATCH_RECORDS = 8192  # a batch is closed at this many records; hashing it blocks each node for about 8 ms
 WAITING_FRAMES = 100_000  # posts that wait for their write concern, with about 1 KiB of memory each
 READ_BYTES = 1 << 20  # of records that are read from disk at a time
 
@@ -21,26 +21,26 @@ class CoreSettings:
     cluster: str
     node: str
     workers: tuple[str, ...]  # every other node of the config
-    non_voters: frozenset[str] = frozenset()  # those of all nodes that have no vote
+    non_voters: frozenset[str] = frozenset()  # the nodes without a vote, possibly including this one
     min_nodes: int = 1
     default_nodes: int = 1  # the default write concern, as a number of voters
     batch_bytes: int = BATCH_BYTES
     batch_records: int = BATCH_RECORDS
     window_bytes: int = 8 << 20
-    read_bytes: int = READ_BYTES  # asked of the disk at once for a worker that lags
-    cache_bytes: int = 8 << 20  # newest batches in memory: a worker this far behind is not fed from disk
+    read_bytes: int = READ_BYTES  # read from disk at a time for a worker that lags
+    cache_bytes: int = 8 << 20  # of the newest batches, in memory; a worker within this lag needs no disk reads
     recent_ids: int = 32_768  # ids in memory, about 200 bytes each
     waiting_frames: int = WAITING_FRAMES
     heartbeat_s: float = 0.5
     suspect_s: float = 2.0
     unhealthy_s: float = 10.0
-    failover_s: float = 1.5  # a master that is silent for so long has failed
+    failover_s: float = 1.5  # a master that is silent for this long has failed
     automatic_failover: bool = False
     priorities: Mapping[str, int] = field(default_factory=dict)  # by node; 1 for a node that is missing
     start_id: int = 1  # random for each process, and never 0
     started_at: float = 0.0  # when the process started, on the clock of `now`
-    announce_s: float = 0.005  # a commit size that no batch has carried by then is told by itself
-    unstored_batches: int = 2  # one being written, one ready to be: more would only cut batches smaller
+    announce_s: float = 0.005  # a new commit size is sent in a heartbeat if no batch has carried it by then
+    unstored_batches: int = 2  # one being written and one waiting; more would only make batches smaller
     retry_store_s: float = 1.0  # after a full disk
 
     @cached_property
@@ -50,7 +50,7 @@ class CoreSettings:
 
     @property
     def elects(self) -> bool:
-        """Whether the nodes replace a failed master themselves. Of two voters, neither can open an epoch alone."""
+        """Whether the nodes replace a failed master automatically. With two voters, neither can open an epoch alone."""
         return self.automatic_failover and self.voters >= 3 and self.node not in self.non_voters
 
     @cached_property

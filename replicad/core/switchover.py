@@ -1,8 +1,8 @@
 """A planned switchover to another node, as the old master sees it (leadership transfer in Raft).
 
 The master refuses posts, waits until the target has its whole log, and sends it TimeoutNow. The target then opens a
-higher epoch. Until that epoch is promised, the old master keeps its own: if the target fails before, it accepts posts
-again.
+higher epoch. Until that epoch is promised, the old master keeps its own: if the target fails first, the old master
+accepts posts again.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from replicad.errors import BadRequest, ServiceError, Unavailable
 
 @dataclass(slots=True)
 class OngoingSwitchover:
-    """``asked``: TimeoutNow was sent to the target, in ``session``."""
+    """A switchover in progress. ``asked`` means that TimeoutNow was sent to the target, in ``session``."""
 
     ticket: int  # 0 if the master has started it by itself
     to: str
@@ -33,7 +33,7 @@ class OngoingSwitchover:
         return "did not become the master in time" if self.asked else "did not catch up in time"
 
     def ended(self, master: str, why: str) -> SwitchoverEnded:
-        """Return the outcome when the old master's epoch ends. ``master`` has the promise of the next one."""
+        """Return the outcome when the old master's epoch ends. The next epoch is promised to ``master``."""
         if master == self.to and self.asked:
             return SwitchoverEnded(self.ticket, master)
         return SwitchoverEnded(self.ticket, "", Unavailable(f"the switchover was interrupted: {why}"))

@@ -18,7 +18,7 @@ NO_LOG = (
 
 
 def waived(lists: Collection[VoterList], *, size: int, commit_size: int) -> str:
-    """Return what an operator accepted with --accept-data-loss, for a log with these sizes."""
+    """Return the log text for --accept-data-loss: which records may be lost, for a log with these sizes."""
     others = "; ".join(", ".join(voters) for voters in lists)
     unsure = f"they may have other records at offsets {commit_size} to {size - 1}; " if commit_size < size else ""
     return (
@@ -30,10 +30,10 @@ def waived(lists: Collection[VoterList], *, size: int, commit_size: int) -> str:
 def shortfall(
     settings: CoreSettings, lists: Collection[VoterList], need: Need, *, have: Collection[str], partial: Collection[str]
 ) -> str:
-    """Return what the lists of voters wait for; "" if the nodes in ``have`` are a majority of each.
+    """Return a text that names the missing voters; "" if the nodes in ``have`` are a majority of each list.
 
-    While the configured list itself waits, other lists are left out: the log of a node that has more may show that they
-    were replaced. If it waits only because its voters are new, the other lists have the remedy.
+    If the configured list lacks a majority, other lists are omitted: a longer log may show that they were replaced.
+    The exception is a configured list that lacks it only because of partial voters; then the others give the remedy.
     """
     lacking = [each for each in lists if not has_majority(each, have)]
     nodes, texts = {settings.node, *settings.workers}, []

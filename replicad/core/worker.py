@@ -84,7 +84,7 @@ _CACHE_BYTES = 0  # a worker sends its log to no other node
 
 
 class Worker:
-    """Each stream from a master is a peer of its own. The latest Prepare that was accepted decides which one counts."""
+    """The worker's state machine. Each incoming stream is a separate peer; the last accepted Prepare selects one."""
 
     def __init__(
         self,
@@ -94,7 +94,7 @@ class Worker:
         keyring: Keyring,
         follow: Follow | None = None,
     ) -> None:
-        """``follow`` is the effect that ended this node's time as the master; None at the start of the process."""
+        """``follow`` is the effect with which this node stepped down as master; None at the start of the process."""
         self.settings = settings
         self.state = State.WAITING
         self._detail = follow.detail if follow else "no master has connected yet"
@@ -109,9 +109,9 @@ class Worker:
         self._truncate_to: int | None = None  # requested in this session
         self._agreed_epoch = 0  # the latest epoch in which this log was known to be a prefix of the master's
         self._truncating = False
-        self._membership = start.membership  # as it is being written
+        self._membership = start.membership  # the latest value, which may not be on disk yet
         self.last_heard = 0.0
-        self.master_can_commit = True  # by the latest heartbeat; a master of release 0.3 never denies it
+        self.master_can_commit = True  # from the latest heartbeat; always True with a master of release 0.3
         self._now = 0.0
         self.election = Election(settings, self.log, gave_up=follow is not None and follow.gave_up)
         self._handlers: dict[type, Callable[..., list[Effect]]] = {
@@ -152,7 +152,7 @@ class Worker:
 
     def start(self, *, now: float, wall_ms: int) -> list[Effect]:
         """Return the first effects. The only voter of a cluster campaigns at once."""
-        del wall_ms  # only a master gives records a time
+        del wall_ms  # only a master timestamps records
         self._now = now
         self.election.start(now, expects_master=bool(self._bound_to))
         return self._elect()
@@ -344,14 +344,14 @@ class Worker:
 
     @property
     def _bound_to(self) -> str:
-        """The node that this one reports as the owner of its promise. "" if that is this node: it has given way."""
+        """The node to report as the holder of this node's promise; "" if it is this node, which has stepped down."""
         return "" if self.master == self.settings.node else self.master
 
     def _no_master(self) -> Unavailable:
-        """Return the answer to requests that this node got while it was still the master."""
+        """Return the error for requests that this node received while it was still the master."""
         return Unavailable(f"{self.settings.node} is now a worker", retry_after_s=0.05)
 
-    # --- the master's questions --------------------------------------------------------------------
+    # --- the master's requests ---------------------------------------------------------------------
 
     def _root_query(self, query: RootQuery) -> list[Effect]:
         if self._truncating or query.size > self.log.stored_size:
@@ -456,7 +456,7 @@ class Worker:
         return self._agreed_epoch == self.epoch
 
     def _advance_commit(self, commit_size: int) -> None:
-        """Note the master's commit size, and apply it as far as the records are on disk."""
+        """Record the master's commit size, and apply it up to the size on disk."""
         self._master_commit_size = max(self._master_commit_size, commit_size)
         if self._agreed:
             self.log.commit(min(self._master_commit_size, self.log.stored_size))

@@ -1,4 +1,4 @@
-"""The log's data model: records, batches, the Merkle tree over them, and signatures. Pure: no clock, no I/O.
+"""The log's data model: records, batches, the Merkle tree over them, and signatures. It uses no clock and no I/O.
 
 A *record* is one message with its offset, epoch, time and author. A *batch* is what a master signs, replicates and
 stores at once. Each batch carries the root of the Merkle tree over the whole log up to its end, so that two nodes whose

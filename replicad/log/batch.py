@@ -38,7 +38,7 @@ class Batch:
 def statement_of(batch: Batch, *, cluster: str) -> bytes:
     """Return the bytes that the batch's signature covers (docs/understand/formats.md).
 
-    The body is not among them: the root covers all records. Names have their lengths, so that no two pairs are equal.
+    The body is not included: the root covers all records. Names are prefixed with their lengths, to avoid ambiguity.
     """
     cluster_name, signer_name = cluster.encode(), batch.signer.encode()
     return b"".join(

@@ -25,7 +25,7 @@ def decode_records(body: bytes) -> Records:
     """Decode the body of a batch, without its leaves. Raises PeerError("malformed").
 
     The body must have exactly the length that its records need. The signed root does not cover bytes that belong to no
-    record (an unknown field, a repeated one), so without this check anyone on the way could add some.
+    record (an unknown field, a repeated one), so without this check an attacker could add some in transit.
     """
     message = parse_peer(body_pb2.Records, body)
     leaves, payloads, headers = message.leaves[:], message.payloads[:], message.headers[:]

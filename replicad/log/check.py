@@ -36,7 +36,7 @@ def check_batch(
     1. The batch begins at the end of the log.
     2. Its epoch is not below that of the last record.
     3. Its signer is a node of the config, and the signature is by a key of that node that is valid at these offsets.
-    4. Each record's leaf matches its place, payload and headers.
+    4. Each record's leaf matches its position, payload and headers.
     5. The lists of voters in an epoch's first record are valid.
     6. The root is that of the tree with these records.
 

@@ -22,10 +22,7 @@ class Verifier(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class NodeKey:
-    """A node's public key, and the offsets at which it is valid.
-
-    1. With ``until``, it is valid for batches that end at or below that size. Without, it is valid for all.
-    """
+    """A node's public key. It is valid for batches that end at or below the size ``until``; for all if that is None."""
 
     key_id: str
     verifier: Verifier
@@ -36,7 +33,7 @@ class NodeKey:
 
 
 class Keyring:
-    """1. The result of a check depends only on the keys, never on earlier checks."""
+    """The public keys of all nodes. The result of a check depends only on the keys, never on earlier checks."""
 
     def __init__(self, keys: Mapping[str, Sequence[NodeKey]]) -> None:
         """``keys`` are the keys of each node, newest first."""

@@ -1,4 +1,4 @@
-"""Limits and names that hold for every log, whatever its config. Imports nothing."""
+"""Limits and names that apply to every log, regardless of its config. This module imports nothing."""
 
 MAX_INT64 = (1 << 63) - 1  # the largest offset, size, epoch or time in ms: the largest integer of SQLite
 MAX_UINT32 = (1 << 32) - 1  # the largest timeout in ms that a request can carry

@@ -20,7 +20,7 @@ warnings.filterwarnings("ignore", "Unexpected end-group tag", RuntimeWarning, mo
 
 _STOPS_EARLY = api_implementation.Type() == "cpp"
 _END_GROUP = 4  # a wire type
-_PROBE = b"\xc0\x3e\x00"  # field 1000, which no message has: was it read, or did the parser stop before it?
+_PROBE = b"\xc0\x3e\x00"  # field 1000, which no message has; appended to test whether the parser stops early
 
 
 class ParseError(ValueError):

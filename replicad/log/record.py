@@ -25,13 +25,13 @@ MAX_HEADER_VALUE_BYTES = 4096
 
 #: The beginning of every leaf; id and author follow.
 LEAF_HEAD = struct.Struct(">BQQQI32s32sBB")
-#: The beginning of the head: version, epoch, offset, time.
+#: The first fields of the head: version, epoch, offset, time.
 LEAF_PLACE = struct.Struct(">BQQQ")
 
 NO_HEADERS = b""
 NO_HEADERS_DIGEST = sha256(NO_HEADERS).digest()
 
-#: Ids with this prefix are reserved for records of replicad itself, as the first one of each epoch.
+#: Ids with this prefix are reserved for replicad's own records, such as the first one of each epoch.
 RESERVED_ID_PREFIX = "replicad:"
 
 
@@ -90,7 +90,7 @@ def parse_leaf(leaf: bytes) -> Leaf:
 
 
 def payload_digest(salt: bytes, payload: bytes) -> bytes:
-    """Return SHA-256(salt || payload), which a leaf has for its payload."""
+    """Return the payload digest of a leaf: SHA-256(salt || payload)."""
     return sha256(salt + payload).digest()
 
 

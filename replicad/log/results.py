@@ -20,10 +20,7 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class FrameResult:
-    """The outcome of a frame of messages.
-
-    1. Every message of the frame is in exactly one run or one error, unless ``error`` applies to the whole frame.
-    """
+    """The outcome of a frame. Each message is in exactly one run or error, unless ``error`` applies to all of them."""
 
     sequence: int = 0  # the client's number for the frame; the transport sets it
     runs: Sequence[Run] = ()

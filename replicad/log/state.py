@@ -19,7 +19,7 @@ class EpochRecord(NamedTuple):
 class Membership:
     """Which log a node belongs to, and whether its vote counts."""
 
-    log_id: int = 0  # random, below 2**63; drawn for each new or restored cluster; 0 in logs begun before 0.3
+    log_id: int = 0  # random, below 2**63; generated for each new or restored cluster; 0 in logs from before 0.3
     partial: bool = False  # the data directory is new, and may lack records that this node once acknowledged
     bootstrap: bool = False  # an operator chose this node to begin the log of a new cluster
 
@@ -30,7 +30,7 @@ NEW_MEMBER = Membership(partial=True)
 
 @dataclass(frozen=True, slots=True)
 class StoreState:
-    """1. commit_size <= size == tree.size; last_epoch <= promised_epoch."""
+    """The state of a log on disk. commit_size <= size == tree.size, and last_epoch <= promised_epoch."""
 
     size: int  # records on disk
     last_epoch: int  # of the last record; 0 for an empty log

@@ -4,7 +4,7 @@ The leaf hash is SHA-256(0x00 || leaf), a node's hash is SHA-256(0x01 || left ||
 SHA-256(""). A node is identified by (level, index): it covers the leaves from index * 2**level up to, but not
 including, (index + 1) * 2**level.
 
-To append and to know the present root, the hashes at the growing edge are enough (:class:`Tree`). Complete hashes are
+The hashes at the right edge are enough to append and to compute the current root (:class:`Tree`). Complete hashes are
 stored in tiles of 256, as in C2SP tlog-tiles. :func:`root_at` computes earlier roots from them.
 """
 
@@ -53,7 +53,7 @@ def _fold(peaks: Iterable[bytes]) -> bytes:
 
 
 class Tree:
-    """The tree's growing edge, in O(log size) memory: enough to append, and to compute the present root.
+    """The tree's right edge, in O(log size) memory: enough to append, and to compute the current root.
 
     1. The tree consists of one complete subtree for each bit that is set in ``size``. ``_peaks[level]`` is the root of
        the one with 2**level leaves, or b"" if that bit is not set.

@@ -1,9 +1,9 @@
 """Lists of voters and their quorums.
 
-An operator may change the voters in the config at any time, on one node after the other. So that no committed record is
-lost on the way, the first record of each epoch has the list of voters that its master uses, and all earlier lists that
-may still be in force. A new master needs a quorum of each of them. docs/understand/adr/0023 has the rule and its proof,
-docs/understand/formats.md the record's payload.
+An operator may change the voters in the config at any time, one node at a time. To lose no committed record meanwhile,
+the first record of each epoch has the list of voters that its master uses, and all earlier lists that may still be in
+force. A new master needs a quorum of each of them. docs/understand/adr/0023 has the rule and its proof, and
+docs/understand/formats.md describes the record's payload.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def has_majority(voters: VoterList, nodes: Container[str]) -> bool:
 class EpochLists:
     """The lists of voters in an epoch's first record.
 
-    1. ``prior`` and ``waived`` are sorted. No list is in both or twice in one of them, and ``voters`` is in neither.
+    ``prior`` and ``waived`` are sorted. No list is in both or twice in one of them, and ``voters`` is in neither.
     """
 
     voters: VoterList  # those of the epoch's master
@@ -96,7 +96,7 @@ def _voter_list(names: object) -> VoterList:
 
 
 def lists_in_force(logged: EpochLists | None, *, committed: bool, configured: VoterList) -> tuple[VoterList, ...]:
-    """Return the lists of voters of which a new master needs a quorum each, sorted. ``configured`` is one of them.
+    """Return the sorted lists of voters in each of which a new master needs a quorum. ``configured`` is one of them.
 
     ``logged`` are the lists in the log's last epoch record, or None if it has none (release 0.1). ``committed`` says
     whether that record is known to be committed: then its own list has replaced all earlier ones.

@@ -13,10 +13,7 @@ _NO_OFFSET = -1  # damage outside of any record
 
 
 class Damage:
-    """Records damage until it is repaired, and reports each one once.
-
-    1. ``noticed`` is set whenever new damage is found.
-    """
+    """Tracks damage until it is repaired, and logs it once. ``noticed`` is set whenever new damage is found."""
 
     def __init__(self, *, log: Logger, changed: Callable[[], None]) -> None:
         """``changed`` is called when ``text`` changes."""
@@ -40,7 +37,7 @@ class Damage:
         return f"damaged on disk{at}: {self._found[first]}{others}"
 
     def found(self, fault: DamagedError) -> None:
-        """Record damage that a read has met, perhaps again."""
+        """Record damage that a read has found. Known damage is ignored."""
         offset = _NO_OFFSET if fault.offset is None else fault.offset
         if offset in self._found:
             return
@@ -54,7 +51,7 @@ class Damage:
         self._changed()
 
     def is_whole(self, start: int = _NO_OFFSET, end: float = inf) -> None:
-        """Forget the damage at offsets ``start`` to ``end - 1``, or all: it is repaired, or the log was verified."""
+        """Clear the damage at offsets ``start`` to ``end - 1``, or all of it, after a repair or a clean scrub."""
         left = {offset: text for offset, text in self._found.items() if not start <= offset < end}
         if left != self._found:
             self._found = left

@@ -34,7 +34,7 @@ class _Append:
 
 @dataclass(frozen=True, slots=True)
 class _Call:
-    """Another write; ``done`` gets its result."""
+    """A write other than an append; ``done`` receives its result."""
 
     function: Callable[[], object]
     done: Callable[[Any], None]
@@ -44,9 +44,11 @@ _END = _Call(lambda: None, lambda _: None)  # ends the writing thread
 
 
 class Disk:
-    """1. Writes happen in the order of the calls; appends that wait together share a transaction.
-    2. After an append has failed, no later append is done that was queued before the caller heard of the failure.
-    3. Any error but a full disk or a duplicate id is fatal: nothing more is written.
+    """The store's writing thread and reading threads.
+
+    1. Writes happen in the order of the calls; appends that wait together share a transaction.
+    2. After an append fails, the appends that were queued before the caller was notified are dropped.
+    3. Any error other than a full disk or a duplicate id is fatal: nothing more is written.
     """
 
     def __init__(
@@ -68,7 +70,7 @@ class Disk:
         self._generation = 0  # of appends that are queued now
         self._dropped_generation = -1  # appends up to this generation are dropped; used by the writing thread only
         self._busy_since: float | None = None
-        self._clock: int | None = None  # clock of the writing thread's processor time, during a write that may be long
+        self._clock: int | None = None  # the writing thread's CPU clock, during a write that may be long
         self._used_s, self._progress_at = 0.0, 0.0  # the last reading of that clock, and when it last changed
         self._dead = False
         self.syncs, self.written_bytes = Histogram(), 0  # of appends; only the writing thread changes them
@@ -86,9 +88,7 @@ class Disk:
         self._queue.put(_Call(function, done))
 
     async def written(self, function: Callable[[], T]) -> T:
-        """Run ``function`` in the writing thread, after the writes queued before it, and return its result. Raises
-        DiskFullError.
-        """
+        """Queue ``function`` for the writing thread, and return its result. Raises DiskFullError."""
         done: asyncio.Future[T | DiskFullError] = self._loop.create_future()
 
         def set_result(result: T | DiskFullError) -> None:
@@ -106,11 +106,10 @@ class Disk:
         return self._loop.run_in_executor(self._readers, function)
 
     def stalled_s(self) -> float:
-        """Return for how many seconds the current write has made no progress; 0.0 if there is none. Used by the
-        watchdog.
+        """Return for how many seconds the current write has made no progress, for the watchdog; 0.0 if there is none.
 
-        An append counts from its start. Another write may copy gigabytes to quarantine: it counts from when the thread
-        last used processor time, which a thread that waits for a disk that hangs does not.
+        An append counts from its start. Other writes may copy gigabytes to quarantine, so they count from when the
+        thread last used CPU time. A thread that waits for a hung disk uses none.
         """
         since, clock, now = self._busy_since, self._clock, time.monotonic()
         if since is None:

@@ -1,7 +1,7 @@
-"""Give up a node's history in favor of another node's, after two histories of one cluster have existed.
+"""Discard a node's log in favor of another node's, after a fork (``replicad-cli reset --follow``).
 
-The node then is like one with a new disk: it gets the log id and the log from the master, and has no vote until it is
-in sync. It keeps no promise, because an epoch may mean different things in the two histories.
+The node then behaves as if it had a new disk: it gets the log id and the log from the master, and has no vote until it
+is in sync. It keeps no promise, because an epoch may mean different things in the two logs.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from replicad.wire.frames import encode_batch
 
 @dataclass(frozen=True, slots=True)
 class Followed:
-    """The numbers of records that both nodes had, and that are now in quarantine as ``entry`` (None for none)."""
+    """The number of records that both nodes had, the number quarantined, and their quarantine entry, if any."""
 
     common: int
     quarantined: int
@@ -34,9 +34,9 @@ class Followed:
 
 
 async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) -> Followed:
-    """Copy the records that node ``name`` has not committed to quarantine, then empty the log of the config's node.
+    """Copy the records that node ``name`` has not committed to quarantine, then empty the local log.
 
-    Raises ServiceError or PeerError if that node supplies no records, DamagedError if the own records cannot be read,
+    Raises ServiceError or PeerError if that node supplies no records, DamagedError if the local records cannot be read,
     and the errors of :func:`replicad.storage.salvage.emptying`. Then the log is unchanged.
     """
     data_dir = Path(config.data_dir)
@@ -61,7 +61,7 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
 
 
 async def _common_size(own: LogReader, size: int, name: str, fetch: Fetch) -> int:
-    """Return the number of records that both logs begin with, by bisection: a root covers all records before it."""
+    """Return the size of the common prefix of both logs, by binary search: a root covers all records before it."""
     low, high = 0, size
     while low < high:
         batch = own.read((low + high) // 2, max_bytes=1)[0]

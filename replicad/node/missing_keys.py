@@ -35,7 +35,7 @@ class Missing(NamedTuple):
 
 
 def look(config: Config) -> list[Missing]:
-    """Remember the keys of the config that the node runs with, and return :func:`missing_keys`."""
+    """Add the config's public keys to the file ``known-keys``, and return :func:`missing_keys`."""
     path = Path(config.data_dir) / FILE_NAME
     known = dict.fromkeys(each.line for each in _remembered(path))
     lines = known | dict.fromkeys(_public_lines(config))
@@ -48,8 +48,7 @@ def look(config: Config) -> list[Missing]:
 def missing_keys(config: Config, data_dir: Path | None = None) -> list[Missing]:
     """Return the nodes that signed the log with a key that the config lacks.
 
-    ``data_dir`` names another log than the node's own, or a backup. A log that cannot be read is ignored here; other
-    checks report it.
+    ``data_dir`` selects another log or a backup. A log that cannot be read is ignored here; other checks report it.
     """
     keyring, missing = keyring_of(config), dict[str, dict[str, int]]()
     remembered = _remembered(Path(config.data_dir) / FILE_NAME)

@@ -1,6 +1,6 @@
 """Limit the messages and bytes that each principal, and all together, can post in a second.
 
-Token buckets that take a whole frame at once. Pure: the time is an argument.
+The limits are token buckets that take a whole frame at once. The time is an argument.
 """
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections import OrderedDict
 from dataclasses import dataclass
 
-BURST_S = 2.0  # a client that posts every second may be a second late: this much of a rate may come at once
-REMEMBERED = 8192  # buckets: twice the largest number of principals; the least recently used are dropped
+BURST_S = 2.0  # the burst size, in seconds of the rate: a client that posts every second may be a second late
+REMEMBERED = 8192  # twice the largest number of principals; the least recently used are dropped
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +44,9 @@ class Bucket:
 
 
 class Rates:
-    """1. A frame is taken from all its buckets or from none.
-    2. A bucket starts full, also after its rate has changed.
+    """The buckets of all principals. A frame is taken from all its buckets or from none.
+
+    A bucket starts full, also after its rate has changed.
     """
 
     def __init__(self) -> None:

@@ -17,11 +17,11 @@ from replicad.log.tree import Tree
 from replicad.storage.salvage import Salvaged, rebuilding
 from replicad.storage.sqlite import SqliteStore
 
-#: Return the log's size according to the named node, which must be the master: no node has acknowledged a record beyond
-#: it. Raises ServiceError, PeerError.
+#: Return the log size of the named node, which must be the master: no node has acknowledged a record beyond it.
+#: Raises ServiceError, PeerError.
 End = Callable[[str, int], Awaitable[int]]
-#: Return the named node's committed batches between two offsets. The last argument of both is the log id: a restored
-#: log begins like this one, so its later records would pass every other check.
+#: Return the named node's committed batches between two offsets. Both callables take the log id as their last argument:
+#: a restored log begins like this one, so its later records would pass every other check.
 FetchOfLog = Callable[[str, int, int, int], Awaitable[Sequence[Batch]]]
 
 _GROUP_BYTES = 8 << 20  # of bodies in one transaction
@@ -29,7 +29,7 @@ _GROUP_BYTES = 8 << 20  # of bodies in one transaction
 
 @dataclass(frozen=True, slots=True)
 class Rebuilt:
-    """The result. ``own`` and ``fetched`` are the numbers of records from the old file and from other nodes."""
+    """The result of a rebuild. ``own`` and ``fetched`` count the records from the old file and from other nodes."""
 
     node: str
     size: int
@@ -79,7 +79,7 @@ def _others(config: Config) -> list[str]:
 
 
 class _Rebuild:
-    """1. ``tree`` covers all records that were verified; those in ``_waiting`` are not in the new log yet."""
+    """A rebuild in progress. ``tree`` covers all verified records; those in ``_waiting`` are not in the new log yet."""
 
     def __init__(self, config: Config, keyring: Keyring, fetch: FetchOfLog, old: Salvaged, store: SqliteStore) -> None:
         self._config, self._fetch, self._old, self._store = config, fetch, old, store
@@ -93,8 +93,8 @@ class _Rebuild:
     async def step(self, size: int) -> None:
         """Take the next batches, from this node or another.
 
-        Below this node's commit size its own batches are as good as any. Beyond it, committed batches of other nodes
-        come first: the own ones may be an old tail that the cluster has replaced.
+        Below this node's commit size, local batches are preferred. Beyond it, committed batches of other nodes come
+        first: the local ones may be an old tail that the cluster has replaced.
         """
         start, commit_size = self.tree.size, self._old.commit_size
         mine = start < commit_size
@@ -128,7 +128,7 @@ class _Rebuild:
                 return
 
     def take_rest(self) -> None:
-        """Take all that follows in the old file: this node may be the only one that has it."""
+        """Take the remaining batches of the old file: this node may be the only one that has them."""
         while self._take_own():
             pass
 

@@ -1,6 +1,6 @@
 """Replace damaged records with another node's copy, and repair the end of the log before a start.
 
-A copy is accepted if its batches are signed by their master, continue the own log where the damage begins, and end
+A copy is accepted if its batches are signed by their master, continue the local log where the damage begins, and end
 where the damage ends.
 """
 
@@ -35,8 +35,8 @@ async def copy_of(
 ) -> tuple[str, list[Append]]:
     """Return the name of a node that has the records of the gap, and its batches as appends.
 
-    ``tree`` covers all records before the gap. ``accept`` gets the tree with the copy, and returns whether the own log
-    continues from it. Raises PeerError with the reasons of all nodes.
+    ``tree`` covers all records before the gap. ``accept`` gets the tree with the copy, and returns whether the local
+    log continues from it. Raises PeerError with the reasons of all nodes.
     """
     reasons = []
     for node in config.nodes:
@@ -88,7 +88,7 @@ async def repair_and_load(
 ) -> StoreState:
     """Return the state to start from, as ``load`` reads it from the store.
 
-    If the end of the log is damaged, it is repaired first: a node must know its own end to be a master or a worker.
+    A damaged end of the log is repaired first: a node must know where its log ends to be a master or a worker.
     Raises DamagedError if no other node can help now.
     """
     mended: set[int] = set()

@@ -1,8 +1,8 @@
-"""The event loop's side of a node: give each event to the machine, and perform its effects in their order.
+"""The runtime of a node: pass each event to the state machine, and perform its effects in their order.
 
-The runtime owns the clocks, the timer and the sizes that readers may see; it decides nothing about the log. When a
-machine asks for another one in its place, the new one starts with the state that is then on disk. Peers are
-:class:`Link` objects, and posts come with a callback: this module knows nothing of gRPC.
+The runtime owns the clocks, the timer and the sizes that readers may see; it decides nothing about the log. When the
+node changes its role, the new machine starts from the state on disk. Peers are :class:`Link` objects, and posts come
+with a callback, so this module does not depend on gRPC.
 """
 
 from __future__ import annotations
@@ -75,8 +75,8 @@ COMMIT_WAIT_S = 1.0  # longest wait of a reader for the newest commit size, if t
 CATCH_UP_BURST_S = 0.25  # a larger read is allowed, and the following ones wait longer
 DAMAGE_WAIT_S = 5.0  # longest wait of a post that must be compared with a damaged record; a repair takes less
 RETRY_S = 1.0  # until a promise or a truncation is tried again on a full disk, or a damaged record is read again
-FREQUENT_CHANGES, FREQUENT_S = 3, 600.0  # so many new masters in this time are a sign of a wrong timeout or a bad link
-HELD_EVENTS = 10_000  # while a change of role waits for a disk that hangs; older ones are of streams that have ended
+FREQUENT_CHANGES, FREQUENT_S = 3, 600.0  # this many new masters in this time suggest a wrong timeout or a bad link
+HELD_EVENTS = 10_000  # kept while a role change waits for a hung disk; older ones belong to ended streams
 CONTENT_READ_BYTES = 1  # one batch at a time: duplicates are rare
 
 T = TypeVar("T")
@@ -86,12 +86,12 @@ Turn = Lead | Follow
 
 
 def role_of(machine: Machine) -> str:
-    """Return the current role, whatever the config says."""
+    """Return the current role, which may differ from the configured one."""
     return "worker" if isinstance(machine, Worker) else "master"
 
 
 def waits_for_next_machine(event: Event, former: Machine) -> bool:
-    """Return whether an event between two machines is for the next one. The others are answers to the former one."""
+    """Return whether an event during a role change is for the next machine, not an answer to the former one."""
     if isinstance(event, PeerUp | PeerDown | FrameArrived):
         return event.peer not in former.settings.workers
     return isinstance(event, Promote | Switchover)
@@ -107,8 +107,10 @@ class Link(Protocol):
 
 
 class Runtime:
-    """1. :meth:`feed` is called on the loop only, and performs all effects of an event before the next event.
-    2. ``commit_size`` as readers see it is on disk, so that no restart takes it back.
+    """Runs the current state machine.
+
+    1. :meth:`feed` is called on the loop only, and performs all effects of an event before the next event.
+    2. ``commit_size`` as readers see it is on disk, so it never decreases after a restart.
     3. A new machine starts when all writes of the former one are done, and gets no answers that were meant for it.
     """
 
@@ -125,12 +127,12 @@ class Runtime:
         state_changed: Callable[[State, str], None],
         fatal: Callable[[BaseException], None],
     ) -> None:
-        """``next_machine`` creates the machine that replaces the current one, and ``turned`` is called before it
-        starts. ``damaged`` gets the damage that reads meet.
+        """``next_machine`` creates the next machine, and ``role_changed`` is called before that machine starts.
+        ``damaged`` receives the damage that reads find.
         """
         self.machine, self.store = machine, store
         self._next_machine, self._turned = next_machine, turned
-        self._held: deque[Event] | None = None  # events from outside while there is no machine
+        self._held: deque[Event] | None = None  # external events during a role change
         self._instances = Instances()
         self._promise: StorePromise | None = None  # the latest that was requested
         self.master_changes = 0  # epochs that began while this process ran
@@ -139,9 +141,9 @@ class Runtime:
         self._changed_at: deque[float] = deque(maxlen=FREQUENT_CHANGES)
         self._quarantine, self._damaged, self._log = quarantine, damaged, log
         self._catch_up: Bucket | None = None
-        self._unread_since: dict[int, float] = {}  # by ticket: since when its records have been damaged
+        self._unread_since: dict[int, float] = {}  # by ticket: when its records were first found damaged
         self._unfit = Unfit("")
-        self.no_space = ""  # why the disk takes no records, as last checked
+        self.no_space = ""  # why the disk accepts no records, from the latest check
         self.quarantined = 0  # records in this node's quarantine, as last counted
         self._state_changed, self._fatal = state_changed, fatal
         self._loop = asyncio.get_running_loop()
@@ -203,7 +205,7 @@ class Runtime:
             return
         if self._held is None:
             self._perform(self.machine.step(event, now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000))
-        elif isinstance(event, Submit | Confirm):  # the next machine may wait for a disk that hangs
+        elif isinstance(event, Submit | Confirm):  # the next machine may be waiting for a hung disk
             error = Unavailable(f"{self.machine.settings.node} is changing its role", retry_after_s=0.02)
             if isinstance(event, Submit):
                 self._answer(Answer(event.ticket, FrameResult(error=error)))
@@ -222,7 +224,7 @@ class Runtime:
         self._stopped = True
         self._fatal(exc)
 
-    # --- one machine after the other ------------------------------------------------------------------------------
+    # --- role changes ---------------------------------------------------------------------------------------------
 
     @property
     def is_turning(self) -> bool:
@@ -276,7 +278,7 @@ class Runtime:
         return await self._ask(lambda ticket: Switchover(ticket, to, self._loop.time() + timeout_s))
 
     async def _ask(self, question: Callable[[int], Event]) -> str:
-        """Give the machine the question with a new ticket. Return its answer, or raise its error."""
+        """Feed the machine a request with a new ticket. Return its answer, or raise its error."""
         ticket = next(self._tickets)
         future: asyncio.Future[str] = self._loop.create_future()
         self._questions[ticket] = future
@@ -370,16 +372,12 @@ class Runtime:
             raise self.damaged(exc) from exc
 
     def damaged(self, fault: DamagedError) -> Unavailable:
-        """Record damage that a reader has met, and return the error for the reader. The client library then asks
-        another node.
-        """
+        """Record damage that a reader found, and return an error that makes the client library try another node."""
         self._damaged(fault)
         return Unavailable(f"this node's copy is damaged: {fault}")
 
     async def visible_size(self, level: str) -> int:
-        """Return how many records a reader at this level can read now: at ``local`` all on disk, else the committed
-        ones.
-        """
+        """Return how many records are readable at this level: all on disk for ``local``, else the committed ones."""
         if level == "local":
             return self.machine.log.stored_size
         await self.commit_to_disk()
@@ -418,7 +416,7 @@ class Runtime:
     def _change_state(self, effect: StateChanged) -> None:
         self._state_changed(effect.state, effect.detail)
         if effect.state is State.OPEN and self._commit_on_disk < self.machine.log.commit_size:
-            # A reader may not come for long, and until this is on disk the next start needs votes of the former voters.
+            # Do not wait for a reader: until this is on disk, the next start needs votes of the former voters.
             self._write_commit()
 
     async def wait_for_size(self, level: str, size: int, timeout_s: float) -> bool:
@@ -581,9 +579,7 @@ class Runtime:
     def _read_again(
         self, machine: Machine, effect: ReadBatches | ReadRoot | FindIds | ReadContent, fault: DamagedError
     ) -> None:
-        """Read damaged records again until they are repaired: for a stream as long as it lasts, for a post up to
-        DAMAGE_WAIT_S.
-        """
+        """Retry a read of damaged records: for a stream while it exists, for a post up to DAMAGE_WAIT_S."""
         now = self._loop.time()
         if isinstance(effect, ReadBatches | ReadRoot):
             link = self.links.get(effect.peer)
@@ -622,7 +618,7 @@ class Runtime:
         def again() -> None:
             if link is not None and self.links.get(effect.peer) is link:
                 self._again(machine, effect)
-            elif isinstance(effect, ReadRoot) and self._is_current(machine):  # the machine counts its open questions
+            elif isinstance(effect, ReadRoot) and self._is_current(machine):  # the machine counts its pending reads
                 self.feed(RootRead(effect.peer, effect.session, effect.size, b""))
 
         self._loop.call_later(wait_s, again)

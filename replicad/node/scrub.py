@@ -22,14 +22,15 @@ from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.sqlite import SqliteStore
 
 FIRST_S = 60.0  # delay after a start
-STEP_BYTES = 64 << 10  # verified at a time: some milliseconds of a reading thread
+STEP_BYTES = 64 << 10  # verified at a time, in a few milliseconds of a reading thread
 RETRY_S = 5.0  # until a failed repair is tried again
-SCRUB_SHARE = 9  # if repairs fail slowly, a scrub spends nine times as long on scrubbing as on them
+SCRUB_SHARE = 9  # after failed repairs, scrub for nine times as long as they took before retrying
 
 
 class Scrubbing:
-    """1. Only committed records are verified: they are never truncated.
-    2. Records are only replaced by batches that fit between the intact records before and after them.
+    """Runs the scrub and the repairs. It verifies only committed records, which are never truncated.
+
+    Records are replaced only by batches that fit between the intact records before and after them.
     """
 
     def __init__(
@@ -78,9 +79,7 @@ class Scrubbing:
             self._damage.found(exc)
 
     async def _sleep_until(self, due: float) -> None:
-        """Sleep until ``due``, until new damage is found, until the config changes, or until failed repairs are due
-        again.
-        """
+        """Sleep until ``due``, new damage, a change of the config, or the next retry of failed repairs."""
         left_s = due - asyncio.get_running_loop().time()
         wait_s = max(0.0, left_s) if self._live.config.limits.scrub_rate else None
         if self._damage.offsets:
@@ -114,7 +113,7 @@ class Scrubbing:
                 return
             await asyncio.sleep(look.bodies / rate)
         self.scrubbed_ms = time.time_ns() // 1_000_000
-        if not faults and known.issuperset(self._damage.offsets):  # else it may lie in a part that was verified before
+        if not faults and known.issuperset(self._damage.offsets):  # else new damage may be in a verified part
             self._damage.is_whole()
         self._log.info(
             "scrubbed", f"{until} records verified", faults=faults, took_s=round(time.monotonic() - began, 1)

@@ -2,9 +2,9 @@
 
 Every batch passes the checks of a worker, so a new backup is valid. The file appears complete or not at all.
 
-SQLite's online backup is not suitable: it starts over whenever the daemon commits between two steps, so that it never
-ends under load. In a single transaction it would prevent checkpoints, until the daemon has to wait. Instead, this
-module makes many short reads. They fit together because the log only grows.
+SQLite's online backup is not suitable: it restarts whenever the daemon commits between two steps, so it never ends
+under load. In a single transaction it would prevent checkpoints, and eventually block the daemon. Instead, this module
+makes many short reads. They are consistent because the log only grows.
 """
 
 from __future__ import annotations
@@ -31,14 +31,13 @@ from replicad.storage.lock import LOCK_NAME, FolderLock
 from replicad.storage.reader import LogReader, StoredState, intact_state, log_end
 from replicad.storage.sqlite import SqliteStore
 
-#: The size of a read and a transaction. It keeps the disk busy for some 20 ms, for which the daemon's commits may have
-#: to wait.
+#: The size of one read and one transaction. It keeps the disk busy for about 20 ms, which may delay a daemon's commit.
 STEP_BYTES = 4 << 20
 
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """A backup."""
+    """The description of a finished backup."""
 
     file: Path
     file_bytes: int
@@ -160,7 +159,7 @@ def draft_directory(directory: Path) -> Iterator[Path]:
         directory.mkdir(mode=0o700)
     except FileExistsError as exc:
         left = directory.lstat()
-        owners = {os.geteuid(), directory.parent.stat().st_uid}  # root continues what the daemon's user began
+        owners = {os.geteuid(), directory.parent.stat().st_uid}  # root may clean up after the daemon's user
         if not stat.S_ISDIR(left.st_mode) or left.st_uid not in owners:  # its files are deleted below
             raise DataFolderError(f"{directory} exists and is not our directory: remove it") from exc
     except OSError as exc:

@@ -19,13 +19,13 @@ _IN_TIME = "SELECT 1 FROM batches INDEXED BY batches_by_time WHERE time_ms = ? A
 class Corruption(NamedTuple):
     """Damage in the log, or in data that is derived from it."""
 
-    offset: int  # of the first record that is concerned
+    offset: int  # of the first affected record
     reason: str
     append: Append | None = None  # the batch, if it is intact and only its indexes or tiles are damaged
 
 
 def wrong_entry(connection: sqlite3.Connection, append: Append) -> Corruption | None:
-    """Find an id of the batch that the index lacks or has at another offset, or a full tile that is not stored so."""
+    """Check the batch's ids in the index and its full tiles. Return the first one that is missing or wrong."""
     first = append.batch.first_offset
     row = connection.execute(_WRONG_ID, (json.dumps(list(append.ids)), first)).fetchone()
     if row is None:

@@ -13,7 +13,7 @@ from replicad.errors import DataFolderError, FolderInUseError
 from replicad.files import our_user, sync_folder
 
 LOCK_NAME = "lock"
-ANOTHER_INSTANCE_NAME = "another-instance"  # a node that found a second instance of itself leaves this file
+ANOTHER_INSTANCE_NAME = "another-instance"  # created by a node that stops because it is a second instance
 ONE_INSTANCE = (
     "if this host is a copy, remove it; to use it instead of the other instance, stop that one and run `replicad-cli "
     "reset --follow NODE` here, where NODE is the master"
@@ -38,7 +38,7 @@ def prepare_folder(directory: Path) -> None:
 
 
 def check_folder(directory: Path) -> None:
-    """Check that the data directory is writable for this user alone, or that it can be created.
+    """Check that only this user can write to the data directory, or that it can be created.
 
     Raises DataFolderError, with the remedy.
     """
@@ -116,7 +116,7 @@ def as_owner_of(directory: Path) -> Iterator[None]:
 class FolderLock:
     """The lock of a data directory (flock on DATA/lock), held until :meth:`close` or the end of the process.
 
-    ``shared=True`` is for programs that only read: they may run together, but not beside a daemon. It writes nothing.
+    ``shared=True`` is for readers: they may run together, but not while a daemon runs. It writes nothing.
     Raises FolderInUseError, with the process that holds the lock, if it is taken; DataFolderError if it cannot be
     opened.
     """
@@ -150,7 +150,7 @@ class FolderLock:
                 os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)
 
     def close(self) -> None:
-        """Release the lock. The file stays: if it were deleted, two daemons could each lock a file of their own."""
+        """Release the lock. Keep the file: if it were deleted, two daemons could each lock a different one."""
         if self._handle is not None:
             os.close(self._handle)
             self._handle = None

@@ -1,4 +1,4 @@
-"""Replace a database by a new one: a damaged one with all batches that can still be read, or any by an empty one.
+"""Replace a database: rebuild a damaged one from its readable batches, or reset one to an empty log.
 
 The caller provides the batches that cannot be read. The old file is kept under another name.
 """
@@ -77,7 +77,7 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
 
 @contextmanager
 def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[LogReader]:
-    """Open the log for reading. After the block, replace it by that of a new node, and allow the node to start.
+    """Open the log for reading. After the block, replace it with an empty one, and allow the node to start.
 
     If the block fails, the log is unchanged. Raises DataFolderError as :func:`rebuilding` does; DamagedError;
     DiskFullError; DiskFailedError.
@@ -113,7 +113,7 @@ def _finish(old: Salvaged, store: SqliteStore) -> None:
 
 
 def _apply_wal(path: Path) -> None:
-    """Move the WAL into the database. SQLite copies pages unread, so this works on a damaged file, too."""
+    """Checkpoint the WAL. SQLite copies pages without parsing them, so this also works on a damaged file."""
     wal = schema.wal_path(path)
     if not wal.exists() or not wal.stat().st_size:
         return
@@ -143,8 +143,8 @@ def _salvage(connection: sqlite3.Connection, path: Path, cluster: str, node: str
 def _size(connection: sqlite3.Connection) -> tuple[int | None, str]:
     """Return the size of the damaged log; None and the reason if it cannot be read.
 
-    The size is the larger one of the last batch's end and the number of ids: if a part of a table cannot be reached, it
-    seems smaller than it was, and the missing records may have been acknowledged.
+    The size is the maximum of the last batch's end and the number of ids: a partly unreadable table appears smaller
+    than it was, and the missing records may have been acknowledged.
     """
     sizes, errors = [], []
     try:

@@ -1,8 +1,7 @@
 """Check the log for damage by the disk, step by step, while it is in use.
 
-A scrub checks each batch's checksum, its connection to the batch before, and its entries in the indexes and tiles. It
-does not check signatures: those detect forged records, and :mod:`replicad.storage.verify` checks them. It changes
-nothing.
+A scrub checks each batch's checksum, that it continues the previous batch, and its entries in the indexes and tiles. It
+changes nothing. It does not check signatures, which detect forged records: :mod:`replicad.storage.verify` does that.
 """
 
 from __future__ import annotations
@@ -45,8 +44,7 @@ class Gap:
 
 
 def scrub_step(connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
-    """Check the batches after the records of ``tree``, up to the offset ``until``, ``max_bytes`` of bodies, or the
-    first damage."""
+    """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at the first damage."""
     bodies = 0
     try:
         with closing(stored_batches(connection, tree.size, until=until)) as found:
@@ -65,7 +63,7 @@ def scrub_step(connection: sqlite3.Connection, tree: Tree, *, until: int, max_by
 
 
 def _check(connection: sqlite3.Connection, tree: Tree, batch: Batch, *, intact: bool) -> tuple[Tree, Corruption | None]:
-    """Return the tree with the batch, or ``tree`` and what is damaged."""
+    """Return the tree including the batch; if the batch is damaged, ``tree`` and the damage."""
     if not intact:
         return tree, Corruption(tree.size, "the batch is damaged: its checksum is wrong")
     if batch.first_offset != tree.size:
@@ -84,8 +82,7 @@ def _check(connection: sqlite3.Connection, tree: Tree, batch: Batch, *, intact: 
 
 
 def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
-    """Return the damaged range around ``offset`` in a log of ``size`` records. The batch with that offset counts as
-    damaged."""
+    """Return the damaged range around the batch with ``offset``, which counts as damaged, in a log of ``size``."""
     before = next((b for b in _intact_batches(connection, _PLACE_BEFORE, offset + 1) if b.end <= offset), None)
     start = before.end if before else 0
     after = next((b for b in _intact_batches(connection, _PLACE_AFTER, offset) if b.first_offset >= start), None)

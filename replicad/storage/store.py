@@ -1,5 +1,4 @@
-"""The interface of a node's log on disk, and the checks that its implementations share: the database, and the tests'
-store in memory.
+"""The interface of a node's log on disk, and the checks that the SQLite store and the tests' memory store share.
 
 All calls block. The runtime makes the writing calls from one thread; reading calls may come from other threads at the
 same time, and see only what is on disk.

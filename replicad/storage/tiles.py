@@ -44,8 +44,7 @@ def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tre
 
 
 def stored_root_at(size: int, *, log_size: int, tile: StoredTile, leaf_hashes: LeafHashes) -> bytes:
-    """Return the root over the first ``size`` records of a log of ``log_size``. Raises DamagedError if a tile is
-    missing."""
+    """Return the root at ``size`` in a log of ``log_size`` records. Raises DamagedError if a tile is missing."""
     tiles: dict[tuple[int, int], bytes] = {}  # successive nodes are mostly in the same tile
 
     def hashes(level: int, index: int) -> bytes:

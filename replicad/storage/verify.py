@@ -32,17 +32,17 @@ from replicad.storage.reader import StoredState, is_possible, stored_batches, st
 class Violation:
     """Why a log is not valid."""
 
-    offset: int | None  # of the first invalid record; None if the error is in no record
+    offset: int | None  # of the first invalid record; None if the error concerns no record
     reason: str
-    unknown_key: bool = False  # no given key made the signature: it is forged, or the key is missing
+    unknown_key: bool = False  # the signature matches none of the given keys: it is forged, or a key is missing
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
     """The result of a verification.
 
-    1. ``records``, ``batches``, ``epochs``, ``last_epoch`` and ``root`` describe the valid beginning of the log. That
-       is the whole log if ``fault`` is None. (An invalid index or tile may concern a record below ``records``.)
+    ``records``, ``batches``, ``epochs``, ``last_epoch`` and ``root`` describe the valid prefix of the log. That is
+    the whole log if ``fault`` is None. (An invalid index or tile may concern a record below ``records``.)
     """
 
     cluster: str
@@ -213,7 +213,7 @@ class _Verification:
         return batch.first_offset
 
     def _check_last_tiles(self) -> None:
-        """Check the last tile of each level, which may be partial, and that there are no others than those before."""
+        """Check the last tile of each level, which may be partial, and that there are no surplus tiles."""
         for tile in self._last_tiles.values():
             _raise(wrong_tile(self._connection, tile))
         expected = sum(tile.index + 1 for tile in self._last_tiles.values())
@@ -222,8 +222,7 @@ class _Verification:
             raise _ViolationError(self.tree.size, f"there are {tiles} tiles, but the log has {expected}")
 
     def _check_surplus_ids(self, last: int) -> None:
-        """Check that the index has no other ids up to offset ``last`` than those of the verified records, which it is
-        known to have."""
+        """Check that the index has no ids up to offset ``last`` other than those of the verified records."""
         query, size = 'SELECT count(*) FROM ids WHERE "offset" <= ?', self.tree.size
         if self._connection.execute(query, (last,)).fetchone()[0] == size:
             return

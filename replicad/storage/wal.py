@@ -1,4 +1,4 @@
-"""Facts about SQLite's write-ahead log (WAL) that Python's module does not offer: its size, its readers, lost commits.
+"""Inspect SQLite's write-ahead log (WAL), which Python's module cannot do: its size, its readers, and lost commits.
 
 The positions are from the file format: https://www.sqlite.org/walformat.html
 """
@@ -46,8 +46,7 @@ class WalIndex:
         return frames
 
     def pages(self) -> int:
-        """Return the number of pages that the database has after a checkpoint; 0 if nothing was written since the
-        start."""
+        """Return the database's number of pages after a checkpoint; 0 if nothing was written since the start."""
         pages: int = _COUNT.unpack_from(self._map, _PAGES_AT)[0]
         return pages
 
@@ -63,7 +62,7 @@ class WalIndex:
 
 
 def cut_off(wal: Path, frames: int, *, page_bytes: int) -> None:
-    """Cut the file ``wal`` after its first ``frames`` and sync it, so that a restart does not apply the others.
+    """Truncate ``wal`` after its first ``frames`` and sync it, so that a restart does not apply the others.
 
     Raises OSError.
     """
