@@ -164,7 +164,7 @@ class DamagedError(StorageError):
         self.offset = offset  # of the first record that can't be read; None if the damage is outside the records
 
 
-class ForgottenError(DamagedError):
+class PromiseLostError(DamagedError):
     """The record of the node's promises and acknowledgements is lost, so its vote could contradict an earlier one."""
 
     def __init__(self, text: str) -> None:

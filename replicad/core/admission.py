@@ -29,12 +29,12 @@ from replicad.errors import (
     Unavailable,
     WriteConcernTimeout,
 )
-from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, says_encrypted
+from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, is_marked_encrypted
 from replicad.log.results import FrameResult, Run
 from replicad.log.seal import Part
 
 _NO_MESSAGES = Messages([], [], [], 0)
-_UNSURE = "a message with this id is being written; post it again, or ask for the outcome of the id"
+_OUTCOME_UNKNOWN = "a message with this id is being written; post it again, or ask for the outcome of the id"
 _CONFLICT = "id {id!r} is already used at offset {offset} with another payload or other headers; use a new id"
 
 
@@ -127,10 +127,10 @@ class Posts:
         if unread:
             self._held[ticket] = post
             return [ReadContent(ticket, unread)]
-        self._settle(post)
+        self._release(post)
         return self._admit_each(post)
 
-    def _settle(self, post: Post) -> None:
+    def _release(self, post: Post) -> None:
         """Release what is kept for a post with possible duplicates."""
         self.ids.release(post.ticket)
         self._held_bytes -= post.messages.size_bytes
@@ -152,30 +152,30 @@ class Posts:
                 same = _same_content(messages, index, post.contents[offset], author=post.author)
             elif message_id in first:
                 earlier, offset = first[message_id]
-                same = _same(messages, index, earlier)
+                same = _same_message(messages, index, earlier)
             else:
                 offset = self.next_offset + len(fresh)
                 first[message_id] = index, offset
-                _add(post.runs, index, offset, duplicate=False)
+                _add_to_runs(post.runs, index, offset, duplicate=False)
                 fresh.append(index)
                 continue
             if same and is_stored:
-                _add(post.runs, index, offset, duplicate=True)
+                _add_to_runs(post.runs, index, offset, duplicate=True)
             elif same:  # a separate run: it fails if the first message with this id is refused
                 post.runs.append(Run(index, 1, offset, duplicate=True))
             else:
                 text = _CONFLICT.format(id=message_id, offset=offset)
                 post.errors.append((index, IdConflict(text, offset=offset)))
         if fresh and post.expected_size is not None and post.expected_size != self.next_offset:
-            return [Answer(post.ticket, FrameResult(error=self._mismatch(post.expected_size)))]
+            return [Answer(post.ticket, FrameResult(error=self._size_mismatch(post.expected_size)))]
         if fresh:
-            self._enqueue(_pick(messages, fresh), post.author)
+            self._enqueue(_select(messages, fresh), post.author)
         if post.runs:
             self._await_concern(post)
             return []
         return [Answer(post.ticket, FrameResult(errors=post.errors))]
 
-    def _mismatch(self, expected_size: int) -> ServiceError:
+    def _size_mismatch(self, expected_size: int) -> ServiceError:
         """Return the error of a conditional post. It is not final if a queued message has the offset: that message may
         still be refused, and a delayed attempt of this post would then succeed.
         """
@@ -205,7 +205,7 @@ class Posts:
         post = self._held.pop(ticket, None)
         if post is None:
             return []
-        self._settle(post)
+        self._release(post)
         return [Answer(ticket, FrameResult(error=OutcomeUnknown(text)))]
 
     # --- the queue ---------------------------------------------------------------------------------
@@ -267,7 +267,7 @@ class Posts:
                 if good:
                     met.append(replace(run, count=good))
                 late = range(good, run.count)
-                errors += [(run.first_index + n, _late(wanted, run.first_offset + n, sizes)) for n in late]
+                errors += [(run.first_index + n, _timeout_error(wanted, run.first_offset + n, sizes)) for n in late]
             nodes = min((_nodes_with(run.first_offset + run.count, sizes) for run in met), default=0)
             answers.append(Answer(ticket, FrameResult(runs=met, errors=errors, nodes=nodes)))
         if now < self._unstored_due:
@@ -275,8 +275,8 @@ class Posts:
         expired = [post for _, post in self._unstored if post.deadline <= now]
         self._keep_unstored([entry for entry in self._unstored if entry[1].deadline > now])
         for post in expired:
-            self._settle(post)
-            answers.append(Answer(post.ticket, FrameResult(error=OutcomeUnknown(_UNSURE))))
+            self._release(post)
+            answers.append(Answer(post.ticket, FrameResult(error=OutcomeUnknown(_OUTCOME_UNKNOWN))))
         return answers
 
     def next_deadline(self) -> float:
@@ -292,8 +292,8 @@ class Posts:
         self.ids.remove(lost)
         self._queue.clear()
         self._queued_bytes, self.next_offset = 0, tip
-        gone = [t for t, post in self._admitted.items() if post.end > tip]
-        answers = [effect for t in gone for effect in self._refuse_new(self._admitted[t], error, tip)]
+        refused = [t for t, post in self._admitted.items() if post.end > tip]
+        answers = [effect for t in refused for effect in self._refuse_new(self._admitted[t], error, tip)]
         return answers + self._refuse_unstored(error, tip)
 
     def _refuse_new(self, post: Post, error: ServiceError, tip: int) -> list[Effect]:
@@ -318,14 +318,15 @@ class Posts:
 
         For ids that are in a batch the outcome is unknown: that batch may still be stored.
         """
-        gone = [post for needed, post in self._unstored if needed > tip]
+        refused = [post for needed, post in self._unstored if needed > tip]
         self._keep_unstored([entry for entry in self._unstored if entry[0] <= tip])
         answers: list[Effect] = []
-        for post in gone:
-            self._settle(post)
+        for post in refused:
+            self._release(post)
             ids = post.messages.ids
             errors = [
-                (n, error if self._offset(post, i) is None else OutcomeUnknown(_UNSURE)) for n, i in enumerate(ids)
+                (n, error if self._offset(post, i) is None else OutcomeUnknown(_OUTCOME_UNKNOWN))
+                for n, i in enumerate(ids)
             ]
             answers.append(Answer(post.ticket, FrameResult(errors=errors)))
         return answers
@@ -345,7 +346,7 @@ def _nodes_with(end: int, sizes: Sequence[int]) -> int:
     return sum(size >= end for size in sizes)
 
 
-def _add(runs: list[Run], index: int, offset: int, *, duplicate: bool) -> None:
+def _add_to_runs(runs: list[Run], index: int, offset: int, *, duplicate: bool) -> None:
     """Add a message to the last run if it continues it, else as a new run."""
     if runs:
         last = runs[-1]
@@ -356,7 +357,7 @@ def _add(runs: list[Run], index: int, offset: int, *, duplicate: bool) -> None:
     runs.append(Run(index, 1, offset, duplicate))
 
 
-def _late(wanted: int, offset: int, sizes: Sequence[int]) -> ServiceError:
+def _timeout_error(wanted: int, offset: int, sizes: Sequence[int]) -> ServiceError:
     nodes = _nodes_with(offset + 1, sizes)
     if not nodes:
         return OutcomeUnknown(
@@ -366,21 +367,21 @@ def _late(wanted: int, offset: int, sizes: Sequence[int]) -> ServiceError:
     return WriteConcernTimeout(text, offset=offset, nodes=nodes)
 
 
-def _pick(messages: Messages, indexes: Sequence[int]) -> Messages:
+def _select(messages: Messages, indexes: Sequence[int]) -> Messages:
     payloads = [messages.payloads[i] for i in indexes]
     headers = [messages.headers[i] for i in indexes] if messages.headers else []
     size_bytes = sum(map(len, payloads)) + sum(map(len, headers))
     return Messages([messages.ids[i] for i in indexes], payloads, headers, size_bytes)
 
 
-def _same(messages: Messages, index: int, other: int) -> bool:
+def _same_message(messages: Messages, index: int, other: int) -> bool:
     headers = messages.headers
     if headers and headers[index] != headers[other]:
         return False
     payload, other_payload = messages.payloads[index], messages.payloads[other]
     if payload == other_payload:
         return True
-    return len(payload) == len(other_payload) and bool(headers) and says_encrypted(headers[index])
+    return len(payload) == len(other_payload) and bool(headers) and is_marked_encrypted(headers[index])
 
 
 def _same_content(messages: Messages, index: int, stored: SaltedLeaf, *, author: str) -> bool:
@@ -396,4 +397,4 @@ def _same_content(messages: Messages, index: int, stored: SaltedLeaf, *, author:
         return False
     if sha256(stored.salt + payload).digest() == digest:
         return True
-    return says_encrypted(headers) and stored.leaf[LEAF_HEAD.size + id_length :] == author.encode()
+    return is_marked_encrypted(headers) and stored.leaf[LEAF_HEAD.size + id_length :] == author.encode()

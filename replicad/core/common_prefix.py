@@ -11,7 +11,7 @@ from replicad.core.messages import Promise, RootQuery
 from replicad.core.ownlog import OwnLog
 
 
-class CommonSize:
+class PrefixSearch:
     """The binary search, without any I/O.
 
     The logs are assumed to agree at ``low``. The assumption is checked too, before the search ends.
@@ -20,36 +20,36 @@ class CommonSize:
     :attr:`agreed` is the result, or -1 if the logs differ below ``low``.
     """
 
-    __slots__ = ("_compared", "_differs", "_low", "question")
+    __slots__ = ("_compared", "_differs", "_low", "next_size")
 
     def __init__(self, *, low: int, high: int) -> None:
         self._low, self._differs = low, high + 1
         self._compared = False  # whether the roots at _low were compared
-        self.question: int | None = high
+        self.next_size: int | None = high
 
     @property
     def agreed(self) -> int:
         return self._low if self._compared else -1
 
     def answer(self, same: bool) -> None:
-        asked = self.question
+        asked = self.next_size
         if asked is None:
             return
         if same:
             self._low, self._compared = asked, True
         elif asked <= self._low:
-            self.question = None  # the assumption was wrong
+            self.next_size = None  # the assumption was wrong
             return
         else:
             self._differs = asked
         if self._differs - self._low > 1:
-            self.question = (self._low + self._differs) // 2
+            self.next_size = (self._low + self._differs) // 2
         else:
-            self.question = None if self._compared else self._low
+            self.next_size = None if self._compared else self._low
 
 
 class RootSearch:
-    """A :class:`CommonSize` search against one peer: requests both roots at each size and compares them.
+    """A :class:`PrefixSearch` against one peer: requests both roots at each size and compares them.
 
     Roots that are in memory or in the peer's Promise are not requested.
     """
@@ -60,23 +60,23 @@ class RootSearch:
         self.peer = peer
         self.steps = 0  # comparisons that had to wait for a root
         self._session, self._promise = session, promise
-        self._search = CommonSize(low=min(low, high), high=high)
+        self._search = PrefixSearch(low=min(low, high), high=high)
         self._own: bytes | None = None
         self._peer_root: bytes | None = None
 
     @property
     def agreed(self) -> int | None:
         """The result once it is known, else None; -1 if the logs differ below ``low``."""
-        return self._search.agreed if self._search.question is None else None
+        return self._search.agreed if self._search.next_size is None else None
 
     def ask(self, log: OwnLog) -> list[Effect]:
         """Request the roots for the next comparison."""
-        while (size := self._search.question) is not None:
+        while (size := self._search.next_size) is not None:
             self._own = log.known_root(size)
             self._peer_root = self._promise.root if size == self._promise.size else None
             effects: list[Effect] = []
             if self._own is None:
-                log.roots_asked += 1
+                log.pending_root_reads += 1
                 effects.append(ReadRoot(self.peer, self._session, size))
             if self._peer_root is None:
                 effects.append(Send(self.peer, RootQuery(size)))
@@ -86,12 +86,12 @@ class RootSearch:
         return []
 
     def own_root(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
-        if size == self._search.question:
+        if size == self._search.next_size:
             self._own = root
         return self._compare(log)
 
     def peer_root(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
-        if size == self._search.question:
+        if size == self._search.next_size:
             self._peer_root = root
         return self._compare(log)
 

@@ -48,7 +48,7 @@ def caller_refusal(settings: CoreSettings, log: OwnLog, frame: PreVote | Prepare
     return None
 
 
-def epoch_fault(prepare: Prepare, *, epoch: int, promised_to: str) -> str:
+def epoch_refusal(prepare: Prepare, *, epoch: int, promised_to: str) -> str:
     """Return why a node that has promised ``epoch`` refuses this Prepare; "" to accept it."""
     promised = f"promised to {promised_to}" if promised_to else "promised"
     if prepare.epoch < epoch:

@@ -20,7 +20,7 @@ from replicad.core.settings import CoreSettings
 
 PING_HEARTBEATS = 2  # how long the older process has to answer
 ANOTHER_INSTANCE = "another_instance"  # the reason of the refusal, and the log event
-IS_COPY = "another instance is running"  # the hang-up reason for the younger process's streams
+SECOND_INSTANCE = "another instance is running"  # the hang-up reason for the younger process's streams
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class Instances:
                 effects = self._frame(event, settings, log, now)
             if event.peer in self._closing or isinstance(event.frame, Ping):
                 events = []
-            elif self._conflicts and self._is_in_doubt(event.peer):
+            elif self._conflicts and self._may_be_copy(event.peer):
                 self._held.setdefault(event.peer, []).append(events.pop())
         elif isinstance(event, (PeerUp, PeerDown)):
             self._forget(event.peer)
@@ -74,7 +74,7 @@ class Instances:
                 effects = [Send(event.peer, election_rules.pre_vote(settings, log, now))]
         if self._conflicts or self._held:
             effects += self._expire(now)
-            for peer in [peer for peer in self._held if not self._is_in_doubt(peer)]:
+            for peer in [peer for peer in self._held if not self._may_be_copy(peer)]:
                 events += self._held.pop(peer)
         return effects, events
 
@@ -85,7 +85,7 @@ class Instances:
             if isinstance(frame, (PreVote, PreVoteReply)) and (asks or frame.node == peer):
                 log_id = frame.log_id if frame.size else None
                 process = _Process(frame.node, frame.start_id, now - frame.uptime_ms / 1000, log_id)
-                return self._meet(peer, process, deadline=now + PING_HEARTBEATS * settings.heartbeat_s)
+                return self._register(peer, process, deadline=now + PING_HEARTBEATS * settings.heartbeat_s)
         if not isinstance(frame, (Ping, Refused)) or not (peer in self._processes or peer in settings.workers):
             return []
         if isinstance(frame, Refused):
@@ -95,7 +95,7 @@ class Instances:
         conflict = self._conflicts.pop(frame.number, None)
         return self._refuse(conflict, settings.node, now) if conflict else []
 
-    def _meet(self, peer: str, process: _Process, *, deadline: float) -> list[Effect]:
+    def _register(self, peer: str, process: _Process, *, deadline: float) -> list[Effect]:
         """Record the process behind a stream. If another process has the same node name, ping the older one."""
         others = dict.fromkeys(each for each in self._processes.values() if each.conflicts_with(process))
         self._processes[peer] = process
@@ -118,7 +118,7 @@ class Instances:
         return [
             Note("error", ANOTHER_INSTANCE, note, {"peer": older.node}),
             *(Send(stream, Refused(ANOTHER_INSTANCE, text, 0)) for stream in streams),
-            *self._close(streams, IS_COPY),
+            *self._close(streams, SECOND_INSTANCE),
         ]
 
     def _expire(self, now: float) -> list[Effect]:
@@ -131,7 +131,7 @@ class Instances:
                 effects += self._close(streams, "the node has restarted")
         return effects
 
-    def _is_in_doubt(self, peer: str) -> bool:
+    def _may_be_copy(self, peer: str) -> bool:
         return any(each.younger == self._processes.get(peer) for each in self._conflicts.values())
 
     def _streams(self, process: _Process) -> list[str]:

@@ -83,7 +83,7 @@ from replicad.log.seal import Part, Sealer
 from replicad.log.state import StoreState
 from replicad.log.voters import EpochLists, has_majority
 
-_FROM_OUTSIDE = (Submit, Confirm, Switchover)  # each needs an answer
+_REQUESTS = (Submit, Confirm, Switchover)  # each needs an answer
 HUNG_DISK_TIMEOUTS = 4  # the disk counts as hung if a write takes this many times `failover_s`
 
 
@@ -118,17 +118,17 @@ class Master:
             self._replication, lead, append_fetched=self._append_fetched, append_first=self._append_first
         )
         self._unstored: deque[Append] = deque()
-        self._disk_moved_at = 0.0  # when the current write began
+        self._disk_progress_at = 0.0  # when the current write began
         self._no_space = ""  # the disk's error, while batches wait for free space
         self._is_disk_full = False  # from the runtime's latest check
         self._retry_store_at = self._hand_over_at = float("inf")
-        self._commit_moved_at = float("inf")  # since when the workers have not been sent the current commit size
+        self._commit_unsent_since = float("inf")  # since when the workers have not been sent the current commit size
         self._gather_until = float("inf")  # the next batch waits for an expected post until then; inf: it does not wait
         self._read_index = ReadIndex()
         self._switchover: OngoingSwitchover | None = None
         self._now, self._wall_ms = 0.0, 0
         self._began = self._check_at = 0.0
-        self._has_left = False
+        self._has_ended = False
         self._handlers: dict[type, Callable[..., list[Effect]]] = {
             Submit: self._submit,
             Stored: self._stored,
@@ -148,7 +148,7 @@ class Master:
             Promote: self._promote,
             PromiseStored: lambda _: [],  # for the opening
             TailDropped: lambda _: [],  # for the opening
-            Unfit: self._unfit,
+            Unfit: self._set_unfit,
         }
 
     def start(self, *, now: float, wall_ms: int) -> list[Effect]:
@@ -162,17 +162,17 @@ class Master:
         """Return the effects of an event. ``now`` is monotonic, in seconds; ``wall_ms`` is the time for new records."""
         self._now, self._wall_ms = now, wall_ms
         # Before the event: a process that was paused must not trust frames from before the pause.
-        if now >= self._check_at and (effects := self._check(event)):
+        if now >= self._check_at and (effects := self._check_deadlines(event)):
             return effects
         effects = self._handlers[type(event)](event)
-        if self._has_left:
+        if self._has_ended:
             return effects
         if self._opening is not None:
             return effects + self._open(self._opening, event)
         if self._gather_until <= now:
             self._gather_until = float("inf")
         if self.posts.queued and self._gather_until == float("inf"):
-            self._build(effects)
+            self._build_batches(effects)
         if self.posts.queued and self.state is State.READ_ONLY:  # admitted before the disk was full
             effects += self._refuse_queued(self._full_error())
         if self._switchover is not None:
@@ -188,7 +188,7 @@ class Master:
             self._gather_until,
             self._retry_store_at,
             self._hand_over_at,
-            self._commit_moved_at + self.settings.announce_s,
+            self._commit_unsent_since + self.settings.announce_s,
             self._read_index.next_deadline(self.settings.unhealthy_s),
             self._check_at,
             self._replication.wake_at(),
@@ -203,12 +203,12 @@ class Master:
             f"waiting for free space on this node's disk: {self._no_space}" if self._no_space else opening.detail
         )
         if opening.must_restart:
-            return effects + self._leave("a voter with a new data directory has reconnected", opening.lead)
+            return effects + self._step_down("a voter with a new data directory has reconnected", opening.lead)
         if not opening.is_open:
             return effects
         self._opening = None
         self._check_at = min(self._deadlines().values())
-        return effects + self._advance() + self._change(State.OPEN, f"epoch {self.epoch}")
+        return effects + self._advance() + self._set_state(State.OPEN, f"epoch {self.epoch}")
 
     def _append_fetched(self, batch: Batch) -> StoreBatch:
         log = self.log
@@ -298,7 +298,7 @@ class Master:
             return Obstacle.NO_MAJORITY
         return Obstacle.WRITE_CONCERN if storing < settings.default_nodes else None
 
-    def _build(self, effects: list[Effect]) -> None:
+    def _build_batches(self, effects: list[Effect]) -> None:
         """Build batches from queued messages, until the limit of unstored batches is reached."""
         settings = self.settings
         while self.posts.queued and len(self._unstored) < settings.unstored_batches and self.state is State.OPEN:
@@ -310,23 +310,23 @@ class Master:
         append = self._sealer.seal(parts, tree=log.tree, epoch=self.epoch, time_ms=self._wall_ms, lists=lists)
         log.appended(append, log.tree)
         if not self._unstored:
-            self._disk_moved_at = self._now
+            self._disk_progress_at = self._now
         self._unstored.append(append)
-        self._commit_moved_at = float("inf")  # this batch sends the commit size to the workers
+        self._commit_unsent_since = float("inf")  # this batch sends the commit size to the workers
         return [StoreBatch(append, log.commit_size), *self._replication.feed()]
 
     # --- disk and commit ---------------------------------------------------------------------------
 
     def _stored(self, event: Stored) -> list[Effect]:
         self.log.stored(event.size)
-        self._disk_moved_at = self._now
+        self._disk_progress_at = self._now
         while self._unstored and self._unstored[0].batch.end <= event.size:
             self._unstored.popleft()
         effects: list[Effect] = []
         if self._no_space and not self._unstored:
             self._no_space, self._retry_store_at, self._hand_over_at = "", float("inf"), float("inf")
             if self.state is State.READ_ONLY:
-                effects += self._change(State.OPEN, f"epoch {self.epoch}; the disk has free space again")
+                effects += self._set_state(State.OPEN, f"epoch {self.epoch}; the disk has free space again")
         return effects + self.posts.stored(event.size) + self._advance() + self._replication.feed()
 
     def nodes_with(self, size: int) -> int:
@@ -341,7 +341,7 @@ class Master:
         size = sizes[self.settings.commit_quorum - 1]
         if size > self.log.commit_size:
             self.log.commit(size)
-            self._commit_moved_at = min(self._commit_moved_at, self._now)
+            self._commit_unsent_since = min(self._commit_unsent_since, self._now)
         effects = self.posts.reached(sizes) + self._replication.admit(self._now)
         if self._read_index:
             effects += self._read_index.answered(self._replication.confirmed_probe())
@@ -354,7 +354,7 @@ class Master:
         """Refuse the queued messages. A post that has only duplicates left may then meet its write concern."""
         return self.posts.refuse_queued(error, tip=self.log.tip) + self._reached()
 
-    def _unfit(self, event: Unfit) -> list[Effect]:
+    def _set_unfit(self, event: Unfit) -> list[Effect]:
         """Record whether the disk is full. A damaged record is no reason to step down: the others are still served."""
         self._is_disk_full = event.no_space
         return []
@@ -373,7 +373,7 @@ class Master:
             return [Note("error", "disk_full", text, {"epoch": self.epoch})]
         effects = self._refuse_queued(self._full_error())
         if self.state is State.OPEN:
-            effects += self._change(State.READ_ONLY, event.text)
+            effects += self._set_state(State.READ_ONLY, event.text)
         return effects
 
     # --- other nodes -------------------------------------------------------------------------------
@@ -381,7 +381,7 @@ class Master:
     def _frame(self, event: FrameArrived) -> list[Effect]:
         worker, frame = self.workers.get(event.peer), event.frame
         if worker is None:
-            return self._called(event.peer, frame) if isinstance(frame, PreVote | Prepare) else []
+            return self._incoming_frame(event.peer, frame) if isinstance(frame, PreVote | Prepare) else []
         if worker.phase is Phase.DOWN or isinstance(frame, PreVoteReply):
             return []
         if isinstance(frame, Refused):
@@ -394,12 +394,12 @@ class Master:
         fields: dict[str, object] = {"peer": worker.name, "reason": frame.reason}
         effects: list[Effect] = [Note("warning", "refused", f"{worker.name} refuses: {frame.text}", fields)]
         if frame.reason == "epoch" and frame.promised_epoch >= self.epoch:
-            return effects + self._outdated(frame.promised_epoch, frame.promised_to)
+            return effects + self._superseded(frame.promised_epoch, frame.promised_to)
         if self._switchover is not None and self._switchover.to == worker.name:
             effects += self._end_switchover(self._switchover, f"{worker.name} refuses: {frame.text}")
         return [*effects, Hangup(worker.name, frame.reason)]
 
-    def _called(self, peer: str, frame: PreVote | Prepare) -> list[Effect]:
+    def _incoming_frame(self, peer: str, frame: PreVote | Prepare) -> list[Effect]:
         """Handle a frame on a stream that another node opened."""
         settings, node = self.settings, self.settings.node
         if refusal := election_rules.caller_refusal(settings, self.log, frame):
@@ -410,9 +410,9 @@ class Master:
             is_target = self._switchover is not None and self._switchover.asked and self._switchover.to == frame.node
             leads = self._opening is None and not is_target
             return [Send(peer, replace(reply, leads=leads, asked_ms=frame.uptime_ms))]
-        if fault := election_rules.epoch_fault(frame, epoch=self.epoch, promised_to=node):
+        if fault := election_rules.epoch_refusal(frame, epoch=self.epoch, promised_to=node):
             return [Send(peer, Refused("epoch", fault, self.epoch, node)), Hangup(peer, "epoch")]
-        return [Hangup(peer, "busy"), *self._outdated(frame.epoch, frame.master)]
+        return [Hangup(peer, "busy"), *self._superseded(frame.epoch, frame.master)]
 
     # --- the end of an epoch -----------------------------------------------------------------------
 
@@ -422,15 +422,15 @@ class Master:
         Without a majority, it steps down before the other voters can have elected another master.
         """
         settings, opening = self.settings, self._opening
-        deadlines = {"opening": opening.moved_at + settings.unhealthy_s if opening else float("inf")}
+        deadlines = {"opening": opening.progress_at + settings.unhealthy_s if opening else float("inf")}
         if settings.elects and not (opening and opening.lead.needs_all):
             heard_at = max(self._replication.majority_heard_at(), self._began)
             deadlines["majority"] = heard_at + settings.failover_s - settings.heartbeat_s
             if self._unstored and not self._no_space:
-                deadlines["disk"] = self._disk_moved_at + HUNG_DISK_TIMEOUTS * settings.failover_s
+                deadlines["disk"] = self._disk_progress_at + HUNG_DISK_TIMEOUTS * settings.failover_s
         return deadlines
 
-    def _check(self, event: Event) -> list[Effect]:
+    def _check_deadlines(self, event: Event) -> list[Effect]:
         """Step down if a deadline has passed, so that another node can lead. ``event`` is then refused."""
         cause, self._check_at = min(self._deadlines().items(), key=lambda each: each[1])
         if self._now < self._check_at:
@@ -440,30 +440,30 @@ class Master:
             silent = ", ".join(worker.name for worker in self._replication.voting if worker.heard_at <= heard_at)
             text = f"no majority of the voters for {self._now - heard_at:.1f} s; missing: {silent}"
         elif cause == "disk":
-            text = f"a write to this node's disk has not finished for {self._now - self._disk_moved_at:.1f} s"
+            text = f"a write to this node's disk has not finished for {self._now - self._disk_progress_at:.1f} s"
         else:
             text = f"epoch {self.epoch} did not open: {self.detail}"
         note = Note(
             "warning", "no_majority" if cause == "majority" else "leadership_abandoned", text, {"epoch": self.epoch}
         )
         gave_up = cause == "disk" or self._opening is not None
-        *effects, follow = self._leave(text, Follow(self.epoch, self.settings.node, text, gave_up))
-        if isinstance(event, _FROM_OUTSIDE):
+        *effects, follow = self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up))
+        if isinstance(event, _REQUESTS):
             effects += self._handlers[type(event)](event)
         elif isinstance(event, FrameArrived) and isinstance(event.frame, Prepare):
             effects.append(Hangup(event.peer, "busy"))  # so that it asks again
         return [note, *effects, follow]
 
-    def _outdated(self, epoch: int, master: str) -> list[Effect]:
+    def _superseded(self, epoch: int, master: str) -> list[Effect]:
         """Step down: a node has promised ``epoch``, which is not below this master's, to ``master``.
 
         If no other node can be leading that epoch, this node promises it to itself, and may campaign above it.
         """
         if epoch > self.epoch and master not in ("", self.settings.node):
             text = f"epoch {epoch}, above this master's epoch {self.epoch}, is promised to {master}"
-            return self._leave(text, Follow(epoch, master, text))
+            return self._step_down(text, Follow(epoch, master, text))
         text = f"a node has promised epoch {epoch} and cannot accept this master's epoch {self.epoch}"
-        return self._leave(text, Follow(epoch, self.settings.node, text))
+        return self._step_down(text, Follow(epoch, self.settings.node, text))
 
     @property
     def has_whole_majority(self) -> bool:
@@ -477,27 +477,27 @@ class Master:
         if not event.accept_data_loss or self.has_whole_majority or accepted:
             return []
         voters = self._next_voters or self.settings.voter_list
-        return self._leave("an operator accepts data loss", Lead(self.epoch, voters, accept_data_loss=True))
+        return self._step_down("an operator accepts data loss", Lead(self.epoch, voters, accept_data_loss=True))
 
     def _take_next_voters(self) -> list[Effect]:
         """Open a new epoch with the configured voters, once a majority of them is whole."""
         ready = [self.settings.node, *(worker.name for worker in self.workers.values() if worker.is_ready)]
         if not has_majority(self._next_voters, ready) or self.state is not State.OPEN:
             return []
-        return self._leave("the new voters are in sync", Lead(self.epoch, self._next_voters))
+        return self._step_down("the new voters are in sync", Lead(self.epoch, self._next_voters))
 
-    def _leave(self, text: str, turn: Follow | Lead) -> list[Effect]:
+    def _step_down(self, text: str, role_change: Follow | Lead) -> list[Effect]:
         """End this machine and answer all posts. The outcome of those that are in a batch is unknown."""
-        state = State.DEPOSED if isinstance(turn, Follow) else State.OPENING
+        state = State.DEPOSED if isinstance(role_change, Follow) else State.OPENING
         effects = self.posts.refuse_queued(Unavailable(text), tip=self.log.tip)
         effects += self.posts.abandon(OutcomeUnknown(f"{text}; ask for the outcome of the id"))
         effects += self._read_index.abandon(text)
         if self._switchover is not None:
-            effects.append(self._switchover.ended(turn.master if isinstance(turn, Follow) else "", text))
-        self._switchover, self._has_left = None, True
-        effects += self._change(state, text, level="warning")
+            effects.append(self._switchover.ended(role_change.master if isinstance(role_change, Follow) else "", text))
+        self._switchover, self._has_ended = None, True
+        effects += self._set_state(state, text, level="warning")
         effects += [Hangup(worker.name, state.value) for worker in self.workers.values()]
-        return [*effects, turn]
+        return [*effects, role_change]
 
     # --- switchover --------------------------------------------------------------------------------
 
@@ -531,34 +531,34 @@ class Master:
         if isinstance(to, ServiceError):
             return [SwitchoverEnded(event.ticket, "", to)]
         self._switchover = OngoingSwitchover(event.ticket, to, event.deadline)
-        return self._change(State.HANDING_OVER, f"switchover to {to} in progress")
+        return self._set_state(State.HANDING_OVER, f"switchover to {to} in progress")
 
-    def _advance_switchover(self, ending: OngoingSwitchover) -> list[Effect]:
+    def _advance_switchover(self, ongoing: OngoingSwitchover) -> list[Effect]:
         """Take the next step of a switchover. Called after each event."""
         effects: list[Effect] = []
         if self.posts.queued:
             effects += self._refuse_queued(Unavailable(self.detail, retry_after_s=0.02))
-        worker = self.workers[ending.to]
-        if ending.asked and worker.phase is Phase.REPLICATING and worker.session != ending.session:
-            ending.asked = False  # it is back as a worker: TimeoutNow was lost, or its campaign failed
-        lost = not ending.asked and worker.phase is not Phase.REPLICATING
-        if lost or self._now >= ending.deadline:
-            why = f"lost {ending.to}: {worker.detail}" if lost else f"{ending.to} {ending.missing}"
-            return effects + self._end_switchover(ending, why)
+        worker = self.workers[ongoing.to]
+        if ongoing.asked and worker.phase is Phase.REPLICATING and worker.session != ongoing.session:
+            ongoing.asked = False  # it is back as a worker: TimeoutNow was lost, or its campaign failed
+        lost = not ongoing.asked and worker.phase is not Phase.REPLICATING
+        if lost or self._now >= ongoing.deadline:
+            why = f"lost {ongoing.to}: {worker.detail}" if lost else f"{ongoing.to} {ongoing.missing}"
+            return effects + self._end_switchover(ongoing, why)
         log = self.log
         is_settled = log.commit_size == (log.stored_size if self._no_space else log.tip)  # so posts get their answers
-        if not ending.asked and worker.acked_size == log.tip and is_settled:
-            ending.asked, ending.session = True, worker.session
-            effects.append(Send(ending.to, TimeoutNow(self.epoch)))
+        if not ongoing.asked and worker.acked_size == log.tip and is_settled:
+            ongoing.asked, ongoing.session = True, worker.session
+            effects.append(Send(ongoing.to, TimeoutNow(self.epoch)))
         return effects
 
-    def _end_switchover(self, ending: OngoingSwitchover, why: str) -> list[Effect]:
+    def _end_switchover(self, ongoing: OngoingSwitchover, why: str) -> list[Effect]:
         """End a failed switchover."""
         state = State.READ_ONLY if self._no_space else State.OPEN
         self._switchover = None
         error = Unavailable(f"{why}; {self.settings.node} is still the master")
-        changed = self._change(state, f"epoch {self.epoch}; switchover failed: {why}", level="warning")
-        return [SwitchoverEnded(ending.ticket, "", error), *changed]
+        changed = self._set_state(state, f"epoch {self.epoch}; switchover failed: {why}", level="warning")
+        return [SwitchoverEnded(ongoing.ticket, "", error), *changed]
 
     # --- time --------------------------------------------------------------------------------------
 
@@ -571,9 +571,9 @@ class Master:
             effects += [StoreBatch(append, self.log.commit_size) for append in self._unstored]
         if now >= self._hand_over_at:
             effects += self._hand_over()
-        announce = now >= self._commit_moved_at + settings.announce_s
+        announce = now >= self._commit_unsent_since + settings.announce_s
         if announce:
-            self._commit_moved_at = float("inf")
+            self._commit_unsent_since = float("inf")
         return effects + self._replication.tick(now, announce=announce)
 
     # --- linearizable reads ------------------------------------------------------------------------
@@ -597,7 +597,7 @@ class Master:
         self.posts.waiting_frames = event.settings.waiting_frames
         return []
 
-    def _change(self, state: State, detail: str, *, level: str = "info") -> list[Effect]:
+    def _set_state(self, state: State, detail: str, *, level: str = "info") -> list[Effect]:
         self.state, self.detail = state, detail
         fields: dict[str, object] = {"epoch": self.epoch, "size": self.log.tip, "commit_size": self.log.commit_size}
         return [StateChanged(state, detail), Note(level, state.value, detail, fields)]

@@ -68,17 +68,17 @@ class Opening:
         self._fetching = False  # a Fetch is outstanding
         self._truncating = False
         self._probed: set[tuple[str, int]] = set()  # the workers and sessions that got the last probe
-        self._trusted: dict[str, int] = {}  # the sessions of partial workers that become whole with the first record
+        self._founding_sessions: dict[str, int] = {}  # of partial workers that become whole with the first record
         self._best: dict[str, int] = {}  # the highest value of each measure of progress
         self._reported = ""
         self.lists: tuple[VoterList, ...] = ()  # set when the epoch begins
-        self.moved_at = 0.0  # when the opening last made progress
+        self.progress_at = 0.0  # when the opening last made progress
         self.detail = "writing the promise to disk"
         self.is_open = False
         self.must_restart = False  # a partial voter that is needed has a new session, and perhaps another disk
 
     def start(self, now: float) -> list[Effect]:
-        self.moved_at = now
+        self.progress_at = now
         if self.lead.log_id is not None and not self._log.tip:
             self._membership = replace(self._membership, log_id=self.lead.log_id)
         return [StorePromise(self._replication.epoch, self._node, self._membership)]
@@ -89,7 +89,7 @@ class Opening:
             self._drop_source()
         effects = self._handle(event)
         if self._replication.is_promised and not self.lists:
-            effects += self._gather(now)
+            effects += self._collect_promises(now)
         if self.lists:
             effects += self._await_first_record(now)
         self._note_progress(now)
@@ -126,9 +126,9 @@ class Opening:
             **{f"search with {worker.name}": worker.search.steps for worker in workers if worker.search},
         }
         if self._truncating:
-            self._best, self.moved_at = {}, now
+            self._best, self.progress_at = {}, now
         elif higher := {measure: value for measure, value in reached.items() if value > self._best.get(measure, 0)}:
-            self._best, self.moved_at = self._best | higher, now
+            self._best, self.progress_at = self._best | higher, now
 
     # --- promises ----------------------------------------------------------------------------------
 
@@ -137,18 +137,18 @@ class Opening:
         return {name: worker.promise for name, worker in self._replication.workers.items() if worker.promise}
 
     @property
-    def _has_all(self) -> bool:
+    def _counts_partial(self) -> bool:
         """Whether the exception for a new cluster and for --accept-data-loss applies."""
         return self.lead.needs_all and set(self._voters) <= {self._node, *self._promises}
 
     def _counted(self) -> set[str]:
         """Return the nodes whose promises count, this node included."""
-        if self._has_all:
+        if self._counts_partial:
             return {self._node, *self._promises}
         whole = {name for name, promise in self._promises.items() if not promise.partial}
         return set() if self._membership.partial else {self._node, *whole}
 
-    def _gather(self, now: float) -> list[Effect]:
+    def _collect_promises(self, now: float) -> list[Effect]:
         """Get the promises and the most recent log, then begin the epoch."""
         log = self._log
         effects = self._fetch()
@@ -158,8 +158,8 @@ class Opening:
         if not has_majority(self._voters, counted):
             return effects + self._wait_for([self._voters], "promise", counted)
         # A more recent log has all records that are committed here, and may show that an older list was replaced.
-        ahead = max(self._promises.values(), key=_end, default=None)
-        if ahead is not None and _end(ahead) > (log.last_epoch, log.tip):
+        ahead = max(self._promises.values(), key=_log_position, default=None)
+        if ahead is not None and _log_position(ahead) > (log.last_epoch, log.tip):
             return effects + self._choose_source(ahead) + self._fetch()
         return effects + self._try_begin(counted, now)
 
@@ -172,7 +172,7 @@ class Opening:
         lacking = tuple(each for each in in_force if not has_majority(each, counted))
         if lacking and not self.lead.accept_data_loss:
             return self._wait_for(lacking, "promise", counted)
-        if lacking and not self._has_all:
+        if lacking and not self._counts_partial:
             missing = ", ".join(name for name in self._voters if name not in (self._node, *self._promises))
             self.detail = f"--accept-data-loss needs all voters in the config; waiting for {missing}"
             return []
@@ -244,7 +244,7 @@ class Opening:
 
     def _end_search(self, search: RootSearch) -> list[Effect]:
         log, agreed = self._log, search.agreed
-        if agreed is None or (agreed < log.tip and log.roots_asked):  # an earlier search must not read a truncated log
+        if agreed is None or (agreed < log.tip and log.pending_root_reads):  # do not truncate under a pending read
             return []
         if agreed < log.commit_size:
             text = fork_text(search.peer, log.commit_size)
@@ -282,8 +282,8 @@ class Opening:
     def _begin(self, lists: tuple[VoterList, ...], waived: tuple[VoterList, ...]) -> list[Effect]:
         log, replication, size = self._log, self._replication, self._log.tip
         self.lists = lists
-        if self._has_all:
-            self._trusted = {name: replication.workers[name].session for name in self._promises}
+        if self._counts_partial:
+            self._founding_sessions = {name: replication.workers[name].session for name in self._promises}
         prior = tuple(each for each in lists if each != self._voters)
         effects = self._append_first(EpochLists(self._voters, prior, waived)) + replication.began()
         whole = [name for name, promise in self._promises.items() if not promise.partial]
@@ -308,10 +308,10 @@ class Opening:
             if (
                 worker.partial
                 and worker.promise
-                and worker.name in self._trusted
+                and worker.name in self._founding_sessions
                 and worker.acked_size > log.epoch_offset
             ):
-                if worker.session != self._trusted[worker.name]:
+                if worker.session != self._founding_sessions[worker.name]:
                     self.must_restart = True
                 else:
                     effects += self._replication.declare_whole(worker, now)
@@ -326,5 +326,5 @@ class Opening:
         return effects
 
 
-def _end(promise: Promise) -> tuple[int, int]:
+def _log_position(promise: Promise) -> tuple[int, int]:
     return promise.last_epoch, promise.size

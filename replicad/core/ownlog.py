@@ -64,7 +64,7 @@ class OwnLog:
     epoch_offset: int = -1  # of the last epoch's first record; -1 for an empty log
     lists: EpochLists | None = None  # the lists of voters in that record
     membership: Membership = Membership()  # as it is on disk
-    roots_asked: int = 0  # outstanding ReadRoot effects: the log must not be truncated meanwhile
+    pending_root_reads: int = 0  # outstanding ReadRoot effects: the log must not be truncated meanwhile
 
     @classmethod
     def restore(cls, start: StoreState, cache_bytes: int) -> OwnLog:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from replicad.core.effects import BatchesRead, Effect, Hangup, Note, PeerDown, PeerUp, RootRead, Send
-from replicad.core.instances import IS_COPY
+from replicad.core.instances import SECOND_INSTANCE
 from replicad.core.messages import Ack, Prepare, Promise, RootAnswer, Truncated, WorkerFrame
 from replicad.core.ownlog import OwnLog
 from replicad.core.progress import Health, Phase, Progress
@@ -85,7 +85,7 @@ class Replication:
             return []
         was_up = worker.phase is not Phase.DOWN
         worker.down(event.reason)
-        if event.reason == IS_COPY:  # the original may not have what the copy acknowledged
+        if event.reason == SECOND_INSTANCE:  # the original may not have what the copy acknowledged
             worker.acked_size = worker.probe_acked = 0
         return (
             [Note("warning", "peer_lost", f"lost {event.peer}: {event.reason}", {"peer": event.peer})] if was_up else []
@@ -136,7 +136,7 @@ class Replication:
 
     def root_read(self, event: RootRead) -> list[Effect]:
         worker = self.workers[event.peer]
-        self.log.roots_asked -= 1
+        self.log.pending_root_reads -= 1
         return worker.own_root_read(event.size, event.root, self.log) if event.session == worker.session else []
 
     # --- partial workers ---------------------------------------------------------------------------

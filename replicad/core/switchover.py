@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from replicad.core.effects import SwitchoverEnded
-from replicad.core.election import RANK_RECORDS
+from replicad.core.election import MAX_LAG_RECORDS
 from replicad.core.progress import Progress
 from replicad.core.settings import CoreSettings
 from replicad.errors import BadRequest, ServiceError, Unavailable
@@ -48,7 +48,7 @@ def best(settings: CoreSettings, voting: Sequence[Progress]) -> str:
     willing = [worker for worker in voting if worker.is_ready and priority[worker.name]]
     if not willing:
         return ""
-    enough = max(worker.acked_size for worker in willing) - RANK_RECORDS
+    enough = max(worker.acked_size for worker in willing) - MAX_LAG_RECORDS
     return max(willing, key=lambda w: (w.acked_size >= enough, priority[w.name], w.acked_size)).name
 
 

@@ -154,7 +154,7 @@ class Worker:
         """Return the first effects. The only voter of a cluster campaigns at once."""
         del wall_ms  # only a master timestamps records
         self._now = now
-        self.election.start(now, expects_master=bool(self._bound_to))
+        self.election.start(now, expects_master=bool(self._promise_holder))
         return self._elect()
 
     def step(self, event: Event, *, now: float, wall_ms: int) -> list[Effect]:
@@ -190,10 +190,10 @@ class Worker:
         match event.frame:
             case Prepare() as prepare:
                 return self._prepare(peer, prepare)
-            case PreVote() as question:
+            case PreVote() as pre_vote:
                 reply = self.election.own_reply(self._now, epoch=self.epoch, promised_to=self.master)
-                refusal = election_rules.caller_refusal(self.settings, self.log, question)
-                return [Send(peer, refusal or replace(reply, asked_ms=question.uptime_ms))]
+                refusal = election_rules.caller_refusal(self.settings, self.log, pre_vote)
+                return [Send(peer, refusal or replace(reply, asked_ms=pre_vote.uptime_ms))]
             case PreVoteReply() as reply if peer == reply.node:
                 self.election.replied(reply, self._now)
             case Refused() as refusal if peer in self.settings.workers:
@@ -205,7 +205,7 @@ class Worker:
         """Accept a master and promise its epoch, or refuse it."""
         if refusal := election_rules.caller_refusal(self.settings, self.log, prepare):
             return self._refuse(peer, prepare.master, refusal.reason, refusal.text)
-        if fault := election_rules.epoch_fault(prepare, epoch=self.epoch, promised_to=self.master):
+        if fault := election_rules.epoch_refusal(prepare, epoch=self.epoch, promised_to=self.master):
             return self._refuse(peer, prepare.master, "epoch", fault)
         effects: list[Effect] = []
         if self._session not in (None, peer):
@@ -227,7 +227,7 @@ class Worker:
 
     def _refuse(self, peer: str, master: str, reason: str, text: str) -> list[Effect]:
         note = Note("warning", "refused", f"refused a master: {text}", {"peer": master, "reason": reason})
-        return [note, Send(peer, Refused(reason, text, self.epoch, self._bound_to)), Hangup(peer, reason)]
+        return [note, Send(peer, Refused(reason, text, self.epoch, self._promise_holder)), Hangup(peer, reason)]
 
     def _promise_stored(self, event: PromiseStored) -> list[Effect]:
         self._promised = max(self._promised, event.epoch)
@@ -269,7 +269,7 @@ class Worker:
         self.state, self._detail = State.WAITING, f"ended the stream of master {self.master}: {text}"
         return [
             Note("error", "refused", self._detail, {"peer": self.master, "reason": reason, "size": self.log.tip}),
-            Send(peer, Refused(reason, text, self.epoch, self._bound_to)),
+            Send(peer, Refused(reason, text, self.epoch, self._promise_holder)),
             Hangup(peer, reason),
             StateChanged(self.state, self._detail),
         ]
@@ -343,7 +343,7 @@ class Worker:
         return [self._ack()] if self._session and self._promise_sent else []
 
     @property
-    def _bound_to(self) -> str:
+    def _promise_holder(self) -> str:
         """The node to report as the holder of this node's promise; "" if it is this node, which has stepped down."""
         return "" if self.master == self.settings.node else self.master
 
@@ -359,11 +359,11 @@ class Worker:
                 f"the master asks for the root at size {query.size}, but the log on disk ends at {self.log.stored_size}"
             )
             raise PeerError("size", text)
-        self.log.roots_asked += 1
+        self.log.pending_root_reads += 1
         return [ReadRoot(self._session or "", 0, query.size)]
 
     def _root_read(self, event: RootRead) -> list[Effect]:
-        self.log.roots_asked -= 1
+        self.log.pending_root_reads -= 1
         return [Send(event.peer, RootAnswer(event.size, event.root))] if event.peer == self._session else []
 
     def _fetch(self, fetch: Fetch) -> list[Effect]:
@@ -379,7 +379,7 @@ class Worker:
     def _truncate(self, truncate: Truncate) -> list[Effect]:
         """Move records that the master does not have to quarantine. Stop the node if one of them is committed here."""
         log = self.log
-        busy = self._truncating or log.roots_asked or log.stored_size < log.tip
+        busy = self._truncating or log.pending_root_reads or log.stored_size < log.tip
         if busy or (self._agreed and truncate.size < log.tip):
             raise PeerError(
                 "align", "the master asks for a truncation twice, or while other requests or writes are in progress"

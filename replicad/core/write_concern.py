@@ -64,7 +64,7 @@ class Waiting:
             if ticket in self._open:
                 self._open.remove(ticket)
                 late.append(ticket)
-        self._forget_closed()
+        self._compact_heaps()
         return late
 
     def next_deadline(self) -> float:
@@ -85,7 +85,7 @@ class Waiting:
         self._deadlines.clear()
         return left
 
-    def _forget_closed(self) -> None:
+    def _compact_heaps(self) -> None:
         """Rebuild heaps in which most tickets are closed, so that memory stays in proportion to the open ones."""
         if len(self._deadlines) > 2 * len(self._open) + 1024:
             self._deadlines = [entry for entry in self._deadlines if entry[1] in self._open]

@@ -44,8 +44,8 @@ from replicad.node import missing_keys
 from replicad.node.audit.auditor import Auditor
 from replicad.node.damage import Damage
 from replicad.node.repair import Fetch, repair_and_load, with_remedy
-from replicad.node.runtime import Machine, Runtime, Turn, role_of
-from replicad.node.scrub import Scrubbing
+from replicad.node.runtime import Machine, RoleChange, Runtime, role_of
+from replicad.node.scrub import Scrubber
 from replicad.process.hangup import Hangup
 from replicad.process.logger import get_logger, set_up_logging
 from replicad.process.systemd import Notifier, Supervision, in_time
@@ -169,7 +169,7 @@ class Node:
             damaged=self._damage.found,
             quarantine=lambda size, reason: _quarantine(store, config, self._signer, size, reason),
             next_machine=self._next_machine,
-            turned=self._turned,
+            role_changed=self._role_changed,
             log=_log,
             state_changed=self._state_changed,
             fatal=self._fatal,
@@ -178,7 +178,7 @@ class Node:
         self._live.on_replaced(self._set_catch_up_rate)
         self._live.on_replaced(self._reconfigured.set)
         self._tls = tls.NodeTls(self._live, identity, log=_log) if identity else None
-        self._scrubbing = Scrubbing(
+        self._scrubbing = Scrubber(
             self._live,
             self._runtime,
             store,
@@ -251,7 +251,7 @@ class Node:
         for task in (*self._tasks, *self._readers):
             task.add_done_callback(self._task_ended)
         ready = loop.call_later(READY_S, self._supervision.ready)
-        self._turned()
+        self._role_changed()
         self._runtime.start()
         self._peers.start()
         fault = await self._ending
@@ -326,7 +326,7 @@ class Node:
         former, tip = self._rekeyed
         return self._signer.key_id if self._runtime.machine.log.stored_size >= tip else former.key_id
 
-    def _next_machine(self, effect: Turn, state: StoreState) -> Machine:
+    def _next_machine(self, effect: RoleChange, state: StoreState) -> Machine:
         """Return the machine that replaces the one that requested ``effect``."""
         config = self._live.config
         settings, keyring = self._settings(), keyring_of(config)
@@ -340,7 +340,7 @@ class Node:
         former = self._runtime.machine.settings
         return machine_settings(self._live.config, start_id=former.start_id, started_at=former.started_at)
 
-    def _turned(self) -> None:
+    def _role_changed(self) -> None:
         """Prepare for a new machine."""
         self._peers.hurry()
 
@@ -365,7 +365,7 @@ class Node:
                 _log.warning("checkpoint_blocked", held_wal)
             self._held_wal = held_wal
             try:
-                await disk.read(store.check_room)
+                await disk.read(store.check_disk_space)
             except DiskFullError as exc:
                 no_space = str(exc)
             if bool(no_space) != bool(self._runtime.no_space):
@@ -382,7 +382,7 @@ class Node:
         """Check after each change of the config whether it has all public keys that signed the log."""
         while True:
             self._reconfigured.clear()
-            missing = await asyncio.to_thread(missing_keys.look, self._live.config)
+            missing = await asyncio.to_thread(missing_keys.record_and_check_keys, self._live.config)
             self._missing_keys = "; ".join(map(str, missing))
             for each in missing:
                 _log.warning("missing_key", str(each))

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from replicad.log.voters import EpochLists
 
 SIGNED_CONTEXT = b"replicad batch v1\n"  # so that no other signature of the same key is valid for a batch
-_PLACE = struct.Struct(">QQIQ")
+_SIGNED_NUMBERS = struct.Struct(">QQIQ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Batch:
         return self.first_offset + self.count
 
 
-def statement_of(batch: Batch, *, cluster: str) -> bytes:
+def signed_bytes(batch: Batch, *, cluster: str) -> bytes:
     """Return the bytes that the batch's signature covers (docs/understand/formats.md).
 
     The body is not included: the root covers all records. Names are prefixed with their lengths, to avoid ambiguity.
@@ -44,7 +44,7 @@ def statement_of(batch: Batch, *, cluster: str) -> bytes:
     return b"".join(
         (
             SIGNED_CONTEXT,
-            _PLACE.pack(batch.epoch, batch.first_offset, batch.count, batch.time_ms),
+            _SIGNED_NUMBERS.pack(batch.epoch, batch.first_offset, batch.count, batch.time_ms),
             batch.root,
             len(cluster_name).to_bytes(2, "big"),
             cluster_name,

@@ -5,12 +5,12 @@ from __future__ import annotations
 from hashlib import sha256
 
 from replicad.errors import PeerError
-from replicad.log.batch import Append, Batch, statement_of
+from replicad.log.batch import Append, Batch, signed_bytes
 from replicad.log.body import decode_records
 from replicad.log.keyring import Keyring
 from replicad.log.record import (
     LEAF_HEAD,
-    LEAF_PLACE,
+    LEAF_POSITION,
     LEAF_VERSION,
     NO_HEADERS,
     SALT_BYTES,
@@ -46,7 +46,7 @@ def check_batch(
         raise PeerError("gap", f"the batch begins at offset {batch.first_offset}, but the log ends at {tree.size}")
     if batch.epoch < last_epoch or batch.epoch < 1:
         raise PeerError("epoch", f"a batch of epoch {batch.epoch} follows a record of epoch {last_epoch}")
-    keyring.check(batch, statement_of(batch, cluster=cluster))
+    keyring.check(batch, signed_bytes(batch, cluster=cluster))
     records = decode_records(batch.body)
     ids = check_records(batch, records)
     if records.headers and not any(records.headers):
@@ -87,12 +87,12 @@ def check_records(batch: Batch, records: Records) -> list[str]:
             f"the batch at offset {batch.first_offset} declares {batch.count} records, but has {len(records)}",
         )
     ids = []
-    salts, unpack, place, head = records.salts, LEAF_HEAD.unpack_from, LEAF_PLACE.pack, LEAF_HEAD.size
+    salts, unpack, position, head = records.salts, LEAF_HEAD.unpack_from, LEAF_POSITION.pack, LEAF_HEAD.size
     epoch, time_ms, offset, salt_at = batch.epoch, batch.time_ms, batch.first_offset, 0
     headers = records.headers or [NO_HEADERS] * batch.count
     last_headers, last_digest = NO_HEADERS, sha256(NO_HEADERS).digest()
     for leaf, payload, encoded_headers in zip(records.leaves, records.payloads, headers, strict=True):
-        if len(leaf) < head or not leaf.startswith(place(LEAF_VERSION, epoch, offset, time_ms)):
+        if len(leaf) < head or not leaf.startswith(position(LEAF_VERSION, epoch, offset, time_ms)):
             raise PeerError(
                 "leaf", f"the leaf at offset {offset} has another version, epoch, offset or time than its batch"
             )

@@ -26,7 +26,7 @@ MAX_HEADER_VALUE_BYTES = 4096
 #: The beginning of every leaf; id and author follow.
 LEAF_HEAD = struct.Struct(">BQQQI32s32sBB")
 #: The first fields of the head: version, epoch, offset, time.
-LEAF_PLACE = struct.Struct(">BQQQ")
+LEAF_POSITION = struct.Struct(">BQQQ")
 
 NO_HEADERS = b""
 NO_HEADERS_DIGEST = sha256(NO_HEADERS).digest()
@@ -156,7 +156,7 @@ def header_key_fault(key: str) -> str | None:
     return f"header {key[:32]!r} begins with {RESERVED_HEADER_PREFIX!r}, which is reserved; rename it"
 
 
-def says_encrypted(encoded_headers: bytes) -> bool:
+def is_marked_encrypted(encoded_headers: bytes) -> bool:
     """Return whether these encoded headers mark the payload as encrypted."""
     return _ENCRYPTION_HEADER_BYTES in encoded_headers and ENCRYPTION_HEADER in decode_headers(encoded_headers)
 

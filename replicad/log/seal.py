@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from typing import NamedTuple
 
-from replicad.log.batch import Append, Batch, statement_of
+from replicad.log.batch import Append, Batch, signed_bytes
 from replicad.log.record import LEAF_HEAD, LEAF_VERSION, NO_HEADERS, NO_HEADERS_DIGEST, SALT_BYTES, Messages, Records
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import EpochLists
@@ -43,7 +43,7 @@ class Sealer:
         records = _records(parts, salts, first_offset=first_offset, epoch=epoch, time_ms=time_ms)
         tiles = tree.append(leaf_hashes(records.leaves))
         signed_fields = (epoch, first_offset, count, time_ms, tree.root(), self.signer)
-        signature = self.sign(statement_of(Batch(*signed_fields, b"", b""), cluster=self.cluster))
+        signature = self.sign(signed_bytes(Batch(*signed_fields, b"", b""), cluster=self.cluster))
         batch = Batch(*signed_fields, signature, self.encode(records))
         return Append(batch, [message_id for part in parts for message_id in part.messages.ids], tiles, lists)
 

@@ -88,11 +88,11 @@ class Tree:
 
     def copy(self) -> Tree:
         """Return an independent copy, to append a batch that may turn out to be invalid."""
-        twin = Tree()
-        twin.size = self.size
-        twin._peaks = self._peaks.copy()
-        twin._edge = [hashes.copy() for hashes in self._edge]
-        return twin
+        copy = Tree()
+        copy.size = self.size
+        copy._peaks = self._peaks.copy()
+        copy._edge = [hashes.copy() for hashes in self._edge]
+        return copy
 
     def root(self) -> bytes:
         """Return the root: MTH over all leaves in RFC 6962."""

@@ -50,7 +50,7 @@ class Damage:
         self.noticed.set()
         self._changed()
 
-    def is_whole(self, start: int = _NO_OFFSET, end: float = inf) -> None:
+    def clear(self, start: int = _NO_OFFSET, end: float = inf) -> None:
         """Clear the damage at offsets ``start`` to ``end - 1``, or all of it, after a repair or a clean scrub."""
         left = {offset: text for offset, text in self._found.items() if not start <= offset < end}
         if left != self._found:

@@ -147,7 +147,7 @@ class Disk:
                     self._append(group)
             except BaseException as exc:  # after any unexpected error nothing more may be written
                 self._dead = True
-                self._tell(self._fatal, exc)
+                self._notify(self._fatal, exc)
             finally:
                 self._busy_since = None
 
@@ -177,20 +177,20 @@ class Disk:
         except (DiskFullError, DuplicateIdError) as exc:
             self._dropped_generation = live[-1].generation
             reason = "full" if isinstance(exc, DiskFullError) else "duplicate"
-            self._tell(self._handle_failure, reason, str(exc), self._store.load())
+            self._notify(self._handle_failure, reason, str(exc), self._store.load())
         else:
             self.syncs.observe(time.monotonic() - began)
             self.written_bytes += sum(len(append.batch.body) for append in appends)
-            self._tell(self._stored, appends[-1].batch.end, commit_size)
+            self._notify(self._stored, appends[-1].batch.end, commit_size)
 
     def _perform(self, write: _Call) -> None:
         try:
             result = write.function()
         except DiskFullError as exc:
             result = exc
-        self._tell(write.done, result)
+        self._notify(write.done, result)
 
-    def _tell(self, callback: Callable[..., None], *args: object) -> None:
+    def _notify(self, callback: Callable[..., None], *args: object) -> None:
         try:
             self._loop.call_soon_threadsafe(callback, *args)
         except RuntimeError:  # the loop is closed

@@ -25,7 +25,7 @@ from replicad.wire.frames import encode_batch
 
 
 @dataclass(frozen=True, slots=True)
-class Followed:
+class FollowResult:
     """The number of records that both nodes had, the number quarantined, and their quarantine entry, if any."""
 
     common: int
@@ -33,7 +33,7 @@ class Followed:
     entry: str | None
 
 
-async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) -> Followed:
+async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) -> FollowResult:
     """Copy the records that node ``name`` has not committed to quarantine, then empty the local log.
 
     Raises ServiceError or PeerError if that node supplies no records, DamagedError if the local records cannot be read,
@@ -57,7 +57,7 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
                 signer=signer,
                 time_ms=time.time_ns() // 1_000_000,
             )
-    return Followed(common, size - common, Path(manifest.file).stem if manifest else None)
+    return FollowResult(common, size - common, Path(manifest.file).stem if manifest else None)
 
 
 async def _common_size(own: LogReader, size: int, name: str, fetch: Fetch) -> int:

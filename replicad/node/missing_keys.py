@@ -15,10 +15,10 @@ from typing import NamedTuple
 from replicad.config.model import Config
 from replicad.errors import ConfigError, KeyFileError, PeerError, ReplicadError
 from replicad.files import replace_whole
-from replicad.log.batch import Batch, statement_of
+from replicad.log.batch import Batch, signed_bytes
 from replicad.log.public_key import Verifier, parse_vkey
 from replicad.security.keyring import keyring_of
-from replicad.storage.signatures import epoch_edges
+from replicad.storage.signatures import epoch_boundary_batches
 
 FILE_NAME = "known-keys"
 _UNKNOWN = "PUBLIC-LINE"
@@ -34,10 +34,10 @@ class Missing(NamedTuple):
         return f"{self.fault}, so no new node can copy the log; {self.remedy}"
 
 
-def look(config: Config) -> list[Missing]:
+def record_and_check_keys(config: Config) -> list[Missing]:
     """Add the config's public keys to the file ``known-keys``, and return :func:`missing_keys`."""
     path = Path(config.data_dir) / FILE_NAME
-    known = dict.fromkeys(each.line for each in _remembered(path))
+    known = dict.fromkeys(each.line for each in _read_known_keys(path))
     lines = known | dict.fromkeys(_public_lines(config))
     if lines != known:
         with suppress(OSError):  # a full disk must not stop the node; the next start tries again
@@ -51,10 +51,10 @@ def missing_keys(config: Config, data_dir: Path | None = None) -> list[Missing]:
     ``data_dir`` selects another log or a backup. A log that cannot be read is ignored here; other checks report it.
     """
     keyring, missing = keyring_of(config), dict[str, dict[str, int]]()
-    remembered = _remembered(Path(config.data_dir) / FILE_NAME)
+    remembered = _read_known_keys(Path(config.data_dir) / FILE_NAME)
     with suppress(ReplicadError):
-        for batch, end in epoch_edges(data_dir or Path(config.data_dir), cluster=config.cluster):
-            statement = statement_of(batch, cluster=config.cluster)
+        for batch, end in epoch_boundary_batches(data_dir or Path(config.data_dir), cluster=config.cluster):
+            statement = signed_bytes(batch, cluster=config.cluster)
             try:
                 keyring.check(batch, statement)
             except PeerError as exc:
@@ -77,7 +77,7 @@ def _public_lines(config: Config) -> Iterator[str]:
         yield from (key.public_key for key in left.keys)
 
 
-def _remembered(path: Path) -> list[Verifier]:
+def _read_known_keys(path: Path) -> list[Verifier]:
     """Return the valid keys of the file; none if it cannot be read."""
     found = []
     with suppress(OSError, UnicodeDecodeError):

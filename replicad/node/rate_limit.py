@@ -9,7 +9,7 @@ from collections import OrderedDict
 from dataclasses import dataclass
 
 BURST_S = 2.0  # the burst size, in seconds of the rate: a client that posts every second may be a second late
-REMEMBERED = 8192  # twice the largest number of principals; the least recently used are dropped
+MAX_BUCKETS = 8192  # twice the largest number of principals; the least recently used are dropped
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,7 @@ class Rates:
         if found is None or found[:2] != (rate, burst_s):
             found = (rate, burst_s, Bucket(rate, burst_s, now))
             self._buckets[who, unit] = found
-            if len(self._buckets) > REMEMBERED:
+            if len(self._buckets) > MAX_BUCKETS:
                 self._buckets.popitem(last=False)
         self._buckets.move_to_end((who, unit))
         return found[2]

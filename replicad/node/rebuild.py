@@ -49,7 +49,7 @@ async def rebuild(config: Config, *, keyring: Keyring, fetch: FetchOfLog, end: E
         store,
     ):
         work = _Rebuild(config, keyring, fetch, old, store)
-        size = await _end_of(config, end, old) if old.size is None else old.size
+        size = await _master_size(config, end, old) if old.size is None else old.size
         while work.tree.size < size:
             await work.step(size)
         work.take_rest()
@@ -57,7 +57,7 @@ async def rebuild(config: Config, *, keyring: Keyring, fetch: FetchOfLog, end: E
         return Rebuilt(old.node, work.tree.size, work.own, work.fetched, work.tree.root())
 
 
-async def _end_of(config: Config, end: End, old: Salvaged) -> int:
+async def _master_size(config: Config, end: End, old: Salvaged) -> int:
     """Return the smallest size that the new log must have: the master's.
 
     This node is stopped, so no majority can hold a record of it that the master lacks.
@@ -86,7 +86,7 @@ class _Rebuild:
         self._check = partial(check_batch, cluster=config.cluster, keyring=keyring)
         self.tree, self._last_epoch = Tree(), 0
         self.own = self.fetched = 0
-        self._alone = False  # no other node has more committed records
+        self._peers_exhausted = False  # no other node has more committed records
         self._waiting: list[Append] = []
         self._waiting_bytes = 0
 
@@ -97,17 +97,17 @@ class _Rebuild:
         first: the local ones may be an old tail that the cluster has replaced.
         """
         start, commit_size = self.tree.size, self._old.commit_size
-        mine = start < commit_size
-        if mine and self._take_own():
+        is_committed = start < commit_size
+        if is_committed and self._take_own():
             return
         reasons: list[str] = []
-        if not self._alone:
+        if not self._peers_exhausted:
             end = self._old.next_after(start)
-            await self._ask(start, end if mine and end <= commit_size else MAX_INT64, reasons)
+            await self._take_from_peers(start, end if is_committed and end <= commit_size else MAX_INT64, reasons)
             if self.tree.size > start:
                 return  # the next step continues from there
-        if not mine:
-            self._alone = True  # no node has committed the following records
+        if not is_committed:
+            self._peers_exhausted = True  # no node has committed the following records
             if self._take_own():
                 return
         why = "; ".join(reasons) or "no node has them committed"
@@ -115,7 +115,7 @@ class _Rebuild:
             f"offsets {start} to {size - 1} are damaged here, and no other node can supply them now: {why}"
         )
 
-    async def _ask(self, start: int, end: int, reasons: list[str]) -> None:
+    async def _take_from_peers(self, start: int, end: int, reasons: list[str]) -> None:
         """Take batches from the first node that has any; add the other nodes' reasons to ``reasons``."""
         for name in _others(self._config):
             try:

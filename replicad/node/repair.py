@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 from replicad.config.model import Config
-from replicad.errors import DamagedError, ForgottenError, PeerError, ServiceError
+from replicad.errors import DamagedError, PeerError, PromiseLostError, ServiceError
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
@@ -24,7 +24,7 @@ from replicad.storage.store import StoreState
 Fetch = Callable[[str, int, int], Awaitable[Sequence[Batch]]]
 
 
-async def copy_of(
+async def fetch_copy(
     gap: Gap,
     tree: Tree,
     *,
@@ -50,7 +50,7 @@ async def copy_of(
             continue
         if accept(after):
             return node.name, appends
-        reasons.append(f"{node.name}: its records do not match the own log at offset {gap.end}")
+        reasons.append(f"{node.name}: its records do not match the local log at offset {gap.end}")
     raise PeerError("unrepaired", "; ".join(reasons) or "there is no other node")
 
 
@@ -70,7 +70,7 @@ def _verified(
 
 def with_remedy(error: DamagedError) -> DamagedError:
     """Add the remedy to the error of a log that cannot be opened."""
-    if isinstance(error, ForgottenError):
+    if isinstance(error, PromiseLostError):
         return error
     return DamagedError(
         f"{error}; run `replicad-cli rebuild`: it rebuilds the log from its intact records and from other nodes"
@@ -91,17 +91,17 @@ async def repair_and_load(
     A damaged end of the log is repaired first: a node must know where its log ends to be a master or a worker.
     Raises DamagedError if no other node can help now.
     """
-    mended: set[int] = set()
+    repaired: set[int] = set()
     while True:
         try:
             return await load()
         except DamagedError as exc:
             if exc.offset is None:
                 raise with_remedy(exc) from exc
-            if exc.offset in mended:  # the copy is damaged, too
+            if exc.offset in repaired:  # the copy is damaged, too
                 raise
             fault, offset = exc, exc.offset
-        mended.add(offset)
+        repaired.add(offset)
         journal.error(
             "damaged", f"{fault}; the start needs these records, so the node asks other nodes for them", offset=offset
         )
@@ -111,7 +111,7 @@ async def repair_and_load(
         except DamagedError as exc:  # the structure of the file is damaged
             raise with_remedy(DamagedError(f"{fault}; {exc}")) from exc
         try:
-            source, appends = await copy_of(gap, tree, config=config, keyring=keyring, fetch=fetch)
+            source, appends = await fetch_copy(gap, tree, config=config, keyring=keyring, fetch=fetch)
             await asyncio.to_thread(store.replace, gap, appends)
         except (PeerError, DamagedError) as exc:
             text = f"{fault}; no other node can supply a copy now: {exc}"

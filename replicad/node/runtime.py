@@ -82,7 +82,7 @@ CONTENT_READ_BYTES = 1  # one batch at a time: duplicates are rare
 T = TypeVar("T")
 
 Machine = Master | Worker
-Turn = Lead | Follow
+RoleChange = Lead | Follow
 
 
 def role_of(machine: Machine) -> str:
@@ -121,8 +121,8 @@ class Runtime:
         *,
         quarantine: Callable[[int, str], None],
         damaged: Callable[[DamagedError], None],
-        next_machine: Callable[[Turn, StoreState], Machine],
-        turned: Callable[[], None],
+        next_machine: Callable[[RoleChange, StoreState], Machine],
+        role_changed: Callable[[], None],
         log: Logger,
         state_changed: Callable[[State, str], None],
         fatal: Callable[[BaseException], None],
@@ -131,7 +131,7 @@ class Runtime:
         ``damaged`` receives the damage that reads find.
         """
         self.machine, self.store = machine, store
-        self._next_machine, self._turned = next_machine, turned
+        self._next_machine, self._role_changed = next_machine, role_changed
         self._held: deque[Event] | None = None  # external events during a role change
         self._instances = Instances()
         self._promise: StorePromise | None = None  # the latest that was requested
@@ -141,14 +141,14 @@ class Runtime:
         self._changed_at: deque[float] = deque(maxlen=FREQUENT_CHANGES)
         self._quarantine, self._damaged, self._log = quarantine, damaged, log
         self._catch_up: Bucket | None = None
-        self._unread_since: dict[int, float] = {}  # by ticket: when its records were first found damaged
+        self._damaged_since: dict[int, float] = {}  # by ticket: when its records were first found damaged
         self._unfit = Unfit("")
         self.no_space = ""  # why the disk accepts no records, from the latest check
         self.quarantined = 0  # records in this node's quarantine, as last counted
         self._state_changed, self._fatal = state_changed, fatal
         self._loop = asyncio.get_running_loop()
         self.disk = Disk(
-            store, loop=self._loop, stored=self._disk_stored, failed=self._disk_failed, fatal=self._stop_for
+            store, loop=self._loop, stored=self._disk_stored, failed=self._disk_failed, fatal=self._stop_with_error
         )
         self.links: dict[str, Link] = {}
         self.sizes = SizeWatch()
@@ -156,10 +156,10 @@ class Runtime:
         self._commit_write: asyncio.Future[bool] | None = None
         self._tickets = itertools.count(1)
         self._answers: dict[int, Callable[[FrameResult], None]] = {}
-        self._questions: dict[int, asyncio.Future[str]] = {}
+        self._requests: dict[int, asyncio.Future[str]] = {}
         self._drained: asyncio.Event | None = None
-        self._room = asyncio.Event()
-        self._room.set()
+        self._queue_changed = asyncio.Event()
+        self._queue_changed.set()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = float("inf")
         self._stopped = False
@@ -176,12 +176,12 @@ class Runtime:
             ReadRoot: self._read_root,
             FindIds: self._find_ids,
             ReadContent: self._read_content,
-            Confirmed: self._answer_question,
-            SwitchoverEnded: self._answer_question,
+            Confirmed: self._answer_request,
+            SwitchoverEnded: self._answer_request,
             StateChanged: self._change_state,
-            Stop: lambda e: self._stop_for(ExcludedError(e.event, e.text)),
-            Lead: self._turn,
-            Follow: self._turn,
+            Stop: lambda e: self._stop_with_error(ExcludedError(e.event, e.text)),
+            Lead: self._change_role,
+            Follow: self._change_role,
         }
 
     def start(self) -> None:
@@ -198,7 +198,7 @@ class Runtime:
             for each in events:
                 self._step(each)
         except Exception as exc:  # a broken invariant, damage or another bug: never continue after it
-            self._stop_for(exc)
+            self._stop_with_error(exc)
 
     def _step(self, event: Event) -> None:
         if self._stopped:
@@ -210,7 +210,7 @@ class Runtime:
             if isinstance(event, Submit):
                 self._answer(Answer(event.ticket, FrameResult(error=error)))
             else:
-                self._answer_question(Confirmed(event.ticket, error))
+                self._answer_request(Confirmed(event.ticket, error))
         elif waits_for_next_machine(event, self.machine):
             self._held.append(event)
 
@@ -220,18 +220,18 @@ class Runtime:
         self._publish()
         self._set_timer()
 
-    def _stop_for(self, exc: BaseException) -> None:
+    def _stop_with_error(self, exc: BaseException) -> None:
         self._stopped = True
         self._fatal(exc)
 
     # --- role changes ---------------------------------------------------------------------------------------------
 
     @property
-    def is_turning(self) -> bool:
+    def is_changing_role(self) -> bool:
         """Whether ``machine`` has ended, and the next one waits for the disk."""
         return self._held is not None
 
-    def _turn(self, effect: Turn) -> None:
+    def _change_role(self, effect: RoleChange) -> None:
         """Replace the machine, once the disk has finished the writes of the current one."""
         self._held = deque(maxlen=HELD_EVENTS)
         self.campaigns += isinstance(effect, Lead)
@@ -248,21 +248,21 @@ class Runtime:
                     state = self.store.load()
             return state
 
-        self.disk.write(load, lambda state: self._become(effect, cast(StoreState, state)))
+        self.disk.write(load, lambda state: self._start_next_machine(effect, cast(StoreState, state)))
 
-    def _become(self, effect: Turn, state: StoreState) -> None:
+    def _start_next_machine(self, effect: RoleChange, state: StoreState) -> None:
         if self._stopped:
             return
         try:
             self.machine = self._next_machine(effect, state)
             held, self._held = self._held or (), None
-            self._unread_since.clear()
-            self._turned()
+            self._damaged_since.clear()
+            self._role_changed()
             self.start()
             for event in (self._unfit, *map(PeerUp, self.links), *held):
                 self._step(event)
         except Exception as exc:  # as in feed(): without a machine the node would only seem to run
-            self._stop_for(exc)
+            self._stop_with_error(exc)
 
     def set_unfit(self, reason: str) -> None:
         """Set the reason why this node must not become the master; "" if it may."""
@@ -277,19 +277,19 @@ class Runtime:
         """
         return await self._ask(lambda ticket: Switchover(ticket, to, self._loop.time() + timeout_s))
 
-    async def _ask(self, question: Callable[[int], Event]) -> str:
+    async def _ask(self, request: Callable[[int], Event]) -> str:
         """Feed the machine a request with a new ticket. Return its answer, or raise its error."""
         ticket = next(self._tickets)
         future: asyncio.Future[str] = self._loop.create_future()
-        self._questions[ticket] = future
-        self.feed(question(ticket))
+        self._requests[ticket] = future
+        self.feed(request(ticket))
         try:
             return await future
         finally:
-            del self._questions[ticket]
+            del self._requests[ticket]
 
-    def _answer_question(self, effect: Confirmed | SwitchoverEnded) -> None:
-        future = self._questions.get(effect.ticket)
+    def _answer_request(self, effect: Confirmed | SwitchoverEnded) -> None:
+        future = self._requests.get(effect.ticket)
         if future is None or future.done():
             return
         if effect.error is None:
@@ -325,13 +325,13 @@ class Runtime:
 
     async def wait_for_admission(self, ticket: int, *, queue_bytes: int) -> None:
         """Wait until the frame has its offsets or its answer, and at most ``queue_bytes`` are not yet in a batch."""
-        while isinstance(master := self.machine, Master) and not self.is_turning:
+        while isinstance(master := self.machine, Master) and not self.is_changing_role:
             if master.state is State.READ_ONLY:  # it refuses further frames at once
                 return
             if master.posts.queue_bytes <= queue_bytes and not master.posts.ids.is_held(ticket):
                 return
-            self._room.clear()
-            await self._room.wait()
+            self._queue_changed.clear()
+            await self._queue_changed.wait()
 
     def _answer(self, effect: Answer) -> None:
         answered = self._answers.pop(effect.ticket, None)
@@ -435,8 +435,8 @@ class Runtime:
             self._last_epoch = machine.epoch
             self.master_changes += 1
             self._changed_at.append(self._loop.time())
-        if not self._room.is_set() and isinstance(machine, Master):
-            self._room.set()
+        if not self._queue_changed.is_set() and isinstance(machine, Master):
+            self._queue_changed.set()
 
     # --- time -----------------------------------------------------------------------------------------------------
 
@@ -463,7 +463,7 @@ class Runtime:
                 self._set_timer()
                 return
         except Exception as exc:  # as in feed()
-            self._stop_for(exc)
+            self._stop_with_error(exc)
         self.feed(Tick())
 
     # --- peers ----------------------------------------------------------------------------------------------------
@@ -519,11 +519,11 @@ class Runtime:
             if not isinstance(result, DiskFullError):
                 self.feed(PromiseStored(effect.epoch, effect.membership))
             elif self._is_current(machine):  # the master gets no answer until then
-                self._loop.call_later(RETRY_S, again)
+                self._loop.call_later(RETRY_S, retry)
 
-        def again() -> None:
+        def retry() -> None:
             if effect is self._promise:
-                self._again(machine, effect)
+                self._retry(machine, effect)
 
         self.disk.write(lambda: self.store.set_promise(effect.epoch, effect.master, effect.membership), done)
 
@@ -537,13 +537,13 @@ class Runtime:
 
         def done(result: StoreState | DiskFullError) -> None:
             if isinstance(result, DiskFullError):  # the master waits, or reconnects
-                self._loop.call_later(RETRY_S, self._again, machine, effect)
+                self._loop.call_later(RETRY_S, self._retry, machine, effect)
             else:
                 self.feed(TailDropped(result.tree, result.last_epoch, result.epoch_record))
 
         self.disk.write(truncate, done)
 
-    def _again(self, machine: Machine, effect: Effect) -> None:
+    def _retry(self, machine: Machine, effect: Effect) -> None:
         if self._is_current(machine):
             self._perform_by_type[type(effect)](effect)
 
@@ -560,7 +560,7 @@ class Runtime:
             try:
                 event = await reading
                 if isinstance(effect, FindIds | ReadContent):
-                    self._unread_since.pop(effect.ticket, None)
+                    self._damaged_since.pop(effect.ticket, None)
                 if self._catch_up is not None and isinstance(event, BatchesRead):
                     self._catch_up.take(sum(len(batch.body) for batch in event.batches))
                 if self._is_current(machine):
@@ -570,7 +570,7 @@ class Runtime:
                 self._read_again(machine, effect, exc)
             except Exception as exc:
                 if self._is_current(machine):
-                    self._stop_for(exc)
+                    self._stop_with_error(exc)
 
         task = self._loop.create_task(run(self.disk.read(function)))
         self._reads.add(task)
@@ -585,13 +585,13 @@ class Runtime:
             link = self.links.get(effect.peer)
             if link is not None and isinstance(machine, Worker):  # a new master can fetch from another node
                 link.hang_up(str(fault))
-            self._later(RETRY_S, effect)
+            self._read_later(RETRY_S, effect)
             return
-        since = self._unread_since.setdefault(effect.ticket, now)
+        since = self._damaged_since.setdefault(effect.ticket, now)
         if now < since + DAMAGE_WAIT_S:
-            self._loop.call_later(RETRY_S, self._again, machine, effect)
+            self._loop.call_later(RETRY_S, self._retry, machine, effect)
             return
-        del self._unread_since[effect.ticket]
+        del self._damaged_since[effect.ticket]
         if self._is_current(machine):
             self.feed(ReadFailed(effect.ticket, f"{fault}; ask another node for the outcome of the id"))
 
@@ -602,7 +602,7 @@ class Runtime:
     def _read_batches(self, effect: ReadBatches) -> None:
         bucket = self._catch_up if isinstance(self.machine, Master) else None
         if bucket is not None and (wait_s := bucket.wait_s(1, self._loop.time())):
-            self._later(min(wait_s, RETRY_S), effect)  # a reload may raise the rate meanwhile
+            self._read_later(min(wait_s, RETRY_S), effect)  # a reload may raise the rate meanwhile
             return
 
         def read() -> Event:
@@ -611,17 +611,17 @@ class Runtime:
 
         self._read(effect, read)
 
-    def _later(self, wait_s: float, effect: ReadBatches | ReadRoot) -> None:
+    def _read_later(self, wait_s: float, effect: ReadBatches | ReadRoot) -> None:
         """Perform a read for a stream after ``wait_s``, if the stream still exists."""
         machine, link = self.machine, self.links.get(effect.peer)
 
-        def again() -> None:
+        def retry() -> None:
             if link is not None and self.links.get(effect.peer) is link:
-                self._again(machine, effect)
+                self._retry(machine, effect)
             elif isinstance(effect, ReadRoot) and self._is_current(machine):  # the machine counts its pending reads
                 self.feed(RootRead(effect.peer, effect.session, effect.size, b""))
 
-        self._loop.call_later(wait_s, again)
+        self._loop.call_later(wait_s, retry)
 
     def _read_root(self, effect: ReadRoot) -> None:
         self._read(effect, lambda: RootRead(effect.peer, effect.session, effect.size, self.store.root_at(effect.size)))

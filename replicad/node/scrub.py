@@ -13,7 +13,7 @@ from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.node.damage import Damage
-from replicad.node.repair import Fetch, copy_of
+from replicad.node.repair import Fetch, fetch_copy
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.security.keyring import keyring_of
@@ -21,13 +21,13 @@ from replicad.storage.derived import Corruption
 from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.sqlite import SqliteStore
 
-FIRST_S = 60.0  # delay after a start
+FIRST_DELAY_S = 60.0  # delay after a start
 STEP_BYTES = 64 << 10  # verified at a time, in a few milliseconds of a reading thread
 RETRY_S = 5.0  # until a failed repair is tried again
-SCRUB_SHARE = 9  # after failed repairs, scrub for nine times as long as they took before retrying
+SCRUB_TO_REPAIR_RATIO = 9  # after failed repairs, scrub for nine times as long as they took before retrying
 
 
-class Scrubbing:
+class Scrubber:
     """Runs the scrub and the repairs. It verifies only committed records, which are never truncated.
 
     Records are replaced only by batches that fit between the intact records before and after them.
@@ -46,14 +46,14 @@ class Scrubbing:
         self._live, self._runtime, self._store, self._damage = live, runtime, store, damage
         self._read = runtime.disk.read
         self._fetch, self._log = fetch, log
-        self._again_at = 0.0  # when failed repairs are tried again
+        self._retry_at = 0.0  # when failed repairs are tried again
         live.on_replaced(damage.noticed.set)  # the next scrub may be due now
         self.scrubbed_ms = 0  # when the last complete scrub ended; 0 if none since the start
 
     async def run(self) -> None:
         """Scrub and repair until cancelled."""
         loop = asyncio.get_running_loop()
-        since, wait_s = loop.time(), FIRST_S
+        since, wait_s = loop.time(), FIRST_DELAY_S
         while True:
             await self._sleep_until(since + min(wait_s, self._live.config.timeouts.scrub_interval_s))
             await self._repair_all()
@@ -69,7 +69,7 @@ class Scrubbing:
         for offset in self._damage.offsets:
             await self._recording_damage(self._repair(offset))
         now = time.monotonic()
-        self._again_at = now + max(RETRY_S, SCRUB_SHARE * (now - began)) if self._damage.offsets else 0.0
+        self._retry_at = now + max(RETRY_S, SCRUB_TO_REPAIR_RATIO * (now - began)) if self._damage.offsets else 0.0
 
     async def _recording_damage(self, work: Coroutine[object, object, object]) -> None:
         """Await ``work``, and record damage to the structure of the file, which can hide the end of a damaged range."""
@@ -96,14 +96,14 @@ class Scrubbing:
         known, faults, met = set(self._damage.offsets), 0, (-1, "")
         while tree.size < until:
             # A scrub may take days, and readers wait for the damaged records.
-            if self._damage.offsets and time.monotonic() >= self._again_at:
+            if self._damage.offsets and time.monotonic() >= self._retry_at:
                 await self._repair_all()
-            look = await self._look(tree, until)
-            tree = look.tree
-            if look.fault is not None:
-                fault = (look.fault.offset, look.fault.reason)
+            step = await self._scrub_step(tree, until)
+            tree = step.tree
+            if step.fault is not None:
+                fault = (step.fault.offset, step.fault.reason)
                 again, met = met == fault, fault
-                passed = None if again else await self._mend(tree, look.fault)
+                passed = None if again else await self._repair_found(tree, step.fault)
                 if passed is None:
                     self._log.warning("scrub_aborted", f"the scrub ended at offset {tree.size}: {met[1]}")
                     return
@@ -111,18 +111,18 @@ class Scrubbing:
             rate = self._live.config.limits.scrub_rate
             if not rate:
                 return
-            await asyncio.sleep(look.bodies / rate)
+            await asyncio.sleep(step.bodies / rate)
         self.scrubbed_ms = time.time_ns() // 1_000_000
         if not faults and known.issuperset(self._damage.offsets):  # else new damage may be in a verified part
-            self._damage.is_whole()
+            self._damage.clear()
         self._log.info(
             "scrubbed", f"{until} records verified", faults=faults, took_s=round(time.monotonic() - began, 1)
         )
 
-    async def _look(self, tree: Tree, until: int) -> ScrubStep:
+    async def _scrub_step(self, tree: Tree, until: int) -> ScrubStep:
         return await self._read(lambda: self._store.scrub_step(tree, until=until, max_bytes=STEP_BYTES))
 
-    async def _mend(self, tree: Tree, fault: Corruption) -> Tree | None:
+    async def _repair_found(self, tree: Tree, fault: Corruption) -> Tree | None:
         """Repair damage that the scrub has found. ``tree`` covers the intact records before it.
 
         Return the tree to continue from; None if the scrub cannot continue.
@@ -133,7 +133,7 @@ class Scrubbing:
             gap = Gap(batch.first_offset, batch.end, batch.epoch, None)
             if not await self._replace(gap, [fault.append], f"the node's own records: {fault.reason}"):
                 return None
-            self._damage.is_whole(fault.offset, fault.offset + 1)
+            self._damage.clear(fault.offset, fault.offset + 1)
             return tree
         gap = await self._read(lambda: self._store.gap_at(fault.offset))
         if await self._repair(fault.offset, before=tree if gap.start == tree.size else None):
@@ -151,7 +151,7 @@ class Scrubbing:
         """
         gap = await self._read(lambda: self._store.gap_at(offset))
         if gap.start >= gap.end:  # the record was truncated; it was never committed
-            self._damage.is_whole(offset, offset + 1)
+            self._damage.clear(offset, offset + 1)
             return True
         try:
             if gap.end > await self._runtime.visible_size("committed"):
@@ -160,13 +160,13 @@ class Scrubbing:
         except (DamagedError, PeerError) as exc:
             return self._not_repaired(gap, str(exc))
         try:
-            source, appends = await copy_of(
+            source, appends = await fetch_copy(
                 gap,
                 tree,
                 config=self._live.config,
                 keyring=keyring_of(self._live.config),
                 fetch=self._fetch,
-                accept=lambda after: self._is_followed(after, gap),
+                accept=lambda after: self._fits_next_batch(after, gap),
             )
         except PeerError as exc:
             return self._not_repaired(gap, str(exc))
@@ -177,7 +177,7 @@ class Scrubbing:
         self._log.warning("not_repaired", text, offset=gap.start)
         return False
 
-    def _is_followed(self, tree: Tree, gap: Gap) -> bool:
+    def _fits_next_batch(self, tree: Tree, gap: Gap) -> bool:
         """Return whether the intact records after the gap, on disk or in memory, continue this tree."""
         if gap.after is None:
             return self._runtime.machine.log.known_root(gap.end) == tree.root()
@@ -199,7 +199,7 @@ class Scrubbing:
             fault = exc
         if fault is not None:
             return self._not_repaired(gap, str(fault))
-        self._damage.is_whole(gap.start, gap.end)
+        self._damage.clear(gap.start, gap.end)
         text = f"offsets {gap.start} to {gap.end - 1} are repaired from {source}"
         self._log.warning("repaired", text, offset=gap.start, records=gap.end - gap.start)
         return True

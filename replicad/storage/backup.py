@@ -161,7 +161,7 @@ def draft_directory(directory: Path) -> Iterator[Path]:
         left = directory.lstat()
         owners = {os.geteuid(), directory.parent.stat().st_uid}  # root may clean up after the daemon's user
         if not stat.S_ISDIR(left.st_mode) or left.st_uid not in owners:  # its files are deleted below
-            raise DataFolderError(f"{directory} exists and is not our directory: remove it") from exc
+            raise DataFolderError(f"{directory} exists and is not a directory of this user: remove it") from exc
     except OSError as exc:
         raise DataFolderError(f"{directory.parent} is not writable ({exc.strerror}): use another directory") from exc
     FolderLock(directory).close()  # fails while another process uses the same directory

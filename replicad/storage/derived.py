@@ -24,18 +24,18 @@ class Corruption(NamedTuple):
     append: Append | None = None  # the batch, if it is intact and only its indexes or tiles are damaged
 
 
-def wrong_entry(connection: sqlite3.Connection, append: Append) -> Corruption | None:
+def find_entry_damage(connection: sqlite3.Connection, append: Append) -> Corruption | None:
     """Check the batch's ids in the index and its full tiles. Return the first one that is missing or wrong."""
     first = append.batch.first_offset
     row = connection.execute(_WRONG_ID, (json.dumps(list(append.ids)), first)).fetchone()
     if row is None:
-        return next(filter(None, (wrong_tile(connection, tile) for tile in full_tiles(append))), None)
+        return next(filter(None, (find_tile_damage(connection, tile) for tile in full_tiles(append))), None)
     index, message_id, indexed = row
     where = "is missing in the index of ids" if indexed is None else f"is indexed at offset {indexed}"
     return Corruption(first + index, f"id {message_id!r} {where}")
 
 
-def wrong_time(connection: sqlite3.Connection, batch: Batch) -> Corruption | None:
+def find_time_index_damage(connection: sqlite3.Connection, batch: Batch) -> Corruption | None:
     """Check that the index by time has the batch."""
     if connection.execute(_IN_TIME, (batch.time_ms, batch.first_offset)).fetchone():
         return None
@@ -47,7 +47,7 @@ def full_tiles(append: Append) -> list[Tile]:
     return [tile for tile in append.tiles if len(tile.hashes) == TILE_WIDTH * HASH_BYTES]
 
 
-def wrong_tile(connection: sqlite3.Connection, tile: Tile) -> Corruption | None:
+def find_tile_damage(connection: sqlite3.Connection, tile: Tile) -> Corruption | None:
     """Compare a tile with the stored one."""
     stored = stored_tile(connection, tile.level, tile.index)
     if stored == tile.hashes:

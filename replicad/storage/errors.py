@@ -18,9 +18,9 @@ from replicad.errors import (
     ReplicadError,
 )
 
-_NO_ROOM = {errno.ENOSPC, errno.EDQUOT}
+_NO_SPACE = {errno.ENOSPC, errno.EDQUOT}
 
-_NOT_OURS = {
+_CANNOT_OPEN = {
     sqlite3.SQLITE_CANTOPEN,
     sqlite3.SQLITE_PERM,
     sqlite3.SQLITE_AUTH,
@@ -34,11 +34,11 @@ _NOT_UTF8 = "Could not decode to UTF-8"  # the message of Python's module for st
 _PRIMARY = 0xFF  # the low byte of an extended result code, https://www.sqlite.org/rescode.html
 
 
-def from_sqlite(exc: sqlite3.Error, doing: str) -> ReplicadError:
-    """Return the replicad error for ``exc``. ``doing`` is the failed action, with the file's path."""
+def from_sqlite(exc: sqlite3.Error, action: str) -> ReplicadError:
+    """Return the replicad error for ``exc``. ``action`` is the failed action, with the file's path."""
     # Errors that Python's module raises itself have no code: they mean wrong use, which is a bug.
     code = getattr(exc, "sqlite_errorcode", None)
-    text = f"{doing}: {exc}"
+    text = f"{action}: {exc}"
     if code is None:
         return DamagedError(text) if str(exc).startswith(_NOT_UTF8) else InvariantError(text)
     primary = code & _PRIMARY
@@ -62,37 +62,37 @@ def is_damage(exc: sqlite3.Error) -> bool:
     return getattr(exc, "sqlite_errorcode", 0) & _PRIMARY in {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}
 
 
-def from_os(exc: OSError, doing: str) -> ReplicadError:
+def from_os(exc: OSError, action: str) -> ReplicadError:
     """Return the replicad error for an error of the file system."""
-    text = f"{doing}: {exc.strerror or exc}"
-    return DiskFullError(text) if exc.errno in _NO_ROOM else DiskFailedError(text)
+    text = f"{action}: {exc.strerror or exc}"
+    return DiskFullError(text) if exc.errno in _NO_SPACE else DiskFailedError(text)
 
 
 @contextmanager
 def opening(path: Path) -> Iterator[None]:
     """Like :func:`translated`, but raise DataFolderError if the file cannot be opened or locked."""
-    doing = f"open {path}"
-    with translated(doing):
+    action = f"open {path}"
+    with translated(action):
         try:
             yield
         except sqlite3.Error as exc:
-            if getattr(exc, "sqlite_errorcode", 0) & _PRIMARY in _NOT_OURS:
+            if getattr(exc, "sqlite_errorcode", 0) & _PRIMARY in _CANNOT_OPEN:
                 raise DataFolderError(
-                    f"{doing}: {exc}: check its owner and mode, and whether another program uses it"
+                    f"{action}: {exc}: check its owner and mode, and whether another program uses it"
                 ) from exc
             raise
 
 
 @contextmanager
-def translated(doing: str) -> Iterator[None]:
+def translated(action: str) -> Iterator[None]:
     """Translate errors of SQLite and the kernel inside the block."""
     try:
         yield
     except sqlite3.Error as exc:
-        raise from_sqlite(exc, doing) from exc
+        raise from_sqlite(exc, action) from exc
     except UnicodeDecodeError as exc:  # in a message of SQLite that quotes a damaged schema
-        raise DamagedError(f"{doing}: the file contains text that is not UTF-8") from exc
+        raise DamagedError(f"{action}: the file contains text that is not UTF-8") from exc
     except OverflowError as exc:  # SQLite's integers end at 2**63 - 1
-        raise InvariantError(f"{doing}: {exc}") from exc
+        raise InvariantError(f"{action}: {exc}") from exc
     except OSError as exc:
-        raise from_os(exc, doing) from exc
+        raise from_os(exc, action) from exc

@@ -93,7 +93,7 @@ def owner_for(directory: Path) -> tuple[int, int] | None:
     return None
 
 
-def give_to(owner: tuple[int, int] | None, *paths: Path) -> None:
+def set_owner(owner: tuple[int, int] | None, *paths: Path) -> None:
     """Set the owner of files, unless it is None. Raises OSError."""
     if owner is not None:
         for path in paths:

@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from replicad.errors import DamagedError, ForgottenError
+from replicad.errors import DamagedError, PromiseLostError
 from replicad.files import sync_folder
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
@@ -59,11 +59,11 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
 
     After the block, the new log gets the old one's promise and commit size and replaces it. If the block fails, or the
     new log is shorter, nothing is changed. Raises DataFolderError if there is no log, a daemon uses it, or it is of
-    another cluster or node; ForgottenError if the node's promise cannot be read; DiskFullError; DiskFailedError.
+    another cluster or node; PromiseLostError if the node's promise cannot be read; DiskFullError; DiskFailedError.
     """
     path = schema.existing_database(data_dir)
     if not path.stat().st_size:
-        raise ForgottenError(f"{path} is empty")
+        raise PromiseLostError(f"{path} is empty")
     with closing(FolderLock(data_dir)):
         _apply_wal(path)
         with draft_directory(data_dir / _DRAFT) as draft:
@@ -101,9 +101,9 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[LogReader]:
 def _finish(old: Salvaged, store: SqliteStore) -> None:
     """Check that the new log is not too short, and store the old one's promise, membership and commit size."""
     state = store.load()
-    least = old.commit_size if old.size is None else old.size
-    if state.size < least:
-        raise DamagedError(f"only {state.size} of {least} records could be recovered")
+    min_size = old.commit_size if old.size is None else old.size
+    if state.size < min_size:
+        raise DamagedError(f"only {state.size} of {min_size} records could be recovered")
     if state.last_epoch > old.promised_epoch:  # a promise must not be lower than the epoch of a record
         master = store.read(state.size - 1, max_bytes=1)[-1].signer
         store.set_promise(state.last_epoch, "" if master == old.node else master, old.membership)
@@ -131,10 +131,10 @@ def _salvage(connection: sqlite3.Connection, path: Path, cluster: str, node: str
         schema.set_up(connection, cache_kib=schema.READER_CACHE_KIB)
         schema.check_meta(connection, path, cluster=cluster, node=node)
         promised_epoch, promised_to, commit_size, membership, _ = intact_state(connection)
-    except ForgottenError:
+    except PromiseLostError:
         raise
     except (sqlite3.DatabaseError, DamagedError) as exc:
-        raise ForgottenError(f"the stored promise of this node cannot be read ({exc})") from exc
+        raise PromiseLostError(f"the stored promise of this node cannot be read ({exc})") from exc
     size, why = _size(connection)
     size = size if size is None else max(size, commit_size)
     return Salvaged(connection, node, promised_epoch, promised_to, commit_size, membership, size, why)
@@ -148,8 +148,8 @@ def _size(connection: sqlite3.Connection) -> tuple[int | None, str]:
     """
     sizes, errors = [], []
     try:
-        (place,) = connection.execute("SELECT max(first_offset) FROM batches").fetchone()
-        last = None if place is None else intact_batch(connection, place)
+        (last_offset,) = connection.execute("SELECT max(first_offset) FROM batches").fetchone()
+        last = None if last_offset is None else intact_batch(connection, last_offset)
         sizes += [] if last is None else [last.end]
     except sqlite3.DatabaseError as exc:
         errors.append(exc)

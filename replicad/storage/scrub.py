@@ -17,11 +17,11 @@ from replicad.log.body import decode_records
 from replicad.log.check import check_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree, leaf_hashes
-from replicad.storage.derived import Corruption, wrong_entry, wrong_time
+from replicad.storage.derived import Corruption, find_entry_damage, find_time_index_damage
 from replicad.storage.reader import stored_batches
 
-_PLACE_BEFORE = "SELECT max(first_offset) FROM batches WHERE first_offset < ?"
-_PLACE_AFTER = "SELECT min(first_offset) FROM batches WHERE first_offset > ?"
+_PREVIOUS_BATCH = "SELECT max(first_offset) FROM batches WHERE first_offset < ?"
+_NEXT_BATCH = "SELECT min(first_offset) FROM batches WHERE first_offset > ?"
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,29 +77,29 @@ def _check(connection: sqlite3.Connection, tree: Tree, batch: Batch, *, intact: 
     append = Append(batch, ids, after.append(leaf_hashes(records.leaves)))
     if after.root() != batch.root:
         return tree, Corruption(tree.size, "the batch does not have the root that was signed")
-    mismatch = wrong_entry(connection, append) or wrong_time(connection, batch)
+    mismatch = find_entry_damage(connection, append) or find_time_index_damage(connection, batch)
     return (tree, mismatch._replace(append=append)) if mismatch else (after, None)
 
 
 def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
     """Return the damaged range around the batch with ``offset``, which counts as damaged, in a log of ``size``."""
-    before = next((b for b in _intact_batches(connection, _PLACE_BEFORE, offset + 1) if b.end <= offset), None)
+    before = next((b for b in _intact_batches(connection, _PREVIOUS_BATCH, offset + 1) if b.end <= offset), None)
     start = before.end if before else 0
-    after = next((b for b in _intact_batches(connection, _PLACE_AFTER, offset) if b.first_offset >= start), None)
+    after = next((b for b in _intact_batches(connection, _NEXT_BATCH, offset) if b.first_offset >= start), None)
     return Gap(start, after.first_offset if after else size, before.epoch if before else 0, after)
 
 
-def _intact_batches(connection: sqlite3.Connection, next_place: str, place: int) -> Iterator[Batch]:
-    """Return the intact batches beyond ``place``, in the direction of the query ``next_place``."""
-    while (place := connection.execute(next_place, (place,)).fetchone()[0]) is not None:
-        batch = intact_batch(connection, place)
+def _intact_batches(connection: sqlite3.Connection, query: str, offset: int) -> Iterator[Batch]:
+    """Return the intact batches beyond ``offset``, in the direction of ``query``."""
+    while (offset := connection.execute(query, (offset,)).fetchone()[0]) is not None:
+        batch = intact_batch(connection, offset)
         if batch is not None:
             yield batch
 
 
 def next_intact(connection: sqlite3.Connection, offset: int) -> int:
     """Return the offset of the first intact batch after ``offset``; MAX_INT64 if there is none."""
-    return next((batch.first_offset for batch in _intact_batches(connection, _PLACE_AFTER, offset)), MAX_INT64)
+    return next((batch.first_offset for batch in _intact_batches(connection, _NEXT_BATCH, offset)), MAX_INT64)
 
 
 def intact_batch(connection: sqlite3.Connection, first_offset: int) -> Batch | None:

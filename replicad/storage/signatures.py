@@ -8,13 +8,13 @@ from itertools import pairwise
 from pathlib import Path
 
 from replicad.errors import DamagedError
-from replicad.log.batch import Batch, statement_of
+from replicad.log.batch import Batch, signed_bytes
 from replicad.log.keyring import NodeKey
 from replicad.log.record import epoch_record_id
 from replicad.storage import schema
 from replicad.storage.errors import opening, translated
-from replicad.storage.reader import COLUMN_TYPES, is_possible, log_end, stored_batches, typed
-from replicad.storage.verify import opened_unchanged
+from replicad.storage.reader import COLUMN_TYPES, check_types, has_valid_ranges, log_end, stored_batches
+from replicad.storage.verify import open_read_only
 
 _SIGNED_BY = """SELECT epoch, first_offset, count, time_ms, root, signer, signature, X'' FROM batches
 WHERE signer = ? ORDER BY first_offset DESC"""
@@ -37,10 +37,10 @@ def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[NodeK
     with closing(connection), opening(path):
         rows = connection.execute(_SIGNED_BY, (node,))
         while wanted and (row := rows.fetchone()) is not None:
-            batch = Batch(*typed(row, COLUMN_TYPES, "batches"))
-            if not is_possible(batch):
+            batch = Batch(*check_types(row, COLUMN_TYPES, "batches"))
+            if not has_valid_ranges(batch):
                 raise DamagedError(f"the batch at offset {batch.first_offset} has invalid numbers")
-            statement = statement_of(batch, cluster=cluster)
+            statement = signed_bytes(batch, cluster=cluster)
             found = [key for key in wanted.values() if key.verifier.verify(batch.signature, statement)]
             for key in found:
                 ends[key.key_id] = batch.end
@@ -48,7 +48,7 @@ def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[NodeK
     return ends
 
 
-def epoch_edges(data_dir: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
+def epoch_boundary_batches(data_dir: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
     """Return the first and the last intact batch of each epoch, with the offset at which the epoch ends.
 
     These show every key that signed the log without reading all of it, except a key that was both introduced and
@@ -56,7 +56,7 @@ def epoch_edges(data_dir: Path, *, cluster: str) -> Iterator[tuple[Batch, int]]:
     StorageError.
     """
     path = schema.existing_database(data_dir)
-    with opened_unchanged(path) as connection, translated(f"read {path}"):
+    with open_read_only(path) as connection, translated(f"read {path}"):
         connection.execute("BEGIN")  # all statements see the same state of the log
         schema.read_meta(connection, path, cluster=cluster)
         starts = {0, *(offset for (offset,) in connection.execute(_EPOCHS, _EPOCH_IDS)), log_end(connection).size}

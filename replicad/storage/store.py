@@ -37,7 +37,7 @@ class Store(Protocol):
         InvariantError if the first batch does not begin at the end of the log.
         """
 
-    def check_room(self) -> None:
+    def check_disk_space(self) -> None:
         """Raise DiskFullError if the disk has too little free space to append records."""
 
     def shrink_wal(self) -> str:

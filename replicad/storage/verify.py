@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from replicad.errors import DamagedError, DataFolderError, ForgottenError, PeerError, StorageError
+from replicad.errors import DamagedError, DataFolderError, PeerError, PromiseLostError, StorageError
 from replicad.log.batch import Batch, Tile
 from replicad.log.body import decode_records
 from replicad.log.check import check_batch, check_records
@@ -22,10 +22,10 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
 from replicad.log.tree import Tree
 from replicad.storage import schema
-from replicad.storage.derived import Corruption, wrong_entry, wrong_tile
+from replicad.storage.derived import Corruption, find_entry_damage, find_tile_damage
 from replicad.storage.errors import opening, translated
 from replicad.storage.lock import FolderLock
-from replicad.storage.reader import StoredState, is_possible, stored_batches, stored_state
+from replicad.storage.reader import StoredState, has_valid_ranges, stored_batches, stored_state
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +85,7 @@ def verify_folder(
     if path == data_dir:
         schema.check_backup(path)
     with nullcontext() if path == data_dir else closing(FolderLock(data_dir, shared=True)):
-        with opened_unchanged(path) as connection:
+        with open_read_only(path) as connection:
             verification = _Verification(connection, path, cluster, keyring)
             violation: Violation | None = None
             try:
@@ -98,13 +98,13 @@ def verify_folder(
         if violation is None:
             try:
                 schema.check_wal(path)
-            except ForgottenError as exc:
+            except PromiseLostError as exc:
                 violation = Violation(verification.tree.size, str(exc))
         return verification.report(violation)
 
 
 @contextmanager
-def opened_unchanged(path: Path) -> Iterator[sqlite3.Connection]:
+def open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
     """Open a read-only connection. If there is a WAL, SQLite must be able to write its shared index beside it."""
     wal = schema.wal_path(path)
     no_wal = not wal.exists() or wal.stat().st_size == 0
@@ -180,14 +180,14 @@ class _Verification:
         )
 
     def _check_batch(self, batch: Batch) -> None:
-        if not is_possible(batch):
+        if not has_valid_ranges(batch):
             raise _ViolationError(self.tree.size, f"the batch at offset {batch.first_offset} has invalid numbers")
         try:
             append, tree = self._check(batch, tree=self.tree, last_epoch=self._last_epoch)
         except PeerError as exc:
             unknown_key = exc.reason in ("signer", "signature")
             raise _ViolationError(self._locate(batch), f"{exc.reason}: {exc}", unknown_key=unknown_key) from exc
-        _raise(wrong_entry(self._connection, append))
+        _raise(find_entry_damage(self._connection, append))
         self._last_tiles |= {tile.level: tile for tile in append.tiles}
         self.tree = tree
         self._batches += 1
@@ -215,7 +215,7 @@ class _Verification:
     def _check_last_tiles(self) -> None:
         """Check the last tile of each level, which may be partial, and that there are no surplus tiles."""
         for tile in self._last_tiles.values():
-            _raise(wrong_tile(self._connection, tile))
+            _raise(find_tile_damage(self._connection, tile))
         expected = sum(tile.index + 1 for tile in self._last_tiles.values())
         (tiles,) = self._connection.execute("SELECT count(*) FROM tiles").fetchone()
         if tiles != expected:

@@ -61,7 +61,7 @@ class WalIndex:
         self._file.close()
 
 
-def cut_off(wal: Path, frames: int, *, page_bytes: int) -> None:
+def truncate_wal(wal: Path, frames: int, *, page_bytes: int) -> None:
     """Truncate ``wal`` after its first ``frames`` and sync it, so that a restart does not apply the others.
 
     Raises OSError.
@@ -74,7 +74,7 @@ def cut_off(wal: Path, frames: int, *, page_bytes: int) -> None:
         os.close(handle)
 
 
-def unreached_commits(wal: Path, frames: int, *, page_bytes: int) -> int:
+def ignored_commits(wal: Path, frames: int, *, page_bytes: int) -> int:
     """Count the commits in the file ``wal`` after its first ``frames``, which are those that SQLite found to be valid.
 
     After a clean stop or a kill there are none. After a power loss there may be one, the last, which is torn. Commits
@@ -89,19 +89,19 @@ def unreached_commits(wal: Path, frames: int, *, page_bytes: int) -> int:
         header = file.read(_HEADER.size)
         if len(header) < _HEADER.size:
             return 0
-        whole = _sums(header) == _HEADER.unpack(header)[6:]
-        salts = _HEADER.unpack(header)[4:6] if whole else None
+        header_is_valid = _header_checksums(header) == _HEADER.unpack(header)[6:]
+        salts = _HEADER.unpack(header)[4:6] if header_is_valid else None
         commits = 0
-        place = _HEADER.size + frames * (_FRAME_BYTES + page_bytes)
-        while len(head := os.pread(file.fileno(), _FRAME.size, place)) == _FRAME.size:
+        position = _HEADER.size + frames * (_FRAME_BYTES + page_bytes)
+        while len(head := os.pread(file.fileno(), _FRAME.size, position)) == _FRAME.size:
             _, ends, *its_salts = _FRAME.unpack(head)
             salts = salts or tuple(its_salts)
             commits += bool(ends) and tuple(its_salts) == salts
-            place += _FRAME_BYTES + page_bytes
-    return commits if whole or not commits else commits + 1
+            position += _FRAME_BYTES + page_bytes
+    return commits if header_is_valid or not commits else commits + 1
 
 
-def _sums(header: bytes) -> tuple[int, int]:
+def _header_checksums(header: bytes) -> tuple[int, int]:
     """Return the checksums over the first six words of a WAL's header."""
     words = struct.unpack(">6I" if header[3] & _BIG_ENDIAN else "<6I", header[:24])
     first = second = 0

@@ -41,7 +41,7 @@ class ControlMethods:
             if (error := runtime.machine.promotion_error(accept_data_loss=accept_data_loss)) is not None:
                 raise error
             try:
-                runtime.store.check_room()  # the machine hears of a full disk only a second later
+                runtime.store.check_disk_space()  # the machine hears of a full disk only a second later
             except DiskFullError as exc:
                 raise Unavailable(f"{config.node} cannot become the master: {exc}; promote another node") from exc
         if not _leads(runtime.machine):
@@ -52,7 +52,7 @@ class ControlMethods:
             def ended() -> bool:
                 machine = runtime.machine
                 has_failed = isinstance(machine, Worker) and machine.election.request is None
-                return not runtime.is_turning and (has_failed or _leads(machine))
+                return not runtime.is_changing_role and (has_failed or _leads(machine))
 
             if not await runtime.sizes.wait_until(ended, timeout_s):
                 raise Unavailable(

@@ -35,7 +35,7 @@ _OBSTACLES = {
 def why_no_posts(runtime: Runtime) -> str:
     """Return why a post with the default write concern cannot commit if it is sent to this node; "" if it can."""
     machine = runtime.machine
-    if runtime.is_turning:
+    if runtime.is_changing_role:
         return "the node is changing its role"
     if not isinstance(machine, Worker):
         return _OBSTACLES[obstacle].format(state=machine.state.value) if (obstacle := machine.obstacle) else ""

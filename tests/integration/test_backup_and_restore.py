@@ -189,5 +189,5 @@ def test_a_backup_of_another_cluster_is_refused(cluster: DevCluster, cli: Comman
     other = node.folder / "other.yaml"
     other.write_text(node.config_file.read_text().replace("cluster: dev", "cluster: other"))
     told = cli.fails(3, "restore", file, "--config", str(other), "--yes")["message"]
-    assert "is of cluster 'dev', not 'other'" in told
+    assert "belongs to cluster 'dev', not 'other'" in told
     assert subprocess.run(["ls", str(node.data_dir)], check=True, capture_output=True).stdout

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from replicad.client import Encryption, Record
 from replicad.client.encryption import Sealed, ciphertext_bytes
-from replicad.log.record import check_encoded_headers, decode_headers, encode_headers, says_encrypted
+from replicad.log.record import check_encoded_headers, decode_headers, encode_headers, is_marked_encrypted
 
 ENCRYPTION = Encryption.from_keys([urlsafe_b64encode(bytes([n]) * 32).decode() for n in (1, 2)])
 
@@ -30,7 +30,7 @@ def record(message_id: str, sealed: Sealed) -> Record:
 def test_any_message_comes_back(message_id: str, payload: bytes, headers: dict[str, str]) -> None:
     sealed = ENCRYPTION.seal(message_id, payload, encode_headers(headers))
     check_encoded_headers(sealed.headers)
-    assert says_encrypted(sealed.headers)
+    assert is_marked_encrypted(sealed.headers)
     assert len(sealed.payload) == ciphertext_bytes(len(payload))
     opened = ENCRYPTION.open(record(message_id, sealed))
     assert (opened.decrypted, opened.payload, opened.headers) == (True, payload, headers)

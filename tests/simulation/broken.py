@@ -14,7 +14,7 @@ from typing import Any
 
 from replicad.core import admission, election, election_rules, instances, master, opening, worker
 from replicad.core.admission import Posts
-from replicad.core.common_prefix import CommonSize
+from replicad.core.common_prefix import PrefixSearch
 from replicad.core.effects import Effect, Send
 from replicad.core.election import Election
 from replicad.core.instances import Instances
@@ -163,17 +163,17 @@ def a_promise_is_forgotten_by_a_restart() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=4)
 def a_lower_epoch_than_the_promised_one_is_followed() -> list[Replacement]:
-    return [(election_rules, "epoch_fault", lambda *_, **__: "")]
+    return [(election_rules, "epoch_refusal", lambda *_, **__: "")]
 
 
 @breakage(within_seeds=200, seed=6)
 def a_master_opens_without_promises() -> list[Replacement]:
-    return [edited(Opening, "_gather", "self._counted()", "set(self._voters)")]
+    return [edited(Opening, "_collect_promises", "self._counted()", "set(self._voters)")]
 
 
 @breakage(within_seeds=200, seed=12)
 def a_master_opens_without_fetching_a_missing_tail() -> list[Replacement]:
-    return [(opening, "_end", lambda promise: (0, 0))]
+    return [(opening, "_log_position", lambda promise: (0, 0))]
 
 
 @breakage(within_seeds=300, weather="duel")
@@ -201,7 +201,7 @@ def a_master_hands_over_before_the_other_has_all() -> list[Replacement]:
 
 @breakage(within_seeds=50, weather="manual-failover")
 def a_master_that_learns_of_a_higher_epoch_goes_on() -> list[Replacement]:
-    return [(Master, "_outdated", lambda self, epoch, master: [])]
+    return [(Master, "_superseded", lambda self, epoch, master: [])]
 
 
 @breakage(within_seeds=50, seed=4)
@@ -237,7 +237,7 @@ def _turn_at_once(original: Callable[..., None]) -> Callable[..., None]:
 
 @breakage(within_seeds=300, seed=50, weather="duel")
 def a_master_that_a_voter_can_not_follow_keeps_its_epoch() -> list[Replacement]:
-    return [edited(Master, "_outdated", "self._leave(text, Follow(epoch, self.settings.node, text))", "[]")]
+    return [edited(Master, "_superseded", "self._step_down(text, Follow(epoch, self.settings.node, text))", "[]")]
 
 
 # --- logs that part ---------------------------------------------------------------------------------------------
@@ -250,10 +250,10 @@ def records_are_dropped_without_quarantine() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=36)
 def logs_are_truncated_without_comparing_roots() -> list[Replacement]:
-    def init(self: CommonSize, *, low: int, high: int) -> None:
-        self._low, self._differs, self._compared, self.question = high, high + 1, True, None
+    def init(self: PrefixSearch, *, low: int, high: int) -> None:
+        self._low, self._differs, self._compared, self.next_size = high, high + 1, True, None
 
-    return [(CommonSize, "__init__", init)]
+    return [(PrefixSearch, "__init__", init)]
 
 
 # --- checks -----------------------------------------------------------------------------------------------------
@@ -368,7 +368,7 @@ def a_post_that_times_out_is_told_that_it_is_not_applied() -> list[Replacement]:
     def late(*_: object) -> ServiceError:
         return Unavailable("too late")
 
-    return [(admission, "_late", late)]
+    return [(admission, "_timeout_error", late)]
 
 
 @breakage(within_seeds=300, seed=10)
@@ -423,7 +423,7 @@ def an_epoch_begins_before_what_was_fetched_is_on_disk() -> list[Replacement]:
 def a_promise_for_a_lower_epoch_counts_for_a_higher() -> list[Replacement]:
     return [
         edited(Node, "_turn", "if self.is_master", "if False"),
-        edited(Master, "_leave", "in self.workers.values()", "in ()"),
+        edited(Master, "_step_down", "in self.workers.values()", "in ()"),
     ]
 
 
@@ -518,7 +518,7 @@ def a_voter_that_cannot_receive_the_log_counts_as_heard() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=2, weather="two-sites", nodes=5)
 def all_nodes_campaign_after_the_same_delay() -> list[Replacement]:
-    return [(election, "_spread", lambda own: 0.0), (election, "_yields_after_tie", lambda own, replies: False)]
+    return [(election, "_jitter", lambda own: 0.0), (election, "_yields_after_tie", lambda own, replies: False)]
 
 
 @breakage(within_seeds=200, seed=3, weather="unknown-key", nodes=5)

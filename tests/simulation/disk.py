@@ -218,7 +218,7 @@ class Disk:
             self._world.after(RETRY_S, self._try_again, life, self._node.turns, write)
 
     def _try_again(self, life: int, turns: int, write: Write) -> None:
-        if life != self._node.life or turns != self._node.turns or self._node.is_turning:
+        if life != self._node.life or turns != self._node.turns or self._node.is_changing_role:
             return
         if not isinstance(write, StorePromise) or write is self._promise:
             self.write(write)

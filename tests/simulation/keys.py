@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from replicad.log.batch import Batch, statement_of
+from replicad.log.batch import Batch, signed_bytes
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.security.signing_key import Signer
 
@@ -112,4 +112,4 @@ class Keys:
         return Keyring(rings)
 
     def _signed(self, key: NodeKey, batch: Batch) -> bool:
-        return key.verifier.verify(batch.signature, statement_of(batch, cluster=self._cluster.name))
+        return key.verifier.verify(batch.signature, signed_bytes(batch, cluster=self._cluster.name))

@@ -118,7 +118,7 @@ class Node:
         return isinstance(self.machine, Master)
 
     @property
-    def is_turning(self) -> bool:
+    def is_changing_role(self) -> bool:
         """Whether one machine is done, and the next has not begun."""
         return self._held is not None
 
@@ -440,7 +440,7 @@ class Node:
     @property
     def behind(self) -> bool:
         """Whether events wait because the process stands, or stood, still, or for another machine."""
-        return self.still or self.is_turning or bool(self._waiting)
+        return self.still or self.is_changing_role or bool(self._waiting)
 
     @property
     def overdue(self) -> bool:

@@ -14,7 +14,7 @@ from grpc import aio
 from replicad.core.messages import Ack, AppendBatch, MasterFrame, Prepare, Promise, Refused, WorkerFrame
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
-from replicad.log.batch import Append, Batch, statement_of
+from replicad.log.batch import Append, Batch, signed_bytes
 from replicad.log.body import encode_records
 from replicad.log.record import Messages
 from replicad.log.seal import Part, Sealer
@@ -79,7 +79,7 @@ async def tree_of(log: RawLog) -> Tree:
 
 def sign_anew(batch: Batch, signer: Signer, *, cluster: str = CLUSTER) -> bytes:
     """Sign the batch's content with ``signer`` in the name of the batch's signer."""
-    return signer.sign(statement_of(batch, cluster=cluster))
+    return signer.sign(signed_bytes(batch, cluster=cluster))
 
 
 class FakeMaster:

@@ -96,7 +96,7 @@ class MemoryStore:
             self._tiles |= {(tile.level, tile.index): tile.hashes for tile in append.tiles}
         self._commit_size = max(self._commit_size, commit_size)
 
-    def check_room(self) -> None:
+    def check_disk_space(self) -> None:
         pass
 
     def shrink_wal(self) -> str:

@@ -9,7 +9,7 @@ from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import DamagedError
 from replicad.log.state import StoreState
-from replicad.node.runtime import Runtime, Turn
+from replicad.node.runtime import RoleChange, Runtime
 from replicad.process.logger import get_logger
 from tests.support.builders import keyring, sealer, settings
 from tests.support.memory_store import MemoryStore
@@ -23,7 +23,7 @@ def worker_runtime(
 ) -> Runtime:
     """Return the runtime of worker node n2."""
 
-    def next_machine(turn: Turn, state: StoreState) -> Master:
+    def next_machine(turn: RoleChange, state: StoreState) -> Master:
         assert isinstance(turn, Lead)
         return Master(settings("n2"), state, turn, sealer=sealer("n2"), keyring=keyring())
 
@@ -33,7 +33,7 @@ def worker_runtime(
         quarantine=lambda size, reason: None,
         damaged=damaged,
         next_machine=next_machine,
-        turned=lambda: None,
+        role_changed=lambda: None,
         log=get_logger("test"),
         state_changed=lambda state, detail: None,
         fatal=fatal,

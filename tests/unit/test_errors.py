@@ -12,9 +12,9 @@ from replicad.errors import (
     Applied,
     ConfigError,
     DamagedError,
-    ForgottenError,
     KeyFileError,
     PeerError,
+    PromiseLostError,
     ReplicadError,
 )
 
@@ -24,7 +24,7 @@ ERRORS = [
     ConfigError(["ca: no such file", "key: no such file"]),
     KeyFileError("no key"),
     DamagedError("torn", offset=3),
-    ForgottenError("no promise"),
+    PromiseLostError("no promise"),
 ]
 
 

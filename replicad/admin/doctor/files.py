@@ -21,7 +21,7 @@ from replicad.node.missing_keys import missing_keys
 from replicad.security import certificates, signing_key, tokens_file
 from replicad.security.certificates import Identity
 from replicad.storage import lock, schema
-from replicad.storage.verify import opened_unchanged
+from replicad.storage.verify import open_read_only
 from replicad.transport import tls
 
 SYSTEMD = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
@@ -220,7 +220,7 @@ def _log(config: Config) -> list[Finding]:
     if not path.exists():
         return [ok("log", "the node has no log yet")]
     try:
-        with opened_unchanged(path) as connection:
+        with open_read_only(path) as connection:
             schema.check_meta(connection, path, cluster=config.cluster, node=config.node)
     except DataFolderError as exc:
         return [from_error("log", str(exc))]

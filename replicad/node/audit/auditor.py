@@ -1,6 +1,6 @@
 """Decide what becomes an audit record (docs/operate/audit.md, docs/understand/adr/0037).
 
-Nothing here waits or does I/O for its caller: events go to a queue, and :mod:`replicad.transport.auditing` sends them.
+Callers never wait for I/O: events go to a queue, and :mod:`replicad.transport.auditing` sends them.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from replicad.security.roles import ALL_ROLES, ANONYMOUS, hash_of
 from replicad.security.signing_key import Signer
 from replicad.wire.json_text import to_json
 
-LOOK_S = 1.0  # between two looks at the certificate, which changes without a reload
-LOGINS_S = 60.0  # refused logins make at most one record in this time, so strangers cannot fill the disk
+CERTIFICATE_CHECK_S = 1.0  # between two checks of the certificate, which changes without a reload
+LOGINS_S = 60.0  # refused logins make at most one record in this time, so attackers cannot fill the disk
 RECORD_ENTRIES = 32  # of a change in one record; each has less than 1 KiB
 ERROR_CHARS = 1000
 
@@ -40,8 +40,9 @@ OwnKeys = tuple[Signer, Identity | None]
 
 
 class Auditor:
-    """1. The config of this node decides which of its events are recorded. The master's config does not matter.
-    2. A change of nodes, keys or tokens is the difference to the state that was recorded last, also before a restart.
+    """Creates this node's audit events. Its own config decides which are recorded, not the master's.
+
+    A change of nodes, keys or tokens is the difference from the last recorded state, which survives restarts.
     """
 
     def __init__(
@@ -55,8 +56,8 @@ class Auditor:
         """``own_keys`` returns the keys in use, and ``refused_logins`` their number since the start, by reason."""
         self._live, self._own_keys, self._refused_logins = live, own_keys, refused_logins
         self.queue = AuditQueue(Path(live.config.data_dir), log=log)
-        self._compared: OwnKeys | None = None  # the keys at the last comparison; None while one is due
-        self._campaign: dict[str, object] = {}  # why this node tries to become the master, until it is
+        self._compared: OwnKeys | None = None  # the keys at the last comparison; None if a comparison is due
+        self._campaign: dict[str, object] = {}  # the cause of the current campaign, if there is one
         self._logins, self._logins_since, self._logins_at = Counter[str](), now_text(), time.monotonic()
         live.on_replaced(self._reloaded)
 
@@ -71,21 +72,21 @@ class Auditor:
         return len(self.queue.events)
 
     async def run(self) -> None:
-        """Notice what changes without a reload, and save the queue after each change, until cancelled."""
+        """Detect changes that need no reload, and save the queue after each change, until cancelled."""
         while True:
             if self._own_keys() != self._compared:
                 self._compare()
-            # In a queue that is half full the interval goes on, so that strangers cannot displace other events.
+            # If the queue is half full, extend the interval, so that refused logins cannot displace other events.
             if time.monotonic() >= self._logins_at + LOGINS_S and self.queue.room > self.waiting:
                 self.count_logins()
             await self.queue.save()
             if self.queue.is_saved:
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_S):
+                    async with asyncio.timeout(CERTIFICATE_CHECK_S):
                         await self.queue.wait_for_change()
 
     async def close(self) -> None:
-        """Save what is left for the next start."""
+        """Save the pending events for the next start."""
         self.count_logins()
         await self.queue.save()
 
@@ -95,7 +96,7 @@ class Auditor:
     def command(self, name: str, **asked: object) -> Iterator[dict[str, object]]:
         """Record an operator's command when the block begins, and its result when it ends.
 
-        The block can add fields to the result. If the caller leaves before the end, the result is "unknown".
+        The block can add fields to the result. If the caller disconnects first, the result is "unknown".
         """
         result: dict[str, object] = {"result": "unknown"}
         is_wanted = "master" in self._live.config.audit.events
@@ -112,7 +113,7 @@ class Auditor:
                 self.queue.add(f"{name}_ended", asked | result)
 
     def campaigns(self, former: Machine, lead: Lead) -> None:
-        """Note why the machine ``former`` asks to be replaced by a master."""
+        """Record why this node campaigns. ``former`` is the machine that the new master replaces."""
         if isinstance(former, Worker):
             causes: dict[type, str] = {Promote: "promote", TimeoutNow: "switchover"}
             cause: object = "init" if lead.bootstrap else causes.get(type(former.election.request), "election")
@@ -143,15 +144,15 @@ class Auditor:
             self.queue.drop(name)  # the next reload may undo the change before there is room for it
 
     def _compare(self) -> list[str]:
-        """Record the differences between the config in force and the one that was recorded last.
+        """Record the differences between the current config and the last recorded one.
 
         If they do not fit into the queue, return the names of their events, and leave them for the next comparison.
         """
         config, queue, own_keys = self._live.config, self.queue, self._own_keys()
         before, wanted = queue.known, config.audit.events
-        # What is switched off is compared once more: a change must not hide behind that in the same reload.
-        now = {word: _entries(word, config, own_keys) for word in (*wanted, *before)}
-        events = [(word, fields) for word, entries in now.items() for fields in _changes(before.get(word), entries)]
+        # Compare a disabled kind once more, so that disabling it cannot hide a change in the same reload.
+        now = {kind: _entries(kind, config, own_keys) for kind in (*wanted, *before)}
+        events = [(kind, fields) for kind, entries in now.items() for fields in _changes(before.get(kind), entries)]
         if before.keys() != set(wanted):
             self.count_logins()
             events.insert(0, ("audit", {"events": list(wanted), "before": list(before)}))
@@ -160,7 +161,7 @@ class Auditor:
             return [name for name, _ in events]
         for name, fields in events:
             queue.add(name, fields)
-        self._compared, queue.known = own_keys, {word: now[word] for word in wanted}
+        self._compared, queue.known = own_keys, {kind: now[kind] for kind in wanted}
         return []
 
 
@@ -178,14 +179,14 @@ def _changes(before: Entries | None, now: Entries) -> Iterator[dict[str, list[An
         yield fields
 
 
-def _entries(word: str, config: Config, own_keys: OwnKeys) -> Entries:
-    """Return what a word of audit.events watches. A token counts only for the fingerprint, which is in no record."""
+def _entries(kind: str, config: Config, own_keys: OwnKeys) -> Entries:
+    """Return the entries of a kind of audit.events. A token affects only the fingerprint, never a record."""
     found: list[tuple[dict[str, Any], str]] = []
-    if word == "nodes":
+    if kind == "nodes":
         found = [(entry, "") for entry in _nodes(config)]
-    elif word == "keys":
+    elif kind == "keys":
         found = [(entry, "") for entry in _keys(config, *own_keys)]
-    elif word == "tokens":
+    elif kind == "tokens":
         found = [(_principal(each), each.hash) for each in _principals(config)]
     return {sha256(to_json([entry, secret]).encode()).hexdigest(): entry for entry, secret in found}
 

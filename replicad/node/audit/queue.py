@@ -1,4 +1,4 @@
-"""The audit events of a node that are not in the log yet, and the file that keeps them over a restart."""
+"""The audit events of a node that are not in the log yet, and the file that keeps them across restarts."""
 
 from __future__ import annotations
 
@@ -25,21 +25,23 @@ Entries = dict[str, dict[str, Any]]  # the nodes, keys or tokens of a config, by
 
 
 class AuditQueue:
-    """1. An event keeps its id and payload until the master has confirmed it, so it can be sent any number of times.
+    """The audit events that wait to be posted.
+
+    1. An event keeps its id and payload until the master has confirmed it, so it can be sent any number of times.
     2. At most MAX_EVENTS wait. Newer ones are dropped, and the event ``dropped`` follows as soon as there is room.
     3. ``known`` is saved together with the events that report its changes, so no restart repeats or skips one.
     """
 
     def __init__(self, data_dir: Path, *, log: Logger) -> None:
-        """Continue with the file in ``data_dir``, if there is one."""
+        """Load the saved queue from ``data_dir``, if there is one."""
         self._path, self._log = data_dir / FILE_NAME, log
         self.events: list[AuditEvent] = []  # oldest first
-        self.known: dict[str, Entries] = {}  # by word of audit.events; replaced as a whole, together with an event
+        self.known: dict[str, Entries] = {}  # by kind of audit.events; replaced as a whole, together with an event
         self.dropped = 0  # since the start of the process
         self._unreported = Counter[str]()  # dropped events by name
         self._version = self._saved_version = 0
         self._write_failed = False
-        self._thread = ThreadPoolExecutor(1, "audit")  # only one: a cancelled write goes on, and must end first
+        self._thread = ThreadPoolExecutor(1, "audit")  # only one: a cancelled write continues, and must end first
         self._saving = asyncio.Lock()
         self._changed = asyncio.Event()
         try:
@@ -84,7 +86,7 @@ class AuditQueue:
         return max(0, MAX_EVENTS - len(self.events))
 
     def _note_change(self) -> None:
-        """Note that the file is out of date, and wake those who wait for a change."""
+        """Mark the file as out of date, and wake the waiters."""
         self._version += 1
         self._changed.set()  # all current waiters continue, although the event is cleared again
         self._changed.clear()

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from replicad.core.common_prefix import CommonSize, RootSearch
+from replicad.core.common_prefix import PrefixSearch, RootSearch
 from replicad.core.effects import Effect, ReadRoot, Send
 from replicad.core.messages import RootQuery
 from replicad.core.ownlog import OwnLog
@@ -17,10 +17,10 @@ from tests.support.transcript import show_all
 
 def search(*, low: int, high: int, agree: int) -> tuple[int, list[int]]:
     """The size found and the questions asked, for logs that agree up to ``agree``."""
-    common, asked = CommonSize(low=low, high=high), []
-    while (question := common.question) is not None:
-        asked.append(question)
-        common.answer(question <= agree)
+    common, asked = PrefixSearch(low=low, high=high), []
+    while (next_size := common.next_size) is not None:
+        asked.append(next_size)
+        common.answer(next_size <= agree)
     return common.agreed, asked
 
 
@@ -59,10 +59,10 @@ def test_the_answer_always_stands_for_a_comparison() -> None:
 
 
 def test_an_answer_after_the_end_changes_nothing() -> None:
-    common = CommonSize(low=0, high=4)
+    common = PrefixSearch(low=0, high=4)
     common.answer(True)
     common.answer(False)
-    assert (common.question, common.agreed) == (None, 4)
+    assert (common.next_size, common.agreed) == (None, 4)
 
 
 # --- against a peer ---------------------------------------------------------------------------------------------

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from replicad.core.election_rules import caller_refusal, epoch_fault
+from replicad.core.election_rules import caller_refusal, epoch_refusal
 from replicad.core.messages import Prepare, PreVote
 from replicad.core.ownlog import OwnLog
 from tests.support.builders import CLUSTER, settings
@@ -36,4 +36,4 @@ def test_a_caller_is_judged_by_cluster_log_and_name(frame: PreVote | Prepare, re
 def test_a_master_is_followed_whose_epoch_is_above_the_promise_or_is_promised_to_it(
     master: str, epoch: int, refused: bool
 ) -> None:
-    assert bool(epoch_fault(Prepare(CLUSTER, master, epoch), epoch=5, promised_to="n3")) == refused
+    assert bool(epoch_refusal(Prepare(CLUSTER, master, epoch), epoch=5, promised_to="n3")) == refused

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from replicad.core.effects import PeerDown
-from replicad.core.instances import IS_COPY
+from replicad.core.instances import SECOND_INSTANCE
 from replicad.core.messages import Ack, Heartbeat, TimeoutNow
 from tests.support.core_cluster import new_disk
 from tests.support.script import AUTOMATIC, HEARTBEAT_S, MasterScript, WorkerScript, opened, promise
@@ -46,7 +46,7 @@ def test_the_acknowledgements_of_a_refused_copy_are_forgotten() -> None:
     script = opened()
     script.post("a", w=3)
     script.acks("n2", 2)
-    script.feed(PeerDown("n2", IS_COPY))
+    script.feed(PeerDown("n2", SECOND_INSTANCE))
     assert script.acks("n3", 2) == []
 
 

@@ -6,7 +6,7 @@ from dataclasses import FrozenInstanceError, replace
 
 import pytest
 
-from replicad.log.batch import SIGNED_CONTEXT, statement_of
+from replicad.log.batch import SIGNED_CONTEXT, signed_bytes
 from replicad.log.public_key import parse_vkey
 from tests.support.builders import signer
 from tests.support.golden import GOLDEN_BATCH, GOLDEN_ROOT, GOLDEN_SIGNATURE, GOLDEN_STATEMENT, GOLDEN_VKEY
@@ -31,7 +31,7 @@ def statement(
         time_ms=time_ms,
         root=root,
     )
-    return statement_of(batch, cluster=cluster)
+    return signed_bytes(batch, cluster=cluster)
 
 
 def test_the_signed_statement_is_the_golden_one() -> None:

@@ -9,7 +9,7 @@ from hashlib import sha256
 import pytest
 
 from replicad.errors import PeerError
-from replicad.log.batch import Append, Batch, statement_of
+from replicad.log.batch import Append, Batch, signed_bytes
 from replicad.log.body import decode_records, encode_records
 from replicad.log.check import check_batch, check_records
 from replicad.log.keyring import Keyring, NodeKey
@@ -46,7 +46,7 @@ def signed(batch: Batch, records: Records | None = None, *, root: bytes | None =
     after = Tree()
     after.append(leaf_hashes(decode_records(body).leaves))
     batch = replace(batch, body=body, root=root or after.root())
-    statement = statement_of(batch, cluster=CLUSTER)
+    statement = signed_bytes(batch, cluster=CLUSTER)
     return replace(batch, signature=signer(batch.signer).sign(statement))
 
 

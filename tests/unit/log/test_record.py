@@ -8,7 +8,7 @@ import pytest
 
 from replicad.log.record import (
     LEAF_HEAD,
-    LEAF_PLACE,
+    LEAF_POSITION,
     MAX_HEADER_KEY_BYTES,
     MAX_HEADER_VALUE_BYTES,
     MAX_HEADERS,
@@ -47,7 +47,7 @@ def test_the_golden_leaf_parses_to_its_parts() -> None:
 
 def test_a_leafs_head_is_95_bytes_and_begins_with_its_place() -> None:
     assert LEAF_HEAD.size == 95
-    assert GOLDEN_LEAF.startswith(LEAF_PLACE.pack(1, 3, 0, 1_700_000_000_000))
+    assert GOLDEN_LEAF.startswith(LEAF_POSITION.pack(1, 3, 0, 1_700_000_000_000))
 
 
 def test_the_payload_digest_is_salted() -> None:

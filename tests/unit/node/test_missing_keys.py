@@ -14,7 +14,7 @@ from replicad.cli.main import main
 from replicad.config.model import Config, parse
 from replicad.daemon import command
 from replicad.errors import ExitCode
-from replicad.node.missing_keys import FILE_NAME, look, missing_keys
+from replicad.node.missing_keys import FILE_NAME, missing_keys, record_and_check_keys
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
 from replicad.storage.sqlite import SqliteStore
@@ -71,7 +71,7 @@ def with_next_key(folder: Path, **more: Any) -> Config:
 
 
 def test_the_lines_to_add_for_a_node_that_has_left_make_the_log_verify(folder: Path) -> None:
-    look(with_next_key(folder, former_keys=FORMER))  # the node has run with this
+    record_and_check_keys(with_next_key(folder, former_keys=FORMER))  # the node has run with this
     (missing,) = missing_keys(config(folder, "n2", "n3"))
     assert "signed records below offset 9" in missing.fault
     assert "under `former_nodes` in every node's config" in missing.remedy
@@ -85,7 +85,7 @@ def test_the_lines_to_add_for_a_node_that_has_left_make_the_log_verify(folder: P
 
 
 def test_the_line_to_add_for_a_node_with_a_new_key_makes_the_log_verify(folder: Path) -> None:
-    look(config(folder, "n1", "n2", "n3"))
+    record_and_check_keys(config(folder, "n1", "n2", "n3"))
     (missing,) = missing_keys(with_next_key(folder))
     assert "under `former_keys` of n1 in every node's config" in missing.remedy
     entry = yaml.safe_load(missing.remedy.partition("nodes: ")[2])
@@ -107,7 +107,7 @@ def test_a_key_that_the_config_has_withdrawn_is_not_missing(folder: Path) -> Non
 
 def test_what_is_no_key_in_the_file_of_known_ones_does_no_harm(folder: Path) -> None:
     (folder / FILE_NAME).write_bytes(b"\xff\n")
-    assert len(look(config(folder, "n2", "n3"))) == 1
+    assert len(record_and_check_keys(config(folder, "n2", "n3"))) == 1
     assert (folder / FILE_NAME).read_text().splitlines() == [line("n2"), line("n3")]
 
 
@@ -129,7 +129,7 @@ def test_check_config_reports_a_key_that_signed_the_log_of_this_host(
 def test_the_commands_do_not_call_a_log_damaged_whose_key_is_missing(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    look(config(folder, "n1", "n2", "n3"))
+    record_and_check_keys(config(folder, "n1", "n2", "n3"))
     file, copy = folder.parent / "replicad.yaml", folder.parent / "copy"
     file.write_text(yaml.safe_dump(mapping(folder, "n2", "n3")))
     assert main(["verify", "--config", str(file)]) == ExitCode.VERIFY_FAILED

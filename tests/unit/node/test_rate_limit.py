@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from replicad.node.rate_limit import REMEMBERED, Rate, Rates
+from replicad.node.rate_limit import MAX_BUCKETS, Rate, Rates
 
 
 @dataclass
@@ -98,6 +98,6 @@ def test_a_changed_rate_begins_with_a_full_bucket() -> None:
 
 def test_what_is_remembered_of_principals_is_bounded() -> None:
     made = rates(Rate(messages=1))
-    for number in range(REMEMBERED + 10):
+    for number in range(MAX_BUCKETS + 10):
         admit(made, 1, 0.0, f"p{number}")
-    assert len(made.rates._buckets) == REMEMBERED
+    assert len(made.rates._buckets) == MAX_BUCKETS

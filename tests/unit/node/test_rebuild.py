@@ -16,7 +16,7 @@ from replicad.errors import DamagedError, DiskFailedError, NotMaster, Unavailabl
 from replicad.log.batch import Append, Batch
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.state import NEW_MEMBER, Membership
-from replicad.node.follow import Followed, follow
+from replicad.node.follow import FollowResult, follow
 from replicad.node.rebuild import Rebuilt, rebuild
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.quarantine import quarantined_records, read_manifest, read_quarantine
@@ -158,7 +158,7 @@ async def test_a_rebuilt_log_keeps_its_membership(old: Old) -> None:
 # --- reset --follow ---------------------------------------------------------------------------------------------
 
 
-async def followed(old: Old, others: Others) -> Followed:
+async def followed(old: Old, others: Others) -> FollowResult:
     return await follow(config(old.data_dir), OTHER, fetch=others.batches, signer=old.log.key)
 
 

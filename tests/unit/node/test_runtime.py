@@ -152,10 +152,10 @@ async def test_a_root_that_could_not_be_read_for_a_stream_that_ended_holds_up_no
     async with running(store) as node:
         await greeted(node, "n1#1", 5)
         node.runtime.feed(FrameArrived("n1#1", RootQuery(2)))
-        await until(lambda: node.runtime.machine.log.roots_asked == 1, "it is asked")
+        await until(lambda: node.runtime.machine.log.pending_root_reads == 1, "it is asked")
         node.ends("n1#1")
         broken.clear()
-        await until(lambda: node.runtime.machine.log.roots_asked == 0, "it is given up")
+        await until(lambda: node.runtime.machine.log.pending_root_reads == 0, "it is given up")
         await greeted(node, "n1#2", 5)
         node.runtime.feed(FrameArrived("n1#2", Truncate(log.size - 1)))
         await until(lambda: store.load().size == log.size - 1, "the surplus is put aside")

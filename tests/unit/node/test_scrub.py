@@ -17,7 +17,7 @@ from replicad.node import scrub
 from replicad.node.damage import Damage
 from replicad.node.repair import Fetch
 from replicad.node.runtime import Runtime
-from replicad.node.scrub import Scrubbing
+from replicad.node.scrub import Scrubber
 from replicad.process.logger import get_logger
 from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.sqlite import SqliteStore
@@ -58,8 +58,8 @@ def scrubbing_of(
     records: int,
     store: Store | None = None,
     interval_s: float = 0.2,
-) -> Scrubbing:
-    monkeypatch.setattr(scrub, "FIRST_S", 0.2)
+) -> Scrubber:
+    monkeypatch.setattr(scrub, "FIRST_DELAY_S", 0.2)
     monkeypatch.setattr(scrub, "RETRY_S", 0.05)
 
     async def size(_: str) -> int:
@@ -67,7 +67,7 @@ def scrubbing_of(
 
     limits, timeouts = SimpleNamespace(scrub_rate=1 << 20), SimpleNamespace(scrub_interval_s=interval_s)
     config = SimpleNamespace(limits=limits, timeouts=timeouts, nodes=(), former_nodes=())
-    return Scrubbing(
+    return Scrubber(
         LiveConfig(cast(Config, config)),
         cast(Runtime, SimpleNamespace(disk=Disk(), visible_size=size)),
         cast(SqliteStore, store or Store()),

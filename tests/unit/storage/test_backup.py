@@ -200,7 +200,7 @@ def test_what_no_run_has_left_is_not_emptied(node: Node, outside: Path, tmp_path
     elsewhere.mkdir()
     (elsewhere / "one").write_text("precious")
     way.symlink_to(elsewhere) if kind == "link" else way.write_text("precious")
-    with pytest.raises(DataFolderError, match=r"unfinished exists and is not our directory: remove it"):
+    with pytest.raises(DataFolderError, match=r"unfinished exists and is not a directory of this user: remove it"):
         made_of(node, outside / "one")
     assert names(elsewhere) == ["one"]
     assert names(outside) == [way.name]
@@ -226,7 +226,7 @@ def test_a_damaged_log_gives_no_backup(node: Node, outside: Path) -> None:
 
 
 def test_another_clusters_log_and_no_log_are_told(node: Node, outside: Path, tmp_path: Path) -> None:
-    with pytest.raises(DataFolderError, match="is of cluster 'test', not 'other'"):
+    with pytest.raises(DataFolderError, match="belongs to cluster 'test', not 'other'"):
         made_of(node, outside / "one", cluster="other")
     shutil.rmtree(node.data_dir)
     with pytest.raises(DataFolderError, match="has no log"):
@@ -364,7 +364,7 @@ def is_restored(file: Path, data_dir: Path) -> bool:
 
 def test_another_clusters_backup_is_refused(node: Node, outside: Path, tmp_path: Path) -> None:
     made_of(node, outside / "one")
-    with pytest.raises(DataFolderError, match="is of cluster 'test', not 'other'"):
+    with pytest.raises(DataFolderError, match="belongs to cluster 'test', not 'other'"):
         restored(outside / "one", tmp_path / "new", cluster="other")
     assert not (tmp_path / "new").exists()
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, DataFolderError, ForgottenError, InvariantError
+from replicad.errors import DamagedError, DataFolderError, InvariantError, PromiseLostError
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring, NodeKey
@@ -487,7 +487,7 @@ def test_a_name_that_is_no_text_any_more_is_a_damage_and_not_another_programs_fi
     with pytest.raises(DamagedError, match="UTF-8"):
         verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     with (
-        pytest.raises(ForgottenError, match="UTF-8"),
+        pytest.raises(PromiseLostError, match="UTF-8"),
         rebuilding(data_dir, cluster=CLUSTER, node=NODE),
     ):
         pass
@@ -535,12 +535,12 @@ def test_a_flipped_bit_in_the_wal_takes_back_nothing_without_a_word(
     data_dir, log, frames = killed
     flip_in_wal(data_dir, WAL_HEADER + int(frames * share) * FRAME + within)
     before = (data_dir / "log.db-wal").read_bytes()
-    with pytest.raises(ForgottenError, match="start the node with an empty data directory"):
+    with pytest.raises(PromiseLostError, match="start the node with an empty data directory"):
         opened(data_dir)
     report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert not report.ok
     with (
-        pytest.raises(ForgottenError),
+        pytest.raises(PromiseLostError),
         rebuilding(data_dir, cluster=CLUSTER, node=NODE),
     ):
         pass
@@ -581,10 +581,10 @@ def test_a_wal_that_ends_in_the_midst_is_read_as_far_as_it_goes(
 def test_an_empty_database_is_not_taken_for_a_new_one(killed: tuple[Path, LogMaker, int]) -> None:
     data_dir, _, _ = killed
     os.truncate(data_dir / "log.db", 0)
-    with pytest.raises(ForgottenError, match=r"log\.db is empty"):
+    with pytest.raises(PromiseLostError, match=r"log\.db is empty"):
         opened(data_dir)
     with (
-        pytest.raises(ForgottenError, match=r"log\.db is empty"),
+        pytest.raises(PromiseLostError, match=r"log\.db is empty"),
         rebuilding(data_dir, cluster=CLUSTER, node=NODE),
     ):
         pass

@@ -23,7 +23,7 @@ from replicad.storage.quarantine import (
     entries,
     quarantined_records,
     read_quarantine,
-    statement_of,
+    signed_bytes,
     write_quarantine,
 )
 from replicad.wire.frames import decode_master_frame, encode_master_frame
@@ -93,7 +93,7 @@ def test_what_is_put_in_comes_out_and_the_manifest_tells_what_it_is(tmp_path: Pa
         file=path.name,
         time_ms=TIME_MS,
         key_id="0c0ffee0",
-        signature=b64encode(KeyPair().sign(statement_of(manifest))).decode(),
+        signature=b64encode(KeyPair().sign(signed_bytes(manifest))).decode(),
     )
     assert found(tmp_path) == [QuarantineEntry("3-7-310-0", manifest, "proven")]
     assert list(read_quarantine(tmp_path, manifest, decode=decode)) == batches

@@ -445,7 +445,7 @@ def test_a_nearly_full_disk_does_not_take_the_blocks_in_which_promises_are_store
     everything = shutil.disk_usage(data_dir.parent).total
     store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, reserve_bytes=everything)
     with pytest.raises(DiskFullError):
-        store.check_room()
+        store.check_disk_space()
     store.shrink_wal()
     assert wal_bytes(data_dir) >= schema.WAL_BYTES * 9 // 10
     store.close()
@@ -457,11 +457,11 @@ def test_a_wal_that_was_shrunk_on_a_nearly_full_disk_is_not_shrunk_again_and_aga
     everything = shutil.disk_usage(data_dir.parent).total
     store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, reserve_bytes=everything)
     with pytest.raises(DiskFullError):
-        store.check_room()
+        store.check_disk_space()
     store._kept_wal_bytes = schema.WAL_BYTES - 1  # as after a start with a WAL of an odd size
     store.shrink_wal()
     moves: list[str] = []
-    monkeypatch.setattr(store, "_move_wal", moves.append)
+    monkeypatch.setattr(store, "_run_checkpoint", moves.append)
     store.shrink_wal()
     assert moves == []
     assert wal_bytes(data_dir) >= schema.WAL_BYTES * 9 // 10

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import DamagedError, DataFolderError, ReplicadError
-from replicad.log.batch import Append, statement_of
+from replicad.log.batch import Append, signed_bytes
 from replicad.log.body import decode_records, encode_records
 from replicad.log.record import Records, payload_digest
 from replicad.storage.sqlite import SqliteStore
@@ -257,7 +257,7 @@ def test_any_damaged_page_of_the_file_is_found(folder: Path, tmp_path: Path) -> 
 def resign(append: Append, **changed: object) -> Append:
     """The append with another batch in it, signed by the master's own key."""
     batch = replace(append.batch, **changed)  # type: ignore[arg-type]
-    statement = statement_of(batch, cluster=CLUSTER)
+    statement = signed_bytes(batch, cluster=CLUSTER)
     return replace(append, batch=replace(batch, signature=KeyPair().sign(statement)))
 
 
