@@ -62,8 +62,8 @@ Workloads, all with write concern majority, everything synced and signed:
       until it is in sync
   W6  as W2, with unary calls of a stock gRPC client to the master
   W7  as W1, with the client of W6
-A warm-up of each is not counted. A percentile is a latency that was seen.
-Json, a line each: workload, size, messages, seconds, msg_per_s, p50_ms and
+The warm-up of each is not counted. Percentiles are nearest-rank.
+JSON, one per line: workload, size, messages, seconds, msg_per_s, p50_ms and
   p99_ms (null where messages are not waited for one by one), mb_per_s
   (payload, in 10^6 bytes), rss_mib (by node, afterwards), filesystem.""",
         """\

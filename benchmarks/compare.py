@@ -21,10 +21,10 @@ from statistics import median
 ROOT = Path(__file__).resolve().parent.parent
 DEFAULT_ROUNDS = 5  # by chance, all five rounds agree in 1 of 16 comparisons
 
-#: What is compared, as bench's lines name it, and whether more of it is better.
+#: The compared fields of the benchmark's JSON output, and whether a higher value is better.
 METRICS = {"msg_per_s": True, "p50_ms": False, "p99_ms": False, "rss_mib": False}
 
-#: A figure is named by workload, size in bytes, metric.
+#: Identifies a result: workload, size in bytes, metric.
 Key = tuple[str, int, str]
 Figures = Mapping[Key, float]
 
@@ -143,7 +143,7 @@ def run(trees: Sequence[Path], *, rounds: int, options: Sequence[str]) -> list[C
 def main() -> int:
     parser = argparse.ArgumentParser(
         description="Compare the speed and memory of two checkouts, side by side.",
-        epilog="What follows -- goes to `python -m benchmarks`: -- --workload W3 --size 100 --messages 1000000",
+        epilog="Options after -- are passed to `python -m benchmarks`: -- --workload W3 --size 100 --messages 1000000",
     )
     parser.add_argument("old", metavar="OLD", help="a git revision or the directory of a checkout")
     parser.add_argument("new", metavar="NEW", nargs="?", default=str(ROOT), help="likewise (default: this checkout)")

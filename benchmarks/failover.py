@@ -32,7 +32,7 @@ def _restart_all(cluster: DevCluster) -> None:
     cluster.start(wait=False)
 
 
-#: What happens to the master. After SIGSTOP, a process is as silent as a machine without power.
+#: The failures and changes of the master. After SIGSTOP, a process is as silent as a machine without power.
 EVENTS: dict[str, Event] = {
     "kill": lambda cluster, client, master: asyncio.to_thread(cluster.kill, master),
     "silence": lambda cluster, client, master: asyncio.to_thread(cluster.send_signal, master, signal.SIGSTOP),

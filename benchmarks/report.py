@@ -12,7 +12,7 @@ from benchmarks.workloads import Measured
 from replicad.cli.options import Session
 from replicad.cli.output import Output
 
-#: What each workload is, in a table's width.
+#: The short title of each workload, for the table.
 TITLES = {
     "W1": "one at a time",
     "W2": f"{workloads.CALLERS} callers",

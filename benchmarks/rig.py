@@ -25,7 +25,7 @@ from replicad.errors import OperatorError, ServiceError, Unavailable
 
 NODES = 3
 LISTEN_TIMEOUT_S = 60.0  # after the start of a node
-LISTEN_LOOK_S = 0.005  # small compared with the measured time
+LISTEN_POLL_S = 0.005  # small compared with the measured time
 MIB = 1 << 20
 _IN_MEMORY = ("tmpfs", "ramfs")
 
@@ -86,7 +86,7 @@ class Rig:
     async def catch_up(self, payload: bytes, *, messages: int) -> Measured:
         """W5: measure the time from the start of a worker until it has ``messages`` missed messages on disk."""
         if self.cluster is None:
-            raise OperatorError("only a node of our own cluster is stopped: leave out --address")
+            raise OperatorError("W5 stops a node, so it needs a temporary cluster; omit --address")
         worker = self.cluster.nodes[-1]
         self.cluster.stop(worker.name)
         async with self.client() as client:
@@ -156,7 +156,7 @@ async def _listening(address: str) -> None:
         with socket.socket() as probe:
             if probe.connect_ex((host, int(port))) == 0:
                 return
-        await asyncio.sleep(LISTEN_LOOK_S)
+        await asyncio.sleep(LISTEN_POLL_S)
     raise Unavailable(f"{address} does not listen {LISTEN_TIMEOUT_S:g} s after its start")
 
 

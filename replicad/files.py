@@ -18,7 +18,7 @@ CREDENTIAL = "node.key"  # as in LoadCredential= of the unit
 TLS_CREDENTIAL = "tls.key"
 
 
-def replace_whole(
+def replace_atomically(
     path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None = None, follow_link: bool = True
 ) -> None:
     """Replace the file atomically: after a crash or power loss it has either the old or the new content.
@@ -44,7 +44,7 @@ def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = Non
 
 @contextlib.contextmanager
 def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None, must_own: bool) -> Iterator[Path]:
-    """Yield a synced temporary file beside ``path``, which the block gives its name. Then sync the directory."""
+    """Yield a synced temporary file beside ``path``, for the caller to rename or link. Then sync the directory."""
     draft = path.with_name(f".{path.name}.{os.getpid()}.new")
     draft.unlink(missing_ok=True)  # left by a killed process with the same pid
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)

@@ -91,9 +91,7 @@ def daemon_page() -> str:
         " nodes elect a new master if the old one fails. Never start a node from a snapshot or an older copy of its"
         " data directory: acknowledged records can be lost. An empty data directory is safe."
     )
-    page.prose(
-        "`replicad dev` runs a whole cluster on this machine, for trying it out; `replicad dev --help` tells more."
-    )
+    page.prose("`replicad dev` runs a whole cluster on this machine, for trying it out; see `replicad dev --help`.")
     page.section("OPTIONS")
     click_options(page, command.command)
     page.subsection("replicad dev")
@@ -194,7 +192,7 @@ def top_keys() -> list[tuple[str | int, ...]]:
 
 
 def sections() -> Iterator[tuple[str, list[tuple[str | int, ...]]]]:
-    """Each section's heading and the paths of its keys."""
+    """Yield each section's heading and the paths of its keys."""
     for path, key in walk_keys(Config):
         name = path_text(path).replace("[0]", "[]")
         match key.kind:
@@ -309,7 +307,7 @@ def gateway_page() -> str:
     return page.content()
 
 
-# --- what pages share -------------------------------------------------------------------------------------------------
+# --- common parts -----------------------------------------------------------------------------------------------------
 
 
 def exit_status(page: Page, codes: dict[int, str]) -> None:

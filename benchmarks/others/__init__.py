@@ -1,1 +1,1 @@
-"""How fast others do the same job on the same machine: ``python -m benchmarks.others`` (benchmarks/README.md)."""
+"""Compare replicad with other systems on one machine: ``python -m benchmarks.others`` (benchmarks/README.md)."""

@@ -15,7 +15,7 @@ from statistics import median
 
 from replicad.net import grpc_tuning
 
-grpc_tuning.tune(os.environ)  # etcd's client is to have what ours has
+grpc_tuning.tune(os.environ)  # etcd's client gets the same gRPC settings as ours
 
 from benchmarks.others.etcd import Etcd  # noqa: E402
 from benchmarks.others.postgresql import PostgreSql  # noqa: E402
@@ -29,12 +29,12 @@ OURS: System = Replicad("replicad", {1: "W1", 64: "W2"})
 UNARY: System = Replicad("replicad, stock client (W7, W6)", {1: "W7", 64: "W6"})
 OTHERS: tuple[System, ...] = (Etcd(), PostgreSql(), Redis())
 
-#: By system and workload: a result a round.
+#: By system and workload: one result for each round.
 Results = dict[tuple[str, str], list[Result]]
 
 
 def measure(systems: Sequence[System], *, rounds: int, seconds: float, folder: Path) -> Results:
-    """All systems by turns. Raises BenchmarkError."""
+    """Measure the systems alternately. Raises BenchmarkError."""
     results: Results = {}
     for number in range(rounds):
         for system in systems:
@@ -47,7 +47,7 @@ def measure(systems: Sequence[System], *, rounds: int, seconds: float, folder: P
 
 
 def table(results: Results) -> str:
-    """A line a system and workload: medians over the rounds, and the rate as a share of replicad's."""
+    """Return a row for each system and workload: medians over the rounds, and the rate relative to replicad's."""
     rows: list[tuple[str, ...]] = [("WORKLOAD", "SYSTEM", "MSG/S", "P50 MS", "P99 MS", "TO REPLICAD'S")]
     for workload in WORKLOADS:
         ours = median(each.msg_per_s for each in results[OURS.name, workload])
@@ -61,20 +61,20 @@ def table(results: Results) -> str:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Returns the exit code: 0, or 1 when a system could not be measured."""
+    """Return the exit code: 0, or 1 if a system could not be measured."""
     names = {system.name.split()[0].lower(): system for system in OTHERS}
     parser = argparse.ArgumentParser(prog="python -m benchmarks.others", description=__doc__.split("\n\n")[1])
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join(names)}; default: all")
     parser.add_argument("--rounds", type=int, default=3, help="default: 3")
     parser.add_argument("--seconds", type=float, default=5.0, help="of each workload; default: 5")
-    parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="on the disk in question; default: /var/tmp")  # noqa: S108
+    parser.add_argument("--dir", type=Path, default=Path("/var/tmp"), help="on the disk to measure; default: /var/tmp")  # noqa: S108
     options = parser.parse_args(argv)
     if unknown := [name for name in options.names if name not in names]:
-        parser.error(f"{unknown[0]!r} is none of {', '.join(names)}")
+        parser.error(f"{unknown[0]!r} is not one of {', '.join(names)}")
     systems = [OURS, UNARY]
     for system in (names[name] for name in options.names or names):
         if missing := system.missing():
-            print(f"{system.name} is left out: apt install {missing}", file=sys.stderr)
+            print(f"{system.name} is skipped; run: apt install {missing}", file=sys.stderr)
         else:
             systems.append(system)
     try:

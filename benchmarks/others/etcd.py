@@ -76,5 +76,5 @@ async def _measure(leader: str, callers: int, seconds: float) -> Result:
 
 
 def _put_request(key: bytes, value: bytes) -> bytes:
-    """A PutRequest of key (field 1) and value (field 2), each shorter than 128 bytes."""
+    """Encode a PutRequest with key (field 1) and value (field 2), each shorter than 128 bytes."""
     return b"\x0a%c%b\x12%c%b" % (len(key), key, len(value), value)

@@ -11,7 +11,7 @@ from benchmarks.others.system import BenchmarkError, Measure, Result, result_of,
 from replicad.dev import free_ports
 
 _PROGRAMS = Path("/usr/lib/postgresql")  # Debian's, by version; not in PATH
-_USER = "postgres"  # it refuses to be root's
+_USER = "postgres"  # PostgreSQL refuses to run as root
 _TABLE = "CREATE TABLE log (number bigserial PRIMARY KEY, at timestamptz DEFAULT now(), payload bytea)"
 _INSERT = "INSERT INTO log (payload) VALUES (decode(repeat('78', 100), 'hex'));\n"
 
@@ -69,13 +69,13 @@ class PostgreSql:
 
 
 def _programs() -> Path | None:
-    """The newest version's folder of programs."""
+    """Return the directory with the programs of the newest version."""
     versions = [each for each in _PROGRAMS.glob("*/bin") if (each / "pgbench").exists() and (each / "initdb").exists()]
     return max(versions, key=lambda each: int(each.parent.name), default=None)
 
 
 def _measure(pgbench: Sequence[str], work: Path, seconds: float) -> Result:
-    whole_s = max(1, round(seconds))  # it knows no others
+    whole_s = max(1, round(seconds))  # pgbench accepts only whole seconds
     run([*pgbench, "-T", "1", "postgres"], user=_USER)  # a warm-up
     run([*pgbench, "-T", str(whole_s), "-l", "--log-prefix", str(work / "latencies"), "postgres"], user=_USER)
     latencies_s: list[float] = []

@@ -52,8 +52,8 @@ class Redis:
 
 
 def _version() -> tuple[int, ...]:
-    told = subprocess.run(["redis-server", "--version"], text=True, capture_output=True, check=True).stdout
-    found = re.search(r"v=(\d+)\.(\d+)", told)
+    output = subprocess.run(["redis-server", "--version"], text=True, capture_output=True, check=True).stdout
+    found = re.search(r"v=(\d+)\.(\d+)", output)
     return (int(found[1]), int(found[2])) if found else (0,)
 
 
@@ -81,11 +81,11 @@ async def _measure(port: int, request: bytes, callers: int, seconds: float) -> R
 
         async def post() -> None:
             writer.write(request)
-            for _ in range(2):  # the id: its length, and it
+            for _ in range(2):  # the id's length, then the id
                 await reader.readline()
             answer = await reader.readline()
-            of_two = answer.startswith(b"*")  # WAITAOF: how many have it on disk, here and there
-            answers = [await reader.readline(), await reader.readline()] if of_two else [answer]
+            has_two_counts = answer.startswith(b"*")  # WAITAOF: the numbers of local and of remote syncs
+            answers = [await reader.readline(), await reader.readline()] if has_two_counts else [answer]
             if any(not each.startswith(b":") or int(each[1:]) < 1 for each in answers):
                 raise BenchmarkError(f"Redis did not replicate a message: {answers}")
 

@@ -1,4 +1,4 @@
-"""replicad itself, by its own benchmark: `python -m benchmarks`, with everything signed."""
+"""Measure replicad with `python -m benchmarks`. All records are signed."""
 
 from __future__ import annotations
 

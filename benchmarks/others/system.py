@@ -20,36 +20,36 @@ PAYLOAD = b"x" * 100
 
 
 class BenchmarkError(Exception):
-    """It could not be measured; the text says why."""
+    """A system could not be measured."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """``p50_ms`` and ``p99_ms``: of the time from a post to its answer."""
+    """The throughput, and percentiles of the time from a post to its answer."""
 
     msg_per_s: float
     p50_ms: float
     p99_ms: float
 
 
-#: Measures so many callers, each with one post in flight, for so many seconds.
+#: measure(callers, seconds). Each caller has one post in flight.
 Measure = Callable[[int, float], Result]
 
 
 class System(Protocol):
-    """A system of three nodes that acknowledges a message when a majority has it, on disk where it can say so."""
+    """A system of three nodes that acknowledges a message when a majority has it, on disk if it supports that."""
 
     name: str
 
     def missing(self) -> str:
-        """What is not installed that it needs, by the names of Debian's packages; "" when all is there."""
+        """Return the Debian packages that it needs and that are not installed; "" if there are none."""
 
     def running(self, folder: Path) -> AbstractContextManager[Measure]:
-        """Three nodes with their data in ``folder``, for as long as the context lasts."""
+        """Run three nodes with their data in ``folder`` until the context ends."""
 
 
 def result_of(latencies_s: Sequence[float], seconds: float) -> Result:
-    """Percentiles are latencies that were seen (nearest rank)."""
+    """Return the throughput and the nearest-rank percentiles."""
     if not latencies_s:
         raise BenchmarkError("nothing was answered")
     ordered = sorted(latencies_s)
@@ -58,7 +58,7 @@ def result_of(latencies_s: Sequence[float], seconds: float) -> Result:
 
 
 async def closed_loop(posts: Sequence[Callable[[], Awaitable[None]]], seconds: float) -> Result:
-    """Each of ``posts`` is a caller that posts again as soon as it has its answer. The first fifth is a warm-up."""
+    """Measure concurrent callers that post again as soon as they have an answer, after a warm-up of ``seconds / 5``."""
     latencies_s: list[float] = []
     began = time.perf_counter() + seconds / 5
     end = began + seconds
@@ -74,18 +74,18 @@ async def closed_loop(posts: Sequence[Callable[[], Awaitable[None]]], seconds: f
     return result_of(latencies_s, time.perf_counter() - began)
 
 
-def wait_until(look: Callable[[], bool], what: str) -> None:
-    """Raises BenchmarkError when it has not come within START_S."""
+def wait_until(condition: Callable[[], bool], what: str) -> None:
+    """Wait until ``condition()`` is true. Raises BenchmarkError after START_S."""
     end = time.monotonic() + START_S
-    while not look():
+    while not condition():
         if time.monotonic() > end:
-            raise BenchmarkError(f"{what} did not come about within {START_S:g} s")
+            raise BenchmarkError(f"timed out after {START_S:g} s waiting for {what}")
         time.sleep(0.05)
 
 
 @contextlib.contextmanager
 def servers(commands: Sequence[Sequence[str]], folder: Path) -> Iterator[None]:
-    """These processes, each with its output in ``folder``, stopped at the end."""
+    """Run these commands until the context ends, each with its output in ``folder``."""
     started: list[subprocess.Popen[bytes]] = []
     try:
         for number, command in enumerate(commands, 1):
@@ -122,6 +122,6 @@ def run(command: Sequence[str], *, user: str = "", env: Mapping[str, str] | None
         check=False,
     )
     if done.returncode:
-        said = (done.stderr or done.stdout).strip().splitlines()
-        raise BenchmarkError(f"{' '.join(command[:3])} ...: {said[-1] if said else f'exit code {done.returncode}'}")
+        output = (done.stderr or done.stdout).strip().splitlines()
+        raise BenchmarkError(f"{' '.join(command[:3])} ...: {output[-1] if output else f'exit code {done.returncode}'}")
     return done.stdout

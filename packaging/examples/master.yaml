@@ -1,7 +1,7 @@
-# A master: the one node of a cluster that takes posts. What has a default is left out; replicad.yaml(5), and
-# replicad.yaml beside this file, have every key.
+# A master: the one node of a cluster that accepts posts. Most keys with a default are omitted; replicad.yaml(5) and
+# replicad.yaml in this directory describe all keys.
 #
-#   replicad-cli keys generate node-1 --out /etc/replicad/node.key     # prints the line for every node's nodes
+#   replicad-cli keys generate node-1 --out /etc/replicad/node.key     # prints the public_key for all configs
 #   replicad --config /etc/replicad.yaml --check-config
 #   sudo -u replicad replicad-cli init     # once, for a new cluster
 #   systemctl start replicad     # the first epoch begins when all voters are running

@@ -1,9 +1,9 @@
-# A worker: keeps a copy of the master's log, counts for write concerns, serves reads. What has a default is left out;
-# replicad.yaml(5), and replicad.yaml beside this file, have every key.
+# A worker: keeps a copy of the master's log, counts for write concerns, serves reads. Most keys with a default are
+# omitted; replicad.yaml(5) and replicad.yaml in this directory describe all keys.
 #
-#   replicad-cli keys generate node-2 --out /etc/replicad/node.key     # prints the line for every node's nodes
+#   replicad-cli keys generate node-2 --out /etc/replicad/node.key     # prints the public_key for all configs
 #   replicad --config /etc/replicad.yaml --check-config
-#   systemctl start replicad     # comes back when it listens; the master calls it
+#   systemctl start replicad     # returns when it follows a master, or after 3 s
 
 cluster: example
 node: node-2

@@ -24,7 +24,7 @@ from replicad.errors import (
     Unavailable,
 )
 from replicad.net.calls import Readable, is_cancelled, next_message
-from replicad.net.dial import Dial, first_of, plain
+from replicad.net.dial import Dial, first_success, plain
 from replicad.net.forking import never_free
 from replicad.wire.errors import error_of_call
 
@@ -219,7 +219,7 @@ async def first_ready(connections: Sequence[Connection], timeout_s: float | None
     try:
         async with asyncio.timeout(timeout_s):
             await connections[0].prepare()  # this time must not count against the first node
-            return await first_of([connection.ready for connection in connections])
+            return await first_success([connection.ready for connection in connections])
     except TimeoutError:
         raise Unavailable(connections[0].obstacle) from None
 

@@ -35,7 +35,7 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """1. ``config`` is the running one with only the ``taken`` changes, and is valid."""
+    """The result of a reload. ``config`` is valid, and is the running one with only the ``taken`` changes."""
 
     config: Config
     taken: tuple[Change, ...]

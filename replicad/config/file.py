@@ -106,7 +106,7 @@ def text_of(path: Path, content: bytes) -> str:
 
 
 def parse_yaml(path: Path, text: str, parse: Callable[[object], T]) -> T:
-    """Return what ``parse`` makes of the value in a YAML text; ``path`` is for error messages.
+    """Return the result of ``parse`` for the value in a YAML text; ``path`` is for error messages.
 
     Raises ConfigError with all errors in the order of the file, one line each. ``parse`` may raise InvalidError.
     """

@@ -15,7 +15,7 @@ class LiveConfig:
         self._listeners: list[Callable[[], object]] = []
 
     def on_replaced(self, listener: Callable[[], object]) -> None:
-        """Have ``listener`` called after each reload, in the order of these calls."""
+        """Call ``listener`` after each reload. Listeners are called in the order of their registration."""
         self._listeners.append(listener)
 
     def replace(self, config: Config) -> None:

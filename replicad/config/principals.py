@@ -12,7 +12,7 @@ from typing import Annotated, Any
 from replicad.config.limits import MAX_RATE
 from replicad.config.sections import Fault, InvalidError, Path, Reader, Sections, build, path_text
 from replicad.config.units import parse_time
-from replicad.config.values import Bad, Count, Key, Name, Size, Text, any_of, did_you_mean, shown
+from replicad.config.values import BadValue, Count, Key, Name, Size, Text, any_of, did_you_mean, shown
 
 TOKEN_PREFIX = "rpcd_"  # noqa: S105 - people and secret scanners recognize tokens by it
 MAX_PRINCIPALS = 4096  # entries; the file has about 600 KiB then
@@ -41,10 +41,12 @@ class Roles(Key):
     def read(self, value: object) -> frozenset[Role]:
         words = tuple(Role)
         if not isinstance(value, list | tuple) or not value:
-            raise Bad(f"is {shown(value)}", f"write a list with one or more of {', '.join(words)}: [reader, writer]")
+            raise BadValue(
+                f"is {shown(value)}", f"write a list with one or more of {', '.join(words)}: [reader, writer]"
+            )
         for word in value:
             if word not in words:
-                raise Bad(f"contains {shown(word)}", did_you_mean(word, words) or f"write {any_of(words)}")
+                raise BadValue(f"contains {shown(word)}", did_you_mean(word, words) or f"write {any_of(words)}")
         return frozenset(Role(word) for word in value)
 
     def show(self, value: Any) -> str:
@@ -60,9 +62,9 @@ class TokenHash(Text):
     def read(self, value: object) -> str:
         remedy = "create a new token: replicad-cli tokens create"
         if isinstance(value, str) and value.startswith(TOKEN_PREFIX):
-            raise Bad("is a token (not shown), but must be its hash", f"others may have read it: {remedy}")
+            raise BadValue("is a token (not shown), but must be its hash", f"others may have read it: {remedy}")
         if not isinstance(value, str) or re.fullmatch(r"sha256:[0-9a-f]{64}", value) is None:
-            raise Bad("is not sha256: and 64 hex digits in lower case", remedy)
+            raise BadValue("is not sha256: and 64 hex digits in lower case", remedy)
         return value
 
     def form(self) -> str:
@@ -75,17 +77,17 @@ class San(Text):
     def read(self, value: object) -> str:
         text = super().read(value)
         if re.fullmatch(r"[a-z0-9]([a-z0-9._-]{0,251}[a-z0-9])?", text) is None:
-            raise Bad(f"{shown(text)} is not a DNS name in lower case", "copy the name from the certificate")
+            raise BadValue(f"{shown(text)} is not a DNS name in lower case", "copy the name from the certificate")
         return text
 
     def form(self) -> str:
         return "a DNS name in lower case"
 
 
-_LAST_MOMENT_S = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC).timestamp()  # time_text cannot show a later one
+_MAX_TIME_S = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC).timestamp()  # time_text cannot show a later one
 
 
-class Moment(Key):
+class Time(Key):
     """A time, in seconds since 1970; 0 for none. See :func:`replicad.config.units.parse_time`."""
 
     suffix = "_at"
@@ -94,10 +96,10 @@ class Moment(Key):
         try:
             moment = parse_time(value)
         except ValueError as exc:
-            raise Bad(f"is {shown(value)}, not a time", str(exc)) from exc
+            raise BadValue(f"is {shown(value)}, not a time", str(exc)) from exc
         if moment.year < 1971:
-            raise Bad(f"is in the year {moment.year}", "write a time in the future")
-        return min(moment.timestamp(), _LAST_MOMENT_S)
+            raise BadValue(f"is in the year {moment.year}", "write a time in the future")
+        return min(moment.timestamp(), _MAX_TIME_S)
 
     def show(self, value: Any) -> str:
         return time_text(value) if value else "none"
@@ -124,7 +126,7 @@ class Principal:
     roles: Annotated[frozenset[Role], Roles("The principal's roles: reader, writer, admin, monitor, node.")]
     hash: Annotated[str, TokenHash("The hash of its token. An entry has this or certificate.")] = ""
     certificate: Annotated[str, San("The DNS name in its client certificate. An entry has this or hash.")] = ""
-    expires_at: Annotated[float, Moment("When the entry expires.")] = 0.0
+    expires_at: Annotated[float, Time("When the entry expires.")] = 0.0
     rate: Annotated[
         int,
         Count("Messages a second that the name may post. Default: limits.principal_rate.", at_most=MAX_RATE),

@@ -12,7 +12,7 @@ from functools import partial
 from replicad.address import is_loopback, join_address, split_address
 from replicad.config.limits import Timeouts
 from replicad.config.sections import Draft, Fault, Path, path_text
-from replicad.config.values import Bad, Duration, shown
+from replicad.config.values import BadValue, Duration, shown
 from replicad.log.public_key import parse_vkey
 
 TOKEN_CHARS_MIN = 8  # shorter tokens are easy to guess
@@ -47,14 +47,14 @@ def read_environment(draft: Draft, env: Mapping[str, str]) -> tuple[Draft, list[
         try:
             if variable in env and (value := read(env[variable])) is not None:
                 overrides[field] = value
-        except Bad as bad:
+        except BadValue as bad:
             faults.append(Fault((), bad.wrong, bad.remedy, variable=variable))
     return overrides, faults
 
 
 def _listen_at(listen: str | None, port: str) -> str | None:
     if re.fullmatch(r"[0-9]{1,5}", port) is None or not 1 <= int(port) <= 65535:
-        raise Bad(f"{shown(port)} is not a port", "set a number from 1 to 65535, or unset it")
+        raise BadValue(f"{shown(port)} is not a port", "set a number from 1 to 65535, or unset it")
     split = split_address(listen) if listen else None
     return join_address(split[0], int(port)) if split else None
 
@@ -62,9 +62,9 @@ def _listen_at(listen: str | None, port: str) -> str | None:
 def _token(token: str) -> str:
     remedy = f"set {TOKEN_CHARS_MIN} to {TOKEN_CHARS_MAX} printable ASCII characters without spaces, or unset it"
     if not TOKEN_CHARS_MIN <= len(token) <= TOKEN_CHARS_MAX:
-        raise Bad(f"the token has {len(token)} characters", remedy)
+        raise BadValue(f"the token has {len(token)} characters", remedy)
     if re.fullmatch(r"[!-~]+", token) is None:
-        raise Bad("the token contains white space or characters that are not printable ASCII", remedy)
+        raise BadValue("the token contains white space or characters that are not printable ASCII", remedy)
     return token
 
 

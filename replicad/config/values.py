@@ -30,7 +30,7 @@ PRIVATE_KEY_FOUND = (
 )
 
 
-class Bad(Exception):
+class BadValue(Exception):
     """A value that is not valid: why, and the remedy."""
 
     def __init__(self, wrong: str, remedy: str) -> None:
@@ -49,7 +49,7 @@ class Key:
     suffix: ClassVar[str] = ""  # the unit at the end of the field's name, which the key in the file does not have
 
     def read(self, value: object) -> Any:
-        """Return the value of the dataclass field. Raises Bad."""
+        """Return the value of the dataclass field. Raises BadValue."""
         raise NotImplementedError
 
     def show(self, value: Any) -> str:
@@ -67,13 +67,13 @@ class Text(Key):
     def read(self, value: object) -> str:
         if not isinstance(value, str):
             hint = " (YAML reads on and yes as true, off and no as false)" if isinstance(value, bool) else ""
-            raise Bad(f"is {shown(value)}{hint}, not text", "put the value in quotes")
+            raise BadValue(f"is {shown(value)}{hint}, not text", "put the value in quotes")
         if has_private_key(value):
-            raise Bad(*PRIVATE_KEY_FOUND)
+            raise BadValue(*PRIVATE_KEY_FOUND)
         if not value.strip():
-            raise Bad("is empty", "set a value")
+            raise BadValue("is empty", "set a value")
         if len(value) > TEXT_CHARS:
-            raise Bad(f"has {len(value)} characters", f"use at most {TEXT_CHARS}")
+            raise BadValue(f"has {len(value)} characters", f"use at most {TEXT_CHARS}")
         return value
 
 
@@ -83,7 +83,7 @@ class Name(Text):
     def read(self, value: object) -> str:
         text = super().read(value)
         if not is_name(text):
-            raise Bad(f"{shown(text)} is not a name", f"use {self.form().removeprefix('a name: ')}")
+            raise BadValue(f"{shown(text)} is not a name", f"use {self.form().removeprefix('a name: ')}")
         return text
 
     def form(self) -> str:
@@ -96,9 +96,9 @@ class FilePath(Text):
     def read(self, value: object) -> str:
         text = super().read(value)
         if not text.isprintable():
-            raise Bad(f"{shown(text)} contains control characters", "write the path on one line")
+            raise BadValue(f"{shown(text)} contains control characters", "write the path on one line")
         if text.startswith("~"):
-            raise Bad(f"{shown(text)}: ~ is not expanded", "write the full path")
+            raise BadValue(f"{shown(text)}: ~ is not expanded", "write the full path")
         return text
 
     def form(self) -> str:
@@ -112,7 +112,7 @@ class Address(Text):
         text = super().read(value)
         if split_address(text) is None:
             remedy = "write it like 127.0.0.1:50052 or [::1]:50052, port 1 to 65535"
-            raise Bad(f"{shown(text)} is not HOST:PORT", remedy)
+            raise BadValue(f"{shown(text)} is not HOST:PORT", remedy)
         return text
 
     def form(self) -> str:
@@ -127,7 +127,7 @@ class PublicKey(Text):
             return parse_vkey(super().read(value)).line
         except KeyFileError as exc:
             remedy = "copy the line that `replicad-cli keys show` prints on that node"
-            raise Bad(f"is not a public key: {exc}", remedy) from exc
+            raise BadValue(f"is not a public key: {exc}", remedy) from exc
 
     def form(self) -> str:
         return "a public key: NAME+8 hex digits+base64"
@@ -142,7 +142,7 @@ class Choice(Key):
     def read(self, value: object) -> str:
         if isinstance(value, str) and value in self.words:
             return value
-        raise Bad(f"is {shown(value)}", did_you_mean(value, self.words) or f"write {any_of(self.words)}")
+        raise BadValue(f"is {shown(value)}", did_you_mean(value, self.words) or f"write {any_of(self.words)}")
 
     def form(self) -> str:
         return any_of(self.words)
@@ -153,10 +153,12 @@ class Choices(Choice):
 
     def read(self, value: object) -> Any:
         if not isinstance(value, list | tuple):
-            raise Bad(f"is {shown(value)}, not a list", f"write {self.form()}: [{', '.join(self.words)}]")
+            raise BadValue(f"is {shown(value)}, not a list", f"write {self.form()}: [{', '.join(self.words)}]")
         for word in value:
             if word not in self.words:
-                raise Bad(f"contains {shown(word)}", did_you_mean(word, self.words) or f"write {any_of(self.words)}")
+                raise BadValue(
+                    f"contains {shown(word)}", did_you_mean(word, self.words) or f"write {any_of(self.words)}"
+                )
         return tuple(word for word in self.words if word in value)
 
     def show(self, value: Any) -> str:
@@ -177,7 +179,7 @@ class Quorum(Key):
         if value in words or (is_whole_number(value) and value in range(1, self.highest + 1)):
             return str(value)
         refuse_quoted_number(value)
-        raise Bad(f"is {shown(value)}", did_you_mean(value, words) or f"write {self.form()}")
+        raise BadValue(f"is {shown(value)}", did_you_mean(value, words) or f"write {self.form()}")
 
     def form(self) -> str:
         numbers = "1" if self.highest == 1 else "a number from 1 to the number of voters"
@@ -189,7 +191,7 @@ class Flag(Key):
 
     def read(self, value: object) -> bool:
         if not isinstance(value, bool):
-            raise Bad(f"is {shown(value)}", "write true or false, without quotes")
+            raise BadValue(f"is {shown(value)}", "write true or false, without quotes")
         return value
 
     def show(self, value: Any) -> str:
@@ -206,7 +208,7 @@ class Range(Key):
     at_least: float = 1
     at_most: float
 
-    what: ClassVar[str]  # such a number is called
+    what: ClassVar[str]  # the name of this kind of number in messages
 
     def parse(self, value: object) -> Any:
         """Return the number. The text of a ValueError is the remedy."""
@@ -216,9 +218,9 @@ class Range(Key):
         try:
             number = self.parse(value)
         except ValueError as exc:
-            raise Bad(f"is {shown(value)}, not a {self.what}", str(exc)) from exc
+            raise BadValue(f"is {shown(value)}, not a {self.what}", str(exc)) from exc
         if not self.at_least <= number <= self.at_most:
-            raise Bad(f"is {shown(value)}", f"write {self.form()}")
+            raise BadValue(f"is {shown(value)}", f"write {self.form()}")
         return number
 
     def form(self) -> str:
@@ -296,9 +298,9 @@ def has_private_key(value: object) -> bool:
 
 
 def refuse_quoted_number(value: object) -> None:
-    """Raise Bad if ``value`` is text that consists of digits."""
+    """Raise BadValue if ``value`` is text that consists of digits."""
     if isinstance(value, str) and value.isascii() and value.isdigit():
-        raise Bad("is a number in quotes, which YAML reads as text", "remove the quotes")
+        raise BadValue("is a number in quotes, which YAML reads as text", "remove the quotes")
 
 
 def shown(value: object) -> str:

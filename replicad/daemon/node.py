@@ -24,7 +24,7 @@ from replicad.core.worker import Worker
 from replicad.core.write_concern import resolve
 from replicad.daemon.metrics.service import Monitoring
 from replicad.daemon.reload import Reloader
-from replicad.daemon.startup import Kit
+from replicad.daemon.startup import NodeSetup
 from replicad.errors import (
     BusyError,
     DamagedError,
@@ -48,7 +48,7 @@ from replicad.node.runtime import Machine, RoleChange, Runtime, role_of
 from replicad.node.scrub import Scrubber
 from replicad.process.hangup import Hangup
 from replicad.process.logger import get_logger, set_up_logging
-from replicad.process.systemd import Notifier, Supervision, in_time
+from replicad.process.systemd import Notifier, Supervision, run_extending_timeout
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, ONE_INSTANCE, check_one_instance
@@ -57,44 +57,44 @@ from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store, StoreState
 from replicad.transport import tls
 from replicad.transport.peers import Peers
+from replicad.transport.repair import RepairClient
 from replicad.transport.server import Server
 from replicad.transport.status import NodeState
-from replicad.transport.supplying import RepairClient
 from replicad.wire.frames import encode_batch
 
 SPACE_CHECK_S = 1.0  # between checks of the free disk space, which other programs use too
 READY_S = 3.0  # longest wait of a start for a master: a boot must not depend on other hosts
-HAND_OVER_S = 2.0  # for the switchover of a master that stops
-STOP_S = 8.0  # for that and for open calls; the node stops within 10 s, and closing the store takes some time
-SWITCH_S = 0.0002  # longest wait of the writing thread for the interpreter lock; Python's default is 5 ms
-GOOD_TOKEN_CHARS = 32
+SWITCHOVER_S = 2.0  # for the switchover of a master that stops
+STOP_S = 8.0  # for the switchover and for open calls; the node stops within 10 s, and closing the store takes some time
+GIL_SWITCH_S = 0.0002  # longest wait of the writing thread for the interpreter lock; Python's default is 5 ms
+STRONG_TOKEN_CHARS = 32
 
 _log = get_logger("replicad")
 
 
-async def run_node(kit: Kit, config_file: str, hangup: Hangup) -> int:
+async def run_node(setup: NodeSetup, config_file: str, hangup: Hangup) -> int:
     """Run the node until a signal or an error ends it. Return the exit code."""
-    config, signer, identity = kit.config, kit.signer, kit.identity
-    sys.setswitchinterval(SWITCH_S)
-    listening.allow_files()
-    reload_asked = asyncio.Event()
-    asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reload_asked.set)
-    if hangup.came:
-        reload_asked.set()
+    config, signer, identity = setup.config, setup.signer, setup.identity
+    sys.setswitchinterval(GIL_SWITCH_S)
+    listening.raise_file_limit()
+    reload_requested = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reload_requested.set)
+    if hangup.received:
+        reload_requested.set()
     began = time.monotonic()
     keyring = keyring_of(config)
     notifier = Notifier()
-    store = await in_time(lambda: _open_store(config), notifier, status=f"opening {config.data_dir}")
+    store = await run_extending_timeout(lambda: _open_store(config), notifier, status=f"opening {config.data_dir}")
     try:
         repair_client = RepairClient(
             config, tls=tls.NodeTls(LiveConfig(config), identity, log=_log) if identity else None
         )
         start = await repair_and_load(
             store,
-            lambda: in_time(store.load, notifier, status=f"loading {config.data_dir}"),
+            lambda: run_extending_timeout(store.load, notifier, status=f"loading {config.data_dir}"),
             config=config,
             keyring=keyring,
-            fetch=_same_log(repair_client, store),
+            fetch=_same_log_fetcher(repair_client, store),
             journal=_log,
         )
         start_id = 1 + secrets.randbits(62)
@@ -118,7 +118,7 @@ async def run_node(kit: Kit, config_file: str, hangup: Hangup) -> int:
             "uvloop_missing",
             "uvloop is not installed; using the slower asyncio event loop: install python3-uvloop and restart",
         )
-    node = Node(kit, machine, store, notifier, config_file=config_file, reload_asked=reload_asked)
+    node = Node(setup, machine, store, notifier, config_file=config_file, reload_requested=reload_requested)
     return await node.run()
 
 
@@ -146,21 +146,21 @@ class Node:
 
     def __init__(
         self,
-        kit: Kit,
+        setup: NodeSetup,
         machine: Machine,
         store: SqliteStore,
         notifier: Notifier,
         *,
         config_file: str,
-        reload_asked: asyncio.Event,
+        reload_requested: asyncio.Event,
     ) -> None:
-        """``config_file`` is read again when ``reload_asked`` is set."""
-        config, signer, identity = kit.config, kit.signer, kit.identity
+        """``config_file`` is read again when ``reload_requested`` is set."""
+        config, signer, identity = setup.config, setup.signer, setup.identity
         self._live, self._signer = LiveConfig(config), signer
         self._rekeyed = (signer, 0)  # the former key, and the log's size when it was replaced
         self._ending: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
         self._damage = Damage(log=_log, changed=self._update_fitness)
-        self._held_wal = ""  # why the write-ahead log cannot shrink
+        self._wal_warning = ""  # why the write-ahead log cannot shrink
         self._missing_keys = ""  # public keys that the config lacks, and what to add
         self._reconfigured = asyncio.Event()
         self._runtime = Runtime(
@@ -183,7 +183,7 @@ class Node:
             self._runtime,
             store,
             self._damage,
-            fetch=_same_log(RepairClient(config, tls=self._tls), store),
+            fetch=_same_log_fetcher(RepairClient(config, tls=self._tls), store),
             log=_log,
         )
         self._audit = Auditor(
@@ -196,7 +196,7 @@ class Node:
             self._live,
             self._runtime,
             node_state=self._node_state,
-            called=self._called,
+            on_peer=self._on_peer,
             audit=self._audit,
             log=_log,
             tls=self._tls,
@@ -210,7 +210,7 @@ class Node:
             config_file,
             config,
             signer,
-            asked=reload_asked,
+            requested=reload_requested,
             apply=self._apply_config,
             supervision=self._supervision,
             log=_log,
@@ -231,10 +231,10 @@ class Node:
             raise
         self._report_listening()
         self._warn_without_tokens()
-        if 0 < len(config.auth_token) < GOOD_TOKEN_CHARS:
+        if 0 < len(config.auth_token) < STRONG_TOKEN_CHARS:
             _log.warning(
                 "short_token",
-                f"AUTH_TOKEN has fewer than {GOOD_TOKEN_CHARS} characters and may be guessed; create a new one with "
+                f"AUTH_TOKEN has fewer than {STRONG_TOKEN_CHARS} characters and may be guessed; create a new one with "
                 "`openssl rand -hex 32`, set it for all nodes and clients, and restart the nodes",
             )
         running = [
@@ -262,14 +262,12 @@ class Node:
         return fault.exit_code if isinstance(fault, ReplicadError) else ExitCode.FAILED
 
     def _ca_removed(self) -> None:
-        """End the connections whose certificate is no longer trusted; those to workers one by one, so that posts
-        continue.
-        """
+        """End the connections whose certificate is no longer trusted; those to workers one by one, so posts go on."""
         self._server.end_untrusted()
         self._peers.redial("a CA was removed; a new connection checks the certificate again")
 
-    def _called(self, name: str) -> None:
-        self._peers.hurry(name)
+    def _on_peer(self, name: str) -> None:
+        self._peers.reconnect_now(name)
 
     def _report_listening(self) -> None:
         config = self._live.config
@@ -341,8 +339,8 @@ class Node:
         return machine_settings(self._live.config, start_id=former.start_id, started_at=former.started_at)
 
     def _role_changed(self) -> None:
-        """Prepare for a new machine."""
-        self._peers.hurry()
+        """Connect to the other nodes at once after a change of role."""
+        self._peers.reconnect_now()
 
     def _state_changed(self, state: State, detail: str) -> None:
         del detail  # the status line shows it within a second, and the log has it
@@ -350,20 +348,19 @@ class Node:
         if state in (State.OPEN, State.FOLLOWING) and not self._ending.done():
             self._supervision.ready()
         elif state is State.WAITING:
-            self._peers.hurry()
+            self._peers.reconnect_now()
 
     async def _watch_space(self) -> None:
-        """Check the free disk space regularly, even if nothing is written: a node without it must not become the
-        master.
+        """Check the free disk space regularly, and shrink the write-ahead log if possible.
 
-        Also shrinks the write-ahead log if it can.
+        This also runs while nothing is written: a node without free space must not become the master.
         """
         store, disk, data_dir = self._runtime.store, self._runtime.disk, Path(self._live.config.data_dir)
         while True:
-            held_wal, no_space = await disk.written(store.shrink_wal), ""
-            if held_wal and not self._held_wal:
-                _log.warning("checkpoint_blocked", held_wal)
-            self._held_wal = held_wal
+            wal_warning, no_space = await disk.written(store.shrink_wal), ""
+            if wal_warning and not self._wal_warning:
+                _log.warning("checkpoint_blocked", wal_warning)
+            self._wal_warning = wal_warning
             try:
                 await disk.read(store.check_disk_space)
             except DiskFullError as exc:
@@ -447,7 +444,7 @@ class Node:
         if isinstance(machine, Master) and (to := machine.successor):
             _log.info("automatic_switchover", f"switchover to {to}, because this node stops", peer=to)
             try:
-                await asyncio.wait_for(self._runtime.switchover(to, HAND_OVER_S), HAND_OVER_S)
+                await asyncio.wait_for(self._runtime.switchover(to, SWITCHOVER_S), SWITCHOVER_S)
             except (ServiceError, TimeoutError):
                 return False
         return True
@@ -459,17 +456,17 @@ class Node:
         if isinstance(machine, Master):
             workers = machine.workers.values()
             lag = max((machine.log.stored_size - w.acked_size for w in workers), default=0)
-            level = sum(w.acked_size >= machine.log.commit_size and w.phase is Phase.REPLICATING for w in workers)
-            line += f", {level} of {len(workers)} workers in sync, lag {max(0, lag)}"
-        certificate = self._tls.remark if self._tls else ""
-        remarks = (
+            in_sync = sum(w.acked_size >= machine.log.commit_size and w.phase is Phase.REPLICATING for w in workers)
+            line += f", {in_sync} of {len(workers)} workers in sync, lag {max(0, lag)}"
+        certificate = self._tls.status_note if self._tls else ""
+        notes = (
             self._damage.text,
-            self._held_wal,
+            self._wal_warning,
             self._missing_keys,
             certificate,
-            self._reloader.remark,
+            self._reloader.status_note,
         )
-        return "; ".join(filter(None, (line, machine.detail, *remarks)))
+        return "; ".join(filter(None, (line, machine.detail, *notes)))
 
 
 def machine_settings(config: Config, *, start_id: int, started_at: float) -> CoreSettings:
@@ -494,7 +491,7 @@ def machine_settings(config: Config, *, start_id: int, started_at: float) -> Cor
     )
 
 
-def _same_log(client: RepairClient, store: SqliteStore) -> Fetch:
+def _same_log_fetcher(client: RepairClient, store: SqliteStore) -> Fetch:
     """Return a function that fetches batches only from nodes with this node's log id."""
     return lambda name, start, end: client.batches(name, start, end, store.log_id)
 

@@ -21,7 +21,7 @@ _NEEDED = ("/run/systemd/system", "/run/dbus/system_bus_socket")  # systemd runs
 _SETUP_FAILED = range(200, 256)  # systemd's own exit codes if it cannot run the program: systemd.exec(5)
 
 #: Directives that start, watch and stop the daemon. The others define its rights, and are kept for the check.
-_LIFE = re.compile(r"Type|NotifyAccess|Exec\w+|Restart\w*|WatchdogSec|Timeout\w+|RuntimeDirectory\w*")
+_LIFECYCLE = re.compile(r"Type|NotifyAccess|Exec\w+|Restart\w*|WatchdogSec|Timeout\w+|RuntimeDirectory\w*")
 
 
 def check(config: str) -> int | None:
@@ -42,11 +42,11 @@ def check(config: str) -> int | None:
         return None
     status = subprocess.run(transient(directives, [*sys.orig_argv, "--config", str(path)]), check=False).returncode
     if status == ExitCode.FAILED:  # systemd-run itself failed, and has printed the reason
-        streams.complain(f"{unit}: cannot check with the settings of this unit; checking as root instead")
+        streams.print_error(f"{unit}: cannot check with the settings of this unit; checking as root instead")
         return None
     if status in _SETUP_FAILED:
         remedy = f'find status={status} in /usr/share/doc/replicad/README.Debian.gz, "Run in a container"'
-        streams.complain(f"{unit}: systemd cannot set up its sandbox on this host (status={status}); {remedy}")
+        streams.print_error(f"{unit}: systemd cannot set up its sandbox on this host (status={status}); {remedy}")
         return ExitCode.CONFIG
     return status
 
@@ -62,7 +62,7 @@ def directives_of(text: str, *, instance: str) -> list[str]:
             section = line.strip()
         elif section == "[Service]" and "=" in line and not line.startswith(("#", ";")):
             name, _, value = line.partition("=")
-            if not _LIFE.fullmatch(name.strip()):
+            if not _LIFECYCLE.fullmatch(name.strip()):
                 directives.append(f"{name.strip()}={value.strip().replace('%i', instance)}")
     return directives
 

@@ -28,7 +28,7 @@ import yaml
 
 from replicad.config.file import load_config
 from replicad.errors import OperatorError
-from replicad.files import has_dev_cluster, replace_whole
+from replicad.files import has_dev_cluster, replace_atomically
 from replicad.security import pki, signing_key
 from replicad.storage.bootstrap import mark_new_cluster
 
@@ -220,7 +220,7 @@ def free_ports(count: int, *, among: range = TEST_PORTS) -> list[int]:
 
 
 def _write(path: Path, text: str) -> None:
-    replace_whole(path, text.encode(), mode=0o600)
+    replace_atomically(path, text.encode(), mode=0o600)
 
 
 def _node_key(path: Path, name: str) -> str:

@@ -42,7 +42,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         set_up_logging(program="replicad-gateway")
         event_loop.run(serve(settings, hangup))
     except ReplicadError as exc:
-        streams.complain(f"replicad-gateway: {exc}")
+        streams.print_error(f"replicad-gateway: {exc}")
         Notifier().status(f"not started: {exc}")
         return exc.exit_code
     except KeyboardInterrupt:  # before the gateway handles the signal itself

@@ -13,7 +13,7 @@ from replicad.gateway.api import Api
 from replicad.gateway.cluster import Cluster
 from replicad.gateway.connections import Listener
 from replicad.gateway.settings import Settings
-from replicad.net.listening import allow_files, listening_socket
+from replicad.net.listening import listening_socket, raise_file_limit
 from replicad.process.hangup import Hangup
 from replicad.process.logger import get_logger
 from replicad.process.systemd import Notifier
@@ -27,7 +27,7 @@ _log = get_logger("replicad.gateway")
 async def serve(settings: Settings, hangup: Hangup) -> None:
     """Serve until SIGTERM or SIGINT. Raises OperatorError if a file or the listen address cannot be used."""
     loop, notifier, stop = asyncio.get_running_loop(), Notifier(), asyncio.Event()
-    allow_files()
+    raise_file_limit()
     cluster = Cluster(settings.addresses, ca_file=settings.ca)
     api = Api(cluster, settings)
     listener = Listener(api.handle, tls=_server_tls(settings), proxies=settings.trusted_proxies)
@@ -56,7 +56,7 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
         _log.info("listening", f"the gateway listens on {url}", address=url)
         notifier.status(status)
         notifier.ready()
-        if hangup.came:
+        if hangup.received:
             reload()
         await stop.wait()
         _log.info("stopping", "the gateway is stopping")

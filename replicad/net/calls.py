@@ -26,8 +26,8 @@ def is_cancelled() -> bool:
 async def next_message(call: Readable) -> object:
     """Return the next message of a call. Raises CancelledError whenever this task is cancelled.
 
-    If the call ends at the same moment, gRPC 1.51 raises the end of the call instead (UnboundLocalError if it ended
-    well), and the task would go on.
+    If the call ends at the same moment, gRPC 1.51 raises the end of the call instead (UnboundLocalError after
+    status OK), and the task would go on.
     """
     try:
         return await call.read()

@@ -74,7 +74,7 @@ class Dial:
         try:
             targets = await resolve(self._address)
             self.obstacle = f"{self._address}: no answer to a connection attempt"
-            channel = await first_of([partial(self._connect, target) for target in targets])
+            channel = await first_success([partial(self._connect, target) for target in targets])
         except ConnectionError as exc:
             self.obstacle = str(exc)
             raise
@@ -158,7 +158,7 @@ def unresolved(address: str, reason: str) -> str:
     return f"cannot resolve {host}: {reason}; check the name, /etc/hosts and the nameservers in /etc/resolv.conf"
 
 
-async def first_of(attempts: Sequence[Callable[[], Coroutine[Any, Any, _Result]]]) -> _Result:
+async def first_success(attempts: Sequence[Callable[[], Coroutine[Any, Any, _Result]]]) -> _Result:
     """Return the result of the attempt that succeeds first, and cancel the others.
 
     Each attempt begins when the one before it has failed or has taken STAGGER_S. Raises the first one's exception if

@@ -1,4 +1,4 @@
-"""What a process must do about gRPC when it forks. docs/understand/adr/0033 has the measurements.
+"""Make gRPC safe in a process that forks. docs/understand/adr/0033 has the measurements.
 
 1. gRPC's own fork handlers crash children, so this module imports gRPC with them turned off. Import it before gRPC.
 2. A child must not call gRPC if it ran in the parent: see :func:`needs_helper`.
@@ -30,7 +30,7 @@ _resets: WeakKeyDictionary[Any, Callable[[Any], None]] = WeakKeyDictionary()
 
 
 class _Process:
-    """What is known about gRPC in this process. A child inherits it."""
+    """The state of gRPC in this process. A child inherits it."""
 
     def __init__(self) -> None:
         """Import gRPC, which reads its environment only then, and leave the environment as it was."""

@@ -17,14 +17,14 @@ from replicad.errors import RateLimited
 from replicad.process.logger import Logger
 from replicad.security.roles import Refused
 
-AUTH_FAILURES = 10  # of an address are answered at once: a client may restart a few times with an old token
+AUTH_FAILURES = 10  # failures of an address without a delay: a client may restart a few times with an old token
 AUTH_WAITING = 64  # delayed answers to one address at a time; with the longest delay, 13 guesses a second
 AUTH_DELAY_S = 5.0  # the longest delay of an answer
 FORGET_S = 60.0  # after this time without a failure an address starts from zero
 FIRST_DELAY_S = 0.1  # doubles with each further failure
 WAITING = 1024  # delayed answers at a time, of all addresses: about 30 KiB of memory each
 ADDRESSES = 4096  # remembered at a time
-TRUSTED = 4096  # connections that have shown a valid token and are not limited
+TRUSTED = 4096  # connections that have presented a valid token and are not limited
 
 LOCKED_OUT = "too many failed authentications from this address; only connections with a valid token go on"
 
@@ -36,9 +36,10 @@ class _Failures:
 
 
 class Guard:
-    """1. A token is always checked first, and a valid one is never delayed.
-    2. While ``waiting`` answers to an address are delayed, its new connections get 429 and their tokens are
-       not checked. Otherwise parallel guesses would not be slowed down.
+    """Delays the answers to failed authentications. A token is checked first, and a valid one is never delayed.
+
+    While ``waiting`` answers to an address are delayed, its new connections get 429 and their tokens are not checked.
+    Otherwise parallel guesses would not be slowed down.
     """
 
     def __init__(
@@ -53,7 +54,7 @@ class Guard:
         self.refused: Counter[str] = Counter()  # by reason, since the start
 
     def check(self, peer: str) -> None:
-        """Check whether a token from this peer may be looked at. Raises RateLimited."""
+        """Check whether a token from this peer may be verified. Raises RateLimited."""
         if not self._waiting or peer in self._trusted:
             return
         address = host_of(peer)
@@ -67,7 +68,7 @@ class Guard:
         return known is not None and self._clock() - known.last <= FORGET_S
 
     def succeeded(self, peer: str) -> None:
-        """Record that this connection has shown a valid token."""
+        """Record that this connection has presented a valid token."""
         self._trusted[peer] = None
         self._trusted.move_to_end(peer)
         if len(self._trusted) > TRUSTED:

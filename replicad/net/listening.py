@@ -21,15 +21,15 @@ from replicad.process.logger import Logger
 OWN_FILES = 512  # for the log, links to other nodes, and gRPC itself
 BACKLOG = 1000  # connections that wait for accept() at an HTTP port
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 # Checks in a row without an accept until a port counts as stuck. gRPC accepts within milliseconds, in its own threads.
 # Under a flood of connections, with nine busy threads per processor, there were never more than 2.
-LOOKS = 30
+STUCK_CHECKS = 30
 
 _LISTEN = "0A"  # TCP_LISTEN in include/net/tcp_states.h
 
 
-def allow_files() -> None:
+def raise_file_limit() -> None:
     """Raise the limit of open files as far as this process may; shells often set 1024."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
@@ -37,9 +37,7 @@ def allow_files() -> None:
 
 
 def max_connections(sockets: int) -> int:
-    """Return how many connections each of the node's two ports may have, at most ``sockets``: the node's own files need
-    descriptors, too.
-    """
+    """Return the connection limit of each of the two ports: at most ``sockets``, with descriptors left for files."""
     files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return min(sockets, max(files - OWN_FILES, files // 2) // 2)
 
@@ -63,10 +61,10 @@ async def watch(journal: Logger, *, besides: socket.socket | None = None) -> Non
     own = set(_own_files())
     if besides is not None:
         own.discard(f"socket:[{os.fstat(besides.fileno()).st_ino}]")
-    looks: defaultdict[str, deque[int]] = defaultdict(lambda: deque(maxlen=LOOKS))
+    samples: defaultdict[str, deque[int]] = defaultdict(lambda: deque(maxlen=STUCK_CHECKS))
     has_files = True
     while True:
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(CHECK_INTERVAL_S)
         try:
             queues = [queue for queue in _queues() if queue[0] in own]
         except OSError as exc:  # no free file descriptor: no release of gRPC can accept now
@@ -77,19 +75,17 @@ async def watch(journal: Logger, *, besides: socket.socket | None = None) -> Non
             continue
         has_files = True
         for file, port, waiting in queues:
-            looks[file].append(waiting)
-            if is_stuck(looks[file]):
+            samples[file].append(waiting)
+            if is_stuck(samples[file]):
                 raise PortError(
                     f"port {port} no longer accepts connections: gRPC 1.51 stops accepting after the "
                     "process had no free file descriptor; restart the node"
                 )
 
 
-def is_stuck(looks: Sequence[int]) -> bool:
-    """Return whether a socket accepts nothing. ``looks`` has the number of waiting connections at each check, oldest
-    first.
-    """
-    return len(looks) >= LOOKS and looks[0] > 0 and list(looks) == sorted(looks)
+def is_stuck(samples: Sequence[int]) -> bool:
+    """Return whether a socket accepts nothing. ``samples`` are the lengths of its accept queue, oldest first."""
+    return len(samples) >= STUCK_CHECKS and samples[0] > 0 and list(samples) == sorted(samples)
 
 
 def _own_files() -> Iterator[str]:

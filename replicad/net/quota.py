@@ -14,13 +14,14 @@ class Memory:
 
     def __init__(self) -> None:
         self.held_bytes = 0
-        self.turn = asyncio.Lock()  # serves waiting calls in order
+        self.lock = asyncio.Lock()  # serves waiting calls in order
         self.changed = asyncio.Event()
 
 
 class Quota:
-    """1. All calls of a principal together hold at most ``limit_bytes``, unless a single call needs more.
-    2. Waiting calls are served in order, and never wait for another principal.
+    """Limits the memory of each principal's calls to ``limit_bytes``, unless a single call needs more.
+
+    Waiting calls are served in order, and never wait for another principal.
     """
 
     def __init__(self, limit_bytes: int) -> None:
@@ -43,7 +44,7 @@ class Share:
     async def take(self, size_bytes: int) -> None:
         """Wait for ``size_bytes`` of the quota. Raises CancelledError if the call has ended."""
         memory = self._memory
-        async with memory.turn:
+        async with memory.lock:
             while memory.held_bytes and memory.held_bytes + size_bytes > self._limit_bytes and not self._closed:
                 memory.changed.clear()
                 await memory.changed.wait()

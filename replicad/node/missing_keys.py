@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from replicad.config.model import Config
 from replicad.errors import ConfigError, KeyFileError, PeerError, ReplicadError
-from replicad.files import replace_whole
+from replicad.files import replace_atomically
 from replicad.log.batch import Batch, signed_bytes
 from replicad.log.public_key import Verifier, parse_vkey
 from replicad.security.keyring import keyring_of
@@ -41,7 +41,7 @@ def record_and_check_keys(config: Config) -> list[Missing]:
     lines = known | dict.fromkeys(_public_lines(config))
     if lines != known:
         with suppress(OSError):  # a full disk must not stop the node; the next start tries again
-            replace_whole(path, "".join(f"{line}\n" for line in lines).encode(), mode=0o600)
+            replace_atomically(path, "".join(f"{line}\n" for line in lines).encode(), mode=0o600)
     return missing_keys(config)
 
 

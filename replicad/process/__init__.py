@@ -1,1 +1,1 @@
-"""What every long-running program needs: log lines and events, the journal, systemd, SIGHUP, standard streams."""
+"""Support for long-running programs: log lines and events, the journal, systemd, SIGHUP, standard streams."""

@@ -13,12 +13,12 @@ class Hangup:
     """
 
     def __init__(self) -> None:
-        self.came = False
+        self.received = False
         self._before = signal.signal(signal.SIGHUP, self._note)
 
     def _note(self, number: int, frame: FrameType | None) -> None:
-        self.came = True
+        self.received = True
 
-    def leave(self) -> None:
+    def restore(self) -> None:
         """Restore the former signal handler."""
         signal.signal(signal.SIGHUP, self._before)

@@ -9,8 +9,9 @@ BOUNDS_S = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0
 
 
 class Histogram:
-    """1. ``counts[i]`` durations were at most ``BOUNDS_S[i]``, and above the bound before. The last count has the rest.
-    2. It has no lock: only one thread may call :meth:`observe`.
+    """Counts durations in buckets. It has no lock: only one thread may call :meth:`observe`.
+
+    ``counts[i]`` durations were at most ``BOUNDS_S[i]``, and above the previous bound. The last count has the rest.
     """
 
     __slots__ = ("counts", "sum_s")

@@ -26,7 +26,7 @@ VALUE_CHARS = 4096  # longer values are cut
 TRACE_CHARS = 16_384  # of a traceback; journald splits lines at 48 KiB, and escapes make the text longer
 BYTES_SHOWN = 64  # as hex: enough for a hash or a key id
 
-BURST = 10  # lines with the same event, peer and reason that are logged at once
+BURST = 10  # lines with the same event, peer and reason that are logged before the limit applies
 REFILL_S = 600.0  # one more line is allowed after this time
 CAUSES = 1024  # remembered at a time, because clients can cause any number of them
 

@@ -20,11 +20,11 @@ def say(text: str, stream: TextIO | None = None) -> int:
         os.dup2(descriptor, stream.fileno())
         os.close(descriptor)
         if exc.errno != errno.EPIPE and stream is sys.stdout:
-            complain(f"replicad: cannot write to standard output: {exc.strerror}")
+            print_error(f"replicad: cannot write to standard output: {exc.strerror}")
             return ExitCode.STORAGE
     return ExitCode.OK
 
 
-def complain(text: str) -> None:
+def print_error(text: str) -> None:
     """Print text on standard error. A failure is ignored: the exit code still reports the error."""
     say(text, sys.stderr)

@@ -84,9 +84,7 @@ class Supervision:
     """
 
     def __init__(self, notifier: Notifier, *, describe: Callable[[], str], stalled_s: Callable[[], float]) -> None:
-        """``describe`` returns the status line; ``stalled_s`` returns for how many seconds the current write has
-        lasted.
-        """
+        """``describe`` returns the status line; ``stalled_s`` returns the duration of the current write so far."""
         self._notifier, self._describe, self._stalled_s = notifier, describe, stalled_s
         self._sent = ""
         self._failure = ""
@@ -119,9 +117,7 @@ class Supervision:
             self._notifier.ready()
 
     def reloading(self) -> None:
-        """Report that a reload has begun. A node that is not ready reports no reload, because the end of one is
-        READY=1.
-        """
+        """Report that a reload has begun, but only if the node is ready: a reload ends with READY=1."""
         if self.is_ready and not self._stopping:
             self._notifier.reloading()
 
@@ -141,11 +137,10 @@ class Supervision:
         self.update_status()
 
 
-async def in_time(function: Callable[[], T], notifier: Notifier, *, status: str) -> T:
-    """Run a slow ``function`` of the start in a thread and return its result; request more time while it makes
-    progress.
+async def run_extending_timeout(function: Callable[[], T], notifier: Notifier, *, status: str) -> T:
+    """Run a slow ``function`` in a thread, and extend systemd's start timeout while it makes progress.
 
-    Progress is processor time: a thread that waits for a disk that hangs uses none.
+    Progress is processor time: a thread that waits for a hung disk uses none.
     """
     loop = asyncio.get_running_loop()
     clock: asyncio.Future[int] = loop.create_future()

@@ -69,14 +69,14 @@ class Identity:
     def expires_ms(self) -> int:
         return int(self.expires_s * 1000)
 
-    def believed_until_s(self, pem: bytes, *, now_s: float) -> float:
+    def valid_until_s(self, pem: bytes, *, now_s: float) -> float:
         """Return when a peer's certificate chain expires, or 0 if this CA bundle does not verify it now."""
         try:
             chain = parse_certificates(pem)
         except ValueError:
             return 0.0
         path = path_of(chain, self.cas) if chain else []
-        if not path or any(_faults_of_dates(path, now_s)):
+        if not path or any(_validity_errors(path, now_s)):
             return 0.0
         return min(map(not_after_s, path))
 
@@ -105,7 +105,7 @@ def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.e
                 f"{at}: no CA in the bundle verifies it: its issuer is {issuer!a};"
                 " add that CA to the bundle, or use a certificate of a CA in the bundle"
             )
-    dates = [f"{at}: {fault}" for fault in _faults_of_dates(path, now_s)]
+    dates = [f"{at}: {fault}" for fault in _validity_errors(path, now_s)]
     if faults or dates:
         raise (ConfigError if faults else CertificateDateError)([*faults, *dates])
     return Identity(certificate_pem, key_pem, ca_pem, cas, min(map(not_after_s, path)))
@@ -122,7 +122,7 @@ def load_client(ca: str, certificate: str, key: str, *, now_s: float) -> tuple[b
     if certificate or key:
         remedy = "create one: replicad-cli pki issue client NAME"
         certificate_pem, key_pem, chain = _own_files("", Files(certificate, key, ca), remedy, faults, os.environ)
-        faults += [f"certificate: {certificate}: {fault}" for fault in _faults_of_dates(chain[:1], now_s)]
+        faults += [f"certificate: {certificate}: {fault}" for fault in _validity_errors(chain[:1], now_s)]
     if faults:
         raise ConfigError(faults)
     return ca_pem, certificate_pem, key_pem
@@ -255,7 +255,7 @@ def path_of(chain: Sequence[x509.Certificate], cas: Iterable[x509.Certificate]) 
     return []
 
 
-def _faults_of_dates(path: Iterable[x509.Certificate], now_s: float) -> Iterator[str]:
+def _validity_errors(path: Iterable[x509.Certificate], now_s: float) -> Iterator[str]:
     for certificate in path:
         subject = certificate.subject.rfc4514_string()
         if now_s > not_after_s(certificate):

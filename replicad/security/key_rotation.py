@@ -24,8 +24,7 @@ _NEXT, _OLD = ".next", ".old-"
 
 @dataclass(frozen=True, slots=True)
 class KeyFiles:
-    """The key file at ``path`` of the node ``name``, and the files of other keys beside it. All methods raise
-    KeyFileError."""
+    """The key file at ``path`` of the node ``name``, and the other key files beside it. Methods raise KeyFileError."""
 
     name: str
     path: Path

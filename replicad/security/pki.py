@@ -31,7 +31,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from replicad.config.values import is_name
 from replicad.errors import ExitCode, OperatorError
-from replicad.files import replace_whole, take_lock
+from replicad.files import replace_atomically, take_lock
 from replicad.security import certificates
 
 CA_DAYS = 3650  # a new CA needs changes on every node
@@ -189,16 +189,16 @@ class Authority:
         _check_leaf_name(name)
         names = [x509.DNSName(name), *(_general_name(host) for host in hosts if host.lower() != name)]
         names = list(dict.fromkeys(names))
-        there = self.find(name)
-        if there is not None and not force:
+        old = self.find(name)
+        if old is not None and not force:
             wanted = [str(each.value) for each in names]
-            if (there.kind, there.names) == (kind, wanted) and there.expires_s > now.timestamp() and there.current:
-                return there, False
+            if (old.kind, old.names) == (kind, wanted) and old.expires_s > now.timestamp() and old.current:
+                return old, False
             raise OperatorError(
-                f"{there.file} exists: {there.kind}, names {', '.join(there.names)}, expires"
-                f" {certificates.day(there.expires_s)}; renew it with pki renew {name}, or replace it with --force"
+                f"{old.file} exists: {old.kind}, names {', '.join(old.names)}, expires"
+                f" {certificates.day(old.expires_s)}; renew it with pki renew {name}, or replace it with --force"
             )
-        return self._make(name, kind, names, days=days, now=now, keep_key=there is None), True
+        return self._make(name, kind, names, days=days, now=now, keep_key=old is None), True
 
     def renew(self, entry: Entry, *, days: int, now: datetime, keep_key: bool = False) -> Entry:
         """Issue a certificate with the same names and kind by the newest CA, with a new key unless ``keep_key``."""
@@ -229,7 +229,7 @@ class Authority:
         self, name: str, kind: str, names: list[x509.GeneralName], *, days: int, now: datetime, keep_key: bool
     ) -> Entry:
         key_file, file = self.folder / f"{name}.key", self.folder / f"{name}.crt"
-        key = _key_left_over(key_file) if keep_key and key_file.exists() else ec.generate_private_key(ec.SECP256R1())
+        key = _leftover_key(key_file) if keep_key and key_file.exists() else ec.generate_private_key(ec.SECP256R1())
         certificate = self._sign(name, kind, names, key, days=days, now=now)
         key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         _replace(key_file, key_pem, 0o600)
@@ -338,7 +338,7 @@ def _general_name(host: str) -> x509.GeneralName:
         return x509.DNSName(host.lower())
 
 
-def _key_left_over(path: Path) -> ec.EllipticCurvePrivateKey:
+def _leftover_key(path: Path) -> ec.EllipticCurvePrivateKey:
     """Return the key of an interrupted issue, which has no certificate yet. Raises OperatorError for another file."""
     try:
         key = load_pem_private_key(path.read_bytes(), password=None)
@@ -374,7 +374,7 @@ def _no_ca(folder: Path) -> OperatorError:
 
 def _replace(path: Path, content: bytes, mode: int) -> None:
     try:
-        replace_whole(path, content, mode=mode)
+        replace_atomically(path, content, mode=mode)
     except OSError as exc:
         raise _not_written(path, exc) from exc
 

@@ -78,7 +78,7 @@ class Refused(Unauthorized):
         self.reason, self.principal = reason, principal
 
 
-class Book:
+class Principals:
     """The principals by token and certificate.
 
     1. The time of a lookup does not depend on the token: the index has keyed hashes with a random key, and the full
@@ -114,7 +114,7 @@ class Book:
         found = [self._by_certificate[name] for name in sorted(names) if name in self._by_certificate]
         return next((each for each in found if Role.NODE in each.roles), found[0] if found else None)
 
-    def again(self, principal: Principal, roles: tuple[Role, ...], *, now_s: float, secure: bool) -> None:
+    def recheck(self, principal: Principal, roles: tuple[Role, ...], *, now_s: float, secure: bool) -> None:
         """Check again that an accepted call is still allowed. Raises Unauthorized or Forbidden."""
         current: Principal | None = ANONYMOUS
         if principal.hash:
@@ -125,13 +125,13 @@ class Book:
             current = None
         if current is None or current.name != principal.name:
             raise Refused("revoked", principal.name)
-        judge(current, roles, now_s=now_s, secure=secure)
+        authorize(current, roles, now_s=now_s, secure=secure)
 
 
 ANONYMOUS = Principal(ANONYMOUS_NAME, ALL_ROLES)
 
 
-def judge(principal: Principal, roles: tuple[Role, ...], *, now_s: float, secure: bool) -> None:
+def authorize(principal: Principal, roles: tuple[Role, ...], *, now_s: float, secure: bool) -> None:
     """Raise Unauthorized if the principal has expired, and Forbidden if it has none of ``roles``.
 
     ``secure``: the call came over TLS, where only a certificate identifies a node.

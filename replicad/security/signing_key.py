@@ -156,7 +156,7 @@ def check_matches(signer: Signer, public_keys: Sequence[str]) -> None:
         )
 
 
-def read_again(signer: Signer, path: str | Path, public_keys: Sequence[str]) -> tuple[Signer, KeyFileError | None]:
+def read_on_reload(signer: Signer, path: str | Path, public_keys: Sequence[str]) -> tuple[Signer, KeyFileError | None]:
     """Return the signer for a node that may sign with ``public_keys`` from now on.
 
     This is the key in the file, or else the current ``signer`` with the error of the file. Raises KeyFileError if the

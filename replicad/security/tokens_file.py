@@ -19,7 +19,7 @@ from replicad.config.file import FILE_BYTES, parse_yaml, text_of
 from replicad.config.model import Config
 from replicad.config.principals import Principal, Role, parse_tokens, time_text
 from replicad.errors import ConfigError, KeyFileError, OperatorError
-from replicad.files import replace_whole, take_lock
+from replicad.files import replace_atomically, take_lock
 from replicad.security.signing_key import read_file
 
 MODE = 0o640  # root writes it, the daemon's group reads it
@@ -195,6 +195,6 @@ def _replace(path: Path, text: str) -> None:
             mode, owner = stat.S_IMODE(found.st_mode), (found.st_uid, found.st_gid)
         else:
             mode, owner = MODE, (-1, path.parent.stat().st_gid)
-        replace_whole(path, text.encode(), mode=mode, owner=owner)
+        replace_atomically(path, text.encode(), mode=mode, owner=owner)
     except OSError as exc:
         raise OperatorError(f"{path}: cannot be written ({exc.strerror}); run this as the file's owner") from exc

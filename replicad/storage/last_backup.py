@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from replicad.files import read_with_stat, replace_whole
+from replicad.files import read_with_stat, replace_atomically
 
 LAST_BACKUP_NAME = "last-backup"
 
@@ -16,7 +16,7 @@ def record_backup(data_dir: Path, began_s: float) -> None:
     """
     folder, content = data_dir.stat(), b"%d\n" % began_s
     owner = (folder.st_uid, folder.st_gid)
-    replace_whole(data_dir / LAST_BACKUP_NAME, content, mode=0o644, owner=owner, follow_link=False)
+    replace_atomically(data_dir / LAST_BACKUP_NAME, content, mode=0o644, owner=owner, follow_link=False)
 
 
 def last_backup_s(data_dir: Path) -> int | None:

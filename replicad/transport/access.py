@@ -10,7 +10,7 @@ from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal, Role
 from replicad.node.rate_limit import Rate
 from replicad.security.certificates import names_in
-from replicad.security.roles import ANONYMOUS, NODE_REFUSAL, NODES, Book, Refused, judge
+from replicad.security.roles import ANONYMOUS, NODE_REFUSAL, NODES, Principals, Refused, authorize
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
 
@@ -28,7 +28,9 @@ class Caller(NamedTuple):
 
 
 class Access:
-    """1. A token takes precedence over a certificate, and a certificate does not make up for a wrong token.
+    """Identifies callers and checks their roles.
+
+    1. A token takes precedence over a certificate, and a certificate does not make up for a wrong token.
     2. Over TLS a node is identified by its certificate alone, and no caller is anonymous.
     """
 
@@ -40,51 +42,51 @@ class Access:
     def _read_principals(self) -> None:
         config = self._live.config
         nodes, is_open = [node.name for node in config.nodes], not config.tokens_file
-        self.book = Book(config.principals, nodes=nodes, shared_token=config.auth_token, is_open=is_open)
+        self.principals = Principals(config.principals, nodes=nodes, shared_token=config.auth_token, is_open=is_open)
 
     def caller(self, context: Context, roles: tuple[Role, ...]) -> Caller:
         """Return the caller if it has one of ``roles``. Raises Refused (401) or Forbidden (403)."""
-        shown = context.auth_context()
-        secure = is_secure(shown)
-        principal = self._node(shown) if secure and roles == NODES else self._client(context, shown)
+        auth = context.auth_context()
+        secure = is_secure(auth)
+        principal = self._node(auth) if secure and roles == NODES else self._client(context, auth)
         if principal is None:
-            if secure or not self.book.is_open:
+            if secure or not self.principals.is_open:
                 raise Refused("missing")
             principal = ANONYMOUS
-        judge(principal, roles, now_s=time.time(), secure=secure)
-        return Caller(principal, secure, peer_pem(shown))
+        authorize(principal, roles, now_s=time.time(), secure=secure)
+        return Caller(principal, secure, peer_pem(auth))
 
-    def _client(self, context: Context, shown: Mapping[str, Sequence[bytes]]) -> Principal | None:
+    def _client(self, context: Context, auth: Mapping[str, Sequence[bytes]]) -> Principal | None:
         tokens = [value for key, value in context.invocation_metadata() or () if key == "authorization"]
-        if tokens and not self.book.is_open:
+        if tokens and not self.principals.is_open:
             [token, *more] = tokens
-            found = self.book.by_token(token.removeprefix(_BEARER))
+            found = self.principals.by_token(token.removeprefix(_BEARER))
             if found is None or more or not token.startswith(_BEARER):
                 raise Refused("wrong")
             return found
-        names = names_in(peer_pem(shown))  # gRPC's own list mixes all kinds of names
+        names = names_in(peer_pem(auth))  # gRPC's own list mixes all kinds of names
         if not names:
             return None
-        found = self.book.by_certificate(names)
+        found = self.principals.by_certificate(names)
         if found is None:
             raise Refused("unknown", _names_text(names))
         return found
 
-    def _node(self, shown: Mapping[str, Sequence[bytes]]) -> Principal:
+    def _node(self, auth: Mapping[str, Sequence[bytes]]) -> Principal:
         """Return the node that the certificate identifies. A certificate that is only valid for clients is refused."""
-        found = self.book.by_certificate(names_in(peer_pem(shown), of_server=True))
+        found = self.principals.by_certificate(names_in(peer_pem(auth), of_server=True))
         if found is None:
-            reason = "unknown" if shown.get("x509_pem_cert") else "missing"
-            raise Refused(reason, _names_text(names_in(peer_pem(shown))), text=NODE_REFUSAL)
+            reason = "unknown" if auth.get("x509_pem_cert") else "missing"
+            raise Refused(reason, _names_text(names_in(peer_pem(auth))), text=NODE_REFUSAL)
         return found
 
-    def again(self, caller: Caller, roles: tuple[Role, ...]) -> None:
+    def recheck(self, caller: Caller, roles: tuple[Role, ...]) -> None:
         """Check that the caller would still be accepted. Raises Unauthorized or Forbidden."""
-        self.book.again(caller.principal, roles, now_s=time.time(), secure=caller.secure)
+        self.principals.recheck(caller.principal, roles, now_s=time.time(), secure=caller.secure)
 
     def rate_of(self, name: str) -> Rate:
         """Return how much the principal of that name may post per second."""
-        own, limits = self.book.names.get(name, ANONYMOUS), self._live.config.limits
+        own, limits = self.principals.names.get(name, ANONYMOUS), self._live.config.limits
         return Rate(own.rate or limits.principal_rate, own.rate_bytes or limits.principal_bytes)
 
 
@@ -93,11 +95,11 @@ def _names_text(names: frozenset[str]) -> str:
     return ",".join(sorted(names))[:NAMES_CHARS]
 
 
-def is_secure(shown: Mapping[str, Sequence[bytes]]) -> bool:
+def is_secure(auth: Mapping[str, Sequence[bytes]]) -> bool:
     """Return whether a call's auth_context is that of a TLS connection."""
-    return any(kind in (b"ssl", b"tls") for kind in shown.get("transport_security_type", ()))
+    return any(kind in (b"ssl", b"tls") for kind in auth.get("transport_security_type", ()))
 
 
-def peer_pem(shown: Mapping[str, Sequence[bytes]]) -> bytes:
+def peer_pem(auth: Mapping[str, Sequence[bytes]]) -> bytes:
     """Return the certificate in a call's auth_context, with its chain; empty without one."""
-    return b"".join(part for key in ("x509_pem_cert", "x509_pem_cert_chain") for part in shown.get(key, ()))
+    return b"".join(part for key in ("x509_pem_cert", "x509_pem_cert_chain") for part in auth.get(key, ()))

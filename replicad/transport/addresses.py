@@ -19,7 +19,7 @@ def address_for_caller(node: Node) -> str:
 
 
 def address_of(config: Config, name: str) -> str:
-    """Return the same for a node's name; "" if the config has no such node."""
+    """Return the caller's address for the node ``name``; "" if the config has no such node."""
     return next((address_for_caller(node) for node in config.nodes if node.name == name), "")
 
 

@@ -46,7 +46,7 @@ KEEPALIVE_S = 20.0  # an idle connection gets a ping after this time, so a faile
 KEEPALIVE_ANSWER_S = 10.0  # the connection is closed if the ping has no answer by then
 PING_INTERVAL_S = 5.0  # pings of a client that come faster count as strikes; nodes and clients ping every 10 s
 PING_STRIKES = 5  # the connection is closed after one more
-FAIL_S = 1.0  # for a client that reads nothing to receive an error; then its call is dropped
+SEND_ERROR_S = 1.0  # for a client that reads nothing to receive an error; then its call is dropped
 OPEN_REQUEST_S = 2.0  # the request of an unauthenticated caller is small, and such calls are few
 OPEN_SHARE = 2  # one address gets at most half of the unauthenticated calls, so that health checks from others succeed
 
@@ -65,7 +65,7 @@ class Gate:
         self._admit = admit
         self.access = Access(live)
         self._guard = Guard(free=AUTH_FAILURES, waiting=AUTH_WAITING, longest_s=AUTH_DELAY_S, log=log)
-        self._open_streams = OpenStreams(self.access.again)
+        self._open_streams = OpenStreams(self.access.recheck)
         live.on_replaced(self._open_streams.check)
         self._calls: Counter[Any] = Counter()  # by connection
         self._of_principal: Counter[Any] = Counter()
@@ -259,13 +259,13 @@ class Gate:
         if data is aio.EOF:
             raise BadRequest("the call ended without a request")
         if rule is not OPEN:
-            self.access.again(caller, rule)
+            self.access.recheck(caller, rule)
             if caller.certificate:
                 self._admit(context)
         return bytes(data)
 
     async def _end(self, context: Context, stream: OpenStream, fault: ServiceError, failed: ErrorEncoder) -> None:
-        """End a stream from our side. If the client does not read the error within FAIL_S, drop the call."""
+        """End a stream from our side. If the client does not read the error within SEND_ERROR_S, drop the call."""
         if (task := asyncio.current_task()) is not None:
             task.uncancel()
         name = stream.caller.principal.name
@@ -275,14 +275,12 @@ class Gate:
         else:
             self._log.warning("call_ended", text, peer=peer, principal=name)
         with suppress(TimeoutError):
-            async with asyncio.timeout(FAIL_S):
+            async with asyncio.timeout(SEND_ERROR_S):
                 await self.fail(context, fault, failed)
         raise asyncio.CancelledError
 
     async def fail(self, context: Context, exc: BaseException, failed: ErrorEncoder) -> None:
-        """End the call with an error that clients can parse. An unexpected error is logged, and the caller gets
-        InternalError.
-        """
+        """End the call with an error that clients can parse. Log an unexpected error, and send InternalError for it."""
         if not isinstance(exc, ServiceError):
             self._log.error("call_failed", f"{type(exc).__name__} while handling a call", exc=exc)
             exc = InternalError("internal error of the node; see its log")

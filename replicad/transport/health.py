@@ -18,7 +18,7 @@ from replicad.wire.health import POSTS
 from replicad.wire.v1 import health_pb2 as pb
 
 SERVICES = ("", POSTS, "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
-WATCH_S = 0.1  # between two looks of a Watch: readiness also ends without an event, when the master falls silent
+WATCH_S = 0.1  # between two checks of a Watch: readiness also ends without an event, when heartbeats stop
 
 _STATUS = pb.HealthCheckResponse
 
@@ -45,7 +45,7 @@ def why_no_posts(runtime: Runtime) -> str:
 
 
 class Health:
-    """1. POSTS is readiness. The other services are liveness: SERVING until the node stops."""
+    """The gRPC health service. POSTS is readiness; the other services are liveness: SERVING until the node stops."""
 
     def __init__(self, why_no_posts: Callable[[], str]) -> None:
         self._why_no_posts = why_no_posts

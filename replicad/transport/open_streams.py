@@ -14,7 +14,7 @@ from replicad.security.roles import NODES
 from replicad.transport.access import Caller
 
 STALLED_CLIENT_S = 60.0  # a client that reads nothing for so long is disconnected; a stopped terminal may resume
-LOOK_S = 1.0  # a stream ends at most this late after its token has expired
+CHECK_INTERVAL_S = 1.0  # a stream ends at most this late after its token has expired
 
 
 class OpenStream:
@@ -41,17 +41,17 @@ class OpenStream:
 
 
 class OpenStreams:
-    """All open streams. ``again`` raises ServiceError if a caller is no longer accepted."""
+    """All open streams. ``recheck`` raises ServiceError if a caller is no longer accepted."""
 
-    def __init__(self, again: Callable[[Caller, tuple[Role, ...]], None]) -> None:
-        self._again = again
+    def __init__(self, recheck: Callable[[Caller, tuple[Role, ...]], None]) -> None:
+        self._recheck = recheck
         self._calls: set[OpenStream] = set()
         self._timer: asyncio.TimerHandle | None = None
 
     def add(self, call: OpenStream) -> None:
         self._calls.add(call)
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(LOOK_S, self._tick)
+            self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._tick)
 
     def discard(self, call: OpenStream) -> None:
         self._calls.discard(call)
@@ -60,7 +60,7 @@ class OpenStreams:
         self._timer = None
         self.check()
         if self._calls:
-            self._timer = asyncio.get_running_loop().call_later(LOOK_S, self._tick)
+            self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._tick)
 
     def end_untrusted(self, trusts: Callable[[bytes], bool]) -> None:
         """End the streams on connections whose certificate is no longer trusted."""
@@ -73,7 +73,7 @@ class OpenStreams:
         now = asyncio.get_running_loop().time()
         for call in list(self._calls):
             try:
-                self._again(call.caller, call.roles)
+                self._recheck(call.caller, call.roles)
             except ServiceError as exc:
                 call.end(exc)
             if call.writing_since and now - call.writing_since > STALLED_CLIENT_S and call.roles != NODES:

@@ -115,7 +115,7 @@ async def connected(node: Node, tls: NodeTls | None, *, timeout_s: float) -> Asy
 
 
 def token_metadata(config: Config) -> tuple[tuple[str, str], ...]:
-    """Return the metadata that shows the shared token to another node; empty without one."""
+    """Return the metadata that sends the shared token to another node; empty without one."""
     return (("authorization", f"Bearer {config.auth_token}"),) if config.auth_token else ()
 
 
@@ -152,7 +152,7 @@ class Dialer:
         self._node, self._runtime, self._live, self._tls, self._log = node, runtime, live, tls, log
         self._outbox: Outbox | None = None
         self._redials = 0
-        self._hurry = asyncio.Event()
+        self._reconnect_now = asyncio.Event()
         self._rng = random.Random()  # noqa: S311 - jitter
 
     @property
@@ -165,10 +165,10 @@ class Dialer:
         if self._outbox is not None:
             self._outbox.hang_up(reason)
 
-    def hurry(self) -> None:
-        """End a long wait for the next attempt."""
+    def reconnect_now(self) -> None:
+        """Skip the rest of the delay before the next attempt."""
         if self._outbox is None:
-            self._hurry.set()
+            self._reconnect_now.set()
 
     async def run(self) -> None:
         """Connect again and again, until cancelled. Back off with jitter while the node is unreachable or refuses."""
@@ -188,8 +188,8 @@ class Dialer:
             await asyncio.sleep(min(wait_s, RECONNECT_MIN_S))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s - RECONNECT_MIN_S):
-                    await self._hurry.wait()
-            self._hurry.clear()
+                    await self._reconnect_now.wait()
+            self._reconnect_now.clear()
 
     async def _stream(self) -> tuple[bool, str]:
         """Run one stream, from the connection attempt to its end. Return whether it was useful, and why it ended.
@@ -287,11 +287,11 @@ class Peers:
         for index, dialer in enumerate(self._dialers.values()):
             asyncio.get_running_loop().call_later(index * REDIAL_EVERY_S, dialer.redial, reason)
 
-    def hurry(self, name: str | None = None) -> None:
+    def reconnect_now(self, name: str | None = None) -> None:
         """Connect soon to node ``name``, or to all: it has connected to this node, or this node needs answers now."""
         for dialer in self._dialers.values():
             if name in (None, dialer.name):
-                dialer.hurry()
+                dialer.reconnect_now()
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._stopping.discard(task)
@@ -310,13 +310,13 @@ class Acceptor:
         runtime: Runtime,
         *,
         log: Logger,
-        called: Callable[[str], None],
+        on_peer: Callable[[str], None],
         names: Callable[[Context], frozenset[str]] | None = None,
     ) -> None:
-        """``called`` gets the name of each node that connects. ``names`` returns the names in a caller's certificate,
+        """``on_peer`` gets the name of each node that connects. ``names`` returns the names in a caller's certificate,
         which must include its node's name; None: no TLS.
         """
-        self._runtime, self._log, self._called, self._names = runtime, log, called, names
+        self._runtime, self._log, self._on_peer, self._names = runtime, log, on_peer, names
         self._streams = itertools.count(1)
 
     async def replicate(self, requests: object, context: Context, author: str) -> AsyncGenerator[bytes, None]:
@@ -341,7 +341,7 @@ class Acceptor:
                 if name is not None and self._names is not None and name not in self._names(context):
                     raise PeerError("certificate", f"the caller's certificate is not valid for {name}")
                 if name is not None and not is_known:
-                    self._called(name)
+                    self._on_peer(name)
                     is_known = True
                 self._runtime.frame_arrived(peer, outbox, frame)
         except PeerError as exc:

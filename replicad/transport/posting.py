@@ -41,7 +41,7 @@ FRAME_BYTES = 4 << 20  # of payloads in a client's frame, beyond one largest pay
 QUEUE_BYTES = 64 << 20  # accepted and not yet on disk; then streams wait. Half a second of a disk with 128 MiB/s
 STREAM_FRAMES = 1024  # of one stream that are not yet on disk; then the node stops reading the stream
 GATHER_S = 0.01  # longest wait of a batch for unary posts that have begun to arrive: enough for about 20 of them
-ACCEPT_TURNS = 2  # of the event loop, from gRPC's acceptance of a call to the start of its handler
+ACCEPT_ITERATIONS = 2  # of the event loop, from gRPC's acceptance of a call to the start of its handler
 MAX_TIMEOUT_S = 3600.0  # longest timeout that a client can ask for
 
 
@@ -189,7 +189,7 @@ class PostMethods:
     def _watch_idle(self, results: PostResults, reader: asyncio.Task[None]) -> None:
         """Stop reading after an interval of timeouts.idle_stream in which nothing arrived and no frame waited."""
 
-        def look() -> None:
+        def check_idle() -> None:
             if not results.heard and not results.busy:
                 results.fault = Unavailable("this stream was idle for longer than timeouts.idle_stream; open a new one")
                 reader.cancel()
@@ -197,16 +197,16 @@ class PostMethods:
                 results.heard = False
                 self._watch_idle(results, reader)
 
-        timer = asyncio.get_running_loop().call_later(self._live.config.timeouts.idle_stream_s, look)
+        timer = asyncio.get_running_loop().call_later(self._live.config.timeouts.idle_stream_s, check_idle)
         reader.add_done_callback(lambda _: timer.cancel())
 
     async def post(self, request: bytes, author: str) -> FrameResult:
         """Post the message of a PostRequest. Raises BadRequest or TooLarge."""
-        for _ in range(ACCEPT_TURNS):  # let a call begin that gRPC has already accepted
+        for _ in range(ACCEPT_ITERATIONS):  # let a call begin that gRPC has already accepted
             await asyncio.sleep(0)
         results, payload_bytes = PostResults(1), self._live.config.limits.payload_bytes
         try:
-            # The frame gets no name, so that its payload can be freed while the post waits.
+            # The frame is not kept in a variable, so that its payload can be freed while the post waits.
             self.submit(decode_post(request, payload_bytes=payload_bytes, frame_bytes=FRAME_BYTES), author, results)
         except ServiceError as exc:
             self.counts.by_code[exc.code] += 1

@@ -17,7 +17,7 @@ from replicad.node.runtime import Runtime
 from replicad.transport.forwarding import ACCEPTED, RETRY_S, Forwarder
 from replicad.transport.gate import Context
 from replicad.transport.posting import FRAME_BYTES, PostMethods
-from replicad.transport.reading import READ_WAIT_S, TAIL_BEAT_S, ReadMethods, confirm_master, cut_bodies
+from replicad.transport.reading import READ_WAIT_S, TAIL_HEARTBEAT_S, ReadMethods, confirm_master, cut_bodies
 from replicad.transport.status import StatusMethods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import public
@@ -44,7 +44,7 @@ class PublicMethods:
         self._posting, self._reading, self._status = posting, reading, status
         # A page takes Python steps for each record. On the event loop, many readers would delay the heartbeats.
         self._page_thread = ThreadPoolExecutor(1, "pages")
-        self._page_turn = asyncio.Lock()  # in the thread's own queue, cancelled calls would keep their memory
+        self._page_lock = asyncio.Lock()  # in the thread's own queue, cancelled calls would keep their memory
 
     async def post(self, request: bytes, author: str) -> bytes:
         """Handle Post."""
@@ -130,9 +130,9 @@ class PublicMethods:
                 yield page.SerializeToString()
             offset = page.next_offset
             del page  # free the memory during the wait
-            has_more = await runtime.wait_for_size(query.level, offset + 1, TAIL_BEAT_S)
+            has_more = await runtime.wait_for_size(query.level, offset + 1, TAIL_HEARTBEAT_S)
             if has_more and await runtime.visible_size(query.level) <= offset:  # a full disk cannot record the commit
-                await asyncio.sleep(TAIL_BEAT_S)
+                await asyncio.sleep(TAIL_HEARTBEAT_S)
 
     async def _fill(
         self, page: pb.ListResponse | pb.TailResponse, query: public.Query, stop: int, share: Share
@@ -158,7 +158,7 @@ class PublicMethods:
             bodies, _ = cut_bodies(batches, start, end, MAX_INT64)
             public.fill_page(page, (each for body in bodies for each in stored_records(body, commit_size)), query)
 
-        async with self._page_turn:
+        async with self._page_lock:
             await asyncio.get_running_loop().run_in_executor(self._page_thread, fill)
         if page.next_offset == end:  # no later record can match
             page.next_offset = stop

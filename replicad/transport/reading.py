@@ -23,9 +23,9 @@ from replicad.wire.records import encode_list_response
 from replicad.wire.v1 import log_pb2 as pb
 
 READ_WAIT_S = 30.0  # for the min_offset of a read, and for the master to be confirmed
-LOOK_AGAIN_S = 0.1  # until a known commit size is looked for on a slow or full disk again
+POLL_S = 0.1  # between two checks whether a slow or full disk has stored the commit size
 PRINCIPAL_BYTES = 64 << 20  # read for one principal and not sent yet, as stored; in memory it is four times as much
-TAIL_BEAT_S = 1.0  # interval of empty responses on an idle tail, so that clients detect a dead node soon
+TAIL_HEARTBEAT_S = 1.0  # interval of empty responses on an idle tail, so that clients detect a dead node soon
 
 
 async def confirm_master(runtime: Runtime, config: Config, what: str, wait_s: float) -> None:
@@ -101,13 +101,13 @@ class ReadMethods:
         offset = query.from_offset
         yield encode_list_response(await self._runtime.visible_size("committed"), [])
         while True:
-            if not await self._runtime.wait_for_size(level, offset + 1, TAIL_BEAT_S):
+            if not await self._runtime.wait_for_size(level, offset + 1, TAIL_HEARTBEAT_S):
                 yield encode_list_response(await self._runtime.visible_size("committed"), [])
                 continue
             stop = await self._runtime.visible_size(level)
             commit_size = await self._runtime.visible_size("committed")
             if stop <= offset:  # committed, but the full disk cannot record that, so it is not visible yet
-                await asyncio.sleep(TAIL_BEAT_S)
+                await asyncio.sleep(TAIL_HEARTBEAT_S)
                 yield encode_list_response(commit_size, [])
             while offset < stop:
                 batches = await self.read(share, offset, stop, None, None)
@@ -145,15 +145,15 @@ class ReadMethods:
         """
         runtime, wait_s = self._runtime, READ_WAIT_S
         deadline = asyncio.get_running_loop().time() + wait_s
-        came = not least or await runtime.wait_for_size(level, least, wait_s)
+        reached = not least or await runtime.wait_for_size(level, least, wait_s)
         while (size := await runtime.visible_size(level)) < least:
-            if not came or asyncio.get_running_loop().time() >= deadline:
+            if not reached or asyncio.get_running_loop().time() >= deadline:
                 log = runtime.machine.log
                 raise Unavailable(
                     f"offset {least - 1} cannot be read on {self._live.config.node} after {wait_s:g} s: it has "
                     f"{log.stored_size} records, {log.commit_size} of them committed and {size} readable"
                 )
-            await asyncio.sleep(LOOK_AGAIN_S)
+            await asyncio.sleep(POLL_S)
         return size
 
     def read(
@@ -179,7 +179,7 @@ class ReadMethods:
             return batches
 
         task = asyncio.create_task(read())
-        task.add_done_callback(_seen)  # a reader may leave while the next part is on its way
+        task.add_done_callback(_retrieve_exception)  # a reader may leave while the next part is on its way
         return task
 
     async def missing(self, share: Share, offset: int) -> Unavailable:
@@ -196,9 +196,7 @@ class ReadMethods:
         return await self._damaged(offset, DamagedError(f"no batch holds offset {offset}", offset=offset))
 
     async def _damaged(self, offset: int, fault: DamagedError) -> Unavailable:
-        """Return the error of a read that cannot continue at ``offset``; its own offset is where intact records
-        continue.
-        """
+        """Return the error of a read that cannot continue at ``offset``, with the offset of the next intact record."""
         error, store = self._runtime.damaged(fault), self._runtime.store
         with suppress(StorageError):
             end = await self._runtime.disk.read(lambda: store.next_intact(offset))
@@ -209,7 +207,7 @@ class ReadMethods:
         return error
 
 
-def _seen(task: asyncio.Task[list[Batch]]) -> None:
+def _retrieve_exception(task: asyncio.Task[list[Batch]]) -> None:
     """Mark the task's exception as retrieved, so that asyncio does not log it."""
     if not task.cancelled():
         task.exception()
@@ -220,9 +218,7 @@ def _size_bytes(batches: Iterable[Batch]) -> int:
 
 
 def cut_bodies(batches: Iterable[Batch], start: int, stop: int, left: int) -> tuple[list[bytes], int]:
-    """Return the bodies with the records from ``start`` up to ``stop``, at most ``left`` of them, and how many are
-    left.
-    """
+    """Return the bodies with at most ``left`` records from ``start`` up to ``stop``, and the rest of ``left``."""
     bodies = []
     for batch in batches:
         first, end = max(start, batch.first_offset), min(stop, batch.end)

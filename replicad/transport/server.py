@@ -32,8 +32,8 @@ from replicad.transport.posting import FRAME_BYTES, PostMethods
 from replicad.transport.public import PUBLIC, PublicMethods
 from replicad.transport.reading import ReadMethods
 from replicad.transport.reflection import Reflection
+from replicad.transport.repair import RepairMethods
 from replicad.transport.status import NodeState, StatusMethods
-from replicad.transport.supplying import RepairMethods
 from replicad.transport.tls import NodeTls, node_names
 from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire.errors import failure, interrupted_posts_failure, post_failure, query_failure
@@ -48,7 +48,7 @@ RECORD_OVERHEAD_BYTES = 600  # leaf, salt and framing of one record with the lon
 
 
 class Server:
-    """1. ``start`` returns when the ports accept calls, or raises BusyError."""
+    """The node's gRPC server. ``start`` returns when the ports accept calls, or raises BusyError."""
 
     def __init__(
         self,
@@ -56,14 +56,14 @@ class Server:
         runtime: Runtime,
         *,
         node_state: Callable[[], NodeState],
-        called: Callable[[str], None],
+        on_peer: Callable[[str], None],
         audit: Auditor,
         log: Logger,
         tls: NodeTls | None = None,
     ) -> None:
-        """``called`` gets the name of each node that connects to this one."""
+        """``on_peer`` gets the name of each node that connects to this one."""
         config = live.config
-        self._live, self._runtime, self._called, self._log, self._tls = live, runtime, called, log, tls
+        self._live, self._runtime, self._on_peer, self._log, self._tls = live, runtime, on_peer, log, tls
         for logger in ("grpc._cython.cygrpc", "asyncio"):  # older releases of gRPC log through asyncio
             logging.getLogger(logger).addFilter(_is_relevant)
         self.health = Health(partial(why_no_posts, runtime))
@@ -75,7 +75,7 @@ class Server:
         self._forwarder = Forwarder(runtime, live, tls)
         self._control = ControlMethods(runtime, live, audit=audit, log=log)
         self.auditing = Auditing(runtime, live, audit, check_master=self.posting.check_master, tls=tls, log=log)
-        self._supplying = RepairMethods(runtime, live)
+        self._repair = RepairMethods(runtime, live)
         limits = config.limits
         records = BATCH_RECORDS * RECORD_OVERHEAD_BYTES
         # The largest message is a master's batch: at most one whole frame of a client, and the leaves of its records.
@@ -91,7 +91,7 @@ class Server:
     @property
     def is_open(self) -> bool:
         """Return whether no principals are configured. Without TLS every caller is then accepted, with TLS none."""
-        return self._gate.access.book.is_open
+        return self._gate.access.principals.is_open
 
     @property
     def refused_logins(self) -> Counter[str]:
@@ -106,7 +106,9 @@ class Server:
     def _methods(self) -> dict[str, Callable[[Rule], Any]]:
         """Return by path a function that creates the method's handler for a rule."""
         reading, status = self._reading, self._status
-        acceptor = Acceptor(self._runtime, log=self._log, called=self._called, names=node_names if self._tls else None)
+        acceptor = Acceptor(
+            self._runtime, log=self._log, on_peer=self._on_peer, names=node_names if self._tls else None
+        )
         public = PublicMethods(
             self._runtime, self._live, posting=self.posting, reading=reading, status=status, forwarder=self._forwarder
         )
@@ -125,8 +127,8 @@ class Server:
             f"{CONTROL}/Switchover": self._unary(self._control.switchover),
             f"{REPLICATION}/Replicate": self._both_streams(acceptor.replicate),
             f"{REPLICATION}/Status": self._unary(status.status),
-            f"{REPLICATION}/Batches": self._server_stream(self._supplying.batches),
-            f"{REPLICATION}/End": self._unary(self._supplying.end),
+            f"{REPLICATION}/Batches": self._server_stream(self._repair.batches),
+            f"{REPLICATION}/End": self._unary(self._repair.end),
             f"{REPLICATION}/Audit": self._server_stream(self.auditing.audit),
             f"{HEALTH}/Check": self._unary(self.health.check),
             f"{HEALTH}/Watch": self._server_stream(self.health.watch),
@@ -204,7 +206,7 @@ def _is_added(add: Callable[[str], int], target: str) -> bool:
 
 
 def _is_relevant(record: logging.LogRecord) -> bool:
-    """Return whether a log record of gRPC is worth a line.
+    """Return whether a log record of gRPC should be logged.
 
     Dropped are clients that left before their response, calls that ended because the node stops, and paths that are not
     UTF-8.

@@ -28,7 +28,7 @@ _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 class NodeState(NamedTuple):
-    """What the runtime does not know about the node. Times are milliseconds since 1970; 0 if there is none."""
+    """The node's state outside the runtime. Times are milliseconds since 1970; 0 if there is none."""
 
     key_id: str  # of the key that signs new records
     damage: str = ""

@@ -37,8 +37,9 @@ def load(config: Config, *, now_s: float) -> Identity | None:
 
 
 class NodeTls:
-    """1. ``identity`` is always consistent: new files are used together or not at all.
-    2. A rotation applies to the next handshake of a server, and to the next connection of a client.
+    """The node's current TLS credentials. New files are used together or not at all.
+
+    A rotation applies to the next handshake of a server, and to the next connection of a client.
     """
 
     def __init__(
@@ -48,10 +49,10 @@ class NodeTls:
         self._live, self._log, self._clock = live, log, clock
         self.identity = identity
         self._faults: list[str] = []  # why the current files are not used
-        self._ends_of_peers: dict[bytes, float] = {}  # by certificate: until when it is trusted
+        self._trusted_until_s: dict[bytes, float] = {}  # by certificate: until when it is trusted
         self._warned_s = float("-inf")  # when the expiry was last logged
         self._reconfigured = asyncio.Event()
-        self._looking = asyncio.Lock()  # the result of an older check must not replace that of a newer one
+        self._check_lock = asyncio.Lock()  # the result of an older check must not replace that of a newer one
         self.on_ca_removed: Callable[[], object] = lambda: None
 
     @property
@@ -61,7 +62,7 @@ class NodeTls:
     # --- credentials ------------------------------------------------------------------------------------------------
 
     def server_credentials(self, *, mutual: bool) -> grpc.ServerCredentials:
-        """Return the credentials for a port. With ``mutual`` callers must show a certificate of a CA in the bundle."""
+        """Return the credentials for a port. With ``mutual`` callers need a certificate from a CA in the bundle."""
         used = self.identity
 
         def fetch() -> Any:  # called in gRPC's threads before each handshake; None means unchanged
@@ -92,11 +93,11 @@ class NodeTls:
     def trusts(self, pem: bytes) -> bool:
         """Return whether a certificate (with its chain) is valid now and from a CA in the bundle."""
         now_s = self._clock()
-        end_s = self._ends_of_peers.get(pem)
+        end_s = self._trusted_until_s.get(pem)
         if end_s is None:
-            if len(self._ends_of_peers) >= KNOWN_PEERS:
-                self._ends_of_peers.clear()
-            end_s = self._ends_of_peers[pem] = self.identity.believed_until_s(pem, now_s=now_s)
+            if len(self._trusted_until_s) >= KNOWN_PEERS:
+                self._trusted_until_s.clear()
+            end_s = self._trusted_until_s[pem] = self.identity.valid_until_s(pem, now_s=now_s)
         return now_s < end_s
 
     # --- rotation ---------------------------------------------------------------------------------------------------
@@ -104,7 +105,7 @@ class NodeTls:
     async def run(self) -> None:
         """Check the files regularly, and warn before the certificate expires, until cancelled."""
         while True:
-            await self._look()
+            await self._check_files()
             self._log_expiry()
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._config.poll_s):
@@ -114,38 +115,38 @@ class NodeTls:
     async def reload(self) -> None:
         """Read the files now, also if they have not changed."""
         self._warned_s = float("-inf")
-        await self._look(asked=True)
+        await self._check_files(requested=True)
         self._reconfigured.set()
 
-    async def _look(self, *, asked: bool = False) -> None:
+    async def _check_files(self, *, requested: bool = False) -> None:
         """Read the files, and use them if they are valid.
 
-        The files may be in the middle of a replacement, so an error is logged only if the next look finds it again, or
-        if ``asked``.
+        The files may be in the middle of a replacement, so an error is logged only if the next check finds it again, or
+        if ``requested``.
         """
-        async with self._looking:
+        async with self._check_lock:
             try:
                 read = await asyncio.to_thread(self._read)
             except ConfigError as exc:
                 if isinstance(exc, CertificateDateError) and await asyncio.to_thread(self._is_unchanged):
                     self._faults = []  # the certificate in use has expired, which _log_expiry() reports
                     return
-                if asked or exc.faults == self._faults:
+                if requested or exc.faults == self._faults:
                     for fault in exc.faults:
                         self._log.error("certificate_refused", f"{fault}; the node keeps its former certificate")
                 self._faults = exc.faults
                 return
             self._faults = []
             if read != self.identity:
-                self._take(read)
+                self._use(read)
 
     @property
-    def remark(self) -> str:
+    def status_note(self) -> str:
         """Return a problem with the certificate for the status line; "" if there is none."""
         if self._faults:
             return f"certificate refused: {self._faults[0]}"
-        notice = end_notice(self.identity.expires_s - self._clock(), self._config)
-        return "" if notice is None else f"certificate {self._end_text()}"
+        notice = expiry_notice(self.identity.expires_s - self._clock(), self._config)
+        return "" if notice is None else f"certificate {self._expiry_text()}"
 
     def _read(self) -> Identity:
         return certificates.load(_files(self._config), name=self._live.config.node, now_s=self._clock())
@@ -158,23 +159,23 @@ class NodeTls:
             return found == [used.certificate_pem, used.key_pem, used.ca_pem]
         return False
 
-    def _take(self, read: Identity) -> None:
+    def _use(self, read: Identity) -> None:
         before, self.identity = self.identity, read
         self._warned_s = float("-inf")
-        self._ends_of_peers.clear()
+        self._trusted_until_s.clear()
         cas = f"{len(read.cas)} CA{'' if len(read.cas) == 1 else 's'}"
         self._log.info("certificate_reloaded", f"valid until {certificates.day(read.expires_s)}, {cas} in the bundle")
         if set(before.cas) - set(read.cas):
             self.on_ca_removed()
 
-    # --- the certificate's end --------------------------------------------------------------------------------------
+    # --- expiry -----------------------------------------------------------------------------------------------------
 
     def _log_expiry(self) -> None:
         now_s = self._clock()
-        notice = end_notice(self.identity.expires_s - now_s, self._config)
+        notice = expiry_notice(self.identity.expires_s - now_s, self._config)
         if notice is not None and now_s - self._warned_s >= notice[1]:
             self._warned_s = now_s
-            text = f"{self._config.certificate}: {self._end_text()}; renew it and replace the file"
+            text = f"{self._config.certificate}: {self._expiry_text()}; renew it and replace the file"
             if notice[0] == "info":
                 self._log.info("certificate_expiry", text)
             elif notice[0] == "warning":
@@ -182,13 +183,13 @@ class NodeTls:
             else:
                 self._log.error("certificate_expiry", text)
 
-    def _end_text(self) -> str:
+    def _expiry_text(self) -> str:
         left_s = self.identity.expires_s - self._clock()
         when = certificates.day(self.identity.expires_s)
         return f"expired on {when}" if left_s <= 0 else f"expires in {left_s / DAY_S:.1f} days, on {when}"
 
 
-def end_notice(left_s: float, config: TlsConfig) -> tuple[str, float] | None:
+def expiry_notice(left_s: float, config: TlsConfig) -> tuple[str, float] | None:
     """Return the log level and the interval, in seconds, of the warning that a certificate expires in ``left_s``.
 
     None if it is too early for a warning.

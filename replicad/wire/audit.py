@@ -1,4 +1,4 @@
-"""Audit events on their way to the master, and the messages that it makes of them (docs/understand/formats.md)."""
+"""Audit events on their way to the master, and the messages that it appends for them (docs/understand/formats.md)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class AuditEvent(NamedTuple):
 
 
 class AuditRequest(NamedTuple):
-    """1. It has 1 to REQUEST_EVENTS events. 2. ``cluster`` and ``node`` are only what the caller claims."""
+    """A request with 1 to REQUEST_EVENTS audit events. ``cluster`` and ``node`` are not verified."""
 
     cluster: str
     node: str

@@ -74,7 +74,7 @@ def decode_master_frame(data: bytes) -> MasterFrame:
     """Decode a frame from a master."""
     message = parse_peer(pb.MasterFrame, data)
     if message.WhichOneof("kind") == "append":
-        return AppendBatch(_batch(message.append.batch), _place(message.append.commit_size))
+        return AppendBatch(_batch(message.append.batch), _int64(message.append.commit_size))
     return cast(MasterFrame, _decode_kind(message, _MASTER_KINDS))
 
 
@@ -140,12 +140,12 @@ def _decode_kind(message: pb.MasterFrame | pb.WorkerFrame, kinds: dict[str, Any]
 def _batch(message: pb.Batch) -> Batch:
     if not message.count:
         raise malformed("a batch has no records")
-    _place(message.first_offset + message.count)
+    _int64(message.first_offset + message.count)
     return Batch(
-        epoch=_place(message.epoch),
+        epoch=_int64(message.epoch),
         first_offset=message.first_offset,
         count=message.count,
-        time_ms=_place(message.time_ms),
+        time_ms=_int64(message.time_ms),
         root=_root(message.root),
         signer=message.signer,
         signature=message.signature,
@@ -157,7 +157,7 @@ def _batches(messages: Iterable[pb.Batch]) -> tuple[Batch, ...]:
     return tuple(map(_batch, messages))
 
 
-def _place(value: int) -> int:
+def _int64(value: int) -> int:
     if value > MAX_INT64:
         raise malformed(f"{value} is larger than any size, offset, epoch or time can be")
     return value
@@ -171,8 +171,8 @@ def _root(value: bytes) -> bytes:
 
 #: The check of a field, by its name. It returns the value, and raises PeerError if the value is invalid.
 _CHECKS: dict[str, Callable[[Any], Any]] = {
-    **dict.fromkeys(("epoch", "last_epoch", "promised_epoch", "log_id"), _place),
-    **dict.fromkeys(("size", "commit_size", "from_offset", "max_bytes"), _place),
+    **dict.fromkeys(("epoch", "last_epoch", "promised_epoch", "log_id"), _int64),
+    **dict.fromkeys(("size", "commit_size", "from_offset", "max_bytes"), _int64),
     "root": _root,
     "batches": _batches,
 }

@@ -110,8 +110,8 @@ def _records_of(body: body_pb2.Records, commit_size: int) -> list[Record]:
         return []
     if len(payloads) != count or len(body.headers) not in (0, count):
         raise malformed(f"{count} leaves with {len(payloads)} payloads and {len(body.headers)} headers")
-    alike = _columns_of_alike(leaves)
-    offsets, epochs, times, ids, authors = alike if alike is not None else _columns_of_any(leaves)
+    uniform = _columns_of_uniform(leaves)
+    offsets, epochs, times, ids, authors = uniform if uniform is not None else _columns_of_any(leaves)
     first, end = offsets[0], offsets[0] + count
     if list(offsets) != list(range(first, end)):
         raise PeerError("gap", f"records from offset {first} are not consecutive")
@@ -131,7 +131,7 @@ def _records_of(body: body_pb2.Records, commit_size: int) -> list[Record]:
 _Columns = tuple[Sequence[int], Iterable[int], Iterable[int], Iterable[str], Iterable[str]]
 
 
-def _columns_of_alike(leaves: Sequence[bytes]) -> _Columns | None:
+def _columns_of_uniform(leaves: Sequence[bytes]) -> _Columns | None:
     """Decode leaves that differ only in offset, digests and id, as in a batch from one client; None if others differ.
 
     Compares columns of bytes: ``joined[k::width]`` is byte k of every leaf.

@@ -23,12 +23,12 @@ from grpc.aio import AioRpcError
 from replicad.config.file import load_config
 from replicad.core.worker import Worker
 from replicad.daemon.node import Node, machine_settings
-from replicad.daemon.startup import Kit
+from replicad.daemon.startup import NodeSetup
 from replicad.dev import DevCluster, DevNode, create
 from replicad.errors import Applied, ExitCode, OutcomeUnknown, Unavailable
 from replicad.log.batch import Append
 from replicad.process import systemd
-from replicad.process.systemd import EXTEND_S, STATUS_S, Notifier, in_time
+from replicad.process.systemd import EXTEND_S, STATUS_S, Notifier, run_extending_timeout
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
 from replicad.storage.schema import DATABASE_NAME
@@ -310,8 +310,8 @@ async def node_with_hanging_disk(folder: Path, *, hangs: bool = False) -> AsyncI
         store.disk_goes_on.set()
     settings = machine_settings(config, start_id=1, started_at=asyncio.get_running_loop().time())
     machine = Worker(settings, store.load(), keyring=keyring_of(config))
-    kit, config_file = Kit(config, signer, None), str(made.master.config_file)
-    node = Node(kit, machine, store, Notifier(), config_file=config_file, reload_asked=asyncio.Event())
+    setup, config_file = NodeSetup(config, signer, None), str(made.master.config_file)
+    node = Node(setup, machine, store, Notifier(), config_file=config_file, reload_requested=asyncio.Event())
     running = asyncio.create_task(node.run())
     try:
         yield made.master.address, store.disk_goes_on
@@ -396,7 +396,7 @@ async def test_a_load_that_gets_on_is_given_time_and_one_that_hangs_is_not(manag
         end.wait()
         return "loaded"
 
-    loading = asyncio.create_task(in_time(load, Notifier(), status="opening the data folder"))
+    loading = asyncio.create_task(run_extending_timeout(load, Notifier(), status="opening the data folder"))
     assert await manager.told(b"STATUS=opening the data folder", within_s=PATIENCE_S)
     assert await manager.told(b"EXTEND_TIMEOUT_USEC=", within_s=PATIENCE_S)
     for _ in range(2):

@@ -159,7 +159,7 @@ def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: boo
         return
     if identity is not None:
         until = f"{os.path.normpath(section.certificate)} is valid until {certificates.day(identity.expires_s)}"
-        if tls.end_notice(identity.expires_s - now_s, section):
+        if tls.expiry_notice(identity.expires_s - now_s, section):
             yield warning("certificate", f"{until}, which is soon", "renew it: replicad-cli pki renew")
         else:
             yield ok("certificate", until)

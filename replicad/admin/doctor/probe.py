@@ -22,7 +22,7 @@ from replicad.client.connection import STATUS, service_error
 from replicad.client.status import status_of
 from replicad.config.model import Config, Node
 from replicad.errors import Forbidden, PeerError, ServiceError, Unauthorized, Unavailable
-from replicad.net.dial import Dial, first_of
+from replicad.net.dial import Dial, first_success
 from replicad.transport.peers import token_metadata
 
 NODE_STATUS = "/replicad.wire.v1.Replication/Status"
@@ -87,7 +87,9 @@ class Prober:
             probe.unresolved.append(address)
             return None
         try:
-            await asyncio.wait_for(first_of([partial(_try_connect, target) for target in targets]), self._timeout_s)
+            await asyncio.wait_for(
+                first_success([partial(_try_connect, target) for target in targets]), self._timeout_s
+            )
         except OSError as exc:
             probe.closed[address] = os.strerror(exc.errno).lower() if exc.errno else "no answer"
             return None

@@ -14,8 +14,8 @@ class _Mark(NamedTuple):
     at: float
 
 
-class Growth:
-    """1. Sizes and times of the marks rise. The records from one mark's size to the next count from the next's time."""
+class SizeHistory:
+    """Rising samples of the log's size and the time. A record's age counts from the first sample that includes it."""
 
     def __init__(self) -> None:
         self._marks: list[_Mark] = []

@@ -1,4 +1,4 @@
-"""A small HTTP server for GET requests of strangers: one request for each connection, with limits on everything.
+"""A small HTTP server for unauthenticated GET requests: one request for each connection, with limits on everything.
 
 It runs in threads, so that TLS handshakes do not delay the event loop, and a loop that hangs can be reported.
 """
@@ -29,7 +29,7 @@ CONNECTIONS = 64  # each has a thread
 ADDRESS_CONNECTIONS = 8  # of one address: two Prometheus servers and some probes behind one NAT
 TIMEOUT_S = 5.0  # for the TLS handshake, for the request, and for the response
 HEAD_BYTES = 16 << 10  # a token has at most 4096 characters; the standard library alone would read 6 MiB
-ACCEPT_AGAIN_S = 0.1  # after the process had no free file descriptor
+ACCEPT_RETRY_S = 0.1  # after the process had no free file descriptor
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class Response:
 
 
 class HttpServer:
-    """1. A connection counts until its thread ends. One beyond the limits is closed at once."""
+    """An HTTP server with a thread for each connection. A connection beyond the limits is closed at once."""
 
     def __init__(
         self, listener: socket.socket, answer: Callable[[Request], Response], tls: Callable[[], ssl.SSLContext] | None
@@ -76,7 +76,7 @@ class HttpServer:
                 try:
                     connection, (host, *_) = self.listener.accept()
                 except OSError:
-                    self._closed.wait(ACCEPT_AGAIN_S)
+                    self._closed.wait(ACCEPT_RETRY_S)
                 else:
                     self._admit(connection, f"ipv{6 if ':' in host else 4}:{join_address(host, 0)}")
 

@@ -15,7 +15,7 @@ from replicad.core.master import Master
 from replicad.core.progress import Health, Phase
 from replicad.core.worker import Worker
 from replicad.daemon.metrics.catalog import METRICS, Values
-from replicad.daemon.metrics.growth import Growth
+from replicad.daemon.metrics.growth import SizeHistory
 from replicad.node.audit.auditor import Auditor
 from replicad.node.runtime import Runtime
 from replicad.process.histogram import Histogram
@@ -27,13 +27,13 @@ from replicad.transport.status import NodeState, spare_voters
 from replicad.wire.health import POSTS
 
 TICK_S = 0.25  # between two measurements of the event loop's lag and of the log's size
-DISK_S = 1.0  # between two looks at the disk
+DISK_S = 1.0  # between two checks of the disk
 
 _ABSENT: Values = dict.fromkeys(metric.name for metric in METRICS)
 
 
 class Meter:
-    """1. :meth:`values` never waits: it has the last values that :meth:`run` got from the disk, which may hang."""
+    """Collects the node's metrics. :meth:`values` never waits for the disk: it uses the last values of :meth:`run`."""
 
     def __init__(
         self, live: LiveConfig, runtime: Runtime, server: Server, audit: Auditor, node_state: Callable[[], NodeState]
@@ -41,7 +41,7 @@ class Meter:
         self._live, self._runtime, self._server, self._node_state = live, runtime, server, node_state
         self._audit = audit
         self._loop_lag = Histogram()
-        self._growth, self._growth_epoch = Growth(), 0
+        self._growth, self._growth_epoch = SizeHistory(), 0
         self._of_disk: Values = {}
 
     async def run(self) -> None:
@@ -69,7 +69,7 @@ class Meter:
 
     def _note_size(self, master: Master, now: float) -> None:
         if master.epoch != self._growth_epoch:  # the log may have been truncated between two epochs
-            self._growth, self._growth_epoch = Growth(), master.epoch
+            self._growth, self._growth_epoch = SizeHistory(), master.epoch
         self._growth.note(master.log.stored_size, now)
 
     def values(self) -> Values:

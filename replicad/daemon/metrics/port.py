@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 
 class MetricsPort:
-    """1. Requests arrive in threads. They read the node's state only through a coroutine on the event loop."""
+    """Answers the requests of the metrics port in threads, which read the node's state only on the event loop."""
 
     def __init__(self, config: Metrics, meter: Meter, server: Server, *, tls: NodeTls | None, log: Logger) -> None:
         """Listen and serve. Call this on the event loop. Raises BusyError."""

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from replicad.files import replace_whole
+from replicad.files import replace_atomically
 from replicad.process.logger import Logger
 from replicad.wire.audit import ID_BYTES, PAYLOAD_BYTES, AuditEvent
 from replicad.wire.json_text import time_text, to_json
@@ -117,7 +117,7 @@ class AuditQueue:
 
     def _write(self, content: Mapping[str, object]) -> None:
         text = to_json(content).encode()
-        replace_whole(self._path, b"%08x %s" % (zlib.crc32(text), text), mode=0o600)
+        replace_atomically(self._path, b"%08x %s" % (zlib.crc32(text), text), mode=0o600)
 
     def _load(self) -> None:
         checksum, _, text = self._path.read_bytes().partition(b" ")

@@ -16,7 +16,7 @@ EXEMPT = {
     "dev.layout.load": "reads configs by config.file.load_config",
     "dev.process.readable": "waits for descriptors",
     "logging.spool.decode_entry": "reads lines that the same user has written, after a check of their CRC",
-    "security.signing_key.read_again": "reads a key file by security.signing_key.load_signer",
+    "security.signing_key.read_on_reload": "reads a key file by security.signing_key.load_signer",
     "security.signing_key.read_private": "returns bytes, which its callers parse",
     "security.signing_key.read_file": "returns bytes, which its callers parse",
     "daemon.startup.load_all": "reads files by load_config, load_signer, certificates.load and tokens_file.load",

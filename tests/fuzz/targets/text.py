@@ -17,7 +17,7 @@ from replicad.cli import input_lines, lines, options
 from replicad.config import model, values
 from replicad.config.diff import plan
 from replicad.config.file import load_config
-from replicad.config.values import Bad
+from replicad.config.values import BadValue
 from replicad.errors import ConfigError, KeyFileError
 from replicad.log.public_key import parse_vkey
 from replicad.security import fernet_keys, signing_key, tokens_file
@@ -122,7 +122,7 @@ def config_values(data: bytes) -> None:
         value = int(text)
     try:
         read = kind.read(value)
-    except Bad as bad:
+    except BadValue as bad:
         f"{bad.wrong} {bad.remedy}".encode()
         raise ValueError(bad.wrong) from bad
     if isinstance(kind, values.Size | values.Duration):

@@ -64,7 +64,7 @@ def identity(data: bytes) -> None:
     client = certificates.load_client(files.ca, files.certificate, files.key, now_s=_NOW_S)
     found = certificates.load(files, name="n1", now_s=_NOW_S, env={})
     assert client == (found.ca_pem, found.certificate_pem, found.key_pem)
-    assert found.believed_until_s(found.certificate_pem, now_s=_NOW_S) == found.expires_s
+    assert found.valid_until_s(found.certificate_pem, now_s=_NOW_S) == found.expires_s
 
 
 def shown(data: bytes) -> None:
@@ -80,7 +80,7 @@ def shown(data: bytes) -> None:
 def _shown(data: bytes) -> None:
     pem = b"-----BEGIN CERTIFICATE-----\n" + base64.encodebytes(data) + b"-----END CERTIFICATE-----\n"
     cas = certificates.parse_certificates(_good()["ca"])
-    believed = certificates.Identity(b"", b"", b"", cas, 0.0).believed_until_s(pem, now_s=_NOW_S)
+    believed = certificates.Identity(b"", b"", b"", cas, 0.0).valid_until_s(pem, now_s=_NOW_S)
     names = certificates.names_in(pem) | certificates.names_in(pem, of_server=True)
     assert all(name.isascii() for name in names)
     [certificate] = certificates.parse_certificates(pem)

@@ -81,7 +81,7 @@ def test_who_is_unknown_is_named() -> None:
     command = [sys.executable, "-m", "benchmarks.others", "etcd", "kafka"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 2
-    assert "'kafka' is none of etcd, postgresql, redis" in done.stderr
+    assert "'kafka' is not one of etcd, postgresql, redis" in done.stderr
 
 
 @pytest.mark.slow

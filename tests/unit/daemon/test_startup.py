@@ -148,8 +148,8 @@ def test_a_start_waits_while_only_the_dates_of_the_certificate_are_wrong(
     def pause(_: float) -> None:
         clock_s[0] += step_s
 
-    kit = startup.load_when_valid(complete, notifier=notifier, journal=journal, clock=lambda: clock_s[0], pause=pause)
-    assert kit.identity is not None
+    setup = startup.load_when_valid(complete, notifier=notifier, journal=journal, clock=lambda: clock_s[0], pause=pause)
+    assert setup.identity is not None
     [text] = journal.texts  # once, however often it looks
     assert text.startswith(
         f"waiting_for_certificate: {complete}: tls.certificate: {complete.parent}/node-1.crt: 'CN=node-1' "
@@ -168,8 +168,8 @@ def test_a_certificate_that_is_being_replaced_while_a_start_waits_does_not_end_i
 
     clock = iter((time.time(), time.time(), time.time() + 3600))
     journal = Lines()
-    kit = startup.load_when_valid(complete, notifier=Told(), journal=journal, clock=lambda: next(clock), pause=pause)
-    assert kit.identity is not None
+    setup = startup.load_when_valid(complete, notifier=Told(), journal=journal, clock=lambda: next(clock), pause=pause)
+    assert setup.identity is not None
     assert ["is not valid before" in journal.texts[0], "is not a private key" in journal.texts[1]] == [True, True]
 
 

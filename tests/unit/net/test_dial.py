@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import pytest
 
-from replicad.net.dial import Dial, first_of, plain, resolve
+from replicad.net.dial import Dial, first_success, plain, resolve
 from tests.support.scripted_server import ScriptedServer, forever, soon
 from tests.support.silent_port import silent_port
 
@@ -161,7 +161,7 @@ async def test_the_first_attempt_that_succeeds_counts_and_the_others_end(
     names: list[str], first: str, begun: list[str]
 ) -> None:
     attempt = Attempts()
-    assert await soon(first_of([attempt(name) for name in names])) == first
+    assert await soon(first_success([attempt(name) for name in names])) == first
     await asyncio.sleep(0)
     assert attempt.begun == begun
     assert attempt.cancelled == [name for name in begun if name.startswith("hangs")]
@@ -170,13 +170,13 @@ async def test_the_first_attempt_that_succeeds_counts_and_the_others_end(
 async def test_when_all_attempts_fail_the_first_ones_error_is_raised() -> None:
     attempt = Attempts()
     with pytest.raises(ConnectionError, match="bad-1"):
-        await soon(first_of([attempt("bad-1"), attempt("bad-2")]))
+        await soon(first_success([attempt("bad-1"), attempt("bad-2")]))
     assert attempt.begun == ["bad-1", "bad-2"]
 
 
 async def test_who_is_cancelled_takes_all_attempts_along() -> None:
     attempt = Attempts()
     with pytest.raises(TimeoutError):
-        await asyncio.wait_for(first_of([attempt("hangs")]), 0.05)
+        await asyncio.wait_for(first_success([attempt("hangs")]), 0.05)
     await asyncio.sleep(0)
     assert attempt.cancelled == ["hangs"]

@@ -10,24 +10,24 @@ import pytest
 
 from replicad.errors import ExitCode, PortError
 from replicad.net import listening
-from replicad.net.listening import LOOKS, is_stuck, max_connections
+from replicad.net.listening import STUCK_CHECKS, is_stuck, max_connections
 from replicad.process.logger import get_logger
 
 
 @pytest.mark.parametrize(
-    ("looks", "expected"),
+    ("samples", "expected"),
     [
-        ([1] * LOOKS, True),
-        (range(1, LOOKS + 1), True),
-        ([0] * LOOKS, False),
-        ([0] + [1] * (LOOKS - 1), False),  # the first has not waited long enough yet
-        ([1] * (LOOKS - 1), False),
-        ([4096] * (LOOKS // 2) + [4095] + [4096] * (LOOKS // 2), False),  # crowded, but one was accepted
-        ([1] * (LOOKS - 1) + [0], False),  # suspended until just now
+        ([1] * STUCK_CHECKS, True),
+        (range(1, STUCK_CHECKS + 1), True),
+        ([0] * STUCK_CHECKS, False),
+        ([0] + [1] * (STUCK_CHECKS - 1), False),  # the first has not waited long enough yet
+        ([1] * (STUCK_CHECKS - 1), False),
+        ([4096] * (STUCK_CHECKS // 2) + [4095] + [4096] * (STUCK_CHECKS // 2), False),  # crowded, but one was accepted
+        ([1] * (STUCK_CHECKS - 1) + [0], False),  # suspended until just now
     ],
 )
-def test_a_port_is_given_up_when_connections_wait_and_none_is_accepted(looks: Sequence[int], expected: bool) -> None:
-    assert is_stuck(looks) is expected
+def test_a_port_is_given_up_when_connections_wait_and_none_is_accepted(samples: Sequence[int], expected: bool) -> None:
+    assert is_stuck(samples) is expected
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_a_port_is_given_up_when_connections_wait_and_none_is_accepted(looks: Se
 async def test_a_port_where_nobody_accepts_ends_the_watch(
     family: socket.AddressFamily, host: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(listening, "LOOK_S", 0)
+    monkeypatch.setattr(listening, "CHECK_INTERVAL_S", 0)
     with socket.create_server((host, 0), family=family, dualstack_ipv6=family == socket.AF_INET6) as listener:
         port = listener.getsockname()[1]
         with (

@@ -213,14 +213,14 @@ def test_a_bundle_of_two_cas_lets_in_what_either_issued_and_one_of_them_does_not
     mine, other = node_of(first, "node-1"), node_of(second, "node-2")
     pem = paths(other)[0].read_bytes()
     alone = certificates.load(files(mine), name="node-1", now_s=time.time())
-    assert alone.believed_until_s(pem, now_s=time.time()) == 0
+    assert alone.valid_until_s(pem, now_s=time.time()) == 0
     mine.ca.write_bytes(mine.ca.read_bytes() + other.ca.read_bytes())
     both = certificates.load(files(mine), name="node-1", now_s=time.time())
     assert len(both.cas) == 2
-    until_s = both.believed_until_s(pem, now_s=time.time())
+    until_s = both.valid_until_s(pem, now_s=time.time())
     assert abs(until_s - (time.time() + 30 * 86_400)) < 5
-    assert both.believed_until_s(pem, now_s=until_s + 1) == 0
-    assert both.believed_until_s(pem[:100], now_s=time.time()) == 0
+    assert both.valid_until_s(pem, now_s=until_s + 1) == 0
+    assert both.valid_until_s(pem[:100], now_s=time.time()) == 0
 
 
 def test_another_ca_of_the_same_name_is_not_the_issuer(tmp_path: Path) -> None:

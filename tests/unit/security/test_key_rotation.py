@@ -119,17 +119,17 @@ def test_a_reload_takes_a_key_that_may_sign_and_goes_on_with_its_own_otherwise(f
     old, new = files.current(), files.prepare()
     lines = [new.verifier.line, old.verifier.line]
     files.activate()
-    taken, fault = signing_key.read_again(old, files.path, lines)
+    taken, fault = signing_key.read_on_reload(old, files.path, lines)
     assert (taken.verifier, fault) == (new.verifier, None)
 
-    kept, fault = signing_key.read_again(old, files.path, lines[1:])
+    kept, fault = signing_key.read_on_reload(old, files.path, lines[1:])
     assert kept is old
     assert fault is not None
     assert new.verifier.line in str(fault)
 
     files.path.unlink()
-    kept, fault = signing_key.read_again(old, files.path, lines)
+    kept, fault = signing_key.read_on_reload(old, files.path, lines)
     assert kept is old
     assert "no such key file" in str(fault)
     with pytest.raises(KeyFileError, match="no such key file"):
-        signing_key.read_again(old, files.path, lines[:1])
+        signing_key.read_on_reload(old, files.path, lines[:1])

@@ -17,10 +17,10 @@ from replicad.security.roles import (
     NODES,
     REFUSAL,
     RULES,
-    Book,
+    Principals,
     Refused,
+    authorize,
     hash_of,
-    judge,
     new_token,
 )
 
@@ -100,8 +100,8 @@ def test_a_token_has_a_prefix_and_256_bits_and_never_comes_twice() -> None:
     assert all(re.fullmatch(r"rpcd_[A-Za-z0-9_-]{43}", token) for token in tokens)
 
 
-def book(*principals: Principal, **more: Any) -> Book:
-    return Book(principals, nodes=["node-1"], **more)
+def index_of(*principals: Principal, **more: Any) -> Principals:
+    return Principals(principals, nodes=["node-1"], **more)
 
 
 SHOP = Principal("shop", frozenset({Role.WRITER}), hash=hash_of("t"), expires_at=1000.0)
@@ -109,42 +109,42 @@ CERTIFIED = Principal("billing", frozenset({Role.READER}), certificate="billing.
 
 
 def test_a_token_is_found_whole_and_nothing_that_is_near_it() -> None:
-    found = book(SHOP)
+    found = index_of(SHOP)
     assert found.by_token("t") == SHOP
     assert [found.by_token(token) for token in ("", "T", "t ", "tt", SHOP.hash)] == [None] * 5
 
 
 def test_the_shared_token_has_all_roles_unless_the_file_says_otherwise() -> None:
-    shared = book(shared_token="s" * 20).by_token("s" * 20)
+    shared = index_of(shared_token="s" * 20).by_token("s" * 20)
     assert shared is not None
     assert (shared.name, shared.roles) == ("token", ALL_ROLES)
     narrow = Principal("nodes", frozenset({Role.NODE}), hash=hash_of("s" * 20))
-    assert book(narrow, shared_token="s" * 20).by_token("s" * 20) == narrow
+    assert index_of(narrow, shared_token="s" * 20).by_token("s" * 20) == narrow
 
 
 def test_a_certificate_that_names_a_node_is_that_node_before_all_else() -> None:
-    found = book(CERTIFIED).by_certificate(["billing.example", "node-1"])
+    found = index_of(CERTIFIED).by_certificate(["billing.example", "node-1"])
     assert found is not None
     assert (found.name, found.roles) == ("node-1", frozenset({Role.NODE}))
-    assert book(CERTIFIED).by_certificate(["billing.example"]) == CERTIFIED
-    assert book(CERTIFIED).by_certificate(["other.example"]) is None
+    assert index_of(CERTIFIED).by_certificate(["billing.example"]) == CERTIFIED
+    assert index_of(CERTIFIED).by_certificate(["other.example"]) is None
 
 
 def test_an_expired_one_and_a_missing_one_get_the_very_same_refusal() -> None:
     with pytest.raises(Refused) as caught:
-        judge(SHOP, (Role.WRITER,), now_s=1000.0, secure=False)
+        authorize(SHOP, (Role.WRITER,), now_s=1000.0, secure=False)
     assert (caught.value.message, caught.value.reason, caught.value.principal) == (REFUSAL, "expired", "shop")
-    judge(SHOP, (Role.WRITER,), now_s=999.9, secure=False)
+    authorize(SHOP, (Role.WRITER,), now_s=999.9, secure=False)
     assert Refused("missing").message == caught.value.message
 
 
 def test_a_missing_role_is_named_and_over_tls_no_token_makes_a_node() -> None:
     with pytest.raises(Forbidden, match="shop lacks the role reader"):
-        judge(SHOP, (Role.READER,), now_s=0.0, secure=False)
+        authorize(SHOP, (Role.READER,), now_s=0.0, secure=False)
     node = Principal("nodes", frozenset({Role.NODE}), hash=HASHES[0])
-    judge(node, NODES, now_s=0.0, secure=False)
+    authorize(node, NODES, now_s=0.0, secure=False)
     with pytest.raises(Forbidden, match="certificate"):
-        judge(node, NODES, now_s=0.0, secure=True)
+        authorize(node, NODES, now_s=0.0, secure=True)
 
 
 def methods_of(role: Role) -> set[str]:
@@ -153,7 +153,7 @@ def methods_of(role: Role) -> set[str]:
     may = set()
     for path, rule in RULES.items():
         with contextlib.suppress(Forbidden):
-            judge(principal, rule or tuple(Role), now_s=0.0, secure=False)
+            authorize(principal, rule or tuple(Role), now_s=0.0, secure=False)
             may.add(path.rpartition("/")[2])
     return may - {"Check", "Watch", "ServerReflectionInfo"}
 
@@ -165,24 +165,24 @@ def test_a_monitor_may_see_how_the_nodes_are_and_nothing_else() -> None:
 def test_an_admin_may_see_how_the_nodes_are_and_read_no_record() -> None:
     assert methods_of(Role.ADMIN) == {"Promote", "Switchover", "Status"}
     with pytest.raises(Forbidden, match="shop lacks the role reader or admin, which"):
-        judge(SHOP, (Role.READER, Role.ADMIN), now_s=0.0, secure=False)
+        authorize(SHOP, (Role.READER, Role.ADMIN), now_s=0.0, secure=False)
 
 
 def test_who_was_let_in_is_judged_again_by_the_book_as_it_is_now() -> None:
-    book(SHOP).again(SHOP, (Role.WRITER,), now_s=0.0, secure=False)
+    index_of(SHOP).recheck(SHOP, (Role.WRITER,), now_s=0.0, secure=False)
     with pytest.raises(Refused) as caught:
-        book().again(SHOP, (Role.WRITER,), now_s=0.0, secure=False)
+        index_of().recheck(SHOP, (Role.WRITER,), now_s=0.0, secure=False)
     assert caught.value.reason == "revoked"
     with pytest.raises(Forbidden):
-        book(Principal("shop", frozenset({Role.READER}), hash=SHOP.hash)).again(
+        index_of(Principal("shop", frozenset({Role.READER}), hash=SHOP.hash)).recheck(
             SHOP, (Role.WRITER,), now_s=0.0, secure=False
         )
-    book(is_open=True).again(ANONYMOUS, (Role.WRITER,), now_s=0.0, secure=False)
+    index_of(is_open=True).recheck(ANONYMOUS, (Role.WRITER,), now_s=0.0, secure=False)
     with pytest.raises(Refused):
-        book().again(ANONYMOUS, (Role.WRITER,), now_s=0.0, secure=False)
+        index_of().recheck(ANONYMOUS, (Role.WRITER,), now_s=0.0, secure=False)
 
 
 def test_without_principals_a_book_is_open_only_where_it_is_said() -> None:
-    assert not book().is_open
-    assert book(is_open=True).is_open
-    assert not book(is_open=True, shared_token="s" * 20).is_open
+    assert not index_of().is_open
+    assert index_of(is_open=True).is_open
+    assert not index_of(is_open=True, shared_token="s" * 20).is_open

@@ -21,7 +21,7 @@ from replicad.errors import Unauthorized
 from replicad.security.pki import Authority
 from replicad.transport.access import peer_pem
 from replicad.transport.addresses import address_for_caller, address_of, by_mutual_port
-from replicad.transport.tls import EXPIRED_EVERY_S, NOTICE_EVERY_S, WARN_EVERY_S, NodeTls, end_notice, load
+from replicad.transport.tls import EXPIRED_EVERY_S, NOTICE_EVERY_S, WARN_EVERY_S, NodeTls, expiry_notice, load
 from tests.support.certificates import Shown, client_of, new_ca, node_of, now
 from tests.support.waiting import eventually
 from tests.unit.config.test_model import with_tls
@@ -116,7 +116,7 @@ def stage(tmp_path: Path) -> Stage:
     ],
 )
 def test_the_nearer_the_end_the_louder_it_is_told(left_days: float, notice: tuple[str, float] | None) -> None:
-    assert end_notice(left_days * DAY_S, END) == notice
+    assert expiry_notice(left_days * DAY_S, END) == notice
 
 
 def test_no_more_is_told_of_the_end_than_its_interval_allows(stage: Stage) -> None:
@@ -125,7 +125,7 @@ def test_no_more_is_told_of_the_end_than_its_interval_allows(stage: Stage) -> No
         stage.tls._log_expiry()
         stage.now_s += 3600
         assert stage.log.count("info certificate_expiry") == hour // 24 + 1
-    assert "expires in 17.0 days, on " in stage.tls.remark
+    assert "expires in 17.0 days, on " in stage.tls.status_note
     stage.now_s += 20 * DAY_S
     stage.tls._log_expiry()
     assert stage.log.events[-1][0] == "error certificate_expiry"
@@ -134,7 +134,7 @@ def test_no_more_is_told_of_the_end_than_its_interval_allows(stage: Stage) -> No
 
 async def test_files_that_have_not_changed_are_not_told_of(stage: Stage) -> None:
     before = stage.tls.identity
-    await stage.tls._look()
+    await stage.tls._check_files()
     await stage.reload(stage.config())
     assert stage.log.events == []
     assert stage.tls.identity is before
@@ -158,11 +158,11 @@ async def test_what_does_not_fit_is_told_only_when_it_has_come_to_stay_and_the_o
         stage.shown.key.write_bytes(b"half a k")
         await stage.told("error certificate_refused")
         assert stage.tls.identity.key_pem == before
-        assert stage.tls.remark.startswith("certificate refused: tls.key: ")
+        assert stage.tls.status_note.startswith("certificate refused: tls.key: ")
         stage.shown.key.write_bytes(key)
 
         async def well() -> bool:
-            return stage.tls.remark == ""
+            return stage.tls.status_note == ""
 
         await eventually(well, within_s=10, what="the remark goes")
     assert stage.tls.identity.key_pem == key

@@ -32,8 +32,8 @@ from replicad.wire.v1 import replication_pb2 as pb
 BATCHES = "/replicad.wire.v1.Replication/Batches"
 END = "/replicad.wire.v1.Replication/End"
 MAX_FETCH_BYTES = 256 << 20  # held in memory until it is verified
-SILENT_S = 10.0  # longest wait for the other node
-END_WAIT_S = 4.0  # for each of the two waits of End; together less than SILENT_S
+PEER_TIMEOUT_S = 10.0  # longest wait for the other node
+END_WAIT_S = 4.0  # for each of the two waits of End; together less than PEER_TIMEOUT_S
 
 
 class RepairMethods:
@@ -99,13 +99,13 @@ class RepairClient:
             ask: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(BATCHES)
             call = ask(request.SerializeToString(), metadata=token_metadata(self._config))
             while size <= MAX_FETCH_BYTES:
-                async with asyncio.timeout(SILENT_S):
+                async with asyncio.timeout(PEER_TIMEOUT_S):
                     data = await next_message(call)
                 if data is aio.EOF:
                     break
-                taken = _taken(data)
-                batches += taken
-                size += sum(len(batch.body) for batch in taken)
+                received = _batches_of(data)
+                batches += received
+                size += sum(len(batch.body) for batch in received)
         return batches
 
     async def end(self, name: str, log_id: int) -> int:
@@ -117,7 +117,7 @@ class RepairClient:
         request = pb.EndRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
         async with calling(self._config, name, self._tls) as channel:
             ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(END)
-            async with asyncio.timeout(SILENT_S):
+            async with asyncio.timeout(PEER_TIMEOUT_S):
                 data = await ask(request, metadata=token_metadata(self._config))
         return parse_peer(pb.EndResponse, data).size
 
@@ -127,17 +127,17 @@ async def calling(config: Config, name: str, tls: NodeTls | None) -> AsyncIterat
     """Connect to the node ``name``. Errors within the block are raised as ServiceError."""
     node = next(node for node in config.nodes if node.name == name)
     try:
-        async with connected(node, tls, timeout_s=SILENT_S) as channel:
+        async with connected(node, tls, timeout_s=PEER_TIMEOUT_S) as channel:
             yield channel
     except aio.AioRpcError as exc:
         raise error_of_call(exc) or Unavailable(f"{exc.code().name}: {exc.details()}") from exc
     except ConnectionError as exc:
         raise Unavailable(str(exc)) from exc
     except TimeoutError as exc:
-        raise Unavailable(f"no answer from {name} within {SILENT_S:g} s") from exc
+        raise Unavailable(f"no answer from {name} within {PEER_TIMEOUT_S:g} s") from exc
 
 
-def _taken(data: object) -> Sequence[Batch]:
+def _batches_of(data: object) -> Sequence[Batch]:
     frame = decode_worker_frame(data) if isinstance(data, bytes) else None
     if not isinstance(frame, Supply):
         raise PeerError("malformed", "its response has no batches")
