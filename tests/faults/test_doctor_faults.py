@@ -39,7 +39,7 @@ def expect(cluster: FaultCluster, name: str, *patterns: str, token: str = "", ti
     eventually_true(look, what=f"doctor on {name} reports {patterns}")
 
 
-def test_a_one_way_firewall_a_full_disk_and_an_unknown_name(tmp_path: Path) -> None:
+def test_doctor_finds_a_one_way_firewall_a_full_disk_and_an_unknown_name(tmp_path: Path) -> None:
     with FaultCluster(tmp_path / "cluster", nodes=2, number=FAULTS) as cluster:
         ip = cluster.network.ip
         rule = ("-s", ip["node-2"], "-p", "tcp", "--dport", str(MUTUAL_PORT), "-j", "DROP")

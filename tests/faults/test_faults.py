@@ -52,7 +52,7 @@ GOOD = ["replicad:epoch:1", "a", "b"]
 
 
 @pytest.mark.parametrize("more", [[], ["weak"], ["unknown"], ["unknown", "weak"]])
-def test_what_may_be_or_may_not_be_is_good_both_ways(more: list[str]) -> None:
+def test_history_accepts_a_log_with_or_without_uncertain_posts(more: list[str]) -> None:
     told().judge({"n1": [*GOOD, *more], "n2": [*GOOD, *more]})
 
 
@@ -66,12 +66,12 @@ def test_what_may_be_or_may_not_be_is_good_both_ways(more: list[str]) -> None:
         ([*GOOD, "stranger"], "nobody posted"),
     ],
 )
-def test_what_must_not_be_is_seen(log: list[str], text: str) -> None:
+def test_history_rejects_a_log_that_contradicts_the_answers(log: list[str], text: str) -> None:
     with pytest.raises(Violation, match=text):
         told().judge({"n1": log, "n2": log})
 
 
-def test_nodes_that_differ_and_reads_that_were_taken_back_are_seen() -> None:
+def test_history_detects_diverged_logs_and_undone_reads() -> None:
     with pytest.raises(Violation, match="n1 and n2 differ at offset 3"):
         told().judge({"n1": [*GOOD, "weak"], "n2": [*GOOD, "unknown"]})
     history = told()
@@ -82,7 +82,7 @@ def test_nodes_that_differ_and_reads_that_were_taken_back_are_seen() -> None:
         history.judge({"n1": GOOD, "n2": GOOD})
 
 
-def test_two_masters_of_an_epoch_and_a_commit_size_that_falls_are_seen() -> None:
+def test_history_detects_two_masters_in_an_epoch_and_a_falling_commit_size() -> None:
     history = told()
     history.status("n1", epoch=4, commit_size=10, is_open=True)
     history.status("n2", epoch=4, commit_size=9, is_open=False)
@@ -111,7 +111,7 @@ def test_only_concurrent_posts_may_overtake_each_other() -> None:
         history.judge({"n1": ["later", "first", "concurrent"]})
 
 
-def test_a_linearizable_read_must_return_what_was_acknowledged_or_read_before_it_began() -> None:
+def test_a_linearizable_read_must_include_earlier_acknowledgements_and_reads() -> None:
     history = told()
     with pytest.raises(Violation, match="read on n1 lacks offset 2"):
         history.read_linearizably("n1", {1: "a"}, committed=history.committed)
@@ -122,7 +122,7 @@ def test_a_linearizable_read_must_return_what_was_acknowledged_or_read_before_it
         history.read_linearizably("n1", {2: "b"}, committed=history.committed)
 
 
-def test_an_error_that_says_not_applied_is_a_promise_and_others_are_none() -> None:
+def test_only_a_not_applied_error_rules_a_post_out() -> None:
     history = told()
     assert (history.refused, history.unknown) == ({"refused"}, {"unknown"})
     assert StorageFull.applied is Applied.NO
@@ -140,7 +140,7 @@ def test_a_gap_is_the_longest_time_without_an_acknowledgement_around_a_fault() -
 
 
 @root_only
-def test_a_power_loss_takes_what_was_not_synced_and_nothing_else(tmp_path: Path) -> None:
+def test_a_power_loss_drops_only_unsynced_data(tmp_path: Path) -> None:
     folder = tmp_path / "mounted"
     disk = Disk(tmp_path / "disk.img", folder, megabytes=64)
     try:
@@ -184,7 +184,7 @@ CALL = "import socket, sys; socket.create_connection((sys.argv[1], 9), timeout=0
 
 
 @root_only
-def test_the_network_does_what_it_is_told(network: Network) -> None:
+def test_network_faults_take_effect(network: Network) -> None:
     def hears(caller: str, callee: str) -> bool:
         command = [sys.executable, "-c", CALL, network.ip[callee]]
         return subprocess.run(network.command(caller, *command), stderr=subprocess.DEVNULL, check=False).returncode == 0
@@ -239,7 +239,7 @@ with socket.create_connection((sys.argv[1], 9), timeout=20) as server:
 
 
 @root_only
-def test_a_long_cable_brings_all_late_out_of_order_and_whole(network: Network) -> None:
+def test_a_long_cable_delays_and_reorders_frames_but_loses_none(network: Network) -> None:
     delay_s, sent = 0.05, bytes(range(256)) * (8 << 10)
     with ExitStack() as stack:
         for name, program in (("n1", SERVE_BYTES), ("n2", ECHO)):
@@ -265,7 +265,7 @@ def test_a_long_cable_brings_all_late_out_of_order_and_whole(network: Network) -
 # --- the release before -----------------------------------------------------------------------------------------
 
 
-def test_the_release_before_is_unpacked_or_it_is_said_why_not(tmp_path: Path) -> None:
+def test_the_previous_release_is_unpacked_or_the_reason_is_given(tmp_path: Path) -> None:
     why = previous_release(tmp_path / "previous")
     assert (tmp_path / "previous/replicad/__main__.py").is_file() == (why == "")
     if (ROOT / ".git").exists():

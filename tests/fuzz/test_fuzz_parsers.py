@@ -34,13 +34,13 @@ def test_the_corpus_is_small_and_belongs_to_targets() -> None:
 
 
 @pytest.mark.parametrize(("target", "path"), CASES)
-def test_what_is_kept_is_taken_or_refused_as_documented(target: Target, path: Path) -> None:
+def test_corpus_inputs_raise_only_documented_errors(target: Target, path: Path) -> None:
     with strict():
         target.run(path.read_bytes())
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_good_inputs_and_their_mutations_are_taken_or_refused_as_documented(name: str) -> None:
+def test_seeds_and_their_mutations_raise_only_documented_errors(name: str) -> None:
     target = TARGETS[name]
     with strict():
         accepted = sum(target.run(data) for data in target.seeds())
@@ -51,7 +51,7 @@ def test_good_inputs_and_their_mutations_are_taken_or_refused_as_documented(name
 
 
 @given(data=st.data())
-def test_no_bytes_that_hypothesis_finds_do_more_than_be_refused(data: st.DataObject) -> None:
+def test_hypothesis_inputs_raise_only_documented_errors(data: st.DataObject) -> None:
     fast = [target for name, target in TARGETS.items() if not name.startswith("disk.")]
     target = data.draw(st.sampled_from(fast), label="target")
     given_bytes = data.draw(st.binary(max_size=200) | st.sampled_from(target.inputs()), label="bytes")
@@ -83,7 +83,7 @@ def _with_a_bug(data: bytes) -> None:
 BUGGY = Target("with_a_bug", _with_a_bug, (ValueError,), (), lambda: [write_fields([(3, 0, b"\x05"), (4, 2, b"x")])])
 
 
-def test_a_bug_is_found_by_mutation_kept_and_replayed_by_its_seed(
+def test_a_bug_is_found_by_mutation_saved_and_replayed_by_its_seed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(campaign, "FOUND", tmp_path)
@@ -96,7 +96,7 @@ def test_a_bug_is_found_by_mutation_kept_and_replayed_by_its_seed(
         BUGGY.run(kept.read_bytes())
 
 
-def test_a_warning_and_a_second_of_work_are_findings() -> None:
+def test_a_warning_and_a_slow_input_are_findings() -> None:
     import time  # noqa: PLC0415
     import warnings  # noqa: PLC0415
 
@@ -112,7 +112,7 @@ def test_a_warning_and_a_second_of_work_are_findings() -> None:
         Target("busy", busy, (), ()).run(b"")
 
 
-def test_the_mutator_reads_and_writes_fields_and_gives_the_same_for_the_same_seed() -> None:
+def test_the_mutator_round_trips_fields_and_is_deterministic() -> None:
     for name in ("wire.post_frame", "wire.master_frame", "wire.records"):
         for data in TARGETS[name].seeds():
             fields = read_fields(data)

@@ -154,7 +154,7 @@ logging.config.dictConfig({
 """
 
 
-def test_a_hanging_cluster_hangs_no_program_and_the_next_one_sends_what_is_left(
+def test_a_hanging_cluster_blocks_no_program_and_the_next_run_sends_the_spool(
     host: Host, cluster: DevCluster, new_handler: NewHandler, spool: Path
 ) -> None:
     for node in cluster.nodes:

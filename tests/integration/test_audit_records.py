@@ -126,7 +126,7 @@ def _kind(record: Record) -> tuple[str, str]:
     return record.author.removeprefix("node:"), record.headers["replicad:event"]
 
 
-async def test_each_event_is_recorded_once_and_nobody_else_can_write_its_record(tmp_path: Path) -> None:
+async def test_each_event_is_recorded_once_and_its_record_cannot_be_forged(tmp_path: Path) -> None:
     tokens = tmp_path / "tokens.yaml"
     tokens_file.add(tokens, Principal("alice", frozenset({Role.ADMIN}), hash=hash_of(ALICE)))
     settings = {"audit": {"events": WORDS}, "tokens_file": str(tokens), "failover": "manual", "constants": CONSTANTS}

@@ -88,7 +88,7 @@ def ids_of(cluster: DevCluster, node: int) -> dict[str, int]:
     return {record["id"]: record["offset"] for record in found}
 
 
-def test_a_backup_under_load_brings_all_nodes_back_with_what_was_acknowledged_before_it(
+def test_a_backup_under_load_restores_all_earlier_acknowledged_posts(
     own: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:
     worker = str(own.nodes[2].config_file)
@@ -121,7 +121,7 @@ def test_a_backup_under_load_brings_all_nodes_back_with_what_was_acknowledged_be
     assert {report.last_epoch for report in reports} == {made["last_epoch"] + EPOCHS_SKIPPED + 1}
 
 
-def test_one_who_comes_back_with_what_the_restored_cluster_lost_is_left_out_and_told_of(
+def test_a_node_with_records_newer_than_the_backup_is_excluded_and_reported(
     own: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:
     """The left-out node's own log is not overwritten, and the others go on."""
@@ -142,7 +142,7 @@ def test_one_who_comes_back_with_what_the_restored_cluster_lost_is_left_out_and_
     assert verified(own, own.nodes[2]).records == lost["offset"] + 1
 
 
-def test_a_backup_that_is_killed_leaves_no_file_and_the_next_one_cleans_up(
+def test_a_killed_backup_leaves_no_file_and_the_next_one_cleans_up(
     filled: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:
     config, out = str(filled.nodes[1].config_file), tmp_path / "out"
@@ -157,7 +157,7 @@ def test_a_backup_that_is_killed_leaves_no_file_and_the_next_one_cleans_up(
     assert [each.name for each in out.iterdir()] == ["one"]
 
 
-def test_a_restore_asks_who_can_answer_and_refuses_a_running_nodes_folder(
+def test_restore_needs_confirmation_and_refuses_while_the_cluster_runs(
     cluster: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:
     config, file = str(cluster.nodes[1].config_file), str(tmp_path / "one")
@@ -168,7 +168,7 @@ def test_a_restore_asks_who_can_answer_and_refuses_a_running_nodes_folder(
     assert "exists and is not overwritten" in cli.fails(3, "backup", "--config", config, "--out", file)["message"]
 
 
-def test_a_file_that_is_no_backup_is_told_from_one_that_was_cut_off(
+def test_restore_distinguishes_a_foreign_file_from_a_truncated_backup(
     cluster: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:
     config, file = str(cluster.nodes[1].config_file), tmp_path / "one"

@@ -12,7 +12,7 @@ from tests.support.waiting import PATIENCE_S
 SMALL = ("--seconds", "200ms", "--messages", "2000", "--missed", "2000")
 
 
-def test_every_workload_gives_its_line_and_nothing_is_left(tmp_path: Path) -> None:
+def test_every_workload_prints_a_result_and_cleans_up(tmp_path: Path) -> None:
     lines = CommandLine({}, module="benchmarks").objects(*SMALL, "--size", "100", "--dir", str(tmp_path))
     assert [line["workload"] for line in lines] == ["W1", "W2", "W3", "W4", "W5", "W6", "W7"]
     for line in lines:
@@ -28,7 +28,7 @@ def test_every_workload_gives_its_line_and_nothing_is_left(tmp_path: Path) -> No
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_failover_benchmark_prints_the_pause_and_leaves_nothing(tmp_path: Path) -> None:
+def test_the_failover_benchmark_prints_the_pause_and_cleans_up(tmp_path: Path) -> None:
     ran = CommandLine({}, module="benchmarks.failover").run(
         "--event", "kill-all", "--runs", "1", "--dir", str(tmp_path)
     )
@@ -36,7 +36,7 @@ def test_the_failover_benchmark_prints_the_pause_and_leaves_nothing(tmp_path: Pa
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_signal_ends_it_and_its_cluster(tmp_path: Path) -> None:
+def test_a_signal_stops_the_benchmark_and_its_cluster(tmp_path: Path) -> None:
     with CommandLine({}, module="benchmarks").started(
         "--workload", "W1", "--seconds", "1h", "--dir", str(tmp_path)
     ) as bench:
@@ -50,7 +50,7 @@ def test_a_signal_ends_it_and_its_cluster(tmp_path: Path) -> None:
         assert list(tmp_path.iterdir()) == []
 
 
-def test_a_cluster_that_is_there_is_measured_without_stopping_a_node(cluster: DevCluster) -> None:
+def test_an_existing_cluster_is_measured_without_stopping_a_node(cluster: DevCluster) -> None:
     cli = CommandLine(cluster.client_env(), module="benchmarks")
     pids = cluster.running()
     arguments = ("--address", cli.env["REPLICAD_ADDRESS"], "--workload", "w3", "--workload", "W5")
@@ -63,6 +63,6 @@ def test_a_cluster_that_is_there_is_measured_without_stopping_a_node(cluster: De
     assert cluster.running() == pids
 
 
-def test_a_folder_that_cannot_be_used_is_told(tmp_path: Path) -> None:
+def test_an_unusable_directory_is_reported(tmp_path: Path) -> None:
     error = CommandLine({}, module="benchmarks").fails(3, "--dir", str(tmp_path / "missing"))
     assert "choose another --dir" in error["message"]

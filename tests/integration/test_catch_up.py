@@ -29,7 +29,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
         yield made
 
 
-async def test_a_worker_with_an_empty_folder_gets_the_whole_log_and_it_proves(cluster: DevCluster, logs: Logs) -> None:
+async def test_an_emptied_worker_gets_the_whole_log_and_it_verifies(cluster: DevCluster, logs: Logs) -> None:
     """The disk of a worker was lost: it starts anew, and ends with what verifies by public keys alone."""
     await logs["node-1"].post(b"before", w="all")
     size = (await all_level(logs)).size
@@ -46,7 +46,7 @@ async def test_a_worker_with_an_empty_folder_gets_the_whole_log_and_it_proves(cl
         assert (report.records, report.root) == (level.size, level.root)
 
 
-async def test_a_worker_that_was_away_for_long_comes_level_while_posts_go_on(cluster: DevCluster, logs: Logs) -> None:
+async def test_a_worker_catches_up_after_a_long_outage_while_posts_continue(cluster: DevCluster, logs: Logs) -> None:
     await asyncio.to_thread(cluster.kill, "node-3")
     async with AsyncClient(
         cluster.client_env()["REPLICAD_ADDRESS"], token=cluster.layout.token, timeout_s=PATIENCE_S
@@ -77,7 +77,7 @@ LAG_BYTES, PAYLOAD = 24 << 20, bytes(1 << 16)
 FROM_DISK_BYTES = LAG_BYTES - CoreSettings("", "", ()).cache_bytes
 
 
-async def test_a_worker_that_lags_is_fed_at_the_rate_that_the_config_says(cluster: DevCluster, logs: Logs) -> None:
+async def test_a_lagging_worker_catches_up_at_the_configured_rate(cluster: DevCluster, logs: Logs) -> None:
     """And posts go on as if it were not there; by a reload the rest comes as fast as it can."""
     edit(cluster.master, limits={"catch_up_rate": RATE_BYTES})
     await reload(cluster, "node-1")

@@ -154,7 +154,7 @@ async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_
         assert await refusal(mutual, files_of(ca, "loader"), token=TOKEN) == "OK"
 
 
-async def test_half_written_files_are_refused_and_the_old_certificate_goes_on_until_all_is_there(
+async def test_the_old_certificate_stays_in_use_while_the_new_files_are_incomplete(
     tmp_path: Path,
 ) -> None:
     every_line = {"constants": {"process.logger.BURST": 10_000}}  # each poll repeats the error
@@ -196,7 +196,7 @@ async def test_half_written_files_are_refused_and_the_old_certificate_goes_on_un
         assert not load.failed, load.failed[:3]
 
 
-async def test_a_reload_reads_the_files_at_once_and_takes_other_paths(tmp_path: Path) -> None:
+async def test_a_reload_reads_the_files_at_once_and_accepts_new_paths(tmp_path: Path) -> None:
     with running_cluster(
         tmp_path / "cluster", nodes=1, tls=True, start=(), settings={"tls": {"poll": "1h"}}
     ) as cluster:
@@ -222,7 +222,7 @@ async def test_a_reload_reads_the_files_at_once_and_takes_other_paths(tmp_path: 
             await asyncio.to_thread(daemon.terminate)
 
 
-async def test_a_client_takes_a_renewed_certificate_on_its_next_connection(tmp_path: Path) -> None:
+async def test_a_client_uses_a_renewed_certificate_on_its_next_connection(tmp_path: Path) -> None:
     """What it has is of a CA that no node has, until its files are replaced: without a new client it gets in."""
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True) as cluster:
         ca, mine = Authority.open(cluster.layout.pki), tmp_path / "mine"

@@ -64,7 +64,7 @@ async def ask(address: str, ca: TestCa, shown: Issued | None, path: str, token: 
         ([x509.DNSName("client.example")], REPLICATE, NODE_TOKEN, "PERMISSION_DENIED"),
     ],
 )
-async def test_who_a_caller_with_a_certificate_is(
+async def test_a_certificate_identifies_its_principal(
     names: list[x509.GeneralName], path: str, token: str, expected: str
 ) -> None:
     ca = TestCa()
@@ -72,7 +72,7 @@ async def test_who_a_caller_with_a_certificate_is(
         assert await ask(address, ca, ca.issue(names, common_name="node-1"), path, token) == expected
 
 
-async def test_the_log_names_a_certificate_that_nobody_knows(caplog: pytest.LogCaptureFixture) -> None:
+async def test_an_unknown_certificate_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     ca = TestCa()
     async with gated_server(CONFIG, ca, mutual=True) as address:
         shown = ca.issue([x509.DNSName("unknown.example")])
@@ -83,7 +83,7 @@ async def test_the_log_names_a_certificate_that_nobody_knows(caplog: pytest.LogC
     assert all("unknown.example" in str(vars(record)) for record in told)
 
 
-async def test_over_tls_without_a_certificate_a_token_serves_clients_and_no_node() -> None:
+async def test_a_token_without_a_certificate_admits_clients_but_not_nodes() -> None:
     ca = TestCa()
     async with gated_server(CONFIG, ca, mutual=False) as address:
         assert await ask(address, ca, None, STATUS, TOKEN) == "by-token"
@@ -91,7 +91,7 @@ async def test_over_tls_without_a_certificate_a_token_serves_clients_and_no_node
         assert await ask(address, ca, None, REPLICATE, NODE_TOKEN) == "UNAUTHENTICATED"
 
 
-async def test_a_node_is_let_in_while_others_fail_at_its_address(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_is_admitted_despite_failed_logins_from_its_address(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else whoever shares the master's address could keep it from its workers."""
     long_s = 3600.0  # every failed call waits until the end of the test
     monkeypatch.setattr(guard, "FIRST_DELAY_S", long_s)
@@ -117,7 +117,7 @@ async def test_a_node_is_let_in_while_others_fail_at_its_address(monkeypatch: py
                 guess.cancel()
 
 
-async def test_over_tls_nobody_is_anonymous_though_nobody_has_a_token() -> None:
+async def test_tls_allows_no_anonymous_caller_even_without_tokens() -> None:
     ca = TestCa()
     bare = replace(CONFIG, principals=(), tokens_file="")
     async with gated_server(bare, ca, mutual=False) as address:

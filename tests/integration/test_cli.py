@@ -88,7 +88,7 @@ def test_output_and_address_may_stand_before_or_after_the_command(cli: CommandLi
     assert before.objects[0]["id"] == "replicad:epoch:1"
 
 
-def test_the_payload_is_the_very_bytes_of_the_command_line_or_of_standard_input(cli: CommandLine) -> None:
+def test_the_payload_is_the_exact_bytes_of_the_argument_or_stdin(cli: CommandLine) -> None:
     content = bytes(range(256)) + b"\n"
     cli.good("post", "--id", "stdin-dash", "-", stdin=content)
     cli.good("post", "--id", "stdin", stdin=content)
@@ -99,7 +99,7 @@ def test_the_payload_is_the_very_bytes_of_the_command_line_or_of_standard_input(
     assert payloads["latin-1"] == "Z3L832U="
 
 
-def test_a_post_that_is_there_already_is_a_duplicate_and_no_error(cli: CommandLine) -> None:
+def test_a_repeated_post_is_a_duplicate_and_not_an_error(cli: CommandLine) -> None:
     [first] = cli.objects("post", "--id", "d-1", "same")
     [second] = cli.objects("post", "--id", "d-1", "same")
     assert (second["code"], second["name"], second["duplicate"]) == (409, "DUPLICATE_RECEIVED", True)
@@ -132,7 +132,7 @@ def test_a_client_reads_its_own_write_on_any_node(cli: CommandLine, cluster: Dev
         assert [each["id"] for each in cli.objects("list", *at, "-n", "1")] == [posted["id"]]
 
 
-def test_the_other_levels_show_the_same_when_all_is_committed(cli: CommandLine) -> None:
+def test_all_read_levels_agree_when_everything_is_committed(cli: CommandLine) -> None:
     cli.good("post", "-w", "all", "level")
     committed = cli.good("list").out
     assert cli.good("list", "--level", "linearizable").out == committed
@@ -140,7 +140,7 @@ def test_the_other_levels_show_the_same_when_all_is_committed(cli: CommandLine) 
 
 
 @pytest.mark.parametrize("settings", [{"failover": "manual"}], ids=["manual"])
-def test_what_is_not_committed_is_listed_as_such_at_level_local_only(cli: CommandLine, cluster: DevCluster) -> None:
+def test_uncommitted_records_are_listed_and_marked_only_at_level_local(cli: CommandLine, cluster: DevCluster) -> None:
     for name in ("node-2", "node-3"):
         cluster.send_signal(name, signal.SIGSTOP)
     [posted] = cli.objects("post", "-w", "1", "alone")
@@ -152,7 +152,7 @@ def test_what_is_not_committed_is_listed_as_such_at_level_local_only(cli: Comman
     assert (outcome["committed"], outcome["nodes"]) == (False, 1)
 
 
-def test_ctrl_c_in_a_post_leaves_the_id_by_which_its_outcome_is_learnt(cli: CommandLine) -> None:
+def test_an_interrupted_post_prints_its_id(cli: CommandLine) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         nobody = cli.but(REPLICAD_ADDRESS=f"127.0.0.1:{silent.getsockname()[1]}")
         with nobody.started("post", "--output", "json", "x") as process:
@@ -167,7 +167,7 @@ def test_ctrl_c_in_a_post_leaves_the_id_by_which_its_outcome_is_learnt(cli: Comm
 # --- tail -------------------------------------------------------------------------------------------------------------
 
 
-def test_tail_prints_each_record_when_it_comes_and_ctrl_c_ends_it(cli: CommandLine) -> None:
+def test_tail_prints_records_as_they_arrive_until_ctrl_c(cli: CommandLine) -> None:
     cli.good("post", "before")
     listed = cli.good("list").out.splitlines()
     with cli.started("tail") as tail:
@@ -182,7 +182,7 @@ def test_tail_prints_each_record_when_it_comes_and_ctrl_c_ends_it(cli: CommandLi
         assert (tail.returncode, out, err) == (130, b"", b"")
 
 
-def test_tail_from_the_end_prints_only_what_is_new(cli: CommandLine) -> None:
+def test_tail_from_the_end_prints_only_new_records(cli: CommandLine) -> None:
     [before] = cli.objects("post", "before")
     offsets: list[int] = []
 
@@ -198,7 +198,7 @@ def test_tail_from_the_end_prints_only_what_is_new(cli: CommandLine) -> None:
     assert before["offset"] not in offsets
 
 
-def test_tail_goes_on_where_it_was_when_its_node_restarts(cli: CommandLine, cluster: DevCluster) -> None:
+def test_tail_resumes_after_its_node_restarts(cli: CommandLine, cluster: DevCluster) -> None:
     node = cluster.nodes[1]
     size = len(cli.good("list").out.splitlines())
     with cli.started("tail", "--address", node.address) as tail:
@@ -213,7 +213,7 @@ def test_tail_goes_on_where_it_was_when_its_node_restarts(cli: CommandLine, clus
     assert lines[-1].endswith("\tback")
 
 
-def test_tail_ends_at_once_and_silently_when_its_reader_goes(cli: CommandLine) -> None:
+def test_tail_ends_silently_when_its_pipe_is_closed(cli: CommandLine) -> None:
     with cli.started("tail") as tail:
         lines_from(tail.stdout, 1)
         assert tail.stdout
@@ -272,7 +272,7 @@ def test_status_shows_a_dead_node_and_why(cli: CommandLine, cluster: DevCluster)
 # --- errors -----------------------------------------------------------------------------------------------------------
 
 
-def test_no_node_at_all_is_told_with_what_to_do(dead: CommandLine) -> None:
+def test_an_unreachable_cluster_is_reported_with_a_remedy(dead: CommandLine) -> None:
     error = dead.fails(7, "post", "--timeout", "1s", "x")
     assert (error["code"], error["name"], error["applied"]) == (503, "UNAVAILABLE", "no")
     assert "Connection refused" in error["message"]
@@ -288,7 +288,7 @@ def test_no_node_at_all_is_told_with_what_to_do(dead: CommandLine) -> None:
 
 
 @pytest.mark.parametrize("token", ["wrong", ""])
-def test_no_or_a_wrong_token_is_refused_by_every_command(cli: CommandLine, token: str) -> None:
+def test_every_command_fails_with_a_missing_or_wrong_token(cli: CommandLine, token: str) -> None:
     stranger = cli.but(AUTH_TOKEN=token)
     for command in (["post", "x"], ["post", "--lines"], ["list"], ["tail"], ["outcome", "x"], ["status"]):
         error = stranger.fails(4, *command, stdin=b"a line\n")
@@ -297,7 +297,7 @@ def test_no_or_a_wrong_token_is_refused_by_every_command(cli: CommandLine, token
         assert cli.env["AUTH_TOKEN"] not in str(error)
 
 
-def test_an_id_that_is_not_there_is_not_found(cli: CommandLine) -> None:
+def test_an_unknown_id_is_not_found(cli: CommandLine) -> None:
     assert cli.fails(5, "outcome", "never-posted")["name"] == "NOT_FOUND"
 
 
@@ -308,9 +308,7 @@ def test_an_id_with_other_content_is_a_conflict(cli: CommandLine) -> None:
     assert error["offset"] == posted["offset"]
 
 
-def test_a_write_concern_that_is_not_met_in_time_says_where_the_record_is(
-    cli: CommandLine, cluster: DevCluster
-) -> None:
+def test_a_write_concern_timeout_reports_where_the_record_is(cli: CommandLine, cluster: DevCluster) -> None:
     cluster.send_signal("node-3", signal.SIGSTOP)
     cli.good("post", "-w", "2", "--id", "late-1", "x")
     error = cli.fails(8, "post", "-w", "all", "--timeout", "2s", "--id", "late-1", "x")
@@ -336,18 +334,18 @@ def test_a_write_concern_that_is_not_met_in_time_says_where_the_record_is(
         (["--header", f"{'k' * 300}=v", "x"], "header key"),
     ],
 )
-def test_a_request_that_can_never_work_is_told_in_words(cli: CommandLine, arguments: list[str], told: str) -> None:
+def test_an_invalid_request_gets_a_readable_error(cli: CommandLine, arguments: list[str], told: str) -> None:
     error = cli.fails(2, "post", *arguments)
     assert (error["code"], error["name"], error["applied"]) == (400, "BAD_REQUEST", "no")
     assert told in error["message"]
 
 
-def test_a_message_that_is_too_large_is_refused(cli: CommandLine) -> None:
+def test_an_oversized_message_is_refused(cli: CommandLine) -> None:
     error = cli.fails(2, "post", "-", stdin=b"x" * (MIB + 1))
     assert (error["code"], error["name"], error["applied"]) == (413, "TOO_LARGE", "no")
 
 
-def test_no_error_that_somebody_expected_shows_a_traceback(cli: CommandLine, dead: CommandLine) -> None:
+def test_expected_errors_show_no_traceback(cli: CommandLine, dead: CommandLine) -> None:
     runs = [
         cli.run("outcome", "never-posted"),
         cli.but(AUTH_TOKEN="wrong").run("list"),
@@ -389,13 +387,13 @@ def test_a_closed_standard_input_is_bad_usage(cli: CommandLine) -> None:
         assert b"closed" in done.stderr
 
 
-def test_what_a_terminal_lacks_is_escaped_and_no_error(cli: CommandLine) -> None:
+def test_characters_that_the_terminal_cannot_encode_are_escaped(cli: CommandLine) -> None:
     [posted] = cli.objects("post", "grüße")
     ascii_only = cli.but(PYTHONIOENCODING="ascii:strict")
     assert ascii_only.good("list", "--from", str(posted["offset"])).out.endswith("\tgr\\xfc\\xdfe\n")
 
 
-def test_text_and_json_tell_the_same_of_a_record(cli: CommandLine) -> None:
+def test_text_and_json_agree_on_a_record(cli: CommandLine) -> None:
     cli.good("post", "--header", "a=b", "tab\there")
     record = cli.objects("list")[-1]
     assert cli.good("list").out.splitlines()[-1].split("\t") == [

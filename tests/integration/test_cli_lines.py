@@ -58,17 +58,17 @@ def test_json_has_an_object_for_each_line(cli: CommandLine, tmp_path: Path) -> N
     assert offsets == list(range(offsets[0], offsets[0] + 20_000))
 
 
-def test_every_line_counts_also_an_empty_one_and_a_last_one_without_its_end(cli: CommandLine) -> None:
+def test_empty_lines_and_an_unterminated_last_line_are_posted(cli: CommandLine) -> None:
     start = size(cli)
     cli.good("post", "--lines", stdin=b"a\n\n\r\nlast")
     assert payloads(cli, since=start) == [b"a", b"", b"\r", b"last"]
 
 
-def test_no_line_is_no_error(cli: CommandLine) -> None:
+def test_empty_input_is_not_an_error(cli: CommandLine) -> None:
     assert cli.good("post", "--lines", stdin=b"").out == "posted 0 lines\n"
 
 
-def test_a_line_is_posted_when_it_comes_not_when_the_input_ends(cli: CommandLine) -> None:
+def test_a_line_is_posted_without_waiting_for_the_end_of_input(cli: CommandLine) -> None:
     with cli.started("post", "--lines", "--output", "json") as process:
         assert process.stdin
         for number in range(3):
@@ -80,7 +80,7 @@ def test_a_line_is_posted_when_it_comes_not_when_the_input_ends(cli: CommandLine
         assert process.wait(PATIENCE_S) == 0
 
 
-def test_the_same_run_again_with_its_first_id_adds_nothing(cli: CommandLine) -> None:
+def test_a_repeated_run_with_the_same_first_id_adds_nothing(cli: CommandLine) -> None:
     lines = b"".join(b"line %d\n" % number for number in range(5000))
     first_id = FIRST_ID.format(0)
     cli.good("post", "--lines", "--id", first_id, stdin=lines[: len(lines) // 2])
@@ -101,7 +101,7 @@ def test_input_that_repeats_lines_after_a_restart_is_posted_once(cli: CommandLin
     assert payloads(cli, since=start) == [b"10:00 a", b"10:01 b", b"10:02 c"]
 
 
-def test_a_line_that_is_refused_is_named_and_the_run_can_be_resumed(cli: CommandLine) -> None:
+def test_a_refused_line_is_named_and_the_run_can_be_resumed(cli: CommandLine) -> None:
     good = [b"line %d" % number for number in range(1000)]
     bad = [*good[:700], b"x" * (MIB + 1), *good[701:]]
     start = size(cli)
@@ -132,7 +132,7 @@ def test_other_content_under_a_lines_id_is_a_conflict_of_that_line(cli: CommandL
     assert [each["duplicate"] for each in told.objects] == [True, True]
 
 
-def test_ctrl_c_tells_how_far_it_got_and_how_to_go_on(cli: CommandLine) -> None:
+def test_ctrl_c_reports_the_progress_and_how_to_resume(cli: CommandLine) -> None:
     with cli.started("post", "--lines", "--output", "json") as process:
         assert process.stdin
         process.stdin.write(b"one\ntwo\n")
@@ -146,7 +146,7 @@ def test_ctrl_c_tells_how_far_it_got_and_how_to_go_on(cli: CommandLine) -> None:
 
 
 @pytest.mark.parametrize("settings", [{"failover": "manual"}], ids=["manual"])
-def test_a_master_that_falls_silent_leaves_the_outcome_unknown(cli: CommandLine, cluster: DevCluster) -> None:
+def test_a_silent_master_leaves_the_outcome_unknown(cli: CommandLine, cluster: DevCluster) -> None:
     with cli.started("post", "--lines", "--timeout", "2s", "--output", "json") as process:
         assert process.stdin
         process.stdin.write(b"one\n")
@@ -169,7 +169,7 @@ def test_a_master_that_falls_silent_leaves_the_outcome_unknown(cli: CommandLine,
     assert [each["text"] for each in found] == ["one", "two"]
 
 
-def test_lines_go_on_over_a_restart_of_the_master(cli: CommandLine, cluster: DevCluster) -> None:
+def test_posting_continues_across_a_restart_of_the_master(cli: CommandLine, cluster: DevCluster) -> None:
     start = size(cli)
     with cli.started("post", "--lines", "--timeout", "30s", "--output", "json") as process:
         assert process.stdin
@@ -187,5 +187,5 @@ def test_lines_go_on_over_a_restart_of_the_master(cli: CommandLine, cluster: Dev
     assert [each["text"] for each in listed if each["author"] == "token"] == ["before", "meanwhile"]
 
 
-def test_a_first_id_that_cannot_count_up_is_bad_usage(cli: CommandLine) -> None:
+def test_a_first_id_that_cannot_be_incremented_is_a_usage_error(cli: CommandLine) -> None:
     assert "must be a UUID" in cli.fails(2, "post", "--lines", "--id", "order-7", stdin=b"x\n")["message"]

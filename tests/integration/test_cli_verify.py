@@ -58,7 +58,7 @@ def keys_of(cluster: DevCluster) -> list[str]:
     return [word for node in nodes for word in ("--key", node.public_key)]
 
 
-def test_a_good_folder_proves_by_the_config_alone(cli: CommandLine, stopped: DevCluster) -> None:
+def test_a_valid_directory_verifies_with_only_the_config(cli: CommandLine, stopped: DevCluster) -> None:
     for node in stopped.nodes:
         [told] = cli.objects("verify", "--config", str(node.config_file))
         assert (told["ok"], told["node"], told["cluster"]) == (True, node.name, "dev")
@@ -66,7 +66,7 @@ def test_a_good_folder_proves_by_the_config_alone(cli: CommandLine, stopped: Dev
         assert told["bad_offset"] is None
 
 
-def test_a_copy_proves_by_public_keys_alone(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
+def test_a_copy_verifies_with_only_public_keys(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
     out = cli.good("verify", str(copy), "--cluster", "dev", *keys_of(stopped)).out
     assert out.startswith(f"valid: node node-2 of cluster dev: {3 * LINES + 1} records in ")
 
@@ -141,7 +141,7 @@ def rewrite(directory: Path, *, drop: int = 0, sealer: Sealer | None = None) -> 
         database.execute(schema.WRITE_STATE, state_row)
 
 
-def test_only_size_and_root_show_that_a_copy_was_cut_short_or_signed_again(
+def test_only_size_and_root_reveal_a_truncated_or_re_signed_copy(
     cli: CommandLine, stopped: DevCluster, copy: Path
 ) -> None:
     """The documentation names these two limits of `verify`, and the comparison as the remedy."""
@@ -162,31 +162,31 @@ def test_only_size_and_root_show_that_a_copy_was_cut_short_or_signed_again(
     assert forged["root"] != cut["root"]
 
 
-def test_another_key_than_the_masters_proves_nothing(cli: CommandLine, copy: Path, tmp_path: Path) -> None:
+def test_verification_fails_with_a_wrong_key(cli: CommandLine, copy: Path, tmp_path: Path) -> None:
     line = generate("node-1", tmp_path / "other.key")
     ran = cli.run("verify", str(copy), "--cluster", "dev", "--key", line, "--output", "json")
     assert ran.code == 10
     assert ran.objects[0]["bad_offset"] == 0
 
 
-def test_a_folder_of_another_cluster_is_refused(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
+def test_a_directory_of_another_cluster_is_refused(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
     error = cli.fails(3, "verify", str(copy), "--cluster", "prod", *keys_of(stopped))
     assert error["name"] == "CONFIG"
     assert "'dev'" in error["message"]
 
 
-def test_what_is_no_folder_of_a_log_is_refused(cli: CommandLine, stopped: DevCluster, tmp_path: Path) -> None:
+def test_a_path_that_is_not_a_data_directory_is_refused(cli: CommandLine, stopped: DevCluster, tmp_path: Path) -> None:
     for folder in (tmp_path, tmp_path / "missing"):
         assert "has no log" in cli.fails(3, "verify", str(folder), "--cluster", "dev", *keys_of(stopped))["message"]
 
 
-def test_a_folder_whose_log_is_no_database_does_not_prove(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
+def test_verification_fails_if_the_log_is_not_a_database(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
     (copy / "log.db").write_bytes(b"garbage " * 1000)
     error = cli.fails(10, "verify", str(copy), "--cluster", "dev", *keys_of(stopped))
     assert (error["name"], "replicad-cli rebuild" in error["remedy"]) == ("VERIFY_FAILED", True)
 
 
-def test_a_file_that_is_no_backup_is_told_from_one_that_was_cut_off(
+def test_verify_distinguishes_a_foreign_file_from_a_truncated_backup(
     cli: CommandLine, stopped: DevCluster, tmp_path: Path
 ) -> None:
     config = ("--config", str(stopped.nodes[1].config_file))
@@ -207,13 +207,13 @@ def test_a_file_that_is_no_backup_is_told_from_one_that_was_cut_off(
 
 
 @pytest.mark.parametrize("key", ["", "node-1+deadbeef+AAAA", "PRIVATE+KEY+node-1+deadbeef+AAAA"])
-def test_a_key_that_is_none_is_named_and_not_shown(cli: CommandLine, copy: Path, key: str) -> None:
+def test_an_invalid_key_is_reported_without_its_text(cli: CommandLine, copy: Path, key: str) -> None:
     error = cli.fails(2, "verify", str(copy), "--cluster", "dev", "--key", key)
     assert "--key number 1" in error["message"]
     assert not key or key not in error["message"]
 
 
-def test_several_keys_of_a_node_are_taken_each_believed_as_far_as_it_says(
+def test_each_key_of_a_node_is_valid_up_to_its_limit(
     cli: CommandLine, stopped: DevCluster, copy: Path, tmp_path: Path
 ) -> None:
     newer, size = generate("node-1", tmp_path / "newer.key"), 3 * LINES + 1
@@ -234,13 +234,13 @@ def test_several_keys_of_a_node_are_taken_each_believed_as_far_as_it_says(
         assert f"--key number 1: {wrong!r} is not an offset" in error["message"]
 
 
-def test_a_config_that_is_wrong_is_told_with_its_lines(cli: CommandLine, copy: Path, tmp_path: Path) -> None:
+def test_an_invalid_config_is_reported_with_line_numbers(cli: CommandLine, copy: Path, tmp_path: Path) -> None:
     (tmp_path / "bad.yaml").write_text("cluster: c\nrole: boss\n")
     error = cli.fails(3, "verify", str(copy), "--config", str(tmp_path / "bad.yaml"))
     assert "bad.yaml:2: role" in error["message"]
 
 
-def test_a_folder_that_a_daemon_has_open_is_refused(cli: CommandLine, stopped: DevCluster) -> None:
+def test_a_directory_in_use_by_a_daemon_is_refused(cli: CommandLine, stopped: DevCluster) -> None:
     stopped.start()
     try:
         error = cli.fails(3, "verify", "--config", str(stopped.nodes[0].config_file))

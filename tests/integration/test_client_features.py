@@ -62,7 +62,7 @@ async def listed(client: AsyncClient, **options: Any) -> list[Record]:
     return [record async for record in client.list(level="linearizable", **options)]
 
 
-async def test_each_filter_returns_the_records_that_match(client: AsyncClient) -> None:
+async def test_each_filter_returns_the_matching_records(client: AsyncClient) -> None:
     everything = await listed(client)
     middle = everything[COUNT // 2]
     time = datetime.fromisoformat(time_text(middle.time_ms))

@@ -74,11 +74,11 @@ def in_shell(arguments: str) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("stderr", ["2>&-", "2>/dev/full"])
-def test_a_fault_that_nobody_can_be_told_has_its_exit_status(stderr: str) -> None:
+def test_an_error_that_cannot_be_printed_keeps_its_exit_status(stderr: str) -> None:
     assert in_shell(f"--config /nowhere.yaml {stderr}") == (EXIT_CONFIG, "")
 
 
-def test_a_good_config_that_cannot_be_told_is_an_error_in_words(worker: DevNode) -> None:
+def test_check_config_fails_readably_if_it_cannot_print_its_result(worker: DevNode) -> None:
     said = "replicad: cannot write to standard output: No space left on device\n"
     assert in_shell(f"--check-config --config {worker.config_file} >/dev/full") == (11, said)
     assert in_shell(f"--check-config --config {worker.config_file} >&-") == (EXIT_OK, "")
@@ -102,7 +102,7 @@ def test_ctrl_c_while_a_node_starts_ends_it_without_a_traceback(at: str, worker:
         assert (daemon.process.returncode, "Traceback" in daemon.log) == (130, False)
 
 
-def test_a_node_whose_standard_streams_are_closed_gives_their_descriptors_to_nothing_else(worker: DevNode) -> None:
+def test_descriptors_of_closed_standard_streams_are_not_reused(worker: DevNode) -> None:
     closed = ["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", *node_command()]
     with Daemon(worker.config_file, env={"AUTH_TOKEN": TOKEN}, command=closed) as daemon:
         daemon.wait_ready()
@@ -115,7 +115,7 @@ def test_a_node_whose_standard_streams_are_closed_gives_their_descriptors_to_not
 # --- configs and exit codes -------------------------------------------------------------------------------------------
 
 
-def test_a_good_config_is_told_so_and_nothing_is_touched(worker: DevNode) -> None:
+def test_check_config_accepts_a_valid_config_and_changes_nothing(worker: DevNode) -> None:
     status, out, err = run("--config", str(worker.config_file), "--check-config")
 
     assert (status, err) == (EXIT_OK, "")
@@ -123,7 +123,7 @@ def test_a_good_config_is_told_so_and_nothing_is_touched(worker: DevNode) -> Non
     assert not worker.data_dir.exists()
 
 
-def test_all_faults_of_a_config_are_told_at_once_with_their_lines_and_remedies(tmp_path: Path) -> None:
+def test_all_config_errors_are_reported_at_once_with_lines_and_remedies(tmp_path: Path) -> None:
     path = tmp_path / "bad.yaml"
     path.write_text(
         "cluster: Not A Name\n"
@@ -165,22 +165,22 @@ def test_all_faults_of_a_config_are_told_at_once_with_their_lines_and_remedies(t
     assert "in-the-file" not in err
 
 
-def test_a_config_that_is_not_there_is_told_with_the_remedy(tmp_path: Path) -> None:
+def test_a_missing_config_is_reported_with_a_remedy(tmp_path: Path) -> None:
     status, _, err = run("--config", str(tmp_path / "none.yaml"))
     assert status == EXIT_CONFIG
     assert "no such file; give the path with --config" in err
 
 
-def test_an_option_that_there_is_not_is_a_usage_error() -> None:
+def test_an_unknown_option_is_a_usage_error() -> None:
     assert run("--no-such-option")[0] == EXIT_USAGE
 
 
-def test_the_version_is_told() -> None:
+def test_the_version_is_printed() -> None:
     assert run("--version") == (EXIT_OK, f"replicad {__version__}\n", "")
 
 
 @pytest.mark.parametrize("check", [["--check-config"], []])
-def test_a_key_that_is_not_good_is_told_with_the_remedy(worker: DevNode, check: list[str]) -> None:
+def test_an_invalid_key_is_reported_with_a_remedy(worker: DevNode, check: list[str]) -> None:
     """All that can be wrong with it: unit/security/test_signing_key.py and unit/daemon/test_startup.py."""
     (worker.folder / "key").chmod(0o644)
     status, out, err = run("--config", str(worker.config_file), *check)
@@ -190,7 +190,7 @@ def test_a_key_that_is_not_good_is_told_with_the_remedy(worker: DevNode, check: 
     assert not worker.data_dir.exists()
 
 
-def test_a_systemd_credential_is_the_key_of_a_config_that_names_none(worker: DevNode, tmp_path: Path) -> None:
+def test_the_key_defaults_to_the_systemd_credential(worker: DevNode, tmp_path: Path) -> None:
     """As LoadCredential=node.key:... shows it to the service: readable by its group, which is none but its user."""
     credentials = tmp_path / "credentials"
     credentials.mkdir()
@@ -214,7 +214,7 @@ def test_a_systemd_credential_is_the_key_of_a_config_that_names_none(worker: Dev
 # --- what two can't share ---------------------------------------------------------------------------------------------
 
 
-def test_a_second_daemon_on_one_data_folder_is_refused_and_the_first_goes_on(worker: DevNode) -> None:
+def test_a_second_daemon_on_a_data_directory_is_refused_and_the_first_keeps_running(worker: DevNode) -> None:
     other_port = free_ports(1)[0]
     with Daemon(worker.config_file) as first:
         first.wait_ready()
@@ -230,7 +230,7 @@ def test_a_second_daemon_on_one_data_folder_is_refused_and_the_first_goes_on(wor
     assert first.process.returncode == EXIT_OK
 
 
-def test_a_port_that_is_taken_is_told_and_the_data_folder_is_let_go(idle: DevCluster, worker: DevNode) -> None:
+def test_a_busy_port_is_reported_and_the_data_directory_is_released(idle: DevCluster, worker: DevNode) -> None:
     other = idle.node("node-3")
     port = other.address.rpartition(":")[2]
     with Daemon(other.config_file) as holder:
@@ -244,7 +244,7 @@ def test_a_port_that_is_taken_is_told_and_the_data_folder_is_let_go(idle: DevClu
         daemon.wait_ready()
 
 
-def test_the_data_folder_of_another_cluster_or_node_is_refused(idle: DevCluster, worker: DevNode) -> None:
+def test_the_data_directory_of_another_cluster_or_node_is_refused(idle: DevCluster, worker: DevNode) -> None:
     other = idle.node("node-3")
     with Daemon(other.config_file) as first:
         first.wait_ready()
@@ -259,7 +259,7 @@ def test_the_data_folder_of_another_cluster_or_node_is_refused(idle: DevCluster,
         assert "Traceback" not in err
 
 
-def test_a_data_folder_that_others_may_write_to_is_refused(worker: DevNode) -> None:
+def test_a_data_directory_writable_by_others_is_refused(worker: DevNode) -> None:
     worker.data_dir.mkdir()
     worker.data_dir.chmod(0o777)
     status, _, err = run("--config", str(worker.config_file))
@@ -284,7 +284,7 @@ async def test_port_machine_id_and_token_come_from_the_environment(idle: DevClus
                 await log.status()
 
 
-async def test_without_a_token_all_are_let_in_and_authors_are_anonymous(tmp_path: Path) -> None:
+async def test_without_a_token_all_callers_are_admitted_as_anonymous(tmp_path: Path) -> None:
     with DevCluster(create(tmp_path, ports=free_ports(1), token="")) as alone:
         await asyncio.to_thread(alone.start)
         async with RawLog(alone.master.address) as log:
@@ -293,7 +293,7 @@ async def test_without_a_token_all_are_let_in_and_authors_are_anonymous(tmp_path
         assert "without TLS, on loopback only" in alone.master.log_file.read_text()
 
 
-def test_variables_that_can_not_be_taken_are_told(worker: DevNode) -> None:
+def test_invalid_environment_variables_are_reported(worker: DevNode) -> None:
     """All that can be wrong with them: unit/config/test_model.py."""
     wrong = {"PORT": "0", "MACHINE_ID": "node-9", "AUTH_TOKEN": ""}
     status, _, err = run("--config", str(worker.config_file), env=wrong)
@@ -319,7 +319,7 @@ async def test_posts_and_reads_leave_no_line_in_any_log(clusters: SharedClusters
             assert {node.name: log_lines(node) for node in cluster.nodes} == before
 
 
-async def test_the_json_log_is_an_object_a_line(tmp_path: Path) -> None:
+async def test_the_json_log_has_one_object_per_line(tmp_path: Path) -> None:
     with DevCluster(create(tmp_path, ports=free_ports(1), token="", settings={"log": {"format": "json"}})) as alone:
         await asyncio.to_thread(alone.start)
     lines = [json.loads(line) for line in log_lines(alone.master)]
@@ -334,7 +334,7 @@ async def test_the_json_log_is_an_object_a_line(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_worker_leaves_at_a_signal_with_exit_0(worker: DevNode, number: signal.Signals) -> None:
+def test_a_worker_exits_with_0_on_a_signal(worker: DevNode, number: signal.Signals) -> None:
     with Daemon(worker.config_file) as daemon:
         daemon.wait_ready()
         daemon.terminate(number)
@@ -342,7 +342,7 @@ def test_a_worker_leaves_at_a_signal_with_exit_0(worker: DevNode, number: signal
         assert [name for name in daemon.names() if name not in ("STATUS", "EXTEND_TIMEOUT_USEC")][-1] == "STOPPING"
 
 
-def test_a_node_that_is_not_ready_leaves_at_a_signal_with_exit_0(idle: DevCluster) -> None:
+def test_a_node_that_is_not_ready_exits_with_0_on_a_signal(idle: DevCluster) -> None:
     set_constants(idle.master.config_file, {"daemon.node.READY_S": LONG_S})
     with Daemon(idle.master.config_file) as daemon:
         daemon.wait_status("a new cluster needs all voters")
@@ -381,7 +381,7 @@ class PostingUntilTheEnd:
         return True
 
 
-async def test_sigterm_under_load_answers_what_is_under_way_and_loses_nothing(
+async def test_sigterm_under_load_answers_pending_posts_and_loses_nothing(
     cluster: DevCluster, logs: dict[str, RawLog]
 ) -> None:
     there = (await logs["node-1"].list()).records
@@ -409,7 +409,7 @@ async def stopped_by_itself(cluster: DevCluster, name: str) -> None:
     assert cluster.describe_exit(pid) == "ended with status 0"
 
 
-async def test_sigterm_tells_those_who_wait_for_a_node_that_is_down_that_it_is_not_known(
+async def test_sigterm_ends_posts_that_wait_for_a_dead_node_as_unknown(
     clusters: SharedClusters,
 ) -> None:
     cluster = clusters.take(settings={"failover": "manual", "constants": {"daemon.node.STOP_S": 1.0}})
@@ -433,7 +433,7 @@ async def test_sigterm_tells_those_who_wait_for_a_node_that_is_down_that_it_is_n
         assert again.duplicate
 
 
-async def test_a_stopping_node_takes_no_more_posts_and_says_so(clusters: SharedClusters) -> None:
+async def test_a_stopping_node_refuses_new_posts(clusters: SharedClusters) -> None:
     """It takes none, though it is still there to answer for those under way."""
     cluster = clusters.take(settings={"failover": "manual"})
     await asyncio.to_thread(cluster.kill, "node-3")

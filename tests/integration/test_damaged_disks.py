@@ -117,7 +117,7 @@ async def looked_over(cluster: DevCluster, node: DevNode) -> bool:
         return bool(status.scrubbed_ms) and not status.damage
 
 
-async def test_a_reader_never_gets_it_and_reads_on_from_another_node(cluster: DevCluster, scene: Scene) -> None:
+async def test_a_reader_gets_no_damaged_record_and_continues_on_another_node(cluster: DevCluster, scene: Scene) -> None:
     offsets, node = await scene.fill(), cluster.node("node-2")
     for name in ("node-1", "node-3"):  # nobody to repair it from
         await asyncio.to_thread(cluster.stop, name)
@@ -172,7 +172,7 @@ async def test_the_library_reads_past_a_damaged_node(cluster: DevCluster, scene:
     eventually_true(lambda: scene.repaired(cluster.node("node-2")), what="what was read is repaired")
 
 
-async def test_a_worker_that_lags_is_fed_past_a_damage_on_the_master(cluster: DevCluster, scene: Scene) -> None:
+async def test_a_lagging_worker_catches_up_past_damage_on_the_master(cluster: DevCluster, scene: Scene) -> None:
     await asyncio.to_thread(cluster.stop, "node-3")
     async with client_of(cluster, "node-1") as client:
         await scene.post(client, 2)
@@ -184,9 +184,7 @@ async def test_a_worker_that_lags_is_fed_past_a_damage_on_the_master(cluster: De
     assert not scene.logged(cluster.master, "fatal")
 
 
-async def test_a_post_again_of_what_is_damaged_is_answered_once_it_is_repaired(
-    cluster: DevCluster, scene: Scene
-) -> None:
+async def test_a_retry_of_a_damaged_record_is_answered_after_the_repair(cluster: DevCluster, scene: Scene) -> None:
     offsets = await scene.fill()
     await scene.flip(cluster.master, 42)
     async with client_of(cluster, "node-1") as client:
@@ -206,7 +204,7 @@ def leaf_place(scene: Scene, node: DevNode, content: bytes) -> int:
     raise AssertionError("no leaf of the last batch lies in one page")
 
 
-async def test_a_node_that_does_not_know_its_own_end_asks_the_others_before_it_starts(
+async def test_a_node_with_a_damaged_last_tile_asks_its_peers_before_it_starts(
     cluster: DevCluster, scene: Scene
 ) -> None:
     """What it starts from is made of the leaves in the last tile; a damaged payload among them would not matter."""
@@ -231,9 +229,7 @@ async def test_a_node_that_does_not_know_its_own_end_asks_the_others_before_it_s
     assert await payload_on(node, offsets[0]) == scene.payload(0)
 
 
-async def test_a_post_again_of_what_is_damaged_and_not_repaired_ends_as_unknown(
-    cluster: DevCluster, scene: Scene
-) -> None:
+async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(cluster: DevCluster, scene: Scene) -> None:
     offsets = await scene.fill()
     for name in ("node-2", "node-3"):
         await asyncio.to_thread(cluster.stop, name)
@@ -279,9 +275,7 @@ def is_broken(path: Path) -> bool:
     return False
 
 
-async def test_a_file_whose_structure_is_damaged_is_rebuilt_while_the_node_is_stopped(
-    cluster: DevCluster, scene: Scene
-) -> None:
+async def test_a_structurally_damaged_file_is_rebuilt_offline(cluster: DevCluster, scene: Scene) -> None:
     offsets, node = await scene.fill(), cluster.node("node-2")
     await asyncio.to_thread(cluster.stop, "node-2")
     break_structure(node)
@@ -311,7 +305,7 @@ async def test_a_file_whose_structure_is_damaged_is_rebuilt_while_the_node_is_st
 
 
 @pytest.mark.parametrize(("share", "tls"), [pytest.param(0.5, False, marks=pytest.mark.slow), (0.9, True)])
-async def test_a_file_that_was_cut_off_is_rebuilt_up_to_where_the_master_is(
+async def test_a_truncated_file_is_rebuilt_up_to_the_masters_size(
     cluster: DevCluster, scene: Scene, share: float
 ) -> None:
     """The newest pages are gone, and with them where the log ended."""
@@ -342,7 +336,7 @@ async def test_a_file_that_was_cut_off_is_rebuilt_up_to_where_the_master_is(
         await all_level(logs)
 
 
-async def test_a_scrub_that_a_reload_asks_for_begins(cluster: DevCluster, scene: Scene) -> None:
+async def test_a_reload_can_start_a_scrub(cluster: DevCluster, scene: Scene) -> None:
     await scene.fill(records=BATCH)
     await asyncio.to_thread(cluster.restart, "node-1")
     assert (await status_of(cluster, "node-1")).scrubbed_ms == 0

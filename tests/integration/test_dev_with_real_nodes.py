@@ -7,7 +7,7 @@ from tests.support.ports import free_ports
 from tests.support.shared_clusters import statuses
 
 
-def test_ready_is_ready_and_every_start_of_the_master_goes_on_with_its_log_in_a_higher_epoch(tmp_path: Path) -> None:
+def test_dev_is_usable_when_ready_and_each_restart_keeps_the_log_in_a_higher_epoch(tmp_path: Path) -> None:
     with DevCluster(create(tmp_path / "a folder", ports=free_ports(3))) as cluster:
         cluster.start()
         first, *others = statuses(cluster)

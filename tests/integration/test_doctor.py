@@ -105,7 +105,7 @@ def test_a_wrong_clock_is_measured_against_the_other_nodes(cluster: DevCluster) 
     pytest.LineMatcher(ran.stdout.splitlines()).fnmatch_lines(expected, consecutive=True)
 
 
-async def test_a_config_that_differs_from_that_of_the_running_nodes(cluster: DevCluster, tmp_path: Path) -> None:
+async def test_a_config_that_differs_from_the_running_nodes_is_reported(cluster: DevCluster, tmp_path: Path) -> None:
     node = cluster.node("node-2")
     first, second, third = yaml.safe_load(node.config_file.read_text())["nodes"]
     other_key = first | {"public_key": signing_key.generate("node-1", tmp_path / "key")}
@@ -145,7 +145,7 @@ async def test_without_tls_the_token_is_needed(clusters: SharedClusters, monkeyp
     await expect(config_file)
 
 
-async def test_a_frozen_node_is_reported_and_does_not_hold_up_the_others(cluster: DevCluster) -> None:
+async def test_a_frozen_node_is_reported_and_does_not_delay_the_others(cluster: DevCluster) -> None:
     cluster.send_signal("node-3", signal.SIGSTOP)
     try:
         frozen = "failed outbound: node-3 accepts connections at *, but does not answer -> *paused*"

@@ -49,7 +49,7 @@ async def test_a_retry_after_kill_9_of_all_nodes_gets_the_original_offset(cluste
     assert caught.value.offset == original.offset
 
 
-async def test_a_retry_of_a_record_older_than_memory_gets_the_original_offset(logs: Logs) -> None:
+async def test_a_retry_of_a_record_that_is_only_on_disk_gets_the_original_offset(logs: Logs) -> None:
     message = Message("0-" + new_id(), b"old", {})  # a smaller id than all that follow
     original = await post(logs["node-1"], message)
     async with logs["node-1"].post_stream() as stream:
@@ -65,7 +65,7 @@ async def test_a_retry_of_a_record_older_than_memory_gets_the_original_offset(lo
     assert caught.value.offset == original.offset
 
 
-async def test_one_id_posted_by_many_at_once_is_in_the_log_once(logs: Logs) -> None:
+async def test_concurrent_posts_of_one_id_are_stored_once(logs: Logs) -> None:
     message = some_message()
     others = [RawLog(logs["node-1"].address, token=TOKEN) for _ in range(8)]
     try:
@@ -78,13 +78,13 @@ async def test_one_id_posted_by_many_at_once_is_in_the_log_once(logs: Logs) -> N
     assert [record.id for record in (await logs["node-1"].list()).records].count(message.id) == 1
 
 
-async def test_an_id_of_the_log_itself_is_refused_from_a_client(logs: Logs) -> None:
+async def test_a_reserved_id_is_refused(logs: Logs) -> None:
     with pytest.raises(BadRequest):
         await logs["node-1"].post(b"", id="replicad:epoch:1")
     assert (await logs["node-1"].outcome("replicad:epoch:1")).offset == 0
 
 
-async def test_outcome_tells_on_every_node_where_an_id_stands(logs: Logs) -> None:
+async def test_every_node_reports_the_outcome_of_an_id(logs: Logs) -> None:
     message_id = new_id()
     posted = await logs["node-1"].post(b"ask for it", id=message_id, w=3)
     await all_level(logs, size=posted.offset + 1)

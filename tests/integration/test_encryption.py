@@ -113,7 +113,7 @@ async def test_neither_the_wire_nor_any_disk_holds_the_plaintext(cluster: DevClu
             assert secret_bytes not in node.log_file.read_bytes()
 
 
-async def test_without_a_key_that_fits_a_record_is_shown_as_it_stands(cluster: DevCluster, logs: Logs) -> None:
+async def test_without_a_matching_key_a_record_is_shown_encrypted(cluster: DevCluster, logs: Logs) -> None:
     async with client_of(cluster, OLD) as client:
         posted = await client.post(SECRET, headers={"kind": "cargo"})
     for encryption in (None, NEW):
@@ -149,7 +149,7 @@ async def test_a_log_of_clear_and_encrypted_records_is_listed_and_tailed_in_orde
 # --- retries and conflicts --------------------------------------------------------------------------------------------
 
 
-async def test_a_retry_from_a_fresh_process_is_a_duplicate_and_what_is_kept_is_the_first(
+async def test_a_retry_from_a_new_process_is_a_duplicate_and_the_first_record_is_kept(
     cluster: DevCluster, logs: Logs
 ) -> None:
     message_id = new_id()
@@ -171,9 +171,7 @@ async def test_a_retry_from_a_fresh_process_is_a_duplicate_and_what_is_kept_is_t
     assert await record_at(cluster, original.offset, None) == before
 
 
-async def test_the_node_tells_a_retry_by_its_tag_also_after_a_restart_when_it_must_ask_its_disk(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_the_node_recognizes_a_retry_by_its_tag_after_a_restart(cluster: DevCluster, logs: Logs) -> None:
     message_id = new_id()
     first, again = NEW.seal(message_id, SECRET), NEW.seal(message_id, SECRET)
     other = NEW.seal(message_id, SECRET[::-1])
@@ -190,7 +188,9 @@ async def test_the_node_tells_a_retry_by_its_tag_also_after_a_restart_when_it_mu
         await asyncio.to_thread(cluster.start, "node-1")
 
 
-async def test_another_message_under_an_encrypted_ones_id_is_a_conflict(cluster: DevCluster, logs: Logs) -> None:
+async def test_other_content_under_the_id_of_an_encrypted_message_is_a_conflict(
+    cluster: DevCluster, logs: Logs
+) -> None:
     message_id = new_id()
     async with client_of(cluster, NEW) as client, client_of(cluster, None) as clear:
         posted = await client.post(SECRET, id=message_id)
@@ -223,7 +223,7 @@ async def test_a_retry_across_a_change_of_keys_is_a_duplicate_in_either_directio
             assert (await both.post(SECRET, id=newer.id)).duplicate
 
 
-async def test_many_at_once_survive_a_retry_and_a_change_of_keys(cluster: DevCluster, logs: Logs) -> None:
+async def test_bulk_posts_survive_a_retry_and_a_key_change(cluster: DevCluster, logs: Logs) -> None:
     messages = [NewMessage(b"number %d" % n, new_id(), {"n": str(n)} if n % 2 else None) for n in range(500)]
     async with client_of(cluster, OLD) as old, client_of(cluster, ROTATED) as rotated:
         first = await all_posted_async(old.post_many(messages))
@@ -247,7 +247,7 @@ async def test_many_at_once_survive_a_retry_and_a_change_of_keys(cluster: DevClu
 # --- limits and refusals ----------------------------------------------------------------------------------------------
 
 
-async def test_a_payload_that_only_its_ciphertext_makes_too_large_is_refused_with_both_sizes(
+async def test_a_payload_that_is_too_large_once_encrypted_is_refused_with_both_sizes(
     cluster: DevCluster, logs: Logs
 ) -> None:
     async with client_of(cluster, NEW) as client, client_of(cluster, None) as clear:
@@ -269,9 +269,7 @@ async def test_a_reserved_header_is_refused_by_library_and_node(cluster: DevClus
             await logs["node-1"].post(b"x", headers=headers)
 
 
-async def test_a_record_whose_ciphertext_was_tampered_with_is_shown_and_the_list_goes_on(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_a_tampered_ciphertext_is_shown_and_the_list_continues(cluster: DevCluster, logs: Logs) -> None:
     sealed = NEW.seal("tampered", SECRET)
     broken = sealed.payload[:-8] + b"AAAAAAA="
     posted = await logs["node-1"].post(broken, id="tampered", headers=decode_headers(sealed.headers))
@@ -314,7 +312,7 @@ def cli(cluster: DevCluster, tmp_path: Path) -> CommandLine:
     return made
 
 
-def test_from_a_new_key_to_a_decrypted_list_by_the_command_line_alone(cli: CommandLine, tmp_path: Path) -> None:
+def test_the_cli_generates_a_key_encrypts_and_decrypts(cli: CommandLine, tmp_path: Path) -> None:
     cli.good("keys", "generate-fernet", "--out", "team.key")
     secret = SECRET.decode()
     [posted] = cli.objects("post", "--encrypt", "--fernet-key-file", "team.key", "--header", "kind=cargo", secret)

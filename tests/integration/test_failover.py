@@ -127,7 +127,7 @@ async def test_switchovers_under_load_wait_for_no_timeout_and_cost_no_post(clust
     assert {row["epoch"] for row in rows} == {before + 4}
 
 
-async def test_the_worker_that_has_most_is_taken_and_the_same_again_does_nothing(cluster: DevCluster) -> None:
+async def test_switchover_picks_a_live_worker_and_is_idempotent(cluster: DevCluster) -> None:
     before = await epoch_of(cluster)
     await asyncio.to_thread(cluster.kill, "node-2")
     plan = await cli_of(cluster, "switchover", "--dry-run")
@@ -138,9 +138,7 @@ async def test_the_worker_that_has_most_is_taken_and_the_same_again_does_nothing
     assert (again["done"], again["epoch"], again["took_s"]) == (True, None, None)
 
 
-async def test_a_token_with_the_role_admin_alone_is_enough_to_move_the_master(
-    clusters: SharedClusters, tmp_path: Path
-) -> None:
+async def test_the_admin_role_is_enough_for_a_switchover(clusters: SharedClusters, tmp_path: Path) -> None:
     tokens = tmp_path / "tokens.yaml"
     for role in Role:
         tokens_file.add(tokens, Principal(f"the-{role}", frozenset({role}), hash_of(f"token-of-{role}")))
@@ -161,7 +159,7 @@ async def test_a_token_with_the_role_admin_alone_is_enough_to_move_the_master(
     assert (done["node"], done["done"]) == ("node-1", True)
 
 
-async def test_a_target_that_dies_on_the_way_leaves_the_master_and_the_next_try_works(cluster: DevCluster) -> None:
+async def test_the_master_stays_if_the_target_dies_and_the_next_switchover_works(cluster: DevCluster) -> None:
     async with load_on(cluster) as load:
         command = asyncio.create_task(
             asyncio.to_thread(
@@ -178,7 +176,7 @@ async def test_a_target_that_dies_on_the_way_leaves_the_master_and_the_next_try_
             await load.goes_on()
 
 
-async def test_a_command_that_is_killed_is_repeated(cluster: DevCluster) -> None:
+async def test_a_killed_switchover_command_can_be_repeated(cluster: DevCluster) -> None:
     async with load_on(cluster) as load:
         for _ in range(3):
             with CommandLine.of(cluster).started("switchover", "--to", "node-2") as process:
@@ -189,7 +187,7 @@ async def test_a_command_that_is_killed_is_repeated(cluster: DevCluster) -> None
             await switch_to(cluster, "node-1")
 
 
-async def test_one_whose_line_is_slow_becomes_the_master_and_does_not_pass_for_one_that_refuses(
+async def test_a_target_with_a_slow_link_becomes_the_master(
     cluster: DevCluster,
 ) -> None:
     """The master has dialled it again long before it has heard all whom it asks."""
@@ -204,7 +202,7 @@ async def test_one_whose_line_is_slow_becomes_the_master_and_does_not_pass_for_o
         assert (await switch_to(cluster, "node-2"))["epoch"] == before + 1
 
 
-async def test_whom_a_switchover_refuses(cluster: DevCluster) -> None:
+async def test_switchover_refuses_unsuitable_targets(cluster: DevCluster) -> None:
     cli = CommandLine.of(cluster)
     error = await asyncio.to_thread(cli.fails, 2, "switchover", "--to", "node-9")
     assert "'node-9' is not a node of this cluster; nodes: node-1, node-2, node-3" in error["message"]
@@ -229,7 +227,7 @@ async def test_whom_a_switchover_refuses(cluster: DevCluster) -> None:
 # --- promotion --------------------------------------------------------------------------------------------------
 
 
-async def test_a_master_that_is_killed_is_replaced_and_comes_back_as_a_worker(cluster: DevCluster) -> None:
+async def test_a_killed_master_is_replaced_by_promotion_and_returns_as_a_worker(cluster: DevCluster) -> None:
     async with load_on(cluster) as load:
         for old, new in (("node-1", "node-2"), ("node-2", "node-3"), ("node-3", "node-1")):
             await asyncio.to_thread(cluster.kill, old)
@@ -246,7 +244,7 @@ async def test_a_master_that_is_killed_is_replaced_and_comes_back_as_a_worker(cl
             assert {row["epoch"] for row in rows.values()} == {promoted["epoch"]}
 
 
-async def test_a_master_that_was_only_cut_off_is_deposed_and_follows(cluster: DevCluster) -> None:
+async def test_a_partitioned_master_is_deposed_and_follows(cluster: DevCluster) -> None:
     """SIGSTOP for longer than any timeout: it wakes up and still believes that it is the master."""
     before = events(cluster.node("node-1")).count("deposed")
     async with load_on(cluster) as load:
@@ -272,7 +270,7 @@ async def test_a_master_that_was_only_cut_off_is_deposed_and_follows(cluster: De
     ]
 
 
-async def test_what_promote_finds_and_refuses(cluster: DevCluster) -> None:
+async def test_promote_checks_its_preconditions(cluster: DevCluster) -> None:
     cli = CommandLine.of(cluster)
     error = await asyncio.to_thread(cli.fails, 7, "promote", "node-2")
     assert error["message"].startswith("node-1 is still the master")
@@ -297,7 +295,7 @@ async def test_what_promote_finds_and_refuses(cluster: DevCluster) -> None:
         assert (await client.status()).role == "worker"
 
 
-async def test_a_node_that_lost_its_data_does_not_begin_the_log_anew(cluster: DevCluster) -> None:
+async def test_a_node_that_lost_its_data_does_not_begin_a_new_log(cluster: DevCluster) -> None:
     async with client_of(cluster) as client:
         posted = await client.post(b"kept", write_concern="all")
     await asyncio.to_thread(cluster.kill, "node-1")
@@ -358,7 +356,7 @@ async def test_a_killed_master_is_replaced_without_an_operator(clusters: SharedC
             await all_follow(cluster)
 
 
-async def test_a_master_that_stands_still_is_replaced_and_follows_when_it_goes_on(clusters: SharedClusters) -> None:
+async def test_a_paused_master_is_replaced_and_follows_when_it_resumes(clusters: SharedClusters) -> None:
     cluster = clusters.take(settings={"failover": "automatic"})
     async with load_on(cluster) as load:
         master = await master_of(cluster)

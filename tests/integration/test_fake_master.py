@@ -141,7 +141,7 @@ async def takes_what_is_right(scene: Scene) -> None:
 # --- frames that are none, and questions out of place -----------------------------------------------------------------
 
 
-async def test_a_log_that_agrees_is_not_truncated_again(scene: Scene) -> None:
+async def test_a_matching_log_is_not_truncated_again(scene: Scene) -> None:
     """The master's batches have proven it: to drop some of it now would drop what the master has."""
     before = await scene.state()
 
@@ -151,13 +151,13 @@ async def test_a_log_that_agrees_is_not_truncated_again(scene: Scene) -> None:
     assert await scene.state() == before
 
 
-async def test_a_commit_size_beyond_the_log_moves_the_workers_to_its_end_only(scene: Scene) -> None:
+async def test_a_commit_size_beyond_the_log_is_capped_at_its_end(scene: Scene) -> None:
     await scene.master.send(Heartbeat(1 << 40, 7))
     assert await scene.master.receive() == Ack(scene.last.end, 7)
     assert (await scene.state()).commit_size == scene.last.end
 
 
-async def test_however_much_is_fetched_a_worker_supplies_a_part(scene: Scene) -> None:
+async def test_the_answer_to_a_fetch_is_bounded(scene: Scene) -> None:
     large = [scene.history.batch(new_id(), payloads=[bytes(500_000)]) for _ in range(6)]
     await scene.master.append(*large)
 
@@ -172,7 +172,7 @@ async def test_however_much_is_fetched_a_worker_supplies_a_part(scene: Scene) ->
 # --- the wrong Prepare ----------------------------------------------------------------------------------------------
 
 
-async def test_a_prepare_that_is_not_the_masters_is_refused_and_the_promise_stands(scene: Scene) -> None:
+async def test_a_prepare_from_another_node_is_refused_and_the_promise_is_kept(scene: Scene) -> None:
     """Who else is refused: unit/core/test_worker.py."""
     before = await scene.state()
     async with FakeMaster(scene.worker.address, token=TOKEN) as other:
@@ -186,7 +186,7 @@ async def test_a_prepare_that_is_not_the_masters_is_refused_and_the_promise_stan
     await scene.master.append(scene.history.batch(new_id()))  # who is followed goes on being followed
 
 
-async def test_a_promise_outlives_kill_9(scene: Scene) -> None:
+async def test_a_promise_survives_kill_9(scene: Scene) -> None:
     await asyncio.to_thread(scene.cluster.kill, WORKER)
     await asyncio.to_thread(scene.cluster.start, WORKER)
 
@@ -197,7 +197,7 @@ async def test_a_promise_outlives_kill_9(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("token", ["", "wrong-token"])
-async def test_without_the_token_no_stream_is_taken(scene: Scene, token: str) -> None:
+async def test_a_stream_without_the_token_is_refused(scene: Scene, token: str) -> None:
     before = await scene.state()
     async with FakeMaster(scene.worker.address, token=token) as stranger:
         with pytest.raises(aio.AioRpcError) as caught:
@@ -209,7 +209,7 @@ async def test_without_the_token_no_stream_is_taken(scene: Scene, token: str) ->
 # --- the end: a master that contradicts itself, and one that is real ------------------------------------------------
 
 
-async def test_a_master_that_asks_to_drop_what_is_committed_stops_the_worker_and_nothing_is_lost(
+async def test_a_request_to_truncate_committed_records_stops_the_worker_without_loss(
     scene: Scene,
 ) -> None:
     """By semantics.md: either this node or that master has the wrong log, and a person must look."""
@@ -233,7 +233,7 @@ async def _has_ended(cluster: DevCluster) -> bool:
     return cluster.pid(WORKER) is None
 
 
-async def test_a_node_with_an_empty_folder_that_is_promoted_fetches_what_a_worker_has_before_it_opens(
+async def test_a_promoted_empty_node_fetches_a_workers_log_before_it_opens(
     scene: Scene,
 ) -> None:
     before = await scene.state()

@@ -75,7 +75,7 @@ async def follow_and_claim(hear: Callable[[], Awaitable[Any]], say: Callable[[An
                 pass
 
 
-async def test_an_ack_beyond_what_was_sent_counts_for_nothing(cluster: DevCluster) -> None:
+async def test_an_ack_beyond_the_sent_records_does_not_count(cluster: DevCluster) -> None:
     async with fake_worker(cluster.node(FAKE).address, follow_and_claim):
         await asyncio.to_thread(cluster.start, "node-1", "node-3")
         await asyncio.to_thread(cluster.wait_open, whole=True)
@@ -111,7 +111,7 @@ async def end_at_once(hear: Callable[[], Awaitable[Any]], say: Callable[[Any], A
     del hear, say
 
 
-async def test_a_worker_that_talks_nonsense_is_dialled_ever_more_seldom_and_holds_up_nobody(
+async def test_a_worker_that_sends_garbage_is_redialled_with_backoff_and_delays_no_post(
     cluster: DevCluster,
 ) -> None:
     nonsense: list[Behaviour] = [say_garbage, claim_to_be_another, end_at_once]
@@ -164,7 +164,7 @@ async def claim_a_forged_log(hear: Callable[[], Awaitable[Any]], say: Callable[[
                 await say(Supply(batches, forged.tree.size))
 
 
-async def test_an_opening_master_takes_no_forged_tail(cluster: DevCluster) -> None:
+async def test_an_opening_master_refuses_a_forged_tail(cluster: DevCluster) -> None:
     async with fake_worker(cluster.node(FAKE).address, claim_a_forged_log):
         await asyncio.to_thread(cluster.start, "node-1", "node-3", wait=False)
 

@@ -110,7 +110,7 @@ async def judge(ledger: Ledger, logs: Logs) -> None:
     ledger.judge({name: (await log.list()).records for name, log in logs.items()})
 
 
-async def test_a_master_whose_disk_is_full_refuses_posts_serves_reads_and_comes_back_by_itself(
+async def test_a_master_with_a_full_disk_refuses_posts_serves_reads_and_recovers(
     cluster: DevCluster, logs: Logs
 ) -> None:
     master, ledger, port = logs["node-1"], Ledger(), cluster.master.metrics_address
@@ -144,7 +144,7 @@ async def test_a_master_whose_disk_is_full_refuses_posts_serves_reads_and_comes_
 
 
 @pytest.mark.parametrize(("reserve", "failover"), [("4MiB", "manual"), ("4MiB", "automatic")])
-async def test_a_master_whose_disk_is_full_hands_over_by_command_or_automatically(
+async def test_a_master_with_a_full_disk_hands_over_by_command_or_automatically(
     cluster: DevCluster, logs: Logs, failover: str
 ) -> None:
     ledger = Ledger()
@@ -171,7 +171,7 @@ async def post_again(log: RawLog, message_id: str) -> PostResponse | None:
         return None
 
 
-async def test_a_worker_whose_disk_is_full_lags_and_comes_back_by_itself(cluster: DevCluster, logs: Logs) -> None:
+async def test_a_worker_with_a_full_disk_lags_and_recovers(cluster: DevCluster, logs: Logs) -> None:
     master, node, ledger = logs["node-1"], cluster.node("node-2"), Ledger()
     fill(node)
     for _ in range(40):
@@ -197,9 +197,7 @@ async def test_a_worker_whose_disk_is_full_lags_and_comes_back_by_itself(cluster
         assert (await logs["node-2"].outcome(message_id)).offset == offset
 
 
-async def test_a_commit_size_that_a_full_disk_takes_no_note_of_is_shown_to_no_reader(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_readers_do_not_see_a_commit_size_that_a_full_disk_did_not_store(cluster: DevCluster, logs: Logs) -> None:
     """Whatever a read with min_offset gives includes it, or it fails; and a tail does not turn in circles."""
     node = cluster.node("node-2")
     fill(node, left=0)
@@ -212,9 +210,7 @@ async def test_a_commit_size_that_a_full_disk_takes_no_note_of_is_shown_to_no_re
     await all_level(logs)
 
 
-async def test_a_node_that_is_killed_while_its_disk_is_full_starts_when_there_is_room(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_a_node_killed_with_a_full_disk_starts_when_there_is_space(cluster: DevCluster, logs: Logs) -> None:
     ledger = Ledger()
     fill(cluster.master)
     await post_until_full(logs["node-1"], ledger)
@@ -228,7 +224,7 @@ async def test_a_node_that_is_killed_while_its_disk_is_full_starts_when_there_is
     await judge(ledger, logs)
 
 
-async def test_no_room_for_the_index_of_the_wal_is_no_damage(cluster: DevCluster, logs: Logs) -> None:
+async def test_no_space_for_the_wal_index_is_not_reported_as_damage(cluster: DevCluster, logs: Logs) -> None:
     """A start looks whether the WAL is whole, for which SQLite makes a file."""
     node = cluster.node("node-2")
     for _ in range(20):
@@ -244,7 +240,7 @@ async def test_no_room_for_the_index_of_the_wal_is_no_damage(cluster: DevCluster
 
 
 @pytest.mark.parametrize("reserve", ["4MiB"])
-async def test_records_leave_room_for_what_a_node_promises(cluster: DevCluster, logs: Logs) -> None:
+async def test_records_leave_space_for_promises(cluster: DevCluster, logs: Logs) -> None:
     node, ledger = cluster.node("node-2"), Ledger()
     fill(cluster.master, left=RESERVE_BYTES + LEFT_BYTES)
     await post_until_full(logs["node-1"], ledger)
@@ -268,7 +264,7 @@ async def test_records_leave_room_for_what_a_node_promises(cluster: DevCluster, 
 
 
 @pytest.mark.parametrize("reserve", ["4MiB"])
-async def test_room_that_another_programs_read_transaction_took_comes_back_when_that_ends(
+async def test_space_held_by_another_programs_read_transaction_is_freed_when_it_ends(
     cluster: DevCluster, logs: Logs
 ) -> None:
     master, ledger = logs["node-1"], Ledger()
@@ -287,9 +283,7 @@ async def test_room_that_another_programs_read_transaction_took_comes_back_when_
 
 
 @pytest.mark.parametrize("reserve", ["4MiB"])
-async def test_a_node_without_room_for_a_record_is_not_handed_to_and_the_master_goes_on(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_a_switchover_to_a_node_with_a_full_disk_is_refused(cluster: DevCluster, logs: Logs) -> None:
     """It could promise the epoch, and then never open it."""
     await all_level(logs)
     node = cluster.node("node-2")

@@ -34,7 +34,7 @@ def settings() -> dict[str, object]:
     return {"failover": "manual"}
 
 
-async def test_every_method_that_there_is_is_attacked(cluster: DevCluster) -> None:
+async def test_every_method_is_attacked(cluster: DevCluster) -> None:
     """So that a new one is not forgotten."""
     served = await _served(cluster)
     assert served == {method.rpartition("/")[0].removeprefix("/") for method in port.METHODS}
@@ -51,7 +51,7 @@ async def _served(cluster: DevCluster) -> set[str]:
     return {each.name for each in services} | {name.rpartition("/")[0][1:] for name in port.METHODS[-1:]}
 
 
-def test_an_attacked_cluster_serves_the_honest_and_proves_its_logs(tmp_path: Path) -> None:
+def test_an_attacked_cluster_serves_honest_clients_and_its_logs_verify(tmp_path: Path) -> None:
     told = attacked_cluster(tmp_path, seed=SEED, attacks=ATTACKS)
     print(told)
     assert told.total() > ATTACKS
@@ -67,9 +67,7 @@ def test_an_attack_is_replayed_by_its_seed_and_number() -> None:
 
 
 @pytest.mark.parametrize("seed", [SEED])
-async def test_a_worker_takes_nothing_from_a_masters_mutated_frames_but_what_was_signed(
-    tmp_path: Path, seed: int
-) -> None:
+async def test_a_worker_stores_only_signed_data_from_mutated_frames(tmp_path: Path, seed: int) -> None:
     """A worker alone, and a master that has the token and the key, and sends frames that were changed on the way."""
     with running_cluster(tmp_path, start=["node-2"], settings={"constants": READY_AT_ONCE}) as cluster:
         rng, history = random.Random(seed), History(signer_of(cluster.node("node-1")))

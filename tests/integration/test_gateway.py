@@ -76,7 +76,7 @@ async def test_a_post_is_applied_once_and_found_by_any_id(http: Http) -> None:
     assert (await http.get(f"/v1/records/{new_id()}")).verdict == "404 NOT_FOUND -"
 
 
-async def test_an_id_is_made_and_returned_also_in_errors(http: Http) -> None:
+async def test_an_id_is_generated_and_returned_also_in_errors(http: Http) -> None:
     size = (await http.post()).json["offset"] + 1
     late = await http.post(headers={"Replicad-Expected-Size": str(size - 1)})
     assert late.verdict == "412 SIZE_MISMATCH no"
@@ -84,7 +84,7 @@ async def test_an_id_is_made_and_returned_also_in_errors(http: Http) -> None:
     assert (posted.status, posted.json["offset"]) == (201, size)
 
 
-async def test_records_are_those_of_the_cli(http: Http, cluster: DevCluster) -> None:
+async def test_records_match_those_of_the_cli(http: Http, cluster: DevCluster) -> None:
     await http.post(b"\xff\n", {"Replicad-Headers": "z=1,a=2"})
     env, key = cluster.client_env(), base64.urlsafe_b64encode(bytes(32)).decode()
     async with AsyncClient(
@@ -126,7 +126,7 @@ async def test_pages_and_streams_have_filters(http: Http) -> None:
         assert (await events.record())["text"] == "two\n\nlines"
 
 
-async def test_invalid_requests_get_problems(http: Http) -> None:
+async def test_invalid_requests_get_problem_details(http: Http) -> None:
     queries = "from=-1 from=1&from=2 form=1 limit=0 limit=1001 level=x since=x header=a id= include_system=1"
     for path in [*(f"/v1/records?{each}" for each in queries.split()), "/v1/stream?limit=1", "/v1/records/%FF"]:
         assert (await http.get(path)).verdict == "400 BAD_REQUEST -", path
@@ -143,7 +143,7 @@ async def test_invalid_requests_get_problems(http: Http) -> None:
     assert (wrong.verdict, wrong.headers["Allow"]) == ("405 METHOD_NOT_ALLOWED no", "POST")
 
 
-async def test_malformed_http_gets_a_problem_without_its_text(gateway: Gateway) -> None:
+async def test_malformed_http_gets_problem_details_that_do_not_echo_it(gateway: Gateway) -> None:
     for line in (f"Authorization Bearer {TOKEN}", f"Authorization: Bearer {TOKEN * 500}"):
         async with gateway.raw(f"GET /livez HTTP/1.1\r\nHost: a\r\n{line}\r\n\r\n") as (reader, _):
             head, _, body = (await reader.read()).decode().partition("\r\n\r\n")
@@ -152,7 +152,7 @@ async def test_malformed_http_gets_a_problem_without_its_text(gateway: Gateway) 
         assert TOKEN not in body + gateway.log_file.read_text()
 
 
-async def test_who_may_call(http: Http, cluster: DevCluster, tokens: Path) -> None:
+async def test_endpoints_check_the_callers_token_and_role(http: Http, cluster: DevCluster, tokens: Path) -> None:
     writer, reader = add_token(tokens, "hook", Role.WRITER, rate=1), add_token(tokens, "auditor", Role.READER)
     await reload(cluster, "node-1", "node-2")
     assert (await http.post(headers={**basic(writer), "Origin": "null"})).verdict == "403 FORBIDDEN no"
@@ -185,7 +185,9 @@ async def test_who_may_call(http: Http, cluster: DevCluster, tokens: Path) -> No
         assert await events.next() == {}
 
 
-async def test_the_status_has_all_nodes_and_waits_for_none_that_hangs(cluster: DevCluster, tmp_path: Path) -> None:
+async def test_the_status_lists_all_nodes_and_does_not_wait_for_a_hanging_one(
+    cluster: DevCluster, tmp_path: Path
+) -> None:
     env = cluster.client_env() | {"REPLICAD_ADDRESS": cluster.node("node-2").address}
     with running_gateway(tmp_path, env, cluster__SILENT_S=3600, cluster__AUTH_DELAY_S=3600) as gateway:
         async with gateway.client() as http:

@@ -87,7 +87,7 @@ async def test_posts_and_streams_leave_a_node_that_is_cut_off_or_silent(cluster:
             assert (await events.record())["id"] == second.json["id"]
 
 
-async def test_a_flood_of_wrong_tokens_locks_out_nobody_else(cluster: DevCluster, tmp_path: Path) -> None:
+async def test_a_flood_of_wrong_tokens_locks_out_no_other_client(cluster: DevCluster, tmp_path: Path) -> None:
     """The gateway and the workers have one address here, so a lockout would also hit forwarded posts."""
     answers: Counter[int] = Counter()
 
@@ -124,7 +124,9 @@ async def test_a_flood_of_wrong_tokens_locks_out_nobody_else(cluster: DevCluster
     await asyncio.to_thread(cluster.kill)  # the nodes would delay the wrong tokens of later tests
 
 
-async def test_a_token_that_only_one_node_knows_locks_out_nobody_else(clusters: SharedClusters, tmp_path: Path) -> None:
+async def test_a_token_that_only_one_node_knows_locks_out_no_other_client(
+    clusters: SharedClusters, tmp_path: Path
+) -> None:
     tokens = tmp_path / "tokens.yaml"
     revoked, valid = add_token(tokens, "revoked", Role.READER), add_token(tokens, "valid", Role.READER)
     cluster = await asyncio.to_thread(clusters.take, settings={**PATIENT, "tokens_file": str(tokens)})

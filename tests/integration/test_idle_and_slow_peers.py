@@ -57,7 +57,7 @@ async def closed(each: socket.socket) -> None:
             pass
 
 
-async def test_posts_go_on_beside_a_thousand_idle_connections_which_are_closed_in_time(address: str) -> None:
+async def test_a_thousand_idle_connections_block_no_post_and_are_closed(address: str) -> None:
     async with RawLog(address, token=TOKEN) as log:
         await log.post(b"before")
         before = (await log.status()).rss_bytes
@@ -74,7 +74,7 @@ async def test_posts_go_on_beside_a_thousand_idle_connections_which_are_closed_i
         await log.post(b"after")
 
 
-async def test_callers_get_in_again_after_strangers_held_all_file_descriptors(tmp_path: Path) -> None:
+async def test_a_node_recovers_after_unauthenticated_clients_held_all_file_descriptors(tmp_path: Path) -> None:
     with running_cluster(tmp_path, nodes=1) as cluster:
         node, greeting = cluster.master, rawhttp2.PREFACE + rawhttp2.frame(rawhttp2.SETTINGS, 0, 0, b"")
         pid = cluster.pid(node.name)
@@ -102,7 +102,7 @@ async def test_callers_get_in_again_after_strangers_held_all_file_descriptors(tm
         await eventually(post, what="a new connection is accepted")
 
 
-async def test_who_sends_a_byte_at_a_time_is_cut_off_and_holds_up_nobody(address: str) -> None:
+async def test_a_client_that_sends_a_byte_at_a_time_is_dropped_and_delays_no_other(address: str) -> None:
     call = rawhttp2.call("/replicad.v1.Log/Post", token=TOKEN, body=b"\0\0\0\x10\0" + bytes(4000), end=False)
     half_call = call[:-3000]  # a request that is announced, begun, and never comes whole
     async with (
@@ -125,7 +125,7 @@ async def test_who_sends_a_byte_at_a_time_is_cut_off_and_holds_up_nobody(address
         await log.post(b"after")
 
 
-async def test_who_pings_without_end_is_cut_off_and_who_pings_now_and_then_is_not(clusters: SharedClusters) -> None:
+async def test_a_ping_flood_is_disconnected_but_occasional_pings_are_not(clusters: SharedClusters) -> None:
     settings = {"constants": {"transport.gate.PING_STRIKES": 2, "transport.gate.PING_INTERVAL_S": 10.0}}
     address = clusters.take(nodes=1, settings=settings).master.address
     ping = rawhttp2.frame(rawhttp2.PING, 0, 0, b"are you?")

@@ -30,7 +30,7 @@ def _move_to_ipv6(node: DevNode) -> str:
 
 
 @pytest.mark.skipif(not _has_ipv6(), reason="this machine has no IPv6")
-def test_a_cluster_with_ipv6_addresses_and_tls_takes_posts_and_tells_where_the_master_is(tmp_path: Path) -> None:
+def test_an_ipv6_cluster_with_tls_accepts_posts_and_names_the_master(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", tls=True, start=(), settings={"failover": "manual"}) as cluster:
         addresses = [_move_to_ipv6(node) for node in cluster.nodes]
         cluster.start()

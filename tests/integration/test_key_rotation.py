@@ -189,7 +189,7 @@ async def proves_up_to(cluster: DevCluster, node: DevNode, until: int) -> None:
         assert report.fault.offset < until
 
 
-async def test_with_tls_the_nodes_are_asked_by_the_ca_of_the_config_and_with_a_token_or_a_certificate(
+async def test_with_tls_rotation_uses_the_configured_ca_and_a_token_or_certificate(
     tmp_path: Path,
 ) -> None:
     """Nobody reached would mean that nobody is asked whether he knows the new key."""
@@ -208,7 +208,7 @@ async def test_with_tls_the_nodes_are_asked_by_the_ca_of_the_config_and_with_a_t
             assert (ran.code, fields["unreachable"], fields["signs_with"]) == (0, [], fields["key_id"]), ran
 
 
-async def test_a_worker_that_does_not_know_the_key_refuses_it_backs_off_and_recovers_at_its_reload(
+async def test_a_worker_refuses_an_unknown_key_backs_off_and_recovers_on_reload(
     cluster: DevCluster,
 ) -> None:
     """The key's file is replaced by hand, with node-3 forgotten; a majority goes on without it."""
@@ -256,7 +256,7 @@ def _reason(line: str) -> str:
     return found[1] if found else ""
 
 
-async def test_a_node_that_is_away_during_a_rotation_catches_up_when_it_is_back(cluster: DevCluster) -> None:
+async def test_a_node_that_is_down_during_a_rotation_catches_up(cluster: DevCluster) -> None:
     master = cluster.master
     await asyncio.to_thread(cluster.kill, "node-3")
     async with AsyncClient(cluster.client_env()["REPLICAD_ADDRESS"], token=TOKEN, timeout_s=PATIENCE_S) as client:
@@ -282,7 +282,7 @@ async def test_a_node_that_is_away_during_a_rotation_catches_up_when_it_is_back(
     await proves_up_to(cluster, master, 2)
 
 
-async def test_a_key_is_not_put_to_use_while_no_majority_says_that_it_knows_it(cluster: DevCluster) -> None:
+async def test_a_key_is_not_activated_until_a_majority_knows_it(cluster: DevCluster) -> None:
     """Nobody reached, for a wrong address or no network, must not pass for nobody unaware."""
     master = cluster.master
     prepared = await told(cluster, master, "prepare")
@@ -337,7 +337,7 @@ async def test_kill_9_between_the_steps_loses_nothing(cluster: DevCluster) -> No
     await proves_up_to(cluster, master, retired["former_keys"][0]["until"])
 
 
-async def test_a_key_file_that_the_config_does_not_believe_is_not_taken(cluster: DevCluster) -> None:
+async def test_a_key_file_that_the_config_does_not_trust_is_refused(cluster: DevCluster) -> None:
     master = cluster.master
     key, good = master.folder / "key", master.folder / "good"
     signer = signer_of(master)

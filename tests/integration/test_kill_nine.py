@@ -177,7 +177,7 @@ async def a_round(cluster: DevCluster, rng: random.Random) -> str:
 
 
 @pytest.mark.timeout(300 + 20 * ROUNDS)
-async def test_after_kill_9_at_random_under_load_all_is_as_everybody_was_told(cluster: DevCluster) -> None:
+async def test_logs_match_all_answers_after_random_kill_9_under_load(cluster: DevCluster) -> None:
     rng, ledger = random.Random(SEED), Ledger()
     load = Load(cluster, ledger, random.Random(SEED + 1))
     rounds: Counter[str] = Counter()

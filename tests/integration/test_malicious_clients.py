@@ -1,7 +1,7 @@
 """Clients with a token of their own, or somebody else's, who want more than it gives: over TLS, against real nodes.
 
 The threat model names these tests. What no client at all may send is in test_wire_abuse.py; who may call, in
-test_who_may_call.py.
+test_access_control.py.
 """
 
 from __future__ import annotations
@@ -74,9 +74,7 @@ async def mallory(cluster: DevCluster) -> AsyncIterator[RawLog]:
         yield log
 
 
-async def test_a_client_is_the_author_of_what_it_posts_and_writes_nothing_of_the_logs_own(
-    cluster: DevCluster, mallory: RawLog
-) -> None:
+async def test_a_client_cannot_forge_the_author_or_write_reserved_records(cluster: DevCluster, mallory: RawLog) -> None:
     async with raw_logs(cluster) as logs:
         before = await all_level(logs)
         refused: list[tuple[type[Exception], dict[str, Any]]] = [
@@ -101,7 +99,7 @@ async def test_a_client_is_the_author_of_what_it_posts_and_writes_nothing_of_the
             assert record.author == "mallory"
 
 
-async def test_a_flood_on_many_connections_keeps_to_its_principals_rate_and_holds_up_nobody_else(
+async def test_a_flood_on_many_connections_is_limited_per_principal_and_delays_no_other(
     cluster: DevCluster, alice: RawLog
 ) -> None:
     over = asyncio.Event()
@@ -129,9 +127,7 @@ async def test_a_flood_on_many_connections_keeps_to_its_principals_rate_and_hold
     assert FRAME * taken <= RATE * (BURST_S + time.monotonic() - began) + FRAME
 
 
-async def test_an_id_that_another_has_taken_first_is_told_as_a_conflict_and_never_as_ones_own(
-    alice: RawLog, mallory: RawLog
-) -> None:
+async def test_an_id_used_by_another_author_is_a_conflict_and_never_a_duplicate(alice: RawLog, mallory: RawLog) -> None:
     """Ids are one space for all who write: who can guess one can take it, and its owner is told."""
     taken = await mallory.post(b"mine now", id="invoice-4711")
     with pytest.raises(IdConflict) as caught:
@@ -140,7 +136,7 @@ async def test_an_id_that_another_has_taken_first_is_told_as_a_conflict_and_neve
     assert (await alice.list(taken.offset, limit=1)).records[0].author == "mallory"
 
 
-async def test_a_content_tag_that_another_author_copies_makes_a_conflict_before_and_after_the_message(
+async def test_a_content_tag_copied_by_another_author_is_a_conflict_in_either_order(
     alice: RawLog, mallory: RawLog
 ) -> None:
     async def post(log: RawLog, message_id: str, payload: bytes, headers: bytes) -> tuple[int, bool]:
@@ -165,7 +161,7 @@ async def test_a_content_tag_that_another_author_copies_makes_a_conflict_before_
         await post(alice, "before", *mine)
 
 
-async def test_a_stolen_token_is_good_on_each_node_until_that_node_reloads_after_its_revocation(
+async def test_a_revoked_token_is_valid_on_each_node_until_that_node_reloads(
     cluster: DevCluster, tokens: Path, alice: RawLog
 ) -> None:
     names = [node.name for node in cluster.nodes]

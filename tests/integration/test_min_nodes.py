@@ -28,7 +28,7 @@ async def in_reach(master: RawLog, wanted: int) -> bool:
     return sum(node.health in ("self", "HEALTHY") for node in (await master.status()).nodes) == wanted
 
 
-async def test_with_a_majority_out_of_reach_posts_are_refused_unapplied_and_reads_go_on(
+async def test_without_a_reachable_majority_posts_are_refused_and_reads_continue(
     cluster: DevCluster, logs: Logs
 ) -> None:
     master, refused = logs["node-1"], new_id()
@@ -57,7 +57,7 @@ async def test_with_a_majority_out_of_reach_posts_are_refused_unapplied_and_read
     assert not (await master.status()).refusal
 
 
-async def test_with_one_of_three_out_of_reach_posts_go_on(cluster: DevCluster, logs: Logs) -> None:
+async def test_posts_continue_with_one_of_three_nodes_unreachable(cluster: DevCluster, logs: Logs) -> None:
     await all_level(logs)
     await asyncio.to_thread(cluster.kill, "node-2")
     assert (await logs["node-1"].post(b"with a majority", w=2)).nodes == 2

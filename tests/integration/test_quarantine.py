@@ -55,7 +55,7 @@ def ids(cli: CommandLine) -> Counter[str]:
     return Counter(record["id"] for record in cli.objects("list"))
 
 
-def test_a_damaged_entry_is_told_of_and_nothing_of_it_is_posted(left: DevCluster) -> None:
+def test_a_damaged_entry_is_reported_and_not_resubmitted(left: DevCluster) -> None:
     cli = CommandLine.of(left)
     node = left.node("node-1")
     config = str(node.config_file)
@@ -75,7 +75,7 @@ def test_a_damaged_entry_is_told_of_and_nothing_of_it_is_posted(left: DevCluster
     file.write_bytes(whole)
 
 
-def test_unreplicated_records_are_listed_shown_and_posted_again(left: DevCluster) -> None:
+def test_unreplicated_records_are_listed_shown_and_resubmitted(left: DevCluster) -> None:
     cli = CommandLine.of(left)
     config = str(left.node("node-1").config_file)
     (entry,) = cli.objects("quarantine", "list", "--config", config)
@@ -118,9 +118,7 @@ def test_unreplicated_records_are_listed_shown_and_posted_again(left: DevCluster
     assert (secret["text"], secret["headers"], secret["decrypted"]) == ("for us", {"a": "b"}, True)
 
 
-def test_what_is_asked_of_a_quarantine_that_has_it_not_is_answered_with_what_to_do(
-    left: DevCluster, tmp_path: Path
-) -> None:
+def test_a_request_for_a_missing_entry_fails_with_a_remedy(left: DevCluster, tmp_path: Path) -> None:
     cli = CommandLine.of(left)
     config = str(left.node("node-3").config_file)
     assert cli.good("quarantine", "list", "--config", config).out == "the quarantine is empty\n"

@@ -40,7 +40,7 @@ async def let_reads_give_up_soon(cluster: DevCluster) -> None:
     await reload(cluster, *cluster.running())
 
 
-async def test_all_nodes_come_to_the_same_root_after_posts_at_w1(logs: Logs) -> None:
+async def test_all_nodes_converge_on_the_same_root_after_posts_at_w1(logs: Logs) -> None:
     async with logs["node-1"].post_stream() as stream:
         for _ in range(50):
             await stream.send([new_id() for _ in range(20)], w=1)
@@ -51,7 +51,7 @@ async def test_all_nodes_come_to_the_same_root_after_posts_at_w1(logs: Logs) -> 
     await same_records(logs)
 
 
-async def test_a_read_with_min_offset_on_a_worker_includes_what_was_just_posted(logs: Logs) -> None:
+async def test_a_read_with_min_offset_on_a_worker_includes_the_latest_post(logs: Logs) -> None:
     for number in range(60):
         message_id, worker = new_id(), f"node-{2 + number % 2}"
         posted = await logs["node-1"].post(b"read it there", id=message_id, w=1)
@@ -61,9 +61,7 @@ async def test_a_read_with_min_offset_on_a_worker_includes_what_was_just_posted(
             assert [page.records[0].offset, page.records[0].id] == [posted.offset, message_id]
 
 
-async def test_a_read_with_a_min_offset_that_does_not_come_fails_after_the_wait(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_a_read_with_an_unreached_min_offset_times_out(cluster: DevCluster, logs: Logs) -> None:
     size = (await all_level(logs)).size
     await let_reads_give_up_soon(cluster)
     for name in logs:
@@ -73,7 +71,7 @@ async def test_a_read_with_a_min_offset_that_does_not_come_fails_after_the_wait(
         assert time.monotonic() - began >= READ_WAIT_S
 
 
-async def test_a_worker_that_is_cut_off_fails_a_read_of_what_it_has_not(cluster: DevCluster, logs: Logs) -> None:
+async def test_a_partitioned_worker_fails_a_read_of_records_that_it_lacks(cluster: DevCluster, logs: Logs) -> None:
     await asyncio.to_thread(cluster.kill, "node-1")
     await let_reads_give_up_soon(cluster)
     size = (await logs["node-2"].status()).size
@@ -82,7 +80,7 @@ async def test_a_worker_that_is_cut_off_fails_a_read_of_what_it_has_not(cluster:
         await logs["node-2"].list(0, min_offset=size, level="local")
 
 
-async def test_what_no_majority_has_is_seen_at_level_local_alone_and_marked(cluster: DevCluster, logs: Logs) -> None:
+async def test_uncommitted_records_are_visible_only_at_level_local_and_marked(cluster: DevCluster, logs: Logs) -> None:
     master = logs["node-1"]
     committed = await all_level(logs)
     await asyncio.to_thread(cluster.kill, "node-2", "node-3")
@@ -109,7 +107,7 @@ async def test_a_linearizable_read_on_the_master_includes_every_post_answered_be
         assert page.records[0].offset == posted.offset
 
 
-async def test_a_linearizable_read_includes_what_only_the_master_had_on_disk_when_it_was_answered(logs: Logs) -> None:
+async def test_a_linearizable_read_includes_a_post_that_only_the_master_had_when_answered(logs: Logs) -> None:
     for _ in range(50):
         posted = await logs["node-1"].post(b"answered by one", w=1)
         page = await logs["node-1"].list(posted.offset, level="linearizable")
@@ -124,7 +122,7 @@ async def test_a_linearizable_read_on_a_worker_names_the_master(cluster: DevClus
     assert caught.value.master_address == cluster.master.address
 
 
-async def test_a_master_cut_from_its_majority_answers_no_linearizable_read(cluster: DevCluster, logs: Logs) -> None:
+async def test_a_master_without_a_majority_answers_no_linearizable_read(cluster: DevCluster, logs: Logs) -> None:
     await all_level(logs)
     await let_reads_give_up_soon(cluster)
     for worker in ("node-2", "node-3"):
@@ -145,7 +143,7 @@ async def test_a_master_cut_from_its_majority_answers_no_linearizable_read(clust
     await eventually(answers_again, what="it is confirmed again")
 
 
-async def test_a_worker_that_was_silent_until_it_was_given_up_is_dialled_again(cluster: DevCluster, logs: Logs) -> None:
+async def test_a_worker_that_timed_out_is_redialled(cluster: DevCluster, logs: Logs) -> None:
     """A stream that we cancel ourselves must not end the dialling: the worker would never come back."""
     seen = len(log_lines(cluster.master))
     cluster.send_signal("node-2", signal.SIGSTOP)
@@ -163,9 +161,7 @@ async def test_a_worker_that_was_silent_until_it_was_given_up_is_dialled_again(c
     await all_level(logs, size=posted.offset + 1)
 
 
-async def test_what_was_read_as_committed_is_there_after_kill_9_of_the_node_that_served_it(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_records_read_as_committed_survive_kill_9_of_the_serving_node(cluster: DevCluster, logs: Logs) -> None:
     """Without the master too: what a node has shown it knows by itself, from its own disk."""
     for name in ("node-2", "node-3", "node-1"):
         posted = await logs["node-1"].post(new_id().encode(), w=2)
@@ -183,9 +179,7 @@ async def test_what_was_read_as_committed_is_there_after_kill_9_of_the_node_that
         await all_level(logs, size=posted.offset + 1)
 
 
-async def test_a_tail_on_every_node_gives_every_record_in_order_while_posts_go_on(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_a_tail_on_every_node_returns_all_records_in_order_under_load(cluster: DevCluster, logs: Logs) -> None:
     begin = (await all_level(logs)).size
 
     async def follow(address: str) -> list[Record]:
@@ -208,9 +202,7 @@ async def test_a_tail_on_every_node_gives_every_record_in_order_while_posts_go_o
     assert all(record.committed for record in first)
 
 
-async def test_a_tail_goes_on_at_the_right_offset_when_its_node_is_killed_and_comes_back(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_a_tail_resumes_at_the_right_offset_after_its_node_is_killed(cluster: DevCluster, logs: Logs) -> None:
     begin = (await all_level(logs)).size
     seen: list[int] = []
 
@@ -235,7 +227,7 @@ async def test_a_tail_goes_on_at_the_right_offset_when_its_node_is_killed_and_co
     assert seen == list(range(begin, begin + 60))
 
 
-async def test_a_range_is_cut_to_the_record_also_inside_batches(logs: Logs) -> None:
+async def test_an_offset_range_is_exact_also_inside_batches(logs: Logs) -> None:
     async with logs["node-1"].post_stream() as stream:
         await stream.send([f"{new_id()}-{number}" for number in range(100)], w=3)
         first = (await stream.result()).runs[0].first_offset
@@ -248,7 +240,7 @@ async def test_a_range_is_cut_to_the_record_also_inside_batches(logs: Logs) -> N
             assert [record.offset for record in records] == list(range(first + start, first + until))
 
 
-async def test_a_range_of_time_gives_exactly_the_records_of_that_time(logs: Logs) -> None:
+async def test_a_time_range_returns_exactly_its_records(logs: Logs) -> None:
     offsets = []
     for _ in range(5):
         offsets.append((await logs["node-1"].post(b"timed", w=3)).offset)
@@ -269,13 +261,13 @@ async def _clock_after(logs: Logs, offset: int) -> bool:
 
 
 @pytest.mark.parametrize("level", ["newest", "COMMITTED", "x" * 1000])
-async def test_a_level_that_there_is_not_is_refused(logs: Logs, level: str) -> None:
+async def test_an_unknown_read_level_is_refused(logs: Logs, level: str) -> None:
     with pytest.raises(BadRequest):
         await logs["node-2"].list(level=level)
 
 
 @pytest.mark.parametrize("offset", [1 << 32, (1 << 63) - 1, 1 << 63, (1 << 64) - 1])
-async def test_a_read_from_beyond_the_end_is_empty_however_far(logs: Logs, offset: int) -> None:
+async def test_a_read_beyond_the_end_is_empty(logs: Logs, offset: int) -> None:
     size = (await all_level(logs)).size
     for name in logs:
         assert await logs[name].list(offset) == Page(size, [])
@@ -286,7 +278,7 @@ async def test_a_read_from_beyond_the_end_is_empty_however_far(logs: Logs, offse
 # --- outcome ----------------------------------------------------------------------------------------------------------
 
 
-async def test_that_an_id_is_nowhere_is_said_by_a_confirmed_master_alone(cluster: DevCluster, logs: Logs) -> None:
+async def test_only_a_confirmed_master_says_that_an_id_does_not_exist(cluster: DevCluster, logs: Logs) -> None:
     """Another one may have taken over, and acknowledged it."""
     here, nowhere = new_id(), new_id()
     posted = await logs["node-1"].post(b"here", id=here, w=3)
@@ -329,7 +321,7 @@ async def _answers(log: RawLog) -> bool:
         return False
 
 
-async def test_a_reader_whose_records_are_dropped_meanwhile_is_told_so_and_no_disk_is_called_damaged(
+async def test_a_truncation_during_a_read_fails_the_read_and_is_not_reported_as_damage(
     cluster: DevCluster, logs: Logs
 ) -> None:
     """A slow reader at level local; another node becomes the master, and this one drops what it alone had."""

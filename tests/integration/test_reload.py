@@ -56,7 +56,7 @@ def logged(daemon: Daemon, event: str) -> list[str]:
     return [line for line in daemon.log.splitlines() if f" event={event} " in line]
 
 
-async def test_what_is_live_holds_for_calls_that_are_open_already(idle: DevCluster) -> None:
+async def test_reloaded_settings_apply_to_open_calls(idle: DevCluster) -> None:
     """On the very stream that was open before: min_nodes, the default write concern and its timeout."""
     async with master_of(idle) as (daemon, log):
         await log.post(b"a majority is the default")
@@ -106,7 +106,7 @@ async def test_the_log_level_and_format_change_with_the_next_line(idle: DevClust
         assert not any(" level=info " in line or " level=debug " in line or "reloaded" in line for line in later)
 
 
-async def test_what_needs_a_restart_is_told_key_by_key_and_the_rest_is_taken(idle: DevCluster) -> None:
+async def test_keys_that_need_a_restart_are_reported_and_the_others_are_applied(idle: DevCluster) -> None:
     async with master_of(idle) as (daemon, log):
         listen = idle.master.address
         edit(idle.master, listen="127.0.0.1:1", reflection=False, limits={"payload": "2MiB"}, min_nodes="all")
@@ -128,7 +128,7 @@ async def test_what_needs_a_restart_is_told_key_by_key_and_the_rest_is_taken(idl
         assert (await log.post(b"as before")).nodes == 2
 
 
-async def test_a_broken_config_leaves_the_node_as_it_was_and_each_fault_is_logged(idle: DevCluster) -> None:
+async def test_an_invalid_config_changes_nothing_and_each_error_is_logged(idle: DevCluster) -> None:
     async with master_of(idle) as (daemon, log):
         good = idle.master.config_file.read_text()
         edit(idle.master, min_nodes="all", colour="red", limits={"window": "soon"})
@@ -156,7 +156,7 @@ async def test_a_broken_config_leaves_the_node_as_it_was_and_each_fault_is_logge
         assert len(logged(daemon, "reloaded")) == 1
 
 
-async def test_a_master_that_waits_for_its_workers_reloads_but_does_not_say_that_it_is_ready(idle: DevCluster) -> None:
+async def test_a_master_that_waits_for_its_workers_reloads_but_does_not_report_ready(idle: DevCluster) -> None:
     with Daemon(idle.master.config_file, env={"AUTH_TOKEN": TOKEN}) as master:
         await asyncio.to_thread(master.wait_status, "waiting")
         edit(idle.master, listen="127.0.0.1:1")
@@ -166,9 +166,7 @@ async def test_a_master_that_waits_for_its_workers_reloads_but_does_not_say_that
 
 
 @pytest.mark.parametrize("at", ["net.grpc_tuning.tune", "daemon.startup.load_all", "net.event_loop.run"])
-async def test_a_node_survives_a_reload_that_is_asked_for_while_it_starts_and_does_it(
-    at: str, idle: DevCluster
-) -> None:
+async def test_a_reload_requested_during_startup_is_performed(at: str, idle: DevCluster) -> None:
     """Before anything is imported, while it reads its key, and before its loop runs."""
     module, _, function = f"replicad.{at}".rpartition(".")
     asks_meanwhile = (
@@ -195,7 +193,7 @@ async def _has_reloaded(daemon: Daemon) -> bool:
     return bool(logged(daemon, "reloaded"))
 
 
-async def test_reloads_asked_for_at_once_end_with_the_last_config(idle: DevCluster) -> None:
+async def test_concurrent_reloads_end_with_the_last_config(idle: DevCluster) -> None:
     async with master_of(idle) as (daemon, log):
         for level in ("debug", "warning", "debug", "info"):
             edit(idle.master, log={"level": level})

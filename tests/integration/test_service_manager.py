@@ -107,14 +107,14 @@ def test_a_start_without_a_majority_becomes_ready_and_names_the_missing_nodes(id
 
 
 @pytest.mark.parametrize("name", ["node-1", "node-2"])
-def test_the_watchdog_is_fed_while_nothing_hangs_also_by_an_idle_node(idle: DevCluster, name: str) -> None:
+def test_the_watchdog_is_notified_also_by_an_idle_node(idle: DevCluster, name: str) -> None:
     """How often: unit/process/test_systemd.py."""
     with started(idle, name, watchdog_s=WATCHDOG_S) as daemon:
         for _ in range(2):
             daemon.wait_for(lambda key, _: key == "WATCHDOG", what="a sign of life")
 
 
-def test_a_node_that_is_stopped_dead_feeds_no_watchdog(idle: DevCluster) -> None:
+def test_a_frozen_node_does_not_notify_the_watchdog(idle: DevCluster) -> None:
     with started(idle, "node-2", watchdog_s=WATCHDOG_S) as daemon:
         daemon.wait_ready()
         daemon.process.send_signal(signal.SIGSTOP)
@@ -125,7 +125,7 @@ def test_a_node_that_is_stopped_dead_feeds_no_watchdog(idle: DevCluster) -> None
         daemon.wait_for(lambda key, _: key == "WATCHDOG", what="a sign of life")
 
 
-async def test_a_stop_that_answers_what_is_under_way_asks_for_time(idle: DevCluster) -> None:
+async def test_a_stop_with_pending_posts_extends_the_timeout(idle: DevCluster) -> None:
     await asyncio.to_thread(idle.start, "node-2", "node-3", wait=False)
     with started(idle, "node-1") as master:
         await asyncio.to_thread(master.wait_ready)
@@ -144,7 +144,7 @@ async def test_a_stop_that_answers_what_is_under_way_asks_for_time(idle: DevClus
                 await waiting
 
 
-def test_without_a_service_manager_there_is_nobody_to_tell_and_no_harm(idle: DevCluster) -> None:
+def test_the_daemon_runs_without_a_service_manager(idle: DevCluster) -> None:
     with Daemon(idle.node("node-2").config_file, env={"NOTIFY_SOCKET": "/nowhere/at/all"}) as daemon:
         host, _, port = idle.node("node-2").address.rpartition(":")
         deadline = time.monotonic() + PATIENCE_S
@@ -161,7 +161,7 @@ def test_without_a_service_manager_there_is_nobody_to_tell_and_no_harm(idle: Dev
 # --- a start that fails -----------------------------------------------------------------------------------------------
 
 
-def test_a_config_with_faults_leaves_their_number_and_the_first_as_the_status(idle: DevCluster) -> None:
+def test_the_status_has_the_number_of_config_errors_and_the_first_one(idle: DevCluster) -> None:
     config = idle.node("node-2").config_file
     config.write_text(f"colour: red\n{config.read_text()}".replace("role: worker", "role: boss"))
     with started(idle, "node-2") as daemon:
@@ -172,7 +172,7 @@ def test_a_config_with_faults_leaves_their_number_and_the_first_as_the_status(id
     assert len(daemon.log.splitlines()) == 2
 
 
-def test_the_example_as_it_is_leaves_one_line_that_says_what_to_do(idle: DevCluster) -> None:
+def test_the_unedited_example_config_fails_with_one_line_and_a_remedy(idle: DevCluster) -> None:
     idle.node("node-2").config_file.write_bytes(EXAMPLE.read_bytes())
     with started(idle, "node-2") as daemon:
         status, last = daemon.wait_end()
@@ -207,7 +207,7 @@ def data_that_is_damaged(node: DevNode) -> None:
         (data_that_is_damaged, ExitCode.STORAGE, "not started: .*log.db"),
     ],
 )
-def test_a_start_that_fails_leaves_one_line_the_same_as_the_status_and_an_exit_code_by_kind(
+def test_a_failed_start_logs_its_status_in_one_line_and_has_a_specific_exit_code(
     idle: DevCluster, spoil: Callable[[DevNode], None], code: ExitCode, words: str
 ) -> None:
     spoil(idle.node("node-2"))
@@ -218,7 +218,7 @@ def test_a_start_that_fails_leaves_one_line_the_same_as_the_status_and_an_exit_c
     assert daemon.log.splitlines() == [said]
 
 
-def test_into_the_journal_each_fault_goes_as_an_event_of_its_own(idle: DevCluster) -> None:
+def test_each_config_error_is_a_separate_journal_event(idle: DevCluster) -> None:
     """Standard error is the journal's own when JOURNAL_STREAM says so: here the pipe that the test reads.
 
     As where python3-systemd is not installed; the fields that it would send are in the unit tests.
@@ -235,7 +235,7 @@ def test_into_the_journal_each_fault_goes_as_an_event_of_its_own(idle: DevCluste
     assert all(f' level=error event=not_started msg="{config}:' in line for line in lines)
 
 
-def test_a_port_that_is_taken_is_the_status_of_the_start_that_fails(idle: DevCluster) -> None:
+def test_a_busy_port_is_the_status_of_the_failed_start(idle: DevCluster) -> None:
     host, _, port = idle.node("node-2").address.rpartition(":")
     with socket.create_server((host, int(port))), started(idle, "node-2") as daemon:
         status, last = daemon.wait_end()
@@ -259,7 +259,7 @@ def hang_the_loop(cluster: DevCluster, daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize("hang", [hang_the_disk, hang_the_loop])
-async def test_a_node_that_hangs_is_killed_for_want_of_a_sign_of_life_and_comes_back_with_nothing_lost(
+async def test_a_hanging_node_is_killed_by_the_watchdog_and_restarts_without_loss(
     idle: DevCluster, hang: Callable[[DevCluster, Daemon], None]
 ) -> None:
     """The service manager's part is played as systemd.service(5) has it: SIGABRT, then a start of the same node."""
@@ -349,7 +349,7 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Manager
         yield Manager(listener)
 
 
-async def test_the_watchdog_starves_while_the_disk_hangs_and_is_fed_again_when_it_goes_on(
+async def test_watchdog_notifications_stop_while_the_disk_hangs_and_then_resume(
     tmp_path: Path, manager: Manager
 ) -> None:
     """The loop is well, reads are served: only that no write comes to its end tells that this node is of no use."""
@@ -374,7 +374,7 @@ async def test_the_watchdog_starves_while_the_disk_hangs_and_is_fed_again_when_i
         assert await told(b"WATCHDOG=1", within_s=PATIENCE_S)
 
 
-async def test_no_more_time_is_asked_for_a_start_whose_disk_hangs(
+async def test_the_start_timeout_is_not_extended_while_the_disk_hangs(
     tmp_path: Path, manager: Manager, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(systemd, "STALLED_S", WATCHDOG_S)
@@ -387,7 +387,7 @@ async def test_no_more_time_is_asked_for_a_start_whose_disk_hangs(
 
 
 @pytest.mark.parametrize("gets_on", [True, False])
-async def test_a_load_that_gets_on_is_given_time_and_one_that_hangs_is_not(manager: Manager, gets_on: bool) -> None:
+async def test_the_start_timeout_is_extended_only_while_loading_makes_progress(manager: Manager, gets_on: bool) -> None:
     end = threading.Event()
 
     def load() -> str:

@@ -190,7 +190,7 @@ def test_hostile_records_are_only_text(page: Browser, site: Site) -> None:
     assert "TrustedHTML" in "".join(page.errors())
 
 
-def test_the_latest_records_are_bounded_and_stay_under_the_focus(page: Browser, site: Site) -> None:
+def test_the_latest_records_are_bounded_and_do_not_move_while_focused(page: Browser, site: Site) -> None:
     with client_of(site) as client:
         first = client.post("first").offset
         page.wait_for(row(first))
@@ -242,7 +242,7 @@ def test_a_killed_node_turns_red_and_comes_back(page: Browser, site: Site) -> No
         page.wait_for("#spare", "1")
 
 
-def test_the_page_says_what_is_away_and_recovers(page: Browser, site: Site) -> None:
+def test_the_page_reports_an_outage_and_recovers(page: Browser, site: Site) -> None:
     def is_away(text: str) -> None:
         page.wait_for("#summary", text)
         assert page.texts("[data-condition=ok], .is-live") == []

@@ -42,7 +42,7 @@ def stranger(address: str) -> dict[str, object]:
     return found
 
 
-def test_stock_stubs_find_health_and_services_and_post_by_reflection_alone(cluster: DevCluster) -> None:
+def test_stock_stubs_find_health_and_services_and_post_by_reflection(cluster: DevCluster) -> None:
     found = stranger(cluster.master.address)
 
     assert found["health of ''"] == found["health of 'replicad.v1.Log'"] == "SERVING"
@@ -54,7 +54,7 @@ def test_stock_stubs_find_health_and_services_and_post_by_reflection_alone(clust
     assert found["posted"] == [3, False]
 
 
-async def test_a_watch_tells_when_a_master_opens_and_when_it_stops(
+async def test_a_health_watch_reports_when_a_master_opens_and_stops(
     cluster: DevCluster, logs: dict[str, RawLog]
 ) -> None:
     await asyncio.to_thread(cluster.kill)

@@ -45,9 +45,7 @@ def other_ca(tmp_path_factory: pytest.TempPathFactory) -> Authority:
     return new_ca(tmp_path_factory.mktemp("other") / "pki")
 
 
-async def test_a_post_is_on_all_nodes_by_either_port_whichever_node_is_asked(
-    cluster: DevCluster, ca: Authority
-) -> None:
+async def test_a_post_reaches_all_nodes_through_either_port_of_any_node(cluster: DevCluster, ca: Authority) -> None:
     client, bundle = client_of(ca, "billing"), cluster.layout.ca_file
     assert client.certificate
     assert client.key
@@ -70,14 +68,14 @@ async def test_a_post_is_on_all_nodes_by_either_port_whichever_node_is_asked(
     assert status.master_address == cluster.master.mutual_address
 
 
-async def test_status_shows_when_each_certificate_expiry(cluster: DevCluster, ca: Authority) -> None:
+async def test_status_shows_when_each_certificate_expires(cluster: DevCluster, ca: Authority) -> None:
     rows = await asyncio.to_thread(CommandLine.of(cluster).objects, "status")
     ends = {name: int(entry.expires_s * 1000) for name in ("node-1", "node-2", "node-3") if (entry := ca.find(name))}
     assert {row["node"]: row["certificate_expires_ms"] for row in rows} == ends
     assert not any("certificate" in row["note"] for row in rows), "none ends soon"
 
 
-async def test_a_key_rotation_on_a_node_knows_the_others_by_the_bundle_in_its_config(cluster: DevCluster) -> None:
+async def test_key_rotation_verifies_peers_with_the_configured_ca_bundle(cluster: DevCluster) -> None:
     where = ("--config", str(cluster.nodes[1].config_file), "--output", "json")
     ran = await asyncio.to_thread(CommandLine.of(cluster).but(REPLICAD_CA="").run, "keys", "rotate", "status", *where)
     assert (ran.code, ran.err) == (0, ""), ran
@@ -86,7 +84,7 @@ async def test_a_key_rotation_on_a_node_knows_the_others_by_the_bundle_in_its_co
 
 
 @pytest.mark.parametrize("port", ["address", "mutual_address"])
-async def test_replication_is_for_certificates_of_nodes_alone(cluster: DevCluster, ca: Authority, port: str) -> None:
+async def test_replication_requires_a_node_certificate(cluster: DevCluster, ca: Authority, port: str) -> None:
     """The token alone does not do it, nor a client's certificate, even one with a node's name."""
     address = getattr(cluster.nodes[1], port)
     callers = [Shown(Path(str(cluster.layout.ca_file)))] if port == "address" else []
@@ -114,7 +112,7 @@ async def test_a_node_is_the_master_only_under_its_own_name(cluster: DevCluster,
     assert (refused.reason, refused.text) == ("certificate", "the caller's certificate is not valid for node-1")  # type: ignore[union-attr]
 
 
-async def test_who_has_no_good_certificate_does_not_get_through_the_mutual_port(
+async def test_mutual_port_rejects_invalid_certificates(
     cluster: DevCluster, ca: Authority, other_ca: Authority
 ) -> None:
     bundle = Path(str(cluster.layout.ca_file))
@@ -125,7 +123,7 @@ async def test_who_has_no_good_certificate_does_not_get_through_the_mutual_port(
         assert (await refusal(address, shown, token=TOKEN)).startswith("UNAVAILABLE: ")
 
 
-async def test_an_error_says_what_about_tls_is_wrong(cluster: DevCluster, ca: Authority, other_ca: Authority) -> None:
+async def test_a_tls_error_names_its_cause(cluster: DevCluster, ca: Authority, other_ca: Authority) -> None:
     bundle, strange_bundle = str(cluster.layout.ca_file), str(other_ca.folder / "ca.crt")
     stranger = client_of(other_ca, "stranger")
     node = cluster.nodes[1]
@@ -175,7 +173,7 @@ async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, a
     await asyncio.gather(pump(reader, there_writer), pump(there_reader, writer))
 
 
-def test_a_worker_of_another_ca_is_not_spoken_to_until_it_has_a_good_certificate(tmp_path: Path) -> None:
+def test_a_worker_of_another_ca_is_refused_until_it_has_a_valid_certificate(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", tls=True, start=(), settings={"tls": {"poll": "100ms"}}) as cluster:
         strange = new_ca(tmp_path / "other")
         own = cluster.layout.pki
@@ -206,7 +204,7 @@ def test_a_worker_of_another_ca_is_not_spoken_to_until_it_has_a_good_certificate
         assert "certificate_refused" in events(cluster.nodes[1]) or "certificate_reloaded" in events(cluster.nodes[1])
 
 
-def test_check_config_says_what_is_wrong_with_the_files_and_the_daemon_does_not_start(tmp_path: Path) -> None:
+def test_invalid_tls_files_fail_check_config_and_the_start(tmp_path: Path) -> None:
     """All that can be wrong with them: unit/security/test_certificates.py."""
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, start=()) as cluster:
         ca, config = Authority.open(cluster.layout.pki), cluster.master.config_file
@@ -226,7 +224,7 @@ def test_check_config_says_what_is_wrong_with_the_files_and_the_daemon_does_not_
             )
 
 
-async def test_a_certificate_that_ends_soon_is_told_of_in_the_log_the_status_line_and_by_status(
+async def test_an_expiring_certificate_is_reported_in_the_log_status_line_and_status(
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, start=()) as cluster:

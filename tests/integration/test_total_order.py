@@ -44,9 +44,7 @@ def by_client(records: list[Record]) -> dict[str, list[tuple[int, int]]]:
     return found
 
 
-async def test_all_nodes_have_the_same_order_gapless_and_each_clients_own_order_is_kept(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_all_nodes_have_one_gapless_order_that_keeps_each_clients_order(cluster: DevCluster, logs: Logs) -> None:
     names = [f"client {number}" for number in range(CLIENTS)]
     one_by_one = [post_one_by_one(cluster, name) for name in names]
     in_bulk = [post_in_bulk(cluster, f"bulk {number}") for number in range(2)]

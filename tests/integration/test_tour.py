@@ -31,7 +31,7 @@ def cluster(tmp_path: Path) -> Iterator[DevCluster]:
     made.kill()
 
 
-def test_the_tour_shows_a_cluster_at_work_and_ends_when_nobody_is_there(cluster: DevCluster, tmp_path: Path) -> None:
+def test_the_tour_runs_and_ends_without_a_terminal(cluster: DevCluster, tmp_path: Path) -> None:
     ran = subprocess.run(
         COMMAND,
         cwd=tmp_path,
@@ -82,7 +82,7 @@ def test_on_a_terminal_the_cluster_stays_up_until_ctrl_c(cluster: DevCluster, tm
     assert cluster.running() == {}
 
 
-def test_a_command_of_the_tour_that_fails_ends_it_with_its_exit_code_told(cluster: DevCluster, tmp_path: Path) -> None:
+def test_a_failed_command_ends_the_tour_and_its_exit_code_is_reported(cluster: DevCluster, tmp_path: Path) -> None:
     env = programs_env(tmp_path / "bin")
     cat = tmp_path / "bin" / "cat"  # by which the tour reads a pid
     cat.write_text("#!/bin/sh\nexit 7\n")

@@ -89,7 +89,7 @@ def test_a_worker_is_ready_only_while_the_default_write_concern_can_be_met(tmp_p
         wait_for_readiness(worker, 200, "ok")
 
 
-async def test_the_verdict_on_a_master_of_the_previous_release_is_true(
+async def test_the_verdict_on_a_master_of_the_previous_release_is_correct(
     tmp_path: Path, previous_program: list[str]
 ) -> None:
     with running_cluster(tmp_path / "cluster", nodes=2, metrics=True, settings=SETTINGS, start=["node-2"]) as cluster:

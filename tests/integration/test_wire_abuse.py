@@ -49,7 +49,7 @@ CONSTANTS = {
     "transport.server.FRAME_BYTES": FRAME_BYTES,
     "transport.posting.BATCH_RECORDS": 1000,
     "transport.server.BATCH_RECORDS": 1000,
-    "transport.gate.AUTH_FAILURES": 65536,  # without the delays that test_who_may_call.py tests
+    "transport.gate.AUTH_FAILURES": 65536,  # without the delays that test_access_control.py tests
 }
 
 UNARY = ("Log/Post", "Log/Outcome", "Log/Status")
@@ -131,7 +131,7 @@ async def test_without_the_right_token_every_method_of_log_and_replication_is_re
         assert TOKEN not in (caught.value.details() or "")
 
 
-async def test_a_token_that_is_not_ascii_is_as_wrong_as_any(cluster: DevCluster) -> None:
+async def test_a_non_ascii_token_is_refused_like_any_wrong_token(cluster: DevCluster) -> None:
     sent = rawhttp2.call("/replicad.wire.v1.Log/Status", token="caf\u00e9", body=bytes(5), end=True)
     for node, answer in zip(cluster.nodes, await exchanged(cluster, [sent]), strict=False):
         assert node.name.encode() not in answer
@@ -152,7 +152,7 @@ async def test_health_and_reflection_are_open_to_all(cluster: DevCluster) -> Non
 
 
 @pytest.mark.parametrize("method", ["Log/Delete", "Replication/Fence", "Nothing/At.All"])
-async def test_a_method_that_there_is_not_is_unimplemented(cluster: DevCluster, method: str) -> None:
+async def test_an_unknown_method_is_unimplemented(cluster: DevCluster, method: str) -> None:
     async with aio.insecure_channel(cluster.master.address) as channel:
         unary: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(path_to(method))
         with pytest.raises(aio.AioRpcError) as caught:
@@ -184,7 +184,7 @@ async def test_garbage_to_the_health_service_is_a_bad_request(cluster: DevCluste
     assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
-async def test_the_health_of_a_service_that_there_is_not_is_not_found(cluster: DevCluster) -> None:
+async def test_the_health_of_an_unknown_service_is_not_found(cluster: DevCluster) -> None:
     async with aio.insecure_channel(cluster.master.address) as channel:
         check: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/grpc.health.v1.Health/Check")
         with pytest.raises(aio.AioRpcError) as caught:
@@ -199,7 +199,7 @@ async def test_garbage_to_replicate_is_refused_as_malformed_by_a_master_and_by_a
         assert b"malformed" in answers[0]
 
 
-async def test_what_is_not_grpc_at_all_harms_nobody(cluster: DevCluster) -> None:
+async def test_non_grpc_traffic_does_no_harm(cluster: DevCluster) -> None:
     rng = random.Random(SEED)
     nonsense = [
         b"",
@@ -231,7 +231,7 @@ async def all_answer(cluster: DevCluster) -> None:
             assert (await log.status()).node == node.name
 
 
-async def test_a_grpc_frame_that_is_cut_short_or_lies_about_itself_is_no_message(cluster: DevCluster) -> None:
+async def test_a_truncated_or_mislabelled_grpc_frame_is_not_a_message(cluster: DevCluster) -> None:
     bodies = (
         (b"", True),
         (b"\x00\x00", True),
@@ -256,7 +256,7 @@ async def test_a_path_that_is_not_utf_8_ends_its_call_and_not_the_port(cluster: 
     await all_answer(cluster)
 
 
-async def test_connections_that_say_nothing_hold_up_nobody(cluster: DevCluster, logs: Logs) -> None:
+async def test_silent_connections_delay_no_client(cluster: DevCluster, logs: Logs) -> None:
     host, _, port = cluster.master.address.rpartition(":")
     silent = [socket.create_connection((host, int(port))) for _ in range(100)]
     try:
@@ -332,7 +332,7 @@ BAD_FRAMES: dict[str, tuple[type[ServiceError], bytes]] = {
 }
 
 
-async def test_a_bad_frame_is_refused_as_a_whole_and_its_stream_goes_on(logs: Logs) -> None:
+async def test_a_bad_frame_is_refused_as_a_whole_and_its_stream_continues(logs: Logs) -> None:
     async with logs["node-1"].post_stream() as stream:
         for name, (kind, data) in BAD_FRAMES.items():
             await stream.send_bytes(data)
@@ -350,7 +350,7 @@ async def test_a_bad_post_is_a_bad_request(logs: Logs) -> None:
     assert caught.value.applied is Applied.NO
 
 
-async def test_an_error_that_would_be_too_long_for_its_trailers_is_cut(logs: Logs) -> None:
+async def test_an_error_too_long_for_its_trailers_is_truncated(logs: Logs) -> None:
     """gRPC would give all of them up, and the caller hear of nothing but that."""
     log = logs["node-1"]
     switch: aio.UnaryUnaryMultiCallable[bytes, bytes] = log.channel.unary_unary("/replicad.wire.v1.Control/Switchover")
@@ -362,21 +362,21 @@ async def test_an_error_that_would_be_too_long_for_its_trailers_is_cut(logs: Log
     assert error.message.endswith("xxx ...")
 
 
-async def test_the_outcome_of_an_id_that_can_not_be_is_a_bad_request(logs: Logs) -> None:
+async def test_the_outcome_of_an_invalid_id_is_a_bad_request(logs: Logs) -> None:
     for message_id in ("", "x" * 129, "x" * 1_000_000, "caf\u00e9", "a\nb"):
         with pytest.raises(BadRequest) as caught:
             await logs["node-2"].outcome(message_id)
         assert len(caught.value.message) < 500
 
 
-async def test_the_outcome_of_an_id_that_is_not_in_the_log_is_not_found_at_every_node(logs: Logs) -> None:
+async def test_the_outcome_of_an_unknown_id_is_not_found_at_every_node(logs: Logs) -> None:
     for log in logs.values():
         with pytest.raises(NotFound) as caught:
             await log.outcome(new_id())
         assert (caught.value.code, caught.value.applied) == (404, Applied.NOT_A_POST)
 
 
-async def test_a_message_beyond_what_grpc_takes_ends_the_call_and_no_more(cluster: DevCluster, logs: Logs) -> None:
+async def test_a_message_over_the_grpc_limit_ends_only_its_call(cluster: DevCluster, logs: Logs) -> None:
     for method in METHODS:
         if method == "Replication/Replicate":
             continue  # a worker's master would be cut off by it for a moment: see the next test
@@ -385,9 +385,7 @@ async def test_a_message_beyond_what_grpc_takes_ends_the_call_and_no_more(cluste
         assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
-async def test_a_frame_beyond_what_grpc_takes_on_replicate_leaves_the_real_master_alone(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_an_oversized_replication_frame_does_not_disturb_the_real_master(cluster: DevCluster, logs: Logs) -> None:
     with pytest.raises(aio.AioRpcError) as caught:
         await send(cluster.node("node-2").address, "Replication/Replicate", [bytes(64 << 20)], metadata=with_token())
     assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
@@ -397,7 +395,7 @@ async def test_a_frame_beyond_what_grpc_takes_on_replicate_leaves_the_real_maste
 # --- too much at once -------------------------------------------------------------------------------------------------
 
 
-async def test_more_connections_than_the_limit_are_refused_and_told_when_to_come_back(cluster: DevCluster) -> None:
+async def test_connections_over_the_limit_are_refused_with_a_retry_time(cluster: DevCluster) -> None:
     address = cluster.node("node-2").address
     async with AsyncExitStack() as stack:
 

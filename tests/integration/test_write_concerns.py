@@ -23,7 +23,7 @@ async def nodes_holding(logs: Logs, offset: int) -> int:
 
 
 @pytest.mark.parametrize(("w", "least"), [("1", 1), ("2", 2), ("3", 3), ("majority", 2), ("all", 3), ("", 2)])
-async def test_a_post_is_answered_when_as_many_nodes_as_asked_have_it_on_disk(logs: Logs, w: str, least: int) -> None:
+async def test_a_post_is_answered_when_w_nodes_have_it_on_disk(logs: Logs, w: str, least: int) -> None:
     for _ in range(20):
         posted = await logs["node-1"].post(b"a message", w=w)
 
@@ -33,7 +33,7 @@ async def test_a_post_is_answered_when_as_many_nodes_as_asked_have_it_on_disk(lo
 
 
 @pytest.mark.parametrize("w", ["4", "0", "-1", "1.5", "+2", " 2", "most", "٢", "2" * 100])
-async def test_a_write_concern_that_is_not_to_be_had_is_refused_and_nothing_is_appended(logs: Logs, w: str) -> None:
+async def test_an_impossible_write_concern_is_refused_and_nothing_is_appended(logs: Logs, w: str) -> None:
     before = (await logs["node-1"].status()).size
 
     with pytest.raises(BadRequest) as caught:
@@ -63,7 +63,7 @@ async def test_w3_waits_while_a_worker_is_down_and_w1_and_w2_do_not(cluster: Dev
     assert await nodes_holding(logs, posted.offset) == 3
 
 
-async def test_a_frame_that_waits_for_three_holds_up_none_behind_it_on_its_stream(
+async def test_a_frame_that_waits_for_w3_does_not_block_later_frames_on_its_stream(
     cluster: DevCluster, logs: Logs
 ) -> None:
     await asyncio.to_thread(cluster.kill, "node-2")
@@ -80,7 +80,7 @@ async def test_a_frame_that_waits_for_three_holds_up_none_behind_it_on_its_strea
         assert (last.sequence, last.error, last.nodes) == (first, None, 3)
 
 
-async def test_a_timeout_tells_the_offset_and_the_nodes_and_the_record_stays(cluster: DevCluster, logs: Logs) -> None:
+async def test_a_timeout_reports_the_offset_and_the_nodes_and_the_record_stays(cluster: DevCluster, logs: Logs) -> None:
     master, message_id = logs["node-1"], new_id()
     await asyncio.to_thread(cluster.kill, "node-3")
     await master.post(b"for three", id=message_id, w=2)
@@ -122,9 +122,7 @@ async def test_with_both_workers_down_w1_is_answered_and_w2_waits_until_one_is_b
     assert (await waiting).nodes >= 2
 
 
-async def test_a_thousand_that_wait_for_a_worker_that_is_down_are_all_answered_when_it_is_back(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_a_thousand_waiting_posts_are_answered_when_the_worker_returns(cluster: DevCluster, logs: Logs) -> None:
     master = logs["node-1"]
     await asyncio.to_thread(cluster.kill, "node-3")
     waiting = [asyncio.create_task(master.post(b"for three", w=3, timeout_s=LONG_S)) for _ in range(1000)]
@@ -137,9 +135,7 @@ async def test_a_thousand_that_wait_for_a_worker_that_is_down_are_all_answered_w
     await all_level(logs)
 
 
-async def test_more_frames_than_the_limit_that_wait_on_one_stream_are_refused_unapplied(
-    cluster: DevCluster, logs: Logs
-) -> None:
+async def test_waiting_frames_over_the_limit_of_a_stream_are_refused_unapplied(cluster: DevCluster, logs: Logs) -> None:
     before = (await all_level(logs)).size
     await asyncio.to_thread(cluster.kill, "node-3")
     async with logs["node-1"].post_stream() as stream:
@@ -156,13 +152,13 @@ async def test_more_frames_than_the_limit_that_wait_on_one_stream_are_refused_un
     assert (await all_level(logs)).size == before + STREAM_FRAMES
 
 
-async def test_the_longest_timeout_there_is_is_no_reason_to_wait(logs: Logs) -> None:
+async def test_the_maximum_timeout_does_not_delay_the_answer(logs: Logs) -> None:
     longest_s = ((1 << 32) - 1) / 1000
     posted = await logs["node-1"].post(b"patient", w=3, timeout_s=longest_s)
     assert posted.nodes == 3
 
 
-async def test_a_worker_takes_no_post_and_names_the_master(cluster: DevCluster, logs: Logs) -> None:
+async def test_a_worker_refuses_posts_and_names_the_master(cluster: DevCluster, logs: Logs) -> None:
     for worker in ("node-2", "node-3"):
         with pytest.raises(ServiceError) as caught:
             await logs[worker].post(b"to the wrong one")

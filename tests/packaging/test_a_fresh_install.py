@@ -21,7 +21,7 @@ IMPORT_ALL = (
 )
 
 
-def test_it_does_not_start_and_says_what_to_do_next(fresh: Host) -> None:
+def test_the_installation_starts_nothing_and_prints_the_next_step(fresh: Host) -> None:
     said = (fresh.folder / "install.log").read_text()
     for name in ("replicad", "replicad-gateway"):
         unit = properties(fresh, name)
@@ -32,7 +32,7 @@ def test_it_does_not_start_and_says_what_to_do_next(fresh: Host) -> None:
     assert fresh.says("systemctl is-system-running; true") == "running"
 
 
-def test_every_module_is_there_and_imports_with_debians_own_libraries(fresh: Host) -> None:
+def test_every_module_is_installed_and_imports_with_debians_libraries(fresh: Host) -> None:
     files = [file.relative_to(ROOT).with_suffix("") for file in (ROOT / "replicad").rglob("*.py")]
     modules = {".".join(file.parts).removesuffix(".__init__") for file in files if file.name != "__main__"}
     assert set(fresh.says(f'cd / && python3 -c "{IMPORT_ALL}"').split()) == modules - {"replicad"}
@@ -49,7 +49,7 @@ def test_the_commands_use_debians_modules_whatever_a_user_has_installed(fresh: H
         fresh.ssh(f"rm -r {site}")
 
 
-def test_manual_examples_and_the_page_that_the_installation_names_are_there(fresh: Host) -> None:
+def test_the_manual_examples_and_setup_page_are_installed(fresh: Host) -> None:
     fresh.ssh(
         "cd /usr/share/man && test -s man8/replicad.8.gz -a -s man5/replicad.yaml.5.gz -a -s man1/replicad-cli.1.gz"
     )
@@ -92,7 +92,7 @@ def test_the_units_are_valid_and_their_exposure_is_low(fresh: Host) -> None:
         fresh.ssh(f"systemd-analyze security --threshold=15 {unit}")
 
 
-def test_the_daemons_user_is_its_own_and_can_do_nothing_else(fresh: Host) -> None:
+def test_the_daemon_has_its_own_unprivileged_user(fresh: Host) -> None:
     name, _, uid, _, _, home, shell = fresh.says("getent passwd replicad").split(":")
     assert (name, home, shell) == ("replicad", "/var/lib/replicad", "/usr/sbin/nologin")
     assert int(uid) < 1000
@@ -106,7 +106,7 @@ def test_the_daemons_user_is_its_own_and_can_do_nothing_else(fresh: Host) -> Non
         "/usr/share/fish/vendor_completions.d/replicad-cli.fish",
     ],
 )
-def test_words_are_completed_in_every_shell(fresh: Host, path: str) -> None:
+def test_every_shell_has_completions(fresh: Host, path: str) -> None:
     assert "_REPLICAD_CLI_COMPLETE" in fresh.says(f"cat {path}")
 
 

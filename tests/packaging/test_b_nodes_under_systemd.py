@@ -56,7 +56,7 @@ def file_changed(single: Instances, path: str, text: str) -> Iterator[None]:
         single.host.write(path, was)
 
 
-def test_what_is_posted_with_w_2_is_listed_from_a_worker(single: Instances) -> None:
+def test_a_post_at_w2_is_listed_from_a_worker(single: Instances) -> None:
     post(single.host, "on two disks", w=2)
     post(single.host, "on three disks", w=3)
     for name in NAMES:
@@ -75,7 +75,7 @@ def test_a_start_returns_without_a_majority_and_the_status_says_so(single: Insta
     single.start()
 
 
-def test_a_master_that_is_stopped_switches_over(single: Instances) -> None:
+def test_a_stopped_master_switches_over(single: Instances) -> None:
     master, since = single.wait_for_master(), moment(single)
     single.host.ssh(f"systemctl stop {single.unit(master)} && journalctl --sync")
     assert single.host.says(
@@ -110,13 +110,13 @@ def test_the_journal_has_fields_to_search_by(single: Instances) -> None:
 
 
 @pytest.mark.parametrize(("role", "line"), [(0, "master open, epoch "), (1, "worker following, epoch ")])
-def test_status_has_the_daemons_own_line(single: Instances, role: int, line: str) -> None:
+def test_systemctl_status_shows_the_daemons_status_line(single: Instances, role: int, line: str) -> None:
     status = f"systemctl status {single.unit(single.roles()[role])}"
     eventually_true(lambda: f'Status: "{line}' in single.host.says(status), within_s=RESTART_S, what=line)
 
 
 @pytest.mark.parametrize("role", [0, 1], ids=["master", "worker"])
-def test_a_node_killed_with_kill_9_is_back_by_itself_with_nothing_lost(single: Instances, role: int) -> None:
+def test_a_node_restarts_after_kill_9_without_loss(single: Instances, role: int) -> None:
     name = single.roles()[role]
     post(single.host, f"before {name} dies", w=3)
     before = listed(single.host, name)
@@ -128,7 +128,7 @@ def test_a_node_killed_with_kill_9_is_back_by_itself_with_nothing_lost(single: I
     post(single.host, f"after {name} died", w=3)
 
 
-def test_a_daemon_that_hangs_is_killed_by_the_watchdog_and_started_again(single: Instances) -> None:
+def test_a_hanging_daemon_is_killed_by_the_watchdog_and_restarted(single: Instances) -> None:
     name = WORKERS[0]
     unit = single.unit(name)
     drop_in = f"/run/systemd/system/{unit}.d/watchdog.conf"
@@ -154,7 +154,7 @@ def test_a_stop_is_clean_and_takes_less_than_10_s(single: Instances) -> None:
     assert "before the stop" in listed(single.host, MASTER)
 
 
-def test_a_broken_config_gives_one_clear_line_and_no_further_try(single: Instances) -> None:
+def test_an_invalid_config_gives_one_clear_line_and_no_restart(single: Instances) -> None:
     name = WORKERS[1]
     path = f"/etc/replicad/{name}.yaml"
     good = single.host.ssh(f"cat {path}").stdout
@@ -173,7 +173,7 @@ def test_a_broken_config_gives_one_clear_line_and_no_further_try(single: Instanc
     assert f"{path}:3: role: " in status
 
 
-def test_a_check_by_root_finds_what_the_nodes_own_user_can_not_read(single: Instances) -> None:
+def test_a_check_by_root_finds_files_that_the_nodes_user_cannot_read(single: Instances) -> None:
     path = f"/etc/replicad/{WORKERS[1]}.yaml"
     check = f"replicad --config {path} --check-config"
     single.host.ssh(f"chmod 600 {path}")
@@ -184,7 +184,7 @@ def test_a_check_by_root_finds_what_the_nodes_own_user_can_not_read(single: Inst
     single.host.ssh(check)
 
 
-def test_a_reload_takes_what_may_change_live_and_leaves_a_broken_config_alone(single: Instances) -> None:
+def test_a_reload_applies_live_settings_and_rejects_an_invalid_config(single: Instances) -> None:
     name = WORKERS[0]
     path, unit, pid = f"/etc/replicad/{name}.yaml", single.unit(name), main_pid(single, name)
     good = single.host.ssh(f"cat {path}").stdout
@@ -201,7 +201,7 @@ def test_a_reload_takes_what_may_change_live_and_leaves_a_broken_config_alone(si
     single.host.ssh(f"systemctl reload {unit}")
 
 
-def test_a_missing_key_gives_one_clear_line_and_no_further_try(single: Instances) -> None:
+def test_a_missing_key_gives_one_clear_line_and_no_restart(single: Instances) -> None:
     name = WORKERS[1]
     key = f"/etc/credstore/replicad@{name}.key"
     single.host.ssh(f"systemctl stop {single.unit(name)} && mv {key} {key}.away")
@@ -215,7 +215,7 @@ def test_a_missing_key_gives_one_clear_line_and_no_further_try(single: Instances
     single.host.ssh(f"systemctl start {single.unit(name)}")
 
 
-def test_the_key_is_its_own_and_no_other_users(single: Instances) -> None:
+def test_other_users_cannot_read_the_key(single: Instances) -> None:
     """The key file belongs to root. The daemon's copy is in memory and readable only for its user and root."""
     key = f"/etc/credstore/replicad@{MASTER}.key"
     assert single.host.says(f"stat -c '%U %a' {key}") == "root 600"
@@ -235,7 +235,7 @@ def test_a_write_outside_the_sandbox_fails(single: Instances, path: str) -> None
     single.host.ssh(f"{inside} touch /var/lib/replicad@{MASTER}/written && rm /var/lib/replicad@{MASTER}/written")
 
 
-def test_what_is_others_is_not_seen_in_the_sandbox(single: Instances) -> None:
+def test_the_sandbox_hides_home_and_tmp_and_drops_capabilities(single: Instances) -> None:
     pid = main_pid(single, MASTER)
     inside = f"nsenter --target {pid} --mount --"
     assert single.host.says(f"ls -A /root {'; '}{inside} ls -A /root; true").count(".ssh") == 1

@@ -29,9 +29,7 @@ def everything(single: Instances, name: str) -> list[str]:
     return listed(single.host, name)
 
 
-def test_an_upgrade_restarts_the_services_that_run_and_no_other(
-    single: Instances, repository: Repository, tmp_path: Path
-) -> None:
+def test_an_upgrade_restarts_only_running_services(single: Instances, repository: Repository, tmp_path: Path) -> None:
     single.host.ssh(f"systemctl stop {single.unit(WORKERS[1])} && printf %s '{MARK}' >>/etc/replicad.yaml")
     post(single.host, "before the upgrade", w=2)
     was, before = pids(single), everything(single, MASTER)
@@ -56,7 +54,7 @@ def test_an_upgrade_restarts_the_services_that_run_and_no_other(
     assert MARK in single.host.ssh("cat /etc/replicad.yaml").stdout
 
 
-def test_a_reinstall_restarts_them_too_and_keeps_all_files(single: Instances) -> None:
+def test_a_reinstall_restarts_running_services_and_keeps_all_files(single: Instances) -> None:
     was, before = pids(single), everything(single, MASTER)
     single.host.ssh(f"{APT} install --reinstall {PACKAGES}")
     now = pids(single)
@@ -89,7 +87,7 @@ def test_a_removal_stops_the_nodes_and_keeps_data_keys_and_configs(single: Insta
     assert everything(single, MASTER) == before
 
 
-def test_a_purge_removes_the_config_and_says_that_it_keeps_what_can_not_be_made_again(single: Instances) -> None:
+def test_a_purge_removes_the_config_and_reports_the_irreplaceable_files_it_keeps(single: Instances) -> None:
     said = single.host.says(f"{APT} purge replicad")
     kept = [f"/var/lib/replicad@{name}" for name in NAMES]
     assert all(folder in said for folder in (*kept, "/etc/replicad"))
@@ -105,7 +103,7 @@ def test_the_gateway_runs_without_the_daemons_package_until_it_is_removed(single
     assert single.host.says(f"pgrep --uid {GATEWAY}; ls /etc/default/{GATEWAY}; true") == ""
 
 
-def test_a_purge_of_a_node_that_never_was_leaves_nothing_behind(single: Instances) -> None:
+def test_a_purge_of_an_unused_installation_leaves_nothing_behind(single: Instances) -> None:
     single.host.ssh("rm -r /etc/replicad /var/lib/replicad@*")
     single.host.ssh(f"{APT} install {PACKAGES}")
     assert "kept" not in single.host.says(f"{APT} purge replicad")

@@ -176,7 +176,7 @@ def test_a_node_has_only_its_own_keys_and_can_write_only_its_log(cluster: Cluste
     assert len(set(keys.values())) == len(NODES)
 
 
-def test_the_key_for_payloads_is_in_no_node(cluster: Cluster) -> None:
+def test_no_node_has_the_encryption_key(cluster: Cluster) -> None:
     cluster.sh(documented("FERNET_KEY"))
     assert cluster.payloads()[-1] is None
     for node in NODES:

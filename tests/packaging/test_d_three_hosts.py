@@ -101,7 +101,7 @@ def test_a_client_on_a_fourth_host_posts_to_all_three_and_reads_from_each(three:
         assert (record["text"], record["author"]) == ("on three hosts", "shop")
 
 
-def test_without_a_token_or_a_certificate_nobody_is_let_in(three: ThreeHosts) -> None:
+def test_a_caller_without_a_token_or_certificate_is_refused(three: ThreeHosts) -> None:
     for name in NAMES:
         assert code(three, "''", name) == ExitCode.DENIED
     status = "replicad-cli status --timeout 2s --address"
@@ -112,7 +112,7 @@ def test_without_a_token_or_a_certificate_nobody_is_let_in(three: ThreeHosts) ->
     assert journal(three.by_name[MASTER], "unauthorized") != []
 
 
-def test_secrets_belong_to_who_needs_them_and_to_nobody_else(three: ThreeHosts) -> None:
+def test_secrets_are_readable_only_by_users_that_need_them(three: ThreeHosts) -> None:
     for name, host in three.by_name.items():
         assert host.says("stat -c '%U:%G %a' /etc/replicad/node.key /etc/replicad/tokens.yaml").splitlines() == [
             "root:root 600",
@@ -166,7 +166,7 @@ def test_the_unit_serves_metrics_with_the_time_of_a_backup_by_root(three: ThreeH
     assert "missing or invalid token" in get("/metrics")
 
 
-def test_the_gateway_is_set_up_as_its_page_says_and_reloads_its_certificate(three: ThreeHosts) -> None:
+def test_the_gateway_is_set_up_as_documented_and_reloads_its_certificate(three: ThreeHosts) -> None:
     page = (ROOT / "docs/operate/gateway.md").read_text()
     issue, install, settings, start, curl, *_ = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
     desk = three.desk
@@ -191,7 +191,7 @@ def test_the_gateways_user_cannot_read_a_nodes_secrets(three: ThreeHosts) -> Non
     assert host.says(f"runuser -u {user} -- cat {files} 2>&1; true").count("Permission denied") == 4
 
 
-def test_certificates_are_renewed_by_a_reload_while_posts_go_on(three: ThreeHosts) -> None:
+def test_certificates_are_renewed_by_a_reload_under_load(three: ThreeHosts) -> None:
     others = " ".join(name for name in NAMES if name != WITH_CREDENTIAL)
     with posts_going_on(three) as go_on:
         three.desk.ssh(f"replicad-cli pki renew {others}; replicad-cli pki renew --keep-key {WITH_CREDENTIAL}")
@@ -211,7 +211,7 @@ def test_certificates_are_renewed_by_a_reload_while_posts_go_on(three: ThreeHost
         assert journal(host, "certificate_refused") == []
 
 
-def test_a_new_tls_key_that_is_a_credential_is_taken_by_a_restart_and_refused_before(three: ThreeHosts) -> None:
+def test_a_new_tls_key_in_a_credential_needs_a_restart(three: ThreeHosts) -> None:
     name = WITH_CREDENTIAL
     host = three.by_name[name]
     three.desk.ssh(f"replicad-cli pki renew {name}")
@@ -225,7 +225,7 @@ def test_a_new_tls_key_that_is_a_credential_is_taken_by_a_restart_and_refused_be
     three.client.post("with a new TLS key", w="all")
 
 
-def test_a_token_comes_and_goes_with_a_reload_of_the_tokens_file(three: ThreeHosts) -> None:
+def test_a_reload_adds_and_removes_tokens(three: ThreeHosts) -> None:
     guest = three.make_token("guest", "--role reader")
     for name, host in three.by_name.items():
         assert code(three, guest, name) == ExitCode.DENIED
@@ -248,7 +248,7 @@ def test_a_token_comes_and_goes_with_a_reload_of_the_tokens_file(three: ThreeHos
     three.client.post("the guest has left", w="all")
 
 
-def test_a_tokens_file_that_the_daemon_may_not_read_is_refused_until_it_has_its_group(three: ThreeHosts) -> None:
+def test_an_unreadable_tokens_file_is_refused_until_its_group_is_set(three: ThreeHosts) -> None:
     name = WORKERS[1]
     host = three.by_name[name]
     create = told("replicad-cli tokens create shop --role writer --role reader --file tokens.yaml")
@@ -271,7 +271,7 @@ def test_a_tokens_file_that_the_daemon_may_not_read_is_refused_until_it_has_its_
     )
 
 
-def test_a_nodes_signing_key_is_replaced_in_the_steps_that_are_told(three: ThreeHosts) -> None:
+def test_a_signing_key_is_replaced_by_the_documented_steps(three: ThreeHosts) -> None:
     name = WORKERS[1]
     host, before = three.by_name[name], three.nodes[name]["public_key"]
     token = three.client.run("echo $AUTH_TOKEN").stdout.strip()
@@ -320,7 +320,7 @@ def test_a_nodes_signing_key_is_replaced_in_the_steps_that_are_told(three: Three
     three.client.post("the old key is gone", w="all")
 
 
-def test_a_host_that_died_comes_back_and_catches_up_by_itself(three: ThreeHosts) -> None:
+def test_a_crashed_host_returns_and_catches_up_automatically(three: ThreeHosts) -> None:
     name = WORKERS[0]
     host = three.by_name[name]
     before = three.client.listed(name)
@@ -337,7 +337,7 @@ def test_a_host_that_died_comes_back_and_catches_up_by_itself(three: ThreeHosts)
     assert three.client.listed(name) == [*before, "while a host is down", "when it is back"]
 
 
-def test_the_masters_host_dies_and_comes_back_with_all_that_was_answered(three: ThreeHosts) -> None:
+def test_the_masters_host_returns_from_a_crash_with_all_acknowledged_posts(three: ThreeHosts) -> None:
     name = three.client.wait_for_master()
     host, before = three.by_name[name], three.client.listed(name)
     host.die()

@@ -67,7 +67,7 @@ def try_cluster(dev: str, folder: Path, *, post: str = "replicad-cli post -w all
 
 
 @pytest.mark.parametrize("version", PYTHONS)
-def test_the_wheel_and_the_sdist_install_on(
+def test_the_wheel_and_the_sdist_install_on_each_python_version(
     version: str, folder: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     python = interpreter(version, tmp_path_factory.mktemp("python"))

@@ -53,13 +53,13 @@ def assert_refused(tree: Tree, batch: Batch) -> str:
     raise AssertionError(f"taken in: {batch}")
 
 
-def test_the_honest_batches_pass() -> None:
+def test_unmodified_batches_pass() -> None:
     for tree, batch in (PLAIN, WITH_HEADERS, SINGLE, SINGLE_WITH_HEADERS, SINGLE_WITH_EMPTY_HEADERS):
         _, after = check(tree, batch)
         assert (after.size, after.root()) == (batch.end, batch.root)
 
 
-def test_every_byte_of_the_body_changed_to_every_other_value_near_it_is_refused() -> None:
+def test_bit_flips_and_neighbouring_values_of_every_body_byte_are_refused() -> None:
     """All bytes, and for each the changes that matter to an encoding: each bit, and the neighbours."""
     for tree, batch in (PLAIN, SINGLE_WITH_HEADERS, SINGLE_WITH_EMPTY_HEADERS):
         for at, byte in enumerate(batch.body):
@@ -79,7 +79,7 @@ def test_any_byte_changed_anywhere_in_the_body_is_refused(pair: tuple[Tree, Batc
 
 
 @given(ALL, st.data())
-def test_a_body_that_is_cut_short_is_refused(pair: tuple[Tree, Batch], data: st.DataObject) -> None:
+def test_a_truncated_body_is_refused(pair: tuple[Tree, Batch], data: st.DataObject) -> None:
     tree, batch = pair
     body = batch.body[: data.draw(st.integers(0, len(batch.body) - 1))]
     assert_refused(tree, replace(batch, body=body))
@@ -125,9 +125,7 @@ def test_every_field_of_a_batch_is_attacked_here() -> None:
 
 
 @given(ALL, st.data())
-def test_any_byte_changed_in_a_frame_on_the_wire_changes_nothing_that_is_signed(
-    pair: tuple[Tree, Batch], data: st.DataObject
-) -> None:
+def test_no_changed_byte_of_a_frame_alters_signed_data(pair: tuple[Tree, Batch], data: st.DataObject) -> None:
     """The whole frame, through the real codec: it does not decode, is refused, or still holds the same records.
 
     The commit size beside the batch is not signed, because it belongs to the session and not to the log.
@@ -165,7 +163,7 @@ def test_records_in_any_other_order_are_refused(data: st.DataObject) -> None:
 
 
 @given(st.data())
-def test_payloads_salts_or_headers_that_changed_places_are_refused(data: st.DataObject) -> None:
+def test_swapped_payloads_salts_or_headers_are_refused(data: st.DataObject) -> None:
     tree, batch = attacked(messages("a", "b", "c", headers=[{"k": "1"}, {"k": "2"}, {"k": "3"}]))
     records = decode_records(batch.body)
     order = data.draw(st.permutations(range(3)))
@@ -181,7 +179,7 @@ def test_payloads_salts_or_headers_that_changed_places_are_refused(data: st.Data
 
 
 @given(st.sampled_from(["leaves", "payloads", "headers"]), st.integers(0, 2))
-def test_a_record_part_that_is_left_out_is_refused(kind: str, at: int) -> None:
+def test_an_omitted_record_part_is_refused(kind: str, at: int) -> None:
     tree, batch = WITH_HEADERS
     records = decode_records(batch.body)
     left = list(getattr(records, kind))
@@ -192,7 +190,7 @@ def test_a_record_part_that_is_left_out_is_refused(kind: str, at: int) -> None:
 
 
 @given(st.integers(0, 2))
-def test_a_whole_record_that_is_left_out_is_refused(at: int) -> None:
+def test_an_omitted_record_is_refused(at: int) -> None:
     tree, batch = WITH_HEADERS
     records = decode_records(batch.body)
     one, rest = records.cut(0, at), records.cut(at + 1, 3)

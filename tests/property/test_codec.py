@@ -174,7 +174,7 @@ def test_a_body_round_trips(records: Records) -> None:
 
 
 @given(st.lists(bodies(), max_size=3), st.integers(0, (1 << 64) - 1))
-def test_a_list_response_gives_each_record_as_its_leaf_says(batches: list[Records], commit_size: int) -> None:
+def test_records_of_a_list_response_match_their_leaves(batches: list[Records], commit_size: int) -> None:
     data = encode_list_response(commit_size, [encode_records(each) for each in batches])
     size, lists = decode_list_response(data)
     assert size == commit_size
@@ -237,7 +237,7 @@ def damaged(draw: st.DrawFn) -> tuple[Callable[[bytes], object], tuple[type[Exce
 
 
 @given(damaged())
-def test_damaged_bytes_raise_only_what_is_documented(
+def test_damaged_bytes_raise_only_documented_errors(
     case: tuple[Callable[[bytes], object], tuple[type[Exception], ...], bytes],
 ) -> None:
     decoder, documented, data = case

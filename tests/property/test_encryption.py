@@ -27,7 +27,7 @@ def record(message_id: str, sealed: Sealed) -> Record:
 
 
 @given(IDS, st.binary(max_size=300), HEADERS)
-def test_any_message_comes_back(message_id: str, payload: bytes, headers: dict[str, str]) -> None:
+def test_any_message_round_trips(message_id: str, payload: bytes, headers: dict[str, str]) -> None:
     sealed = ENCRYPTION.seal(message_id, payload, encode_headers(headers))
     check_encoded_headers(sealed.headers)
     assert is_marked_encrypted(sealed.headers)
@@ -54,6 +54,6 @@ def test_a_record_that_only_claims_to_be_encrypted_is_shown_as_it_is(payload: by
 
 
 @given(st.binary(max_size=40), st.binary(max_size=40), IDS, IDS)
-def test_tags_are_equal_for_the_same_message_alone(one: bytes, two: bytes, id_one: str, id_two: str) -> None:
+def test_tags_are_equal_only_for_equal_messages(one: bytes, two: bytes, id_one: str, id_two: str) -> None:
     same = (one, id_one) == (two, id_two)
     assert (ENCRYPTION.seal(id_one, one).headers == ENCRYPTION.seal(id_two, two).headers) is same

@@ -34,7 +34,7 @@ places = st.tuples(st.integers(0, 30), st.integers(1, 6), st.sampled_from([NEW, 
 
 
 @given(st.tuples(untils, untils, untils), st.lists(places, max_size=20))
-def test_whether_a_batch_passes_depends_on_its_key_and_place_alone(
+def test_key_validity_depends_only_on_the_key_and_the_batchs_position(
     limits: tuple[int | None, int | None, int | None], asked: list[tuple[int, int, str]]
 ) -> None:
     """A used keyring, a new keyring and the rule give the same result."""

@@ -131,7 +131,7 @@ class RandomUse:
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_under_random_use_every_frame_is_answered_once_and_truly(seed: int) -> None:
+def test_every_frame_is_answered_once_and_correctly_under_random_use(seed: int) -> None:
     use = RandomUse(seed)
     for _ in range(400):
         use.step()

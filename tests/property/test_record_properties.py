@@ -55,12 +55,12 @@ def packed(leaf: Leaf) -> bytes:
 
 
 @given(LEAVES)
-def test_a_leaf_parses_to_what_it_was_made_of(leaf: Leaf) -> None:
+def test_a_leaf_round_trips(leaf: Leaf) -> None:
     assert parse_leaf(packed(leaf)) == leaf
 
 
 @given(st.binary(max_size=300) | LEAVES.map(packed))
-def test_whatever_parses_as_a_leaf_is_exactly_that_leaf(data: bytes) -> None:
+def test_bytes_that_parse_as_a_leaf_are_its_canonical_encoding(data: bytes) -> None:
     with suppress(ValueError):
         assert packed(parse_leaf(data)) == data
 
@@ -71,7 +71,7 @@ def test_different_leaves_have_different_bytes(one: Leaf, other: Leaf) -> None:
 
 
 @given(HEADERS)
-def test_headers_decode_to_what_they_were_made_of(headers: dict[str, str]) -> None:
+def test_headers_round_trip(headers: dict[str, str]) -> None:
     assert decode_headers(encode_headers(headers)) == headers
 
 
@@ -83,13 +83,13 @@ def test_equal_headers_have_one_encoding(headers: dict[str, str], rng: object) -
 
 
 @given(st.binary(max_size=60) | HEADERS.map(encode_headers))
-def test_whatever_decodes_as_headers_is_their_canonical_encoding(data: bytes) -> None:
+def test_bytes_that_decode_as_headers_are_their_canonical_encoding(data: bytes) -> None:
     with suppress(ValueError):
         assert encode_headers(decode_headers(data)) == data
 
 
 @given(st.data(), HEADERS.filter(bool))
-def test_no_prefix_of_headers_has_the_meaning_of_the_whole(data: st.DataObject, headers: dict[str, str]) -> None:
+def test_no_prefix_of_encoded_headers_decodes_to_the_same_headers(data: st.DataObject, headers: dict[str, str]) -> None:
     encoded = encode_headers(headers)
     cut = encoded[: data.draw(st.integers(0, len(encoded) - 1))]
     with suppress(ValueError):
@@ -97,7 +97,7 @@ def test_no_prefix_of_headers_has_the_meaning_of_the_whole(data: st.DataObject, 
 
 
 @given(st.text(max_size=MAX_ID_BYTES + 2) | IDS)
-def test_an_id_is_good_when_it_is_1_to_128_bytes_of_printable_ascii_and_not_reserved(message_id: str) -> None:
+def test_a_valid_id_is_1_to_128_bytes_of_printable_ascii_and_not_reserved(message_id: str) -> None:
     good = (
         1 <= len(message_id) <= MAX_ID_BYTES
         and all(0x20 <= ord(character) <= 0x7E for character in message_id)
@@ -109,7 +109,7 @@ def test_an_id_is_good_when_it_is_1_to_128_bytes_of_printable_ascii_and_not_rese
 @given(
     st.dictionaries(IDS, st.tuples(st.binary(max_size=50), HEADERS), min_size=1, max_size=8), AUTHORS, st.integers(1)
 )
-def test_sealing_keeps_every_message_as_it_was(
+def test_sealing_preserves_every_message(
     batch: dict[str, tuple[bytes, dict[str, str]]], author: str, seed: int
 ) -> None:
     payloads, headers = [payload for payload, _ in batch.values()], [each for _, each in batch.values()]
@@ -125,7 +125,7 @@ def test_sealing_keeps_every_message_as_it_was(
 
 
 @given(st.integers(1, 12), st.data())
-def test_cutting_records_and_joining_the_parts_gives_them_back(count: int, data: st.DataObject) -> None:
+def test_splitting_and_joining_records_round_trips(count: int, data: st.DataObject) -> None:
     records = Records(
         [bytes([n]) for n in range(count)],
         bytes(range(16 * count)),

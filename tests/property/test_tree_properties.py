@@ -63,12 +63,12 @@ def root_of(leaves: list[bytes]) -> bytes:
 
 
 @given(LEAVES)
-def test_the_root_is_the_naive_one_whatever_the_leaves(leaves: list[bytes]) -> None:
+def test_the_root_matches_the_naive_implementation(leaves: list[bytes]) -> None:
     assert root_of(leaves) == naive_tree.mth(leaves)
 
 
 @given(GROUPS)
-def test_growing_by_groups_copying_and_restoring_on_the_way_changes_nothing(groups: list[int]) -> None:
+def test_grouping_copying_and_restoring_do_not_change_the_tree(groups: list[int]) -> None:
     store = Kept()
     leaves = leaves_of(sum(groups))
     for group in groups:
@@ -81,7 +81,7 @@ def test_growing_by_groups_copying_and_restoring_on_the_way_changes_nothing(grou
 
 
 @given(st.data(), st.integers(1, 600))
-def test_past_roots_come_out_of_tiles_and_edge(data: st.DataObject, size: int) -> None:
+def test_past_roots_are_computed_from_tiles_and_edge(data: st.DataObject, size: int) -> None:
     store = kept(size)
     past = data.draw(st.integers(0, size))
     assert root_at(store.hashes, past) == naive_tree.mth(leaves_of(past))

@@ -12,14 +12,14 @@ voter_lists = st.lists(names, min_size=1, max_size=5, unique=True).map(lambda ea
 
 
 @given(voter_lists, st.lists(voter_lists, max_size=MAX_PRIOR), st.integers(0, MAX_PRIOR))
-def test_what_was_encoded_is_parsed_again(voters: VoterList, others: list[VoterList], waived: int) -> None:
+def test_voter_lists_round_trip(voters: VoterList, others: list[VoterList], waived: int) -> None:
     named = sorted({*others} - {voters})
     lists = EpochLists(voters, tuple(named[waived:]), tuple(named[:waived]))
     assert parse_lists(lists.encode()) == lists
 
 
 @given(voter_lists, st.lists(voter_lists, max_size=MAX_PRIOR), voter_lists)
-def test_what_stands_when_an_epoch_begins_stands_still_until_it_is_committed(
+def test_the_lists_of_an_epoch_record_stay_in_force_until_it_is_committed(
     voters: VoterList, prior: list[VoterList], configured: VoterList
 ) -> None:
     """An epoch record names the lists that its opening needed. The next one needs them, too, until it is committed."""

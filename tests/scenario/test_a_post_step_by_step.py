@@ -60,7 +60,7 @@ def test_three_nodes_get_in_sync_and_all_learn_the_commit_size() -> None:
     assert cluster.commit_sizes == {"n1": 4, "n2": 4, "n3": 4}
 
 
-def test_the_order_of_a_batch_and_its_acknowledgement_is_disk_first_on_every_node() -> None:
+def test_every_node_stores_a_batch_before_it_acknowledges_it() -> None:
     cluster = ManualCluster().connect()
     cluster.settle()
     cluster.post("a", w=3)
@@ -79,7 +79,7 @@ def test_the_order_of_a_batch_and_its_acknowledgement_is_disk_first_on_every_nod
     assert cluster.seen[-1] == "n1: answer #1: [0]@1 new, on 3"
 
 
-def test_frames_on_the_stream_are_what_the_codec_makes_of_them() -> None:
+def test_frames_on_the_stream_pass_through_the_codec() -> None:
     cluster = ManualCluster().connect("n2")
     cluster.settle()
     cluster.post("a")

@@ -33,7 +33,7 @@ def test_records_that_the_master_does_not_have_are_quarantined_and_then_truncate
     assert script.disk() == ["n3#1 < ack 3 probe=0"]
 
 
-def test_a_log_that_needs_no_truncation_is_left_as_it_is() -> None:
+def test_a_log_that_needs_no_truncation_is_unchanged() -> None:
     script, _ = diverged()
     assert script.says("n3#1", Truncate(5)) == ["n3#1 < truncated 5"]
     assert script.dropped == []
@@ -95,7 +95,7 @@ def test_a_new_stream_gets_a_promise_after_the_truncation_for_the_old_stream() -
 # --- the commit size --------------------------------------------------------------------------------------------
 
 
-def test_the_commit_size_never_passes_what_is_on_disk() -> None:
+def test_the_commit_size_never_exceeds_the_size_on_disk() -> None:
     log = master_log()
     script = following(log)
     assert sends(script, log.add(1).batch, commit_size=1) == ["disk: store 1..2 e1 commit=1"]
@@ -131,7 +131,7 @@ def test_the_commit_size_does_not_move_before_the_logs_are_known_to_agree() -> N
     assert script.machine.log.commit_size == 2  # what it was told holds now
 
 
-def test_a_commit_size_told_in_one_session_says_nothing_about_the_next_masters_log() -> None:
+def test_a_commit_size_from_one_session_does_not_apply_to_the_next_masters_log() -> None:
     log = master_log(1)
     script = following(log)
     script.says("n1#1", Truncate(2))

@@ -32,14 +32,14 @@ def test_a_higher_promise_deposes_a_master_that_has_begun() -> None:
     assert script.machine.state is State.DEPOSED
 
 
-def test_a_deposed_master_takes_no_posts_and_confirms_nothing() -> None:
+def test_a_deposed_master_refuses_posts_and_confirms_nothing() -> None:
     script, _ = deposed()
     assert script.post("c") == ["answer #3: all UNAVAILABLE applied=no"]
     assert script.confirm(10) == ["not confirmed #10: UNAVAILABLE applied=no"]
     assert script.acks("n3", 2) == []
 
 
-def test_a_deposed_master_finishes_what_is_at_its_disk_and_answers_nothing_for_it() -> None:
+def test_a_deposed_master_finishes_pending_writes_without_acknowledging_them() -> None:
     script, _ = deposed()
     script.down("n2")
     script.down("n3")
@@ -48,7 +48,7 @@ def test_a_deposed_master_finishes_what_is_at_its_disk_and_answers_nothing_for_i
     assert script.machine.log.commit_size == 1
 
 
-def test_a_deposed_master_whose_disk_is_full_stays_deposed_and_does_not_open_when_there_is_room() -> None:
+def test_a_deposed_master_with_a_full_disk_stays_deposed_when_space_is_freed() -> None:
     script, _ = deposed()
     script.full = True
     assert script.disk() == []
@@ -59,7 +59,7 @@ def test_a_deposed_master_whose_disk_is_full_stays_deposed_and_does_not_open_whe
 
 
 @pytest.mark.parametrize("reason", ["cluster", "unknown", "log", "signature", "gap"])
-def test_a_refusal_for_another_reason_deposes_nobody_whatever_is_promised_there(reason: str) -> None:
+def test_a_refusal_for_another_reason_does_not_depose_the_master(reason: str) -> None:
     """A node of another cluster at a worker's address may have promised any epoch."""
     script = opened()
     assert script.says("n2", Refused(reason, "text", 99)) == [f"hang up n2: {reason}"]
@@ -67,9 +67,7 @@ def test_a_refusal_for_another_reason_deposes_nobody_whatever_is_promised_there(
 
 
 @pytest.mark.parametrize(("epoch", "to"), [(1, "n3"), (1, ""), (7, ""), (7, "n1")])
-def test_a_voter_that_can_not_follow_though_no_other_master_is_known_makes_it_campaign_again(
-    epoch: int, to: str
-) -> None:
+def test_a_voter_that_cannot_follow_makes_the_only_master_campaign_again(epoch: int, to: str) -> None:
     """The master has its quorum in this epoch, so no other node can. A voter that promised itself reports "" and has
     given way."""
     script = opened()

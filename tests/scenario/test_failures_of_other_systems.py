@@ -54,7 +54,7 @@ def test_a_high_epoch_with_a_short_log_does_not_block_a_change_of_voters() -> No
     assert "n3" in cluster.holders("kept")
 
 
-def test_a_bare_majority_elects_a_master_while_all_its_nodes_ask() -> None:
+def test_a_bare_majority_elects_a_master_while_all_its_nodes_request_pre_votes() -> None:
     """rabbitmq/ra#439: a node that asked for pre-votes ignored the questions of the others."""
     cluster = running(5)
     cluster.kill("n1", "n2")
@@ -70,7 +70,7 @@ def test_voters_grant_their_pre_votes_to_the_master_that_has_stepped_down() -> N
     assert cluster.after(1) == {"n1": 2}
 
 
-def test_a_node_that_was_cut_off_does_not_depose_the_master() -> None:
+def test_a_node_that_was_partitioned_does_not_depose_the_master() -> None:
     """etcd-io/etcd#9333: a node came back with a high term."""
     cluster = running()
     cluster.partition("n3", "n1")
@@ -149,7 +149,7 @@ def test_two_candidates_that_do_not_see_each_other_do_not_compete_for_ever() -> 
     assert cluster.after(5) == elected
 
 
-def test_the_larger_side_of_a_partition_elects_a_master_after_the_old_one_has_stepped_down() -> None:
+def test_the_majority_side_of_a_partition_elects_a_master_after_the_old_steps_down() -> None:
     """redis/redis#3306: the master and one sentinel were cut off, and the other side did not fail over."""
     cluster = running(5)
     for name in ("n1", "n2"):

@@ -26,7 +26,7 @@ def test_a_full_disk_makes_the_master_read_only() -> None:
     assert script.machine.log.tip == 2
 
 
-def test_what_was_sealed_is_kept_and_tried_again_until_there_is_room() -> None:
+def test_a_sealed_batch_is_kept_and_retried_until_there_is_space() -> None:
     script = full_disk()
     assert script.machine.wake_at() <= script.now + 1.0
     assert not any(line.startswith("disk") for line in script.tick(0.9))
@@ -52,21 +52,21 @@ def test_several_sealed_batches_are_stored_in_order_before_the_master_is_open_ag
     assert script.disk(2) == ["answer #2: [0]@2 new, on 1", "state open", "answer #3: [0]@3 new, on 1"]
 
 
-def test_workers_may_have_what_the_full_disk_has_not_and_that_is_not_committed() -> None:
+def test_records_on_workers_but_not_on_the_masters_full_disk_are_not_committed() -> None:
     script = full_disk()
     script.acks("n2", 2)
     assert script.acks("n3", 2) == []
     assert script.machine.log.commit_size == 1
 
 
-def test_nothing_is_acknowledged_while_the_disk_is_full_but_deadlines_pass() -> None:
+def test_nothing_is_acknowledged_while_the_disk_is_full_but_deadlines_expire() -> None:
     script = full_disk()
     script.acks("n2", 2)
     lines = script.tick(6.0)
     assert "answer #1: [0] OUTCOME_UNKNOWN applied=unknown" in lines
 
 
-def test_a_retry_of_a_sealed_message_is_not_told_that_it_was_not_applied() -> None:
+def test_a_retry_of_a_sealed_message_is_not_answered_as_not_applied() -> None:
     script = opened(unstored_batches=1, retry_store_s=1.0)
     script.full = True
     script.post("a", timeout_s=60.0)
@@ -82,7 +82,7 @@ def test_a_retry_of_a_sealed_message_is_not_told_that_it_was_not_applied() -> No
     ]
 
 
-def test_what_the_disk_was_asked_about_while_it_had_room_is_refused_once_it_is_known_to_be_new() -> None:
+def test_a_new_post_is_refused_if_the_disk_fills_during_its_duplicate_check() -> None:
     before = opened(voters=1)
     before.post("m")
     before.settle()
@@ -96,7 +96,7 @@ def test_what_the_disk_was_asked_about_while_it_had_room_is_refused_once_it_is_k
     assert script.disk() == ["answer #2: [0] STORAGE_FULL applied=no"]
 
 
-def test_a_duplicate_of_its_own_log_stops_the_master() -> None:
+def test_a_duplicate_id_in_its_own_store_stops_the_master() -> None:
     """It has checked every id, so a duplicate in its store is a bug."""
     script = opened()
     script.post("a")

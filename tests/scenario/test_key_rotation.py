@@ -60,7 +60,7 @@ def test_a_master_signs_with_its_new_key_from_the_next_batch_on_in_the_same_epoc
     assert (cluster.master.machine.epoch, cluster.master.machine.state) == (epoch, State.OPEN)
 
 
-def test_a_master_that_is_reconfigured_without_a_key_goes_on_with_its_own() -> None:
+def test_a_master_reconfigured_without_a_key_keeps_its_key() -> None:
     cluster = in_sync()
     cluster.reconfigure("n1", BOTH, SECOND)
     for node in ("n2", "n3"):
@@ -71,7 +71,7 @@ def test_a_master_that_is_reconfigured_without_a_key_goes_on_with_its_own() -> N
     assert signed_by_the_second(cluster) == [False, False, True]
 
 
-def test_a_worker_that_does_not_know_the_key_refuses_it_while_a_majority_goes_on_and_recovers_at_its_reload() -> None:
+def test_a_worker_refuses_an_unknown_key_delays_no_majority_and_recovers_on_reload() -> None:
     cluster = in_sync()
     cluster.reconfigure("n2", BOTH)
     cluster.reconfigure("n1", BOTH, SECOND)
@@ -95,7 +95,7 @@ def test_a_worker_that_does_not_know_the_key_refuses_it_while_a_majority_goes_on
     cluster.assert_in_sync()
 
 
-def test_a_worker_that_was_away_during_the_rotation_catches_up_with_what_both_keys_signed() -> None:
+def test_a_worker_that_missed_the_rotation_catches_up_on_batches_of_both_keys() -> None:
     cluster = in_sync().cut("n3")
     cluster.post("old", w=2)
     cluster.settle()
@@ -113,7 +113,7 @@ def test_a_worker_that_was_away_during_the_rotation_catches_up_with_what_both_ke
 
 
 @pytest.mark.parametrize("until_short_by", [0, 1])
-def test_an_opening_master_fetches_what_a_former_key_signed_and_nothing_that_it_signed_beyond(
+def test_an_opening_master_fetches_batches_of_a_former_key_only_up_to_its_limit(
     until_short_by: int,
 ) -> None:
     log = master_log(2)

@@ -9,7 +9,7 @@ from replicad.log.state import Membership
 from tests.support.core_cluster import LOG_ID, STEP_S, TimedCluster, new_disk, running
 
 
-def test_empty_nodes_without_the_mark_wait_and_name_the_command() -> None:
+def test_empty_nodes_without_init_wait_and_name_the_command() -> None:
     cluster = TimedCluster()
     cluster.start("n1", disk=new_disk())
     assert cluster.after(11) == {}
@@ -39,7 +39,7 @@ def test_a_new_cluster_opens_after_a_crash_at_any_step(crashing: list[str]) -> N
     assert was_open
 
 
-def test_a_new_cluster_does_not_take_an_epoch_each_time_that_its_workers_refuse_the_first_record() -> None:
+def test_a_new_cluster_takes_no_new_epoch_for_each_refusal_of_its_first_record() -> None:
     cluster = TimedCluster()
     cluster["n2"].full = cluster["n3"].full = True
     assert cluster.after(3) == {}
@@ -48,14 +48,14 @@ def test_a_new_cluster_does_not_take_an_epoch_each_time_that_its_workers_refuse_
     assert cluster.after(2) == {"n1": 2}
 
 
-def test_two_marked_nodes_begin_one_log() -> None:
+def test_two_initialized_nodes_begin_one_log() -> None:
     cluster = TimedCluster()
     cluster.start("n2", disk=new_disk(LOG_ID + 1))
     assert len(cluster.after(5)) == 1
     assert cluster.post("a", w=3)
 
 
-def test_a_node_that_is_marked_by_mistake_joins_the_existing_log() -> None:
+def test_a_node_initialized_by_mistake_joins_the_existing_log() -> None:
     cluster = running(automatic_failover=False)
     cluster.start("n1", disk=new_disk(LOG_ID + 1))
     assert cluster.after(3) == {}
@@ -91,7 +91,7 @@ def test_a_node_with_a_new_disk_counts_again_without_a_new_epoch(voters: int) ->
     assert cluster.post("a", w=voters)
 
 
-def test_an_open_master_whose_workers_lost_their_disks_commits_only_after_accepted_data_loss() -> None:
+def test_a_master_whose_workers_lost_their_disks_commits_only_with_accept_data_loss() -> None:
     cluster = running(automatic_failover=False)
     cluster.start("n2", "n3", disk=new_disk())
     cluster.run(1)

@@ -8,7 +8,7 @@ from replicad.core.progress import Phase
 from tests.support.script import opened, promise_up_to
 
 
-def test_answers_to_an_earlier_sessions_questions_are_dropped() -> None:
+def test_answers_for_an_earlier_session_are_dropped() -> None:
     script = opened(cache_bytes=0)
     script.down("n3")
     for name in "abc":
@@ -49,7 +49,7 @@ def test_a_new_stream_of_a_worker_replaces_the_old_one() -> None:
     assert script.says("n2", promise_up_to(script, "n2", 1)) == ["n2 < append 1..2 e1 commit=1"]
 
 
-def test_frames_of_a_phase_that_is_over_change_nothing() -> None:
+def test_frames_of_a_finished_phase_change_nothing() -> None:
     script = opened()
     for frame in (promise_up_to(script, "n2"), RootAnswer(1, bytes(32)), Truncated(0), Truncated(1)):
         assert script.says("n2", frame) == []
@@ -57,7 +57,7 @@ def test_frames_of_a_phase_that_is_over_change_nothing() -> None:
     assert script.machine.workers["n2"].acked_size == 1
 
 
-def test_a_worker_that_refuses_a_batch_is_hung_up_on_and_starts_over() -> None:
+def test_a_worker_that_refuses_a_batch_is_disconnected_and_starts_over() -> None:
     script = opened()
     script.post("a")
     assert script.says("n2", Refused("signature", "does not verify", 1)) == ["hang up n2: signature"]
@@ -67,7 +67,7 @@ def test_a_worker_that_refuses_a_batch_is_hung_up_on_and_starts_over() -> None:
     assert script.up("n2") == ["n2 < prepare e1 from n1"]
 
 
-def test_a_worker_that_lost_its_disk_counts_for_what_it_has() -> None:
+def test_a_worker_that_lost_its_disk_counts_only_for_records_that_it_has() -> None:
     script = opened()
     script.down("n2")
     script.up("n2")

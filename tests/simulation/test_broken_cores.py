@@ -19,7 +19,7 @@ def test_a_broken_core_is_caught(broken: Breakage) -> None:
         print(f"caught by seed {tally.failure.scenario.seed} after {tally.taken_s:.0f} s: write it in broken.py")
 
 
-def test_a_core_is_whole_again_after_it_was_broken() -> None:
+def test_the_core_is_restored_after_a_planted_bug() -> None:
     for broken in BREAKAGES.values():
         with broken.applied():
             pass

@@ -31,7 +31,7 @@ def assert_promises_hold(scenarios: list[Scenario]) -> None:
 @pytest.mark.parametrize(
     "lot", [*range(QUICK_TESTS), *(pytest.param(lot, marks=slow) for lot in range(QUICK_TESTS, 20))]
 )
-def test_clusters_of_any_size_keep_every_promise_in_any_weather(lot: int) -> None:
+def test_clusters_of_any_size_keep_all_guarantees_under_any_faults(lot: int) -> None:
     first = 1 + lot * SEEDS_A_TEST
     assert_promises_hold([Scenario(seed) for seed in range(first, first + SEEDS_A_TEST)])
 
@@ -39,14 +39,14 @@ def test_clusters_of_any_size_keep_every_promise_in_any_weather(lot: int) -> Non
 @slow
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("weather", WEATHERS)
-def test_three_and_five_nodes_keep_every_promise_in_each_weather(nodes: int, weather: str) -> None:
+def test_three_and_five_nodes_keep_all_guarantees_in_each_fault_profile(nodes: int, weather: str) -> None:
     first = 100_000 * nodes
     assert_promises_hold([Scenario(first + n, nodes, weather) for n in range(SEEDS_A_TEST)])
 
 
 @slow
 @pytest.mark.parametrize("lot", range(3))
-def test_a_single_node_keeps_every_promise(lot: int) -> None:
+def test_a_single_node_keeps_all_guarantees(lot: int) -> None:
     first = 200_000 + lot * SEEDS_A_TEST
     assert_promises_hold([Scenario(first + n, nodes=1) for n in range(SEEDS_A_TEST)])
 
@@ -76,7 +76,7 @@ def test_the_cluster_recovers_from_a_rare_order_of_events(seed: int) -> None:
     assert_promises_hold([Scenario(seed)])
 
 
-def test_a_seed_is_the_same_run_in_every_process() -> None:
+def test_a_seed_gives_the_same_run_in_every_process() -> None:
     scenario = Scenario(7)
     here = simulate(scenario)
     program = (
@@ -94,12 +94,12 @@ def test_a_seed_is_the_same_run_in_every_process() -> None:
         assert done.stdout.split() == [str(here.steps), str(here.records), here.root.hex()]
 
 
-def test_seeds_are_not_all_the_same_run() -> None:
+def test_different_seeds_give_different_runs() -> None:
     roots = {simulate(Scenario(seed)).root for seed in range(1, 6)}
     assert len(roots) == 5
 
 
-def test_a_failure_tells_its_story_and_how_to_see_it_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failure_prints_its_transcript_and_the_replay_command(monkeypatch: pytest.MonkeyPatch) -> None:
     def crash(self: Node) -> None:
         raise InvariantError("for this test")
 
@@ -112,7 +112,7 @@ def test_a_failure_tells_its_story_and_how_to_see_it_again(monkeypatch: pytest.M
     assert lines[-1] == f"replay: python -m tests.simulation --seed {failure.scenario.seed} --nodes 3"
 
 
-def test_actions_happen_in_the_order_of_their_times_and_of_their_asking() -> None:
+def test_actions_run_in_order_of_time_and_then_of_scheduling() -> None:
     world, order = World(1), list[str]()
     world.after(0.2, order.append, "late")
     world.after(0.1, order.append, "first of two")

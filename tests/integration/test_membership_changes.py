@@ -136,7 +136,7 @@ async def test_one_node_grows_to_three_voters_in_one_change_while_a_client_posts
     assert [records[offset].id for offset in posted.values()] == list(posted)
 
 
-async def test_workers_come_and_go_while_a_client_posts_and_nothing_is_lost(cluster: DevCluster) -> None:
+async def test_workers_are_added_and_removed_under_load_without_loss(cluster: DevCluster) -> None:
     async with raw_logs(cluster) as logs:
         async with posting(cluster) as posted:
             three, four = ("node-1", "node-2", "node-3"), ("node-1", "node-2", "node-3", "node-4")
@@ -192,7 +192,7 @@ async def blocked(log: RawLog) -> str:
     return await eventually(look, what="the master tells what it waits for")
 
 
-async def test_a_jump_to_other_nodes_does_not_open_and_says_why_and_is_cured_by_the_config_from_before(
+async def test_replacing_too_many_nodes_blocks_the_master_until_the_config_is_reverted(
     cluster: DevCluster,
 ) -> None:
     others = ("node-1", "node-4", "node-5")
@@ -238,7 +238,7 @@ async def test_a_jump_to_other_nodes_does_not_open_and_says_why_and_is_cured_by_
         assert verified(cluster, node).records > kept.offset
 
 
-async def test_one_node_of_three_is_left_and_its_operator_accepts_that_data_is_lost(cluster: DevCluster) -> None:
+async def test_the_last_node_of_three_opens_with_accept_data_loss(cluster: DevCluster) -> None:
     cli = CommandLine.of(cluster)
     async with raw_logs(cluster) as logs:
         kept = await logs["node-1"].post(b"everywhere", w="all", timeout_s=PATIENCE_S)
@@ -280,7 +280,7 @@ async def test_one_node_of_three_is_left_and_its_operator_accepts_that_data_is_l
         assert (await logs["node-3"].status()).state == "open", "what was waived is not asked for again"
 
 
-async def test_an_idle_master_knows_after_its_next_start_that_its_list_took_effect(cluster: DevCluster) -> None:
+async def test_an_idle_master_remembers_after_a_restart_that_its_voter_list_took_effect(cluster: DevCluster) -> None:
     """Nobody reads or posts: that the lists before are gone for good is on its disk all the same."""
     await asyncio.to_thread(cluster.stop)
     node = cluster.node("node-1")
@@ -297,7 +297,7 @@ async def test_an_idle_master_knows_after_its_next_start_that_its_list_took_effe
         store.close()
 
 
-async def test_what_a_master_signed_that_has_left_is_believed_by_its_former_keys(cluster: DevCluster) -> None:
+async def test_batches_of_a_removed_master_verify_with_its_former_keys(cluster: DevCluster) -> None:
     """The operator forgets them at first, and adds what the status says."""
     left = ("node-2", "node-3")
     async with raw_logs(cluster) as logs:

@@ -54,7 +54,7 @@ def test_a_worker_is_added_without_a_vote_first_and_then_with_one() -> None:
     assert "n1: answer #1: [0]@5 new, on 4" in cluster.settle(), "the start that did not open has begun nothing"
 
 
-def test_a_dead_worker_is_taken_out_while_a_majority_of_the_old_list_is_there() -> None:
+def test_a_dead_worker_is_removed_while_a_majority_of_the_old_list_is_up() -> None:
     cluster = three_of_five()
     cluster.configure("n1", "n3")
     assert opens(cluster, "n3")
@@ -64,7 +64,7 @@ def test_a_dead_worker_is_taken_out_while_a_majority_of_the_old_list_is_there() 
 
 
 @pytest.mark.parametrize("order", list(permutations(("n2", "n4", "n5"))))
-def test_two_of_three_are_replaced_at_once_whoever_answers_first(order: tuple[str, ...]) -> None:
+def test_two_of_three_voters_are_replaced_at_once_in_any_order_of_answers(order: tuple[str, ...]) -> None:
     cluster = three_of_five()
     cluster.configure(*ALL, without_vote=["n2", "n3"])
     cluster.restart("n1")
@@ -79,7 +79,7 @@ def test_two_of_three_are_replaced_at_once_whoever_answers_first(order: tuple[st
     assert all("kept" in cluster.ids(name) for name in ("n1", "n4", "n5"))
 
 
-def test_what_the_old_voters_have_and_the_master_lost_is_fetched_before_new_voters_count() -> None:
+def test_missing_records_are_fetched_from_old_voters_before_new_voters_count() -> None:
     """The master lacks records that n2 and n3 acknowledged in the epoch of another master. The old list finds them."""
     cluster = three_of_five()
     cluster = cluster.under("n2").connect("n3")
@@ -96,7 +96,7 @@ def test_what_the_old_voters_have_and_the_master_lost_is_fetched_before_new_vote
     assert all("in the epoch of n2" in cluster.ids(name) for name in ("n1", "n4", "n5"))
 
 
-def test_a_change_that_never_took_effect_and_the_next_one_both_hold_until_one_has() -> None:
+def test_an_unfinished_change_and_the_next_one_both_apply_until_one_takes_effect() -> None:
     """n1 begins an epoch with n4, which stores its first record. Then n1 is restarted with n2 alone."""
     cluster = three_of_five()
     cluster.configure(*ALL, without_vote=["n2", "n3", "n5"])

@@ -79,7 +79,7 @@ def test_a_clone_beside_the_running_master_stops_and_stays_stopped(own: DevClust
     assert history(own) == ["first", "before", "after"]
 
 
-def test_two_emptied_nodes_begin_no_second_log_and_get_the_last_copy_from_an_operator(own: DevCluster) -> None:
+def test_two_emptied_nodes_begin_no_second_log_and_recover_from_the_last_copy(own: DevCluster) -> None:
     own.stop()
     for node in own.nodes[:2]:
         shutil.rmtree(node.data_dir)
@@ -109,7 +109,7 @@ def test_an_emptied_node_does_not_help_to_elect_or_promote_a_node_that_lacks_a_m
     assert history(own) == ["first", "on-two-nodes"]
 
 
-def test_a_node_that_was_restored_alone_does_not_disturb_the_cluster(own: DevCluster, tmp_path: Path) -> None:
+def test_a_single_restored_node_does_not_disturb_the_cluster(own: DevCluster, tmp_path: Path) -> None:
     cli, node, backup = CommandLine.of(own), own.nodes[2], str(tmp_path / "backup")
     cli.good("backup", *config_of(node), "--out", backup)
     own.stop(node.name)
@@ -166,7 +166,7 @@ def test_after_a_fork_an_operator_chooses_one_history_and_resubmits_the_other(ow
     verified(own, node)
 
 
-def test_a_node_starts_without_the_others_and_stops_when_they_have_removed_it(tmp_path: Path) -> None:
+def test_a_node_starts_without_its_peers_and_stops_when_they_have_removed_it(tmp_path: Path) -> None:
     with running_cluster(tmp_path, tls=True) as cluster:
         cluster.stop()
         *staying, removed = cluster.nodes

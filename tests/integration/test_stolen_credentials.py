@@ -144,7 +144,7 @@ def _renamed(batch: Batch, signer: Signer) -> Batch:
     return replace(renamed, signature=sign_anew(renamed, signer))
 
 
-async def test_a_stolen_worker_adds_records_in_its_own_name_alone_and_changes_none_that_is_committed(
+async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committed_record(
     own: DevCluster,
 ) -> None:
     """A crash-fault log: whoever is a node may be the next master. What it does bears its name, and only that."""
@@ -200,7 +200,7 @@ async def test_a_stolen_worker_adds_records_in_its_own_name_alone_and_changes_no
         assert (found_out.code, found_out.error["offset"]) == (ExitCode.VERIFY_FAILED, len(committed))
 
 
-async def test_a_worker_that_a_stolen_one_asks_to_drop_what_is_committed_stops_and_keeps_it(
+async def test_a_worker_stops_if_a_compromised_node_asks_it_to_truncate_committed_records(
     cluster: DevCluster,
 ) -> None:
     async with raw_logs(cluster) as logs:
@@ -251,7 +251,7 @@ async def follow_and_lie(hear: Callable[[], Awaitable[Any]], say: Callable[[Any]
                 await say(Ack(size, frame.probe))
 
 
-async def test_a_stolen_worker_that_acknowledges_what_it_does_not_store_makes_for_one_copy_less(
+async def test_false_acks_of_a_compromised_worker_cost_one_copy(
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path / "cluster", tls=True, settings=SETTINGS, start=()) as cluster:
@@ -273,7 +273,7 @@ async def test_a_stolen_worker_that_acknowledges_what_it_does_not_store_makes_fo
                 assert caught.value.nodes == 2
 
 
-async def test_a_node_at_anothers_address_is_not_taken_for_it(tmp_path: Path) -> None:
+async def test_a_node_cannot_impersonate_another_by_taking_its_address(tmp_path: Path) -> None:
     """Who has a stolen worker and the network between the others is still only that worker."""
     with running_cluster(tmp_path / "cluster", tls=True, settings=SETTINGS, start=()) as cluster:
         file = cluster.master.config_file
@@ -295,7 +295,7 @@ async def test_a_node_at_anothers_address_is_not_taken_for_it(tmp_path: Path) ->
             assert "following" not in events(cluster.node(name))
 
 
-async def test_a_stolen_key_that_is_believed_no_further_adds_nothing_more(own: DevCluster, tmp_path: Path) -> None:
+async def test_a_revoked_signing_key_adds_no_more_records(own: DevCluster, tmp_path: Path) -> None:
     """What SECURITY.md says to do: another key for the node, and `until` for the one that was stolen."""
     thief_signer = signer_of(own.node(STOLEN))
     async with raw_logs(own) as logs:
@@ -355,7 +355,7 @@ async def test_a_stolen_signing_key_alone_opens_no_stream(cluster: DevCluster) -
         assert (await logs[MASTER].post(b"it goes on", w="all")).nodes == 3
 
 
-async def test_a_masters_signing_key_beside_another_nodes_certificate_adds_records_in_the_masters_name(
+async def test_a_masters_key_with_another_nodes_certificate_adds_records_as_the_master(
     cluster: DevCluster,
 ) -> None:
     """Old batches are the masters' of their epochs, whoever brings them: the key says whose they are."""
@@ -373,7 +373,7 @@ async def test_a_masters_signing_key_beside_another_nodes_certificate_adds_recor
 
 
 @pytest.mark.parametrize("how", ["stolen", "issued with a stolen CA key"])
-async def test_a_node_certificate_without_the_signing_key_adds_no_record_but_reads_all_and_costs_an_epoch(
+async def test_a_stolen_certificate_adds_no_record_but_reads_all_and_costs_an_epoch(
     cluster: DevCluster, tmp_path: Path, how: str
 ) -> None:
     ca = Authority.open(cluster.layout.pki)
@@ -403,7 +403,7 @@ async def test_a_node_certificate_without_the_signing_key_adds_no_record_but_rea
         assert (await logs[MASTER].post(b"it goes on", w="all", timeout_s=PATIENCE_S)).nodes == 3
 
 
-async def test_idle_streams_on_a_withdrawn_ca_end_within_seconds(tmp_path: Path) -> None:
+async def test_idle_streams_of_a_removed_ca_end_within_seconds(tmp_path: Path) -> None:
     """A stolen certificate is shut out by another CA: there are no revocation lists, and no stream outlives the old."""
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, settings=SETTINGS) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
@@ -443,7 +443,7 @@ async def test_idle_streams_on_a_withdrawn_ca_end_within_seconds(tmp_path: Path)
         assert await refusal(node.mutual_address, files_of(ca, "thief"), token=TOKEN) == "OK"
 
 
-async def test_a_thief_of_the_cas_key_who_shows_many_cas_of_its_own_holds_up_no_node_once_it_is_withdrawn(
+async def test_cross_signed_cas_from_a_stolen_ca_key_delay_no_node_after_its_removal(
     tmp_path: Path,
 ) -> None:
     """Each of them has issued each other, so there are more paths among them than anybody could walk."""

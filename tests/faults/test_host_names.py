@@ -78,7 +78,7 @@ def _make_cluster(folder: Path) -> layout.Layout:
 
 @pytest.mark.usefixtures("_host")
 @pytest.mark.parametrize("addresses", ["127.0.0.{}", "fd00::{}"], ids=["IPv4 only", "IPv6 only"])
-def test_a_cluster_works_by_the_names_in_etc_hosts_while_the_nameserver_is_dead(tmp_path: Path, addresses: str) -> None:
+def test_a_cluster_resolves_names_by_etc_hosts_while_the_nameserver_is_down(tmp_path: Path, addresses: str) -> None:
     def set_hosts(*numbers: int) -> None:
         lines = [f"{addresses.format(number)} log-{index}\n" for index, number in enumerate(numbers, start=1)]
         (FILES / "hosts").write_text("".join(lines))

@@ -20,7 +20,7 @@ def in_sync(voters: int = 3, master: str = "n1") -> ManualCluster:
 # --- the same master again --------------------------------------------------------------------------------------
 
 
-def test_a_master_that_restarts_takes_a_new_epoch_and_knows_every_id() -> None:
+def test_a_restarted_master_takes_a_new_epoch_and_knows_every_id() -> None:
     cluster = in_sync()
     cluster.post("a", "b", w=2)
     cluster.settle()
@@ -37,7 +37,7 @@ def test_a_master_that_restarts_takes_a_new_epoch_and_knows_every_id() -> None:
     cluster.assert_in_sync()
 
 
-def test_a_master_that_loses_what_was_not_synced_fetches_it_from_a_worker_that_has_it() -> None:
+def test_a_master_fetches_its_lost_unsynced_records_from_a_worker() -> None:
     """The worker stored the record before the master did. The post was not answered, and the record is kept."""
     cluster = in_sync()
     cluster.post("a", w=1)
@@ -69,7 +69,7 @@ def test_a_worker_quarantines_a_record_that_no_other_node_has() -> None:
     cluster.assert_in_sync()
 
 
-def test_a_worker_that_restarts_in_the_middle_goes_on_from_its_disk() -> None:
+def test_a_worker_that_restarts_during_replication_resumes_from_its_disk() -> None:
     cluster = in_sync()
     for n in range(5):
         cluster.post(f"m{n}", w=2)
@@ -97,7 +97,7 @@ def test_a_master_with_no_quorum_stays_closed_and_opens_when_there_is_one() -> N
 # --- another master ---------------------------------------------------------------------------------------------
 
 
-def test_records_that_only_the_old_master_has_are_quarantined_when_it_returns_as_a_worker() -> None:
+def test_an_old_master_quarantines_its_unreplicated_records_when_it_follows() -> None:
     old = in_sync()
     old.post("kept", w=2)
     old.settle()
@@ -117,7 +117,7 @@ def test_records_that_only_the_old_master_has_are_quarantined_when_it_returns_as
     new.assert_in_sync()
 
 
-def test_what_w_voters_acknowledged_is_in_the_log_of_every_later_master() -> None:
+def test_records_acknowledged_by_a_majority_are_in_every_later_masters_log() -> None:
     for voters, acknowledging in ((3, ["n2"]), (3, ["n3"]), (5, ["n2", "n4"]), (5, ["n3", "n5"])):
         old = in_sync(voters)
         old.cut(*[name for name in old.workers if name not in acknowledging])
@@ -131,7 +131,7 @@ def test_what_w_voters_acknowledged_is_in_the_log_of_every_later_master() -> Non
             assert "kept" in new.ids(master)
 
 
-def test_a_new_master_that_lacks_the_tail_fetches_it_and_a_retry_gets_the_original_offset() -> None:
+def test_a_new_master_fetches_the_missing_tail_and_a_retry_keeps_its_offset() -> None:
     old = in_sync()
     old.cut("n3")
     old.post("a", w=2)
@@ -148,7 +148,7 @@ def test_a_new_master_that_lacks_the_tail_fetches_it_and_a_retry_gets_the_origin
     new.assert_in_sync()
 
 
-def test_a_new_master_whose_own_epoch_number_is_taken_gives_way_and_opens_the_next_one() -> None:
+def test_a_new_master_whose_epoch_is_taken_steps_down_and_opens_the_next_one() -> None:
     """n2 was the master of epoch 2. n1 does not know that, and would take epoch 2, too."""
     second = in_sync().under("n2").connect("n3")
     second.settle()
@@ -160,7 +160,7 @@ def test_a_new_master_whose_own_epoch_number_is_taken_gives_way_and_opens_the_ne
     assert first_again.ids("n1") == ["replicad:epoch:1", "replicad:epoch:2", "replicad:epoch:3"]
 
 
-def test_an_old_master_that_meets_a_promise_to_another_is_deposed_and_says_what_is_not_known() -> None:
+def test_a_newer_promise_deposes_the_old_master_and_its_posts_end_as_unknown() -> None:
     """Two clusters share the disk of n3: it follows n2 in epoch 2, while n1 still believes that it is the master."""
     old = in_sync()
     old.cut("n2", "n3")
@@ -200,7 +200,7 @@ def test_an_old_master_cannot_confirm_a_read_once_the_others_follow_another() ->
     assert "n1: not confirmed #2: UNAVAILABLE applied=no" in old.settle()
 
 
-def test_masters_one_after_the_other_leave_one_log() -> None:
+def test_successive_masters_leave_one_log() -> None:
     cluster = in_sync()
     offsets: dict[str, int] = {}
     for turn, master in enumerate(["n2", "n3", "n1", "n3", "n2", "n1"]):
@@ -222,7 +222,7 @@ def test_masters_one_after_the_other_leave_one_log() -> None:
 # --- what must not be -------------------------------------------------------------------------------------------
 
 
-def test_a_batch_changed_on_the_way_is_refused_and_sent_again_over_a_new_stream() -> None:
+def test_a_batch_changed_in_transit_is_refused_and_resent_on_a_new_stream() -> None:
     cluster = in_sync()
     cluster.post("a", w=3)
     frames = cluster.streams["n1", "n2"].to_callee
@@ -250,7 +250,7 @@ def test_a_worker_with_a_full_disk_delays_no_post_and_catches_up_when_there_is_s
     cluster.assert_in_sync()
 
 
-def test_a_data_folder_of_another_log_is_neither_followed_nor_truncated() -> None:
+def test_a_data_directory_of_another_log_is_neither_followed_nor_truncated() -> None:
     cluster = in_sync()
     cluster.post("a", w=3)
     cluster.settle()
@@ -270,7 +270,7 @@ def test_a_data_folder_of_another_log_is_neither_followed_nor_truncated() -> Non
     assert cluster.ids("n3") == ["replicad:epoch:1", "x"]
 
 
-def test_a_node_never_truncates_what_it_knows_to_be_committed() -> None:
+def test_a_node_never_truncates_committed_records() -> None:
     """The request shows a serious error, so the node stops."""
     cluster = in_sync()
     cluster.post("a", w=3)

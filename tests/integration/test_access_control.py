@@ -151,7 +151,7 @@ def test_every_method_of_every_service_has_a_rule_and_every_rule_a_method() -> N
 
 
 @pytest.mark.parametrize("path", METHODS)
-async def test_each_method_lets_in_whom_its_rule_names_and_nobody_else(table: DevCluster, path: str) -> None:
+async def test_each_method_admits_exactly_the_callers_of_its_rule(table: DevCluster, path: str) -> None:
     for who in ("", "never-was-one", *TOKENS):
         for node in table.nodes[:2]:
             await is_let_in_by_the_rule(node.address, path, who)
@@ -173,7 +173,7 @@ async def is_let_in_by_the_rule(address: str, path: str, who: str) -> None:
         assert isinstance(error_of_call(error), Unauthorized)
 
 
-async def test_what_is_wrong_with_a_token_can_not_be_told_from_the_answer(table: DevCluster) -> None:
+async def test_the_answer_does_not_reveal_why_a_token_is_invalid(table: DevCluster) -> None:
     for path in sorted(path for path, rule in RULES.items() if rule):
         answers = set()
         for token in ("", "wrong", TOKENS["expired"], TOKENS["revoked"], TOKENS["reader"][:-1]):
@@ -182,7 +182,7 @@ async def test_what_is_wrong_with_a_token_can_not_be_told_from_the_answer(table:
         assert len(answers) == 1, path
 
 
-async def test_a_strangers_request_is_not_even_read(table: DevCluster) -> None:
+async def test_an_unauthenticated_request_is_refused_unread(table: DevCluster) -> None:
     """It is refused at its headers: before it has sent what it could fill memory with."""
     for path, rule in RULES.items():
         if rule is None:
@@ -217,7 +217,7 @@ async def test_the_author_is_the_principal_whatever_a_client_says(table: DevClus
     assert record.author == "writer"
 
 
-async def test_revoking_ends_open_streams_and_a_new_token_is_taken_by_a_reload(one_node: Make) -> None:
+async def test_a_reload_ends_streams_of_revoked_tokens_and_accepts_new_tokens(one_node: Make) -> None:
     node = one_node()
     address, tokens = node.address, node.tokens
     cli = CommandLine({})
@@ -255,7 +255,7 @@ async def test_revoking_ends_open_streams_and_a_new_token_is_taken_by_a_reload(o
         tails[1].cancel()
 
 
-async def test_a_request_that_comes_after_its_token_was_withdrawn_is_refused(one_node: Make) -> None:
+async def test_a_request_that_arrives_after_its_token_was_revoked_is_refused(one_node: Make) -> None:
     both = principal("both", Role.WRITER, Role.READER, token="a-token-of-both")
     node = one_node(both, limits={"principal_calls": 1})
     address, tokens = node.address, node.tokens
@@ -281,7 +281,7 @@ async def test_a_request_that_comes_after_its_token_was_withdrawn_is_refused(one
                 await reader.outcome("late")
 
 
-async def test_a_stream_ends_when_its_token_does(one_node: Make) -> None:
+async def test_a_stream_ends_when_its_token_expires(one_node: Make) -> None:
     node = one_node()
     ends_at = float(int(time.time()) + 3)
     tokens_file.add(node.tokens, principal("short", Role.READER, token="short-lived-token", expires_at=ends_at))
@@ -294,7 +294,7 @@ async def test_a_stream_ends_when_its_token_does(one_node: Make) -> None:
         assert time.time() >= ends_at
 
 
-async def test_a_faulty_tokens_file_is_told_whole_and_the_old_one_goes_on(one_node: Make) -> None:
+async def test_an_invalid_tokens_file_is_reported_in_full_and_the_old_one_stays_in_use(one_node: Make) -> None:
     node = one_node()
     address, tokens = node.address, node.tokens
     good = tokens.read_text()
@@ -310,7 +310,7 @@ async def test_a_faulty_tokens_file_is_told_whole_and_the_old_one_goes_on(one_no
         await log.post(b"as before")
 
 
-async def test_a_config_is_checked_with_its_tokens_file_and_does_not_start_with_a_faulty_one(tmp_path: Path) -> None:
+async def test_an_invalid_tokens_file_fails_check_config_and_the_start(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", nodes=1, start=()) as cluster:
         config = cluster.master.config_file
         edit(cluster.master, tokens_file="tokens.yaml")
@@ -322,7 +322,7 @@ async def test_a_config_is_checked_with_its_tokens_file_and_does_not_start_with_
         assert (await asyncio.to_thread(run, "--config", str(config), "--check-config"))[0] == 0
 
 
-async def test_guessing_is_slowed_and_logged_and_a_good_token_is_not_held_up(fresh_node: Make) -> None:
+async def test_guessing_is_slowed_and_logged_and_a_valid_token_is_not_delayed(fresh_node: Make) -> None:
     """How the wait grows: unit/net/test_guard.py."""
     node = fresh_node(constants={"transport.gate.AUTH_FAILURES": 3})
     address = node.address
@@ -344,7 +344,7 @@ async def test_guessing_is_slowed_and_logged_and_a_good_token_is_not_held_up(fre
     assert "guess" not in node.log
 
 
-async def test_guesses_in_parallel_are_refused_unread_beyond_a_number_but_for_connections_with_a_good_token(
+async def test_parallel_guesses_are_limited_except_on_authenticated_connections(
     fresh_node: Make,
 ) -> None:
     waiting = 8
@@ -367,7 +367,7 @@ async def test_guesses_in_parallel_are_refused_unread_beyond_a_number_but_for_co
             guess.cancel()
 
 
-async def test_a_rate_is_told_with_when_to_come_again_and_the_client_library_waits_within_its_timeout(
+async def test_a_rate_limit_error_has_a_retry_time_and_the_library_waits_for_it(
     one_node: Make,
 ) -> None:
     slow = principal("slow", Role.WRITER, token="slow-token-0", rate=20)
@@ -396,7 +396,7 @@ async def test_a_rate_is_told_with_when_to_come_again_and_the_client_library_wai
         assert len(await all_posted_async(client.post_many([b"y"] * 30))) == 30
 
 
-async def test_a_rate_for_all_together_and_by_bytes_holds_too(one_node: Make) -> None:
+async def test_the_total_rate_and_the_byte_rate_are_limited(one_node: Make) -> None:
     node = one_node(limits={"total_bytes": 100}, constants={"transport.posting.BURST_S": 100.0})
     async with RawLog(node.address, token=TOKENS["writer"]) as log:
         await log.post(bytes(9 << 10))
@@ -420,7 +420,7 @@ async def test_calls_of_one_principal_are_counted_over_all_its_connections(one_n
         await log.channel.close()
 
 
-async def test_idle_streams_and_half_requests_and_readers_that_do_not_read_are_ended(one_node: Make) -> None:
+async def test_idle_streams_incomplete_requests_and_stalled_readers_are_ended(one_node: Make) -> None:
     constants = {"transport.gate.REQUEST_S": 0.5, "transport.open_streams.STALLED_CLIENT_S": 1.0}
     node = one_node(timeouts={"idle_stream": "500ms"}, constants=constants)
     address = node.address
@@ -447,7 +447,7 @@ async def test_idle_streams_and_half_requests_and_readers_that_do_not_read_are_e
             await read_all(call)
 
 
-async def test_readers_that_do_not_read_take_memory_of_their_principals_room_and_hold_up_nobody_else(
+async def test_stalled_readers_use_their_principals_memory_quota_and_delay_no_other(
     one_node: Make,
 ) -> None:
     bystander = principal("bystander", Role.READER, token="bystander-token")
@@ -508,7 +508,7 @@ async def _has(node: OneNode, text: str) -> bool:
     return text in node.log
 
 
-async def test_without_a_token_anywhere_a_node_is_open_and_says_so(tmp_path: Path) -> None:
+async def test_a_node_without_tokens_is_open_and_logs_that(tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path / "cluster", nodes=1, start=()) as cluster,
         Daemon(cluster.master.config_file) as daemon,
@@ -535,7 +535,7 @@ async def test_without_a_token_anywhere_a_node_is_open_and_says_so(tmp_path: Pat
         await asyncio.to_thread(daemon.terminate)
 
 
-async def test_over_tls_without_a_token_anywhere_no_client_may_call_and_the_node_says_so(tmp_path: Path) -> None:
+async def test_a_tls_node_without_tokens_refuses_all_clients_and_logs_that(tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path / "cluster", nodes=1, start=(), tls=True) as cluster,
         Daemon(cluster.master.config_file) as daemon,
@@ -546,7 +546,7 @@ async def test_over_tls_without_a_token_anywhere_no_client_may_call_and_the_node
         await asyncio.to_thread(daemon.terminate)
 
 
-async def test_what_is_open_to_all_is_bounded_in_number_and_in_time(one_node: Make) -> None:
+async def test_unauthenticated_calls_are_limited_in_number_and_time(one_node: Make) -> None:
     address = one_node(constants={"transport.gate.OPEN_CALLS": 3}).address
     async with (
         coming_from("127.0.0.2", address) as forwarder,

@@ -49,7 +49,7 @@ def test_w3_waits_for_a_worker_whose_disk_is_slow() -> None:
     assert answers(cluster.settle()) == ["#1: [0]@1 new, on 3"]
 
 
-def test_w1_is_answered_by_the_master_alone_and_the_others_follow_when_they_can() -> None:
+def test_w1_is_answered_without_the_workers_which_catch_up_later() -> None:
     cluster = in_sync().cut("n2", "n3")
     cluster.post("a", w=1)
     assert answers(cluster.settle()) == ["#1: [0]@1 new, on 1"]
@@ -61,7 +61,7 @@ def test_w1_is_answered_by_the_master_alone_and_the_others_follow_when_they_can(
     assert cluster.commit_sizes == {"n1": 2, "n2": 2, "n3": 2}
 
 
-def test_with_a_minority_dead_majorities_go_on() -> None:
+def test_majority_posts_continue_with_a_minority_dead() -> None:
     cluster = in_sync(voters=5).cut("n4", "n5")
     cluster.post("a", w=3)
     assert answers(cluster.settle()) == ["#1: [0]@1 new, on 3"]
@@ -72,7 +72,7 @@ def test_with_a_minority_dead_majorities_go_on() -> None:
     assert cluster.commit_sizes["n1"] == 2
 
 
-def test_a_deadline_that_passes_tells_the_truth_and_the_record_arrives_later() -> None:
+def test_a_timeout_reports_the_real_state_and_the_record_arrives_later() -> None:
     cluster = in_sync().cut("n3")
     cluster.post("a", w=3, timeout_s=2.0)
     cluster.settle()
@@ -84,7 +84,7 @@ def test_a_deadline_that_passes_tells_the_truth_and_the_record_arrives_later() -
     assert answers(cluster.settle()) == ["#2: [0]@1 duplicate, on 3"]
 
 
-def test_a_worker_that_was_away_for_long_catches_up_from_the_disk() -> None:
+def test_a_worker_catches_up_from_the_disk_after_a_long_outage() -> None:
     cluster = in_sync(cache_bytes=2000, window_bytes=3000, read_bytes=2000).cut("n3")
     for n in range(120):
         cluster.post(f"m{n:03}", w=2)
@@ -96,7 +96,7 @@ def test_a_worker_that_was_away_for_long_catches_up_from_the_disk() -> None:
     cluster.assert_in_sync()
 
 
-def test_while_a_lagging_worker_catches_up_posts_go_on() -> None:
+def test_posts_continue_while_a_lagging_worker_catches_up() -> None:
     cluster = in_sync(cache_bytes=0, window_bytes=600, read_bytes=600).cut("n3")
     for n in range(20):
         cluster.post(f"m{n:02}", w=2)
@@ -112,7 +112,7 @@ def test_while_a_lagging_worker_catches_up_posts_go_on() -> None:
 
 
 @pytest.mark.parametrize("voters", [1, 2, 3, 4, 5])
-def test_majority_and_all_of_any_cluster_are_answered(voters: int) -> None:
+def test_w_majority_and_w_all_are_answered_at_any_cluster_size(voters: int) -> None:
     cluster = in_sync(voters=voters)
     cluster.post("majority", w=voters // 2 + 1)
     cluster.post("all", w=voters)

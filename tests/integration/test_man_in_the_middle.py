@@ -131,7 +131,7 @@ def withhold() -> Meddle:
         pytest.param(withhold, "gap", id="withholds"),
     ],
 )
-async def test_what_he_does_to_batches_is_refused_holds_up_nobody_and_leaves_no_trace(
+async def test_tampered_batches_are_refused_delay_no_post_and_leave_no_trace(
     scene: Scene, make: Callable[[], Meddle], reason: str
 ) -> None:
     logs, middle = scene.logs, scene.middle
@@ -159,7 +159,7 @@ async def test_what_he_does_to_batches_is_refused_holds_up_nobody_and_leaves_no_
     ]
 
 
-async def test_who_withholds_everything_keeps_one_worker_behind_and_the_master_says_so(scene: Scene) -> None:
+async def test_withheld_frames_make_one_worker_lag_and_the_master_reports_it(scene: Scene) -> None:
     logs, middle = scene.logs, scene.middle
     refused = events(scene.cluster.node(VICTIM)).count("refused")
     middle.meddle = lambda _: ()
