@@ -517,9 +517,8 @@ class Master:
         self._hand_over_at = self._now + 2 * self.settings.failover_s
         if not (to := self.successor):
             return []
-        note = Note(
-            "warning", "automatic_switchover", f"switchover to {to}, because this node's disk is full", {"peer": to}
-        )
+        text = f"switchover to {to}, because this node's disk is full"
+        note = Note("warning", "automatic_switchover", text, {"peer": to})
         return [note, *self._start_switchover(Switchover(0, to, self._now + self.settings.failover_s))]
 
     def _start_switchover(self, event: Switchover) -> list[Effect]:

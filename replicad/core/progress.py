@@ -181,12 +181,8 @@ class Progress:
         """Start to replicate: the worker's log ends at ``size``, and both logs agree up to there."""
         self.phase, self.acked_size, self.next_offset = Phase.REPLICATING, size, size
         behind = log.tip - size
-        note = Note(
-            "info",
-            "worker_replicating",
-            f"{self.name} replicates, {behind} records behind",
-            {"peer": self.name, "size": size},
-        )
+        text = f"{self.name} replicates, {behind} records behind"
+        note = Note("info", "worker_replicating", text, {"peer": self.name, "size": size})
         return [note, *self.feed(log)]
 
     # --- batches -----------------------------------------------------------------------------------

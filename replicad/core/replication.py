@@ -87,9 +87,8 @@ class Replication:
         worker.down(event.reason)
         if event.reason == SECOND_INSTANCE:  # the original may not have what the copy acknowledged
             worker.acked_size = worker.probe_acked = 0
-        return (
-            [Note("warning", "peer_lost", f"lost {event.peer}: {event.reason}", {"peer": event.peer})] if was_up else []
-        )
+        text = f"lost {event.peer}: {event.reason}"
+        return [Note("warning", "peer_lost", text, {"peer": event.peer})] if was_up else []
 
     def frame(self, worker: Progress, frame: WorkerFrame) -> list[Effect]:
         """Handle a worker's answer. One that belongs to an earlier phase is ignored."""
@@ -108,19 +107,16 @@ class Replication:
     def _promise(self, worker: Progress, promise: Promise) -> list[Effect]:
         if promise.node != worker.name:
             worker.fault = f"node {promise.node} answers at the address of {worker.name}; correct nodes in the config"
-            return [
-                Note("error", "wrong_peer_address", worker.fault, {"peer": worker.name}),
-                Hangup(worker.name, "misplaced"),
-            ]
+            note = Note("error", "wrong_peer_address", worker.fault, {"peer": worker.name})
+            return [note, Hangup(worker.name, "misplaced")]
         effects: list[Effect] = []
         if promise.size < worker.acked_size:
             text = (
                 f"{worker.name} has {promise.size} records, but it had acknowledged {worker.acked_size}: its data "
                 "directory was emptied or replaced by an older copy"
             )
-            effects.append(
-                Note("warning" if promise.partial else "error", "worker_lost_records", text, {"peer": worker.name})
-            )
+            level = "warning" if promise.partial else "error"
+            effects.append(Note(level, "worker_lost_records", text, {"peer": worker.name}))
         if effects or worker.partial or promise.partial:  # the acknowledgements may be those of another disk
             worker.acked_size = 0
         worker.promise, worker.phase, worker.partial = promise, Phase.HELD, promise.partial

@@ -78,9 +78,7 @@ EVENTS: dict[str, EventKind] = {
         "0711e4dd20764860a47d3dc98162ac06",
         "A switchover has begun: the master accepts no posts until another node is the master.",
     ),
-    "takeover_requested": EventKind(
-        "347315c87a0743feb400b613811aba1f", "The master has asked this worker to take over."
-    ),
+    "takeover_requested": EventKind("347315c87a0743feb400b613811aba1f", "The master asks this worker to take over."),
     "promote": EventKind("30bc375fb6ea43f89a440d8a46326aed", "An operator, PRINCIPAL, has run promote on this node."),
     "switchover": EventKind(
         "a91384d9d925427b9672c879adebd21a", "An operator, PRINCIPAL, has started a switchover to another node."
@@ -153,9 +151,7 @@ EVENTS: dict[str, EventKind] = {
         "The damaged data at OFFSET can't be repaired now. The node tries again.",
         repeats=True,
     ),
-    "scrubbed": EventKind(
-        "38a135fef7464d3c9f844909121ffea2", "A scrub has read the whole log and found FAULTS errors."
-    ),
+    "scrubbed": EventKind("38a135fef7464d3c9f844909121ffea2", "A complete scrub has found FAULTS errors."),
     "scrub_aborted": EventKind(
         "7b54b7f442f843758c73a497703301bb", "A scrub stopped at damaged data and did not read the rest of the log."
     ),

@@ -49,9 +49,8 @@ class AuditQueue:
         except FileNotFoundError:
             pass
         except (OSError, ValueError, KeyError) as exc:
-            self._log.warning(
-                "audit_file_error", f"{self._path} cannot be read: {exc}; the audit events in it are lost"
-            )
+            text = f"{self._path} cannot be read: {exc}; the audit events in it are lost"
+            self._log.warning("audit_file_error", text)
             self.add("queue_lost", {})
 
     def add(self, name: str, fields: Mapping[str, object]) -> None:
