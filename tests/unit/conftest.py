@@ -1,4 +1,4 @@
-"""What unit tests share."""
+"""Fixtures shared by the unit tests."""
 
 from __future__ import annotations
 
@@ -13,6 +13,6 @@ from tests.support import folders
 
 @pytest.fixture
 def tmp_path() -> Iterator[Path]:
-    """As pytest's own, but in memory if there is room, and removed after each test."""
+    """Like pytest's tmp_path, but in memory if there is space, and removed after each test."""
     with TemporaryDirectory(prefix="replicad-test-", dir=folders.memory(), ignore_cleanup_errors=True) as folder:
         yield Path(folder)

@@ -1,4 +1,4 @@
-"""Errors as programs pass them on."""
+"""Pickling of errors."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ ERRORS = [
 
 
 @pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
-def test_an_error_comes_whole_to_another_process(error: ReplicadError) -> None:
-    """One that does not ends a pool of processes, or has it wait for ever."""
+def test_an_error_survives_pickling(error: ReplicadError) -> None:
+    """An error that cannot be unpickled breaks a process pool or makes it hang."""
     for there in (pickle.loads(pickle.dumps(error)), copy.copy(error)):  # noqa: S301 - our own
         assert (type(there), str(there), there.__dict__) == (type(error), str(error), error.__dict__)
 
 
-def test_what_an_error_has_been_told_of_its_post_goes_along() -> None:
+def test_pickling_keeps_the_post_details_of_an_error() -> None:
     error = SERVICE_ERRORS["UNAVAILABLE"]("closed")
     error.applied = Applied.UNKNOWN
     assert pickle.loads(pickle.dumps(error)).applied is Applied.UNKNOWN  # noqa: S301 - our own

@@ -1,4 +1,4 @@
-"""Whatever takes bytes from outside apart is fuzzed: a new parser needs a target, or a reason why not."""
+"""Every parser of external input needs a fuzz target or a stated exemption."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def parsers() -> Iterator[str]:
                 yield f"{module.__name__.removeprefix('replicad.')}.{name}"
 
 
-def test_every_parser_has_a_target_or_a_reason_why_not() -> None:
+def test_every_parser_has_a_fuzz_target_or_an_exemption() -> None:
     found = set(parsers())
     assert len(found) > 20
     covered = {name for target in TARGETS.values() for name in target.covers}

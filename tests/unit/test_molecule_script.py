@@ -1,4 +1,4 @@
-"""What scripts/test_molecule.sh says at the end, of a scenario that failed; Molecule is a program that prints a log."""
+"""The summary of scripts/test_molecule.sh for a failed scenario. A fake Molecule prints a log."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ log-2                      : ok=1 failed=1
 DESTROY = "TASK [Kill and remove the hosts, however many there are] ****\nchanged: [localhost]\n" + "a line\n" * 300
 
 
-def test_of_a_scenario_that_failed_the_last_words_are_why(tmp_path: Path) -> None:
+def test_the_output_ends_with_the_cause_of_a_failed_scenario(tmp_path: Path) -> None:
     for name in ("scripts", "ansible", "bin"):
         (tmp_path / name).mkdir()
     (tmp_path / "scripts" / SCRIPT.name).write_bytes(SCRIPT.read_bytes())

@@ -1,4 +1,4 @@
-"""What the packaging says again, it says as the code does."""
+"""Values that the packaging repeats agree with the code."""
 
 import os
 import re
@@ -33,7 +33,7 @@ def directives(unit: str) -> list[str]:
     return [line for line in unit.splitlines() if line and not line.startswith("#")]
 
 
-def test_the_template_unit_is_the_unit_but_for_its_names() -> None:
+def test_the_template_unit_differs_from_the_plain_unit_only_in_names() -> None:
     assert set(OTHERWISE) <= set(directives(UNIT))
     assert directives(TEMPLATE) == [OTHERWISE.get(line, line) for line in directives(UNIT)]
 
@@ -51,12 +51,12 @@ def test_the_gateway_has_the_sandbox_of_the_nodes() -> None:
     assert gateway.split("# Sandbox")[1] == UNIT.split("# Sandbox")[1]
 
 
-def test_what_only_a_person_can_mend_is_not_started_again() -> None:
+def test_exits_that_need_an_operator_are_not_restarted() -> None:
     assert f"RestartPreventExitStatus={ExitCode.USAGE} {ExitCode.CONFIG}" in directives(UNIT)
 
 
-def test_the_drop_in_for_a_container_without_mounts_has_every_setting_that_needs_them() -> None:
-    """Each alone makes systemd mount something before it runs the daemon."""
+def test_the_no_mounts_drop_in_resets_every_setting_that_needs_mounts() -> None:
+    """Each of these settings makes systemd mount something before it runs the daemon."""
     needs_mounts = r"(PrivateDevices|PrivateTmp|PrivateMounts|PrivateIPC|ProcSubset|Protect(?!Clock|Hostname)\w+)="
     readme = (PACKAGING / "debian/replicad.README.Debian").read_text()
     drop_in = readme.partition("status=226/NAMESPACE")[2]
@@ -65,19 +65,19 @@ def test_the_drop_in_for_a_container_without_mounts_has_every_setting_that_needs
     }
 
 
-def test_the_package_has_the_projects_version() -> None:
+def test_the_package_has_the_project_version() -> None:
     newest = re.match(r"replicad \((.+?)\) ", (PACKAGING / "debian/changelog").read_text())
     assert newest is not None
     assert newest[1] == __version__
 
 
-def test_the_ansible_collection_has_the_projects_version() -> None:
+def test_the_ansible_collection_has_the_project_version() -> None:
     galaxy = yaml.safe_load((PACKAGING.parent / "ansible/galaxy.yml").read_text())
     assert galaxy["version"] == __version__
 
 
 @pytest.mark.parametrize("module", ["replicad", "replicad.cli"])
-def test_packaged_commands_do_not_take_modules_from_the_users_environment(module: str, tmp_path: Path) -> None:
+def test_packaged_commands_import_no_modules_from_the_user_environment(module: str, tmp_path: Path) -> None:
     (tmp_path / "click.py").write_text("raise ImportError('an old click')")
     (tmp_path / "yaml.py").write_text("raise ImportError('an old yaml')")
     shebang = re.search(r"--shebang='/usr/bin/python3 (.+)'", (PACKAGING / "debian/rules").read_text())
@@ -96,8 +96,8 @@ def test_packaged_commands_do_not_take_modules_from_the_users_environment(module
     assert __version__ in ran.stdout
 
 
-def test_what_the_packages_build_tests_needs_no_more_than_the_build_has() -> None:
-    """A module that can't be imported there fails the build; hypothesis is none of its dependencies."""
+def test_tests_in_the_package_build_need_only_build_dependencies() -> None:
+    """A failed import fails the build, and hypothesis is not a build dependency."""
     rules = (PACKAGING / "debian/rules").read_text()
     places = [PACKAGING.parent / place for place in re.findall(r"\{dir\}/(\S+)", rules)]
     modules = [module for place in places for module in ([place] if place.is_file() else place.rglob("*.py"))]

@@ -1,4 +1,4 @@
-"""`replicad-cli doctor` on the files and ports of a stopped node, and its judgement of answers.
+"""`replicad-cli doctor`: the files and ports of a stopped node, and the evaluation of node statuses.
 
 Running nodes: tests/integration/test_doctor.py. Firewalls, names and a full disk: tests/faults/test_doctor_faults.py.
 """
@@ -63,7 +63,7 @@ def node(original: layout.Layout) -> Iterator[DevNode]:
 
 
 def lines(findings: Iterable[Finding], *checks: str) -> list[str]:
-    """Return what is not ok, as text. Without ``checks``: of all but the disk, which belongs to this machine."""
+    """Return the findings that are not ok, as text. By default, skip the disk check, which depends on this machine."""
     found = [each for each in findings if each.result is not Result.OK]
     assert all(each.remedy for each in found if each.result is not Result.SKIPPED), found
     wanted = [each for each in found if (each.check in checks if checks else each.check != "disk")]
@@ -109,7 +109,7 @@ FAULTS: dict[str, Callable[[DevNode], object]] = {
 
 
 @pytest.mark.parametrize("expected", FAULTS)
-def test_a_fault_in_a_file_is_reported_with_its_remedy_and_nothing_else_fails(node: DevNode, expected: str) -> None:
+def test_a_file_error_is_reported_with_its_remedy_and_fails_no_other_check(node: DevNode, expected: str) -> None:
     FAULTS[expected](node)
     findings = list(check_files(Site(node.config_file)))
     pytest.LineMatcher(lines(findings)[:1]).fnmatch_lines([expected])
@@ -146,7 +146,7 @@ def store(node: DevNode, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @root_only
-def test_a_key_for_root_alone_is_a_fault_only_without_systemd(node: DevNode, request: pytest.FixtureRequest) -> None:
+def test_a_root_only_key_is_an_error_only_without_systemd(node: DevNode, request: pytest.FixtureRequest) -> None:
     give_to_nobody(node)
     os.chown(node.folder / "key", 0, 0)
 
@@ -170,12 +170,12 @@ def test_keys_that_are_credentials_are_found_where_systemd_finds_them(node: DevN
     assert lines(check_files(Site(node.config_file))) == []
 
 
-def test_only_the_packages_config_files_have_a_unit() -> None:
+def test_only_packaged_config_files_have_a_unit() -> None:
     paths = ("/etc/replicad.yaml", "/etc/replicad/a.yaml", "/etc/replicad/a/b.yaml", "/srv/replicad.yaml")
     assert [unit_of(Path(path)) for path in paths] == ["replicad", "replicad@a", "", ""]
 
 
-async def test_a_stopped_node_with_a_busy_port_and_an_address_of_another_host(node: DevNode) -> None:
+async def test_a_busy_port_and_a_foreign_address_of_a_stopped_node_are_reported(node: DevNode) -> None:
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
         edit(node, listen=f"127.0.0.1:{port}", tls={"mutual_listen": "203.0.113.77:50152"})
@@ -215,7 +215,7 @@ async def test_a_file_that_hangs_and_a_silent_port_end_after_the_timeout(node: D
     assert line.startswith("failed disk: reading the node's files takes more than 0.05 s")
 
 
-def test_the_kernels_maximum_error_shows_whether_the_clock_is_synchronized() -> None:
+def test_clock_synchronization_is_read_from_the_kernel_maximum_error() -> None:
     results = [host.time_sync_finding(max_error_us=each).result for each in (25_000, 16_000_000)]
     assert results == [Result.OK, Result.WARNING]
 
@@ -224,8 +224,8 @@ def with_keys(entry: NodeStatus, node: Node) -> NodeStatus:
     return entry._replace(keys=tuple(NodeKey(key.key_id, key.until) for key in keys_of(node)))
 
 
-def judged(node: DevNode, changes: dict[str, dict[str, Any]], *checks: str) -> list[str]:
-    """Return node-1's problems if the nodes answer as healthy ones do, but for these fields."""
+def problems_with(node: DevNode, changes: dict[str, dict[str, Any]], *checks: str) -> list[str]:
+    """Return node-1's problems if the nodes report a healthy status, except for these fields."""
     config = load_config(node.config_file, env={})
     probes = []
     for each in config.nodes:
@@ -261,7 +261,7 @@ ANSWERS: dict[str, dict[str, dict[str, Any]]] = {
 }
 
 
-def test_the_answers_of_the_nodes_are_judged(node: DevNode) -> None:
-    assert judged(node, {}) == []
+def test_problems_in_node_statuses_are_reported(node: DevNode) -> None:
+    assert problems_with(node, {}) == []
     for expected, changes in ANSWERS.items():
-        pytest.LineMatcher(judged(node, changes)).fnmatch_lines([expected])
+        pytest.LineMatcher(problems_with(node, changes)).fnmatch_lines([expected])

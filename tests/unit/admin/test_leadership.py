@@ -1,4 +1,4 @@
-"""What promote and switchover make of what the nodes tell, before anything is done."""
+"""The plans that promote and switchover derive from node statuses."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def row(
     return Row(name, f"{name}:1", own if reachable else None, error, seen, seen_by_master, lag)
 
 
-def fleet(**changes: Row) -> list[Row]:
+def cluster_of(**changes: Row) -> list[Row]:
     rows = {"n1": row("n1", role="master", state="open", successor="n2"), "n2": row("n2", lag=2), "n3": row("n3")}
     return list((rows | changes).values())
 
@@ -61,8 +61,8 @@ def fleet(**changes: Row) -> list[Row]:
 GONE = row("n1", role="master", reachable=False, seen_by_master=False)
 
 
-def headless(**changes: Row) -> list[Row]:
-    """The master is gone."""
+def without_master(**changes: Row) -> list[Row]:
+    """Return a cluster whose master has failed."""
     waiting = {name: row(name, state="waiting", health="unknown", seen_by_master=False) for name in ("n2", "n3")}
     return [GONE, *(waiting | changes).values()]
 
@@ -74,25 +74,25 @@ def refusal(plan: object) -> tuple[int, str, str]:
     return caught.value.exit_code, str(caught.value), caught.value.remedy
 
 
-def test_of_two_that_say_they_are_open_the_newer_one_is_the_master() -> None:
+def test_the_newer_of_two_open_masters_is_the_master() -> None:
     old, new = row("n1", role="master", state="open", epoch=3), row("n2", role="master", state="open", epoch=4)
     assert open_master([old, new]) is new
     assert open_master([row("n1", role="master", state="opening"), row("n2")]) is None
 
 
-def test_a_promotion_says_who_is_there_and_what_the_node_lacks() -> None:
-    plan = plan_promotion(headless(n3=row("n3", state="waiting", size=13, seen_by_master=False)), "n2")
+def test_a_promotion_plan_lists_reachable_nodes_and_missing_records() -> None:
+    plan = plan_promotion(without_master(n3=row("n3", state="waiting", size=13, seen_by_master=False)), "n2")
     assert plan.address == "n2:1"
     assert plan.text == (
         "n2 becomes the master. Reachable voters: n2, n3; required: 2 of 3. n2 has 10 records and copies 3 more from "
         "n3. Unreachable voters: n1. Committed records are kept. Records that only these voters have go to their "
         "quarantine when they return."
     )
-    assert "no reachable voter has more" in plan_promotion(headless(), "n3").text
+    assert "no reachable voter has more" in plan_promotion(without_master(), "n3").text
 
 
 def test_a_promotion_never_counts_a_partial_voter() -> None:
-    rows = headless(n3=row("n3", state="waiting", size=5, partial=True))
+    rows = without_master(n3=row("n3", state="waiting", size=5, partial=True))
     _, message, remedy = refusal(lambda: plan_promotion(rows, "n2"))
     assert message.startswith("n2 needs the votes of 2 of 3 voters; can vote: n2; unreachable: n1; partial: n3.")
     assert "--accept-data-loss" in remedy
@@ -102,25 +102,25 @@ def test_a_promotion_never_counts_a_partial_voter() -> None:
 
 
 def test_an_open_master_whose_other_voters_are_partial_can_accept_data_loss() -> None:
-    rows = fleet(n2=row("n2", partial=True), n3=row("n3", partial=True))
+    rows = cluster_of(n2=row("n2", partial=True), n3=row("n3", partial=True))
     assert plan_promotion(rows, "n1", accept_data_loss=True).address == "n1:1"
-    assert plan_promotion(fleet(), "n1", accept_data_loss=True).address is None
+    assert plan_promotion(cluster_of(), "n1", accept_data_loss=True).address is None
 
 
 def test_a_master_with_a_full_disk_is_moved_by_a_switchover() -> None:
-    rows = fleet(n1=row("n1", role="master", state="read-only"))
+    rows = cluster_of(n1=row("n1", role="master", state="read-only"))
     assert refusal(lambda: plan_promotion(rows, "n2"))[2] == "replicad-cli switchover --to n2"
     assert plan_switchover(rows, "n2").address == "n1:1"
 
 
 def test_the_master_needs_no_promotion() -> None:
-    plan = plan_promotion(fleet(), "n1")
+    plan = plan_promotion(cluster_of(), "n1")
     assert plan.address is None
     assert "nothing to do" in plan.text
 
 
 def test_a_promotion_past_an_open_master_is_a_switchover() -> None:
-    assert refusal(lambda: plan_promotion(fleet(), "n2")) == (
+    assert refusal(lambda: plan_promotion(cluster_of(), "n2")) == (
         ExitCode.TRY_AGAIN,
         "n1 is still the master; promote is for a failed master",
         "replicad-cli switchover --to n2",
@@ -128,13 +128,13 @@ def test_a_promotion_past_an_open_master_is_a_switchover() -> None:
 
 
 def test_a_promotion_needs_a_majority() -> None:
-    rows = headless(n3=row("n3", reachable=False, seen_by_master=False))
+    rows = without_master(n3=row("n3", reachable=False, seen_by_master=False))
     code, message, _ = refusal(lambda: plan_promotion(rows, "n2"))
     assert code == ExitCode.TRY_AGAIN
     assert message == "n2 needs the votes of 2 of 3 voters; reachable: n2; unreachable: n1, n3"
 
 
-def test_what_is_at_risk_when_data_may_be_lost_is_said_in_offsets() -> None:
+def test_accept_data_loss_reports_the_offsets_at_risk() -> None:
     left = [
         row(name, state="waiting", health="unknown", seen_by_master=False, size=size, commit_size=10)
         for name, size in (("n2", 12), ("n3", 11))
@@ -149,55 +149,55 @@ def test_what_is_at_risk_when_data_may_be_lost_is_said_in_offsets() -> None:
     )
 
 
-def test_no_voter_of_the_config_may_be_away_when_data_may_be_lost() -> None:
-    code, message, remedy = refusal(lambda: plan_promotion(headless(), "n2", accept_data_loss=True))
+def test_accept_data_loss_needs_every_configured_voter() -> None:
+    code, message, remedy = refusal(lambda: plan_promotion(without_master(), "n2", accept_data_loss=True))
     assert code == ExitCode.TRY_AGAIN
     assert message.endswith("any of them may have the most records; unreachable: n1")
     assert remedy.startswith("start them; if they are lost for good, remove them from `nodes`")
 
 
-def test_a_node_that_is_none_is_a_wrong_word() -> None:
+def test_an_unknown_node_name_is_a_usage_error() -> None:
     unknown = (ExitCode.USAGE, "'n9' is not a node of this cluster; nodes: n1, n2, n3")
-    assert refusal(lambda: plan_promotion(headless(), "n9"))[:2] == unknown
-    assert refusal(lambda: plan_switchover(fleet(), "n9"))[:2] == unknown
+    assert refusal(lambda: plan_promotion(without_master(), "n9"))[:2] == unknown
+    assert refusal(lambda: plan_switchover(cluster_of(), "n9"))[:2] == unknown
 
 
 def test_a_node_that_does_not_answer_is_not_promoted() -> None:
-    rows = headless(n2=row("n2", reachable=False, seen_by_master=False))
+    rows = without_master(n2=row("n2", reachable=False, seen_by_master=False))
     code, message, remedy = refusal(lambda: plan_promotion(rows, "n2"))
     assert (code, message) == (ExitCode.TRY_AGAIN, "n2 does not answer at n2:1: nobody takes connections")
     assert remedy == "start it, or promote another node"
 
 
-def test_the_plan_of_a_switchover_shows_the_masters_choice_or_the_named_worker() -> None:
-    plan = plan_switchover(fleet(), "")
+def test_a_switchover_plan_shows_the_successor_or_the_named_worker() -> None:
+    plan = plan_switchover(cluster_of(), "")
     assert (plan.node, plan.address, plan.text) == ("n2", "n1:1", "switchover from n1 to n2, which is 2 records behind")
-    plan = plan_switchover(fleet(), "n3")
+    plan = plan_switchover(cluster_of(), "n3")
     assert (plan.node, plan.text) == ("n3", "switchover from n1 to n3, which is in sync")
 
 
 def test_a_master_that_reports_no_successor_is_asked_anyway() -> None:
-    plan = plan_switchover(fleet(n1=row("n1", role="master", state="open")), "")
+    plan = plan_switchover(cluster_of(n1=row("n1", role="master", state="open")), "")
     assert (plan.node, plan.address) == ("", "n1:1")
 
 
-def test_a_switchover_to_the_master_has_nothing_to_do() -> None:
-    assert plan_switchover(fleet(), "n1").address is None
+def test_a_switchover_to_the_current_master_does_nothing() -> None:
+    assert plan_switchover(cluster_of(), "n1").address is None
 
 
 def test_a_switchover_without_a_master_is_a_promotion() -> None:
-    assert refusal(lambda: plan_switchover(headless(), "n2"))[1:] == (
+    assert refusal(lambda: plan_switchover(without_master(), "n2"))[1:] == (
         "no master accepts posts",
         "replicad-cli promote n2",
     )
-    assert refusal(lambda: plan_switchover(headless(), ""))[2] == "replicad-cli promote NODE"
+    assert refusal(lambda: plan_switchover(without_master(), ""))[2] == "replicad-cli promote NODE"
 
 
-def test_a_named_worker_is_left_to_the_master_even_if_it_is_unhealthy() -> None:
-    assert plan_switchover(fleet(n3=row("n3", health="UNHEALTHY")), "n3").address == "n1:1"
+def test_the_master_decides_on_a_named_worker_even_if_it_is_unhealthy() -> None:
+    assert plan_switchover(cluster_of(n3=row("n3", health="UNHEALTHY")), "n3").address == "n1:1"
 
 
-def test_an_address_that_belongs_to_no_node_counts_for_nothing() -> None:
+def test_an_address_of_no_known_node_is_ignored() -> None:
     stray = replace(row("?", reachable=False), seen=None)
-    assert plan_switchover([*fleet(), stray], "").node == "n2"
-    assert plan_promotion([*headless(), stray], "n2").address == "n2:1"
+    assert plan_switchover([*cluster_of(), stray], "").node == "n2"
+    assert plan_promotion([*without_master(), stray], "n2").address == "n2:1"

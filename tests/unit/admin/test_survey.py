@@ -70,7 +70,7 @@ async def test_if_no_node_answers_every_reason_is_reported() -> None:
         ({"n3": Unavailable("gone")}, {}, False),
     ],
 )
-async def test_a_node_is_in_sync_if_it_counts_and_soon_has_all_that_the_master_had(
+async def test_a_node_is_in_sync_if_it_counts_and_soon_reaches_the_master_log_size(
     surveyed: dict[str, Answer], later: dict[str, Answer], in_sync: bool
 ) -> None:
     found = await maintenance_of(asking(ALL | later), rows_of(ALL | surveyed))
@@ -79,7 +79,7 @@ async def test_a_node_is_in_sync_if_it_counts_and_soon_has_all_that_the_master_h
 
 
 def cluster(voters: int, *down: str) -> Maintenance:
-    """Return so many voters with the master n1, and the node x without a vote."""
+    """Return a cluster of voters with the master n1, and the non-voter x."""
     names = frozenset(f"n{number}" for number in range(1, voters + 1))
     if "n1" in down:
         return Maintenance(names, "", frozenset(), frozenset(down))

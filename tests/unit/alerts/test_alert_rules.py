@@ -21,7 +21,7 @@ ALERTS = {rule["alert"]: rule for group in yaml.safe_load(RULES.read_text())["gr
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="prometheus is not installed")
 @pytest.mark.parametrize("file", ["days.yml", "minutes.yml"])
-def test_the_rules_pass_promtools_tests(file: str) -> None:
+def test_the_rules_pass_the_promtool_tests(file: str) -> None:
     ran = subprocess.run(["promtool", "test", "rules", file], cwd=HERE, capture_output=True, text=True, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
@@ -33,7 +33,7 @@ def test_every_alert_is_seen_firing_in_a_test() -> None:
 
 
 @pytest.mark.parametrize("name", ALERTS)
-def test_every_alert_begins_with_a_command_and_names_only_what_exists(name: str) -> None:
+def test_every_alert_starts_with_a_command_and_uses_only_existing_names(name: str) -> None:
     advice = ALERTS[name]["annotations"]["description"]
     assert advice.startswith("Run `")
     for program, *arguments in map(str.split, re.findall(r"`(.+?)`", advice)):

@@ -1,4 +1,4 @@
-"""The arithmetic of benchmarks/compare.py, on lines as bench prints them."""
+"""The calculations of benchmarks/compare.py, on output lines of bench."""
 
 import json
 import subprocess
@@ -33,7 +33,7 @@ def rates(old: list[float], new: list[float]) -> list[tuple[Figures, Figures]]:
     return [(key("msg_per_s", before), key("msg_per_s", after)) for before, after in zip(old, new, strict=True)]
 
 
-def test_a_line_gives_its_figures_and_the_largest_nodes_memory() -> None:
+def test_a_line_yields_its_figures_and_the_peak_node_memory() -> None:
     found = figures(line() + "\n" + line("W3", p50_ms=None, p99_ms=None, rss_mib={}))
 
     assert found == {
@@ -45,7 +45,7 @@ def test_a_line_gives_its_figures_and_the_largest_nodes_memory() -> None:
     }
 
 
-def test_the_ratio_is_the_median_over_the_rounds_not_that_of_the_medians() -> None:
+def test_the_ratio_is_the_median_of_the_per_round_ratios() -> None:
     [found] = compare(rates([100, 200, 400], [110, 240, 360]))
 
     assert (found.old, found.new) == (200, 240)
@@ -64,7 +64,7 @@ def test_the_ratio_is_the_median_over_the_rounds_not_that_of_the_medians() -> No
         ("rss_mib", (101.0, 102.0), "worse"),
     ],
 )
-def test_a_verdict_needs_all_rounds_on_one_side(metric: str, new: tuple[float, ...], verdict: str) -> None:
+def test_a_verdict_needs_all_rounds_to_agree(metric: str, new: tuple[float, ...], verdict: str) -> None:
     key = ("W1", 100, metric)
 
     [found] = compare([({key: 100.0}, {key: value}) for value in new])
@@ -81,12 +81,12 @@ def test_a_figure_that_one_side_lacks_is_left_out() -> None:
     assert [each.key for each in found] == [both]
 
 
-def test_a_folder_with_a_checkout_is_taken_as_it_is() -> None:
+def test_a_checkout_directory_is_used_as_is() -> None:
     with checkout(str(ROOT)) as folder:
         assert folder == ROOT
 
 
-def test_what_is_no_checkout_and_no_revision_is_refused_in_words(tmp_path: Path) -> None:
+def test_an_unknown_checkout_or_revision_is_refused_with_a_message(tmp_path: Path) -> None:
     script = ROOT / "benchmarks" / "compare.py"
 
     ran = subprocess.run(

@@ -1,4 +1,4 @@
-"""The arithmetic of benchmarks/others, and, where they are installed, each of the other systems for half a second."""
+"""The calculations of benchmarks/others, and a half-second run of each other system that is installed."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ from benchmarks.others.system import (
 from tests.support import ports
 
 
-def test_percentiles_are_latencies_that_were_seen() -> None:
+def test_percentiles_are_observed_latencies() -> None:
     found = result_of([i / 1000 for i in range(200, 0, -1)], 4.0)
     assert found == Result(msg_per_s=50.0, p50_ms=100.0, p99_ms=198.0)
     assert result_of([0.002], 1.0) == Result(1.0, 2.0, 2.0)
 
 
-def test_nothing_answered_is_no_result() -> None:
+def test_a_run_without_answers_has_no_result() -> None:
     with pytest.raises(BenchmarkError, match="nothing was answered"):
         result_of([], 1.0)
 
 
-async def test_each_caller_has_one_post_in_flight_and_none_of_the_warm_up_counts() -> None:
+async def test_each_caller_has_one_post_in_flight_and_warm_up_is_excluded() -> None:
     in_flight, most, done = 0, 0, 0
 
     async def post() -> None:
@@ -54,7 +54,7 @@ async def test_each_caller_has_one_post_in_flight_and_none_of_the_warm_up_counts
     assert 0 < found.msg_per_s * 0.2 < done
 
 
-def test_the_table_has_medians_and_the_share_of_ours() -> None:
+def test_the_table_has_medians_and_the_ratio_to_replicad() -> None:
     ours = [Result(rate, 1.0, 2.0) for rate in (900.0, 1000.0, 1200.0)]
     theirs = [Result(rate, 4.0, 8.0) for rate in (100.0, 500.0, 9000.0)]
     results = {(name, w): rows for w in ("W1", "W2") for name, rows in (("replicad", ours), ("etcd", theirs))}
@@ -64,12 +64,12 @@ def test_the_table_has_medians_and_the_share_of_ours() -> None:
     assert [line[0] for line in lines[3:]] == ["W2", "W2"]
 
 
-def test_a_command_that_fails_is_told_with_its_last_line() -> None:
+def test_a_failed_command_is_reported_with_its_last_line() -> None:
     with pytest.raises(BenchmarkError, match=r"^sh -c .* \.\.\.: the reason$"):
         run(["sh", "-c", "echo first >&2; echo the reason >&2; exit 3"])
 
 
-def test_servers_end_with_the_context(tmp_path: Path) -> None:
+def test_servers_stop_when_the_context_exits(tmp_path: Path) -> None:
     ours = f"sleep 600.{os.getpid()}"
     with contextlib.suppress(KeyError), servers([ours.split(), ["echo", "up"]], tmp_path):
         assert subprocess.run(["pgrep", "-xf", ours], check=False).returncode == 0
@@ -77,7 +77,7 @@ def test_servers_end_with_the_context(tmp_path: Path) -> None:
     assert subprocess.run(["pgrep", "-xf", ours], check=False).returncode == 1
 
 
-def test_who_is_unknown_is_named() -> None:
+def test_an_unknown_system_is_named_in_the_error() -> None:
     command = [sys.executable, "-m", "benchmarks.others", "etcd", "kafka"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 2
@@ -86,11 +86,14 @@ def test_who_is_unknown_is_named() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("system", OTHERS, ids=lambda system: system.name)
-def test_it_is_measured(system: System, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_installed_system_can_be_measured(system: System, monkeypatch: pytest.MonkeyPatch) -> None:
     if missing := system.missing():
         pytest.skip(f"{missing} is not installed")
     monkeypatch.setattr(sys.modules[type(system).__module__], "free_ports", ports.free_ports)
-    with tempfile.TemporaryDirectory() as folder, system.running(Path(folder)) as measure:  # pytest's is root's alone
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        system.running(Path(folder)) as measure,
+    ):  # only root can enter pytest's directory
         found = measure(8, 0.5)
     assert found.msg_per_s > 0
     assert 0 < found.p50_ms <= found.p99_ms

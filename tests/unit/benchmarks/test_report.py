@@ -1,4 +1,4 @@
-"""What bench makes of what it measured."""
+"""How bench reports its measurements."""
 
 import json
 from io import StringIO
@@ -21,11 +21,11 @@ def test_a_percentile_is_a_latency_that_was_measured() -> None:
     assert measured.percentile_ms(0) == 1.0
 
 
-def test_what_was_not_waited_for_has_no_percentile() -> None:
+def test_unawaited_posts_have_no_percentile() -> None:
     assert Measured(4, 1.0).percentile_ms(50) is None
 
 
-def test_a_rate_is_messages_by_seconds() -> None:
+def test_the_rate_is_messages_per_second() -> None:
     assert Measured(100, 0.5).per_s == 200.0
     assert Measured(0, 0.0).per_s == 0.0
 
@@ -46,7 +46,7 @@ def test_a_table_row_is_printed_for_each_workload(capsys: pytest.CaptureFixture[
     )
 
 
-def test_a_workload_is_told_to_be_left_out_once_for_all_sizes(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_skipped_workload_is_reported_once_for_all_sizes(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--workload", "w5", "--address", "127.0.0.1:1"], program=command) == 0
     assert capsys.readouterr().err.count("W5 is skipped") == 1
 
@@ -68,7 +68,7 @@ def test_json_is_an_object_for_each_workload(capsys: pytest.CaptureFixture[str])
     assert (second["p50_ms"], second["p99_ms"], second["mb_per_s"]) == (None, None, 409.6)
 
 
-def test_memory_posing_as_a_disk_is_known(tmp_path: Path) -> None:
+def test_a_memory_file_system_is_detected(tmp_path: Path) -> None:
     assert filesystem_of(Path("/proc")) == "proc"
     assert filesystem_of(tmp_path)
     assert is_in_memory("tmpfs")
@@ -78,7 +78,7 @@ def test_memory_posing_as_a_disk_is_known(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("as_json", "begins"), [(False, "note: the data directory is on tmpfs"), (True, '{"note":"the data')]
 )
-def test_a_cluster_in_memory_is_told_of_once(as_json: bool, begins: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_cluster_in_memory_is_reported_once(as_json: bool, begins: str, capsys: pytest.CaptureFixture[str]) -> None:
     made = Report(Session(json=as_json))
     made.begin("tmpfs")
     made.begin("tmpfs")

@@ -1,4 +1,4 @@
-"""Standard input and output that other programs may share: they are watched, and left as they were."""
+"""Standard input and output that other programs may share are polled, but their flags are not changed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Pipe = tuple[FileIO, FileIO]
 
 @pytest.fixture
 def pipe() -> Iterator[Pipe]:
-    """The reading end and the writing end."""
+    """The read end and the write end."""
     reading, writing = os.pipe()
     with FileIO(reading, "r") as reader, FileIO(writing, "w") as writer:
         yield reader, writer
@@ -30,8 +30,8 @@ async def read(descriptor: int) -> list[bytes]:
     return [chunk async for chunk in read_chunks(descriptor)]
 
 
-def test_what_others_share_stays_blocking(pipe: Pipe) -> None:
-    """A file description that one program makes non-blocking is so for all that have it: they lose what they write."""
+def test_shared_descriptors_stay_blocking(pipe: Pipe) -> None:
+    """O_NONBLOCK applies to every process that shares the file description, and the others would lose writes."""
     reading, writing = pipe
     writing.write(b"x")
 
@@ -62,9 +62,7 @@ def test_tail_ends_when_the_reader_of_its_output_is_gone(pipe: Pipe, monkeypatch
         asyncio.run(wait())
 
 
-def test_a_fifo_that_is_open_in_both_directions_does_not_end_tail(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_read_write_fifo_does_not_end_tail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As in `exec 3<>FIFO; replicad-cli tail >&3`: its own descriptor can be read, and never closes by itself."""
     os.mkfifo(tmp_path / "fifo")
     with FileIO(os.open(tmp_path / "fifo", os.O_RDWR), "r+") as both:

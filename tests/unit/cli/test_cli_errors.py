@@ -1,4 +1,4 @@
-"""Every error becomes words, an object and an exit code."""
+"""Every error maps to a message, a JSON object and an exit code."""
 
 import errno
 import json
@@ -41,7 +41,7 @@ def test_every_exit_code_is_documented() -> None:
     assert set(EXIT_CODES) == {*map(int, ExitCode), 130, 141, 143}
 
 
-def test_a_read_that_ends_at_damaged_records_says_where_to_read_on() -> None:
+def test_a_read_that_hits_damaged_records_reports_where_to_resume() -> None:
     assert service_failure(Unavailable("offsets 3 to 8 can't be read", offset=9)).remedy.endswith("--from 9")
 
 
@@ -66,7 +66,7 @@ def test_every_service_error_has_its_own_codes(kind: type[ServiceError]) -> None
         (PeerError("gap", "a record is missing"), 1),
     ],
 )
-def test_errors_that_no_node_made_have_a_name_and_no_code(error: ReplicadError, exit_code: int) -> None:
+def test_local_errors_have_a_name_and_no_code(error: ReplicadError, exit_code: int) -> None:
     failure = expected_failure(error)
     assert failure is not None
     told = json.loads(failure.as_json())
@@ -75,14 +75,14 @@ def test_errors_that_no_node_made_have_a_name_and_no_code(error: ReplicadError, 
     assert str(error) in failure.as_text()
 
 
-def test_a_read_says_nothing_of_applied() -> None:
+def test_a_read_error_has_no_applied_field() -> None:
     failure = expected_failure(Unavailable("nobody there"))
     assert failure is not None
     assert failure.applied is Applied.NOT_A_POST
     assert "applied" not in failure.as_text()
 
 
-def test_a_late_post_tells_where_the_record_is_and_how_to_wait_for_it() -> None:
+def test_a_timed_out_post_reports_its_offset_and_how_to_wait_for_it() -> None:
     failure = post_failure(WriteConcernTimeout("too late", offset=12, nodes=2), message_id="x")
     assert failure.as_text() == (
         "error: too late (504 WRITE_CONCERN_TIMEOUT)\n"
@@ -92,28 +92,28 @@ def test_a_late_post_tells_where_the_record_is_and_how_to_wait_for_it() -> None:
     )
 
 
-def test_an_unknown_outcome_says_how_to_learn_it() -> None:
+def test_an_unknown_outcome_says_how_to_look_it_up() -> None:
     failure = post_failure(OutcomeUnknown("no answer"), message_id="x")
     assert "applied: unknown" in failure.as_text()
     assert "replicad-cli outcome x, or post the same message again with --id x" in failure.as_text()
 
 
-def test_an_error_that_may_follow_on_a_lost_answer_says_how_to_learn_the_outcome() -> None:
+def test_an_error_after_a_possibly_lost_answer_says_how_to_look_up_the_outcome() -> None:
     error = Unavailable("nobody there")
     error.applied = Applied.UNKNOWN
     assert "replicad-cli outcome x" in post_failure(error, message_id="x").as_text()
 
 
-def test_a_conflict_says_where_the_other_message_is() -> None:
+def test_a_conflict_reports_the_offset_of_the_other_message() -> None:
     failure = post_failure(IdConflict("taken", offset=7), message_id="x")
     assert "replicad-cli list --from 7 --limit 1" in failure.as_text()
 
 
-def test_a_limit_is_to_be_raised_only_as_far_as_it_can_be() -> None:
+def test_raising_a_limit_is_suggested_only_up_to_its_maximum() -> None:
     assert post_failure(TooLarge("the payload has 9 bytes, at most 8 are taken"), message_id="x").remedy == SPLIT
 
 
-def test_a_payload_that_no_log_takes_is_to_be_split(
+def test_a_payload_above_the_hard_limit_suggests_splitting(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("replicad.client.aio.MAX_PAYLOAD_BYTES", 8)
@@ -121,7 +121,7 @@ def test_a_payload_that_no_log_takes_is_to_be_split(
     assert json.loads(capsys.readouterr().err)["remedy"] == SPLIT
 
 
-def test_of_a_standard_input_that_no_log_takes_no_length_is_told_that_was_not_read(
+def test_oversized_stdin_reports_no_length_that_was_not_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("replicad.cli.post.MAX_PAYLOAD_BYTES", 1 << 20)
@@ -149,14 +149,14 @@ def test_of_a_standard_input_that_no_log_takes_no_length_is_told_that_was_not_re
         (OSError(errno.EIO, "Input/output error", "d/log.db"), 11, ""),
     ],
 )
-def test_what_the_system_says_of_a_file_has_a_remedy(error: OSError, exit_code: int, remedy: str) -> None:
+def test_an_os_error_on_a_file_has_a_remedy(error: OSError, exit_code: int, remedy: str) -> None:
     failure = expected_failure(error)
     assert failure is not None
     assert (failure.message, failure.exit_code) == (f"d/log.db: {error.strerror}", exit_code)
     assert failure.remedy.startswith(remedy)
 
 
-def test_a_file_that_may_not_be_read_is_no_matter_of_usage(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unreadable_file_is_not_a_usage_error(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for command in commands():
         for parameter in command.params:
             if isinstance(parameter.type, click.Path):  # else click itself refuses it, with exit code 2 and no remedy
@@ -175,35 +175,35 @@ def commands(group: click.Group = cli) -> Iterator[click.Command]:
             yield command
 
 
-def test_an_error_is_written_in_the_form_of_results() -> None:
+def test_an_error_uses_the_output_format_of_results() -> None:
     told = post_failure(Unavailable("away"), message_id="x").as_json()
     assert told == json.dumps(json.loads(told), separators=(",", ":"))
 
 
-def test_a_node_that_is_not_the_master_names_it() -> None:
+def test_a_not_master_error_names_the_master() -> None:
     failure = post_failure(NotMaster("not me", master="n2", master_address="h:1"), message_id="x")
     assert "the master is n2: use --address h:1" in failure.as_text()
     assert json.loads(failure.as_json())["master_address"] == "h:1"
 
 
-def test_a_limit_says_when_to_try_again() -> None:
+def test_a_limit_error_says_when_to_retry() -> None:
     assert "in 1.5 s" in post_failure(RateLimited("slow down", retry_after_s=1.5), message_id="x").as_text()
 
 
-def test_what_is_not_known_is_left_out_of_the_object() -> None:
+def test_unknown_fields_are_omitted_from_the_error_object() -> None:
     failure = expected_failure(NotFound("no such id"))
     assert failure is not None
     assert set(json.loads(failure.as_json())) == {"code", "name", "applied", "message", "remedy", "exit_code"}
 
 
-def test_a_bug_of_ours_is_expected_by_nobody() -> None:
+def test_an_internal_bug_is_reported_as_unexpected() -> None:
     for bug in (InvariantError("tip behind commit size"), ZeroDivisionError()):
         assert expected_failure(bug) is None
         assert unexpected_failure(bug).exit_code == ExitCode.FAILED
 
 
 @pytest.mark.parametrize("kind", [RateLimited, Unavailable, Unauthorized, BadRequest])
-def test_no_exit_code_says_that_nothing_was_applied_when_that_is_not_known(kind: type[ServiceError]) -> None:
+def test_an_unknown_outcome_never_exits_as_not_applied(kind: type[ServiceError]) -> None:
     error = kind("refused, after an answer was lost")
     assert post_failure(error, message_id="x").exit_code == kind.exit_code
     error.applied = Applied.UNKNOWN
@@ -212,11 +212,11 @@ def test_no_exit_code_says_that_nothing_was_applied_when_that_is_not_known(kind:
     assert "replicad-cli outcome x" in failure.as_text()
 
 
-def test_a_master_that_cannot_be_reached_is_to_be_started_or_replaced() -> None:
+def test_an_unreachable_master_suggests_starting_or_replacing_it() -> None:
     failure = post_failure(Unavailable("n2 names n1, which can't be reached", master="n1"), message_id="x")
     assert "try: start n1; if it is lost, promote another node: replicad-cli promote" in failure.as_text()
 
 
-def test_what_tls_asks_for_is_named_by_its_option() -> None:
+def test_a_tls_error_names_the_required_option() -> None:
     failure = post_failure(Unavailable("h:1: the node may require TLS: pass a CA (Socket closed)"), message_id="x")
     assert "try: pass the nodes' CA bundle: --ca FILE or REPLICAD_CA" in failure.as_text()

@@ -1,4 +1,4 @@
-"""backup, restore and quarantine, on a folder without a node."""
+"""backup, restore and quarantine on a data directory without a running node."""
 
 from __future__ import annotations
 
@@ -62,8 +62,8 @@ def quarantine(data_dir: Path, appends: Sequence[Append]) -> None:
     )
 
 
-def into_full(config: Path, *arguments: str) -> tuple[int, str]:
-    """The exit code and standard error of a command whose output finds no room."""
+def run_with_full_stdout(config: Path, *arguments: str) -> tuple[int, str]:
+    """Return the exit code and standard error of a command that writes its output to a full disk."""
     with Path("/dev/full").open("wb") as full:
         command = [sys.executable, "-m", "replicad.cli", *arguments, "--config", str(config)]
         done = subprocess.run(
@@ -72,7 +72,7 @@ def into_full(config: Path, *arguments: str) -> tuple[int, str]:
     return done.returncode, done.stderr
 
 
-def test_where_a_copy_cannot_be_told_the_error_says_that_it_is_made(config: Path, tmp_path: Path) -> None:
+def test_an_output_failure_reports_that_the_copy_was_made(config: Path, tmp_path: Path) -> None:
     said = "error: standard output cannot be written: No space left on device; "
     copy, data = tmp_path / "copy", tmp_path / "data"
     commands = {
@@ -82,7 +82,7 @@ def test_where_a_copy_cannot_be_told_the_error_says_that_it_is_made(config: Path
     for made, command in commands.items():
         if made == data:
             data.rename(tmp_path / "before")
-        code, error = into_full(config, *command)
+        code, error = run_with_full_stdout(config, *command)
         assert (code, error.startswith(f"{said}the command has completed: {made}: ")) == (11, True), error
     assert (data / "log.db").exists()
 

@@ -1,4 +1,4 @@
-"""Keys from the command line."""
+"""The key commands of the CLI."""
 
 import json
 import stat
@@ -24,7 +24,7 @@ def run(capsys: pytest.CaptureFixture[str], *arguments: str, code: int = 0) -> t
     return captured.out, captured.err
 
 
-def test_generate_prints_the_public_line_and_nothing_else(here: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_generate_prints_only_the_public_key_line(here: Path, capsys: pytest.CaptureFixture[str]) -> None:
     out, err = run(capsys, "generate", "node-1")
     assert parse_vkey(out) == load_signer(here / "node-1.key", "node-1").verifier
     assert out.count("\n") == 1
@@ -39,14 +39,12 @@ def test_show_prints_the_line_that_generate_printed(file: str, capsys: pytest.Ca
     assert run(capsys, "show", f"./{file}", "--node", "node-1") == (made, "")
 
 
-def test_show_takes_a_nodes_name_for_its_file_here(capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_finds_the_local_key_file_by_node_name(capsys: pytest.CaptureFixture[str]) -> None:
     made, _ = run(capsys, "generate", "node-1")
     assert run(capsys, "show", "node-1") == (made, "")
 
 
-def test_a_key_file_without_a_name_is_not_shown_under_a_guessed_one(
-    here: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_show_does_not_guess_the_node_name_of_a_key_file(here: Path, capsys: pytest.CaptureFixture[str]) -> None:
     made, _ = run(capsys, "generate", "node-1", "--out", "node.key")
     file = here / "node.key"
     file.write_text(file.read_text().removeprefix(made))  # as release 0.2 and openssl write it
@@ -70,12 +68,12 @@ def test_a_key_is_never_overwritten(here: Path, capsys: pytest.CaptureFixture[st
 
 
 @pytest.mark.parametrize("name", ["Node 1", "", "../evil", "-"])
-def test_a_name_that_no_node_can_have_is_refused(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_node_name_is_refused(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert "not a valid node name" in run(capsys, "generate", "--", name, code=2)[1]
     assert "not a valid node name" in run(capsys, "show", "x.key", "--node", name or "A", code=2)[1]
 
 
-def test_a_key_that_is_not_there_comes_with_the_command_that_makes_it(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_missing_key_error_gives_the_generate_command(capsys: pytest.CaptureFixture[str]) -> None:
     _, err = run(capsys, "show", "node-9", code=3)
     assert "node-9.key" in err
     assert "replicad-cli keys generate node-9" in err
@@ -89,9 +87,7 @@ def test_a_key_that_others_may_read_is_refused(here: Path, capsys: pytest.Captur
     assert "chmod 600" in error["message"]
 
 
-def test_a_file_that_is_no_key_is_an_error_that_shows_nothing_of_it(
-    here: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_an_invalid_key_file_is_an_error_that_hides_its_content(here: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (here / "node-1.key").touch(mode=0o600)
     (here / "node-1.key").write_text("hunter2")
     _, err = run(capsys, "show", "node-1", code=3)
@@ -105,7 +101,7 @@ def test_generate_fernet_prints_a_key_that_encrypts(capsys: pytest.CaptureFixtur
     assert json.loads(run(capsys, "generate-fernet", "--output", "json")[0])["key"] != key.strip()
 
 
-def test_generate_fernet_writes_a_new_file_for_its_owner_alone_and_does_not_print_the_key(
+def test_generate_fernet_writes_a_private_file_and_does_not_print_the_key(
     here: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     out, err = run(capsys, "generate-fernet", "--out", "team.key")
@@ -120,6 +116,6 @@ def test_generate_fernet_writes_a_new_file_for_its_owner_alone_and_does_not_prin
 
 @pytest.mark.parametrize("out", [".", "/", ".."])
 @pytest.mark.parametrize("kind", [["generate", "n1"], ["generate-fernet"]])
-def test_a_key_is_never_put_in_a_folders_place(kind: list[str], out: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_key_never_replaces_a_directory(kind: list[str], out: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["keys", *kind, "--out", out]) == 3
     assert f"{out} exists and is not overwritten; use another path" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""Reading lines from whatever standard input is, and the ids that they get."""
+"""Reading lines from any kind of standard input, and assigning their ids."""
 
 import asyncio
 import fcntl
@@ -58,7 +58,7 @@ def server() -> Iterator[ServerThread]:
 
 @pytest.fixture
 def piped(monkeypatch: pytest.MonkeyPatch) -> Iterator[BinaryIO]:
-    """The writing end of the pipe that standard input is."""
+    """The write end of the pipe on standard input."""
     reading, writing = os.pipe()
     with os.fdopen(reading) as stdin, os.fdopen(writing, "wb") as written:
         monkeypatch.setattr("sys.stdin", stdin)
@@ -74,7 +74,7 @@ async def is_empty(pipe: int) -> bool:
 
 
 async def lines_of_pipe(*writes: bytes) -> list[bytes]:
-    """What a reader makes of these writes into a pipe, each written when the one before it has been read."""
+    """Return the lines read from a pipe. Each chunk is written after the previous one was read."""
     reading, writing = os.pipe()
     reader = asyncio.create_task(all_lines(reading))
     try:
@@ -89,7 +89,7 @@ async def lines_of_pipe(*writes: bytes) -> list[bytes]:
         os.close(reading)
 
 
-async def test_lines_are_parted_by_line_feeds_and_by_nothing_else() -> None:
+async def test_lines_are_split_only_at_line_feeds() -> None:
     assert await lines_of_pipe(b"a\r\nb\x0b\n\n \xff\n") == [b"a\r", b"b\x0b", b"", b" \xff"]
 
 
@@ -99,11 +99,11 @@ async def test_the_last_line_may_lack_its_line_feed() -> None:
     assert await lines_of_pipe() == []
 
 
-async def test_a_line_comes_together_from_many_reads() -> None:
+async def test_a_line_is_assembled_from_many_reads() -> None:
     assert await lines_of_pipe(b"a", b"b", b"c\nd", b"e\n", b"\nf") == [b"abc", b"de", b"", b"f"]
 
 
-async def test_a_file_is_read_as_a_pipe_is(tmp_path: Path) -> None:
+async def test_a_file_is_read_like_a_pipe(tmp_path: Path) -> None:
     content = b"".join(b"line %d\n" % number for number in range(50_000))
     (tmp_path / "file").write_bytes(content)
     with (tmp_path / "file").open("rb") as file:
@@ -118,7 +118,7 @@ async def test_dev_null_has_no_line() -> None:
         os.close(descriptor)
 
 
-async def test_lines_are_there_before_the_writer_ends() -> None:
+async def test_lines_are_available_before_the_writer_closes() -> None:
     reading, writing = os.pipe()
     try:
         os.write(writing, b"first\nsec")
@@ -145,7 +145,7 @@ async def test_a_reader_that_waits_can_be_cancelled() -> None:
         os.close(reading)
 
 
-async def test_a_line_that_no_log_takes_is_refused_before_it_fills_the_memory(
+async def test_a_line_above_the_hard_limit_is_refused_before_it_fills_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(input_lines, "MAX_PAYLOAD_BYTES", 1 << 20)
@@ -168,13 +168,13 @@ async def test_a_line_that_no_log_takes_is_refused_before_it_fills_the_memory(
         (b"\x80" * 9, 5, [b"\x80" * 5, b"\x80" * 4]),
     ],
 )
-def test_a_long_line_is_cut_between_characters_where_it_can_be(
+def test_a_long_line_is_split_at_character_boundaries_if_possible(
     line: bytes, max_bytes: int, pieces: list[bytes]
 ) -> None:
     assert list(pieces_of(line, max_bytes)) == pieces
 
 
-def test_lines_that_are_too_long_are_split_counted_and_leave_the_ids_of_others_as_they_are(
+def test_long_lines_are_split_and_counted_without_changing_other_ids(
     server: ServerThread, piped: BinaryIO, capsys: pytest.CaptureFixture[str]
 ) -> None:
     posted: dict[str, bytes] = {}
@@ -201,7 +201,7 @@ def test_lines_that_are_too_long_are_split_counted_and_leave_the_ids_of_others_a
     assert told.err == "note: split 1 line longer than --line-max\n"
 
 
-def test_a_line_that_no_log_takes_is_to_be_made_shorter_whatever_the_nodes_config(
+def test_a_line_above_the_hard_limit_suggests_shortening_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(input_lines, "MAX_PAYLOAD_BYTES", 1 << 20)
@@ -233,7 +233,7 @@ def test_ctrl_c_before_any_line_leaves_nothing_unknown(
     assert capsys.readouterr().err == "error: line 1: interrupted; no line is confirmed\napplied: no\n"
 
 
-def test_lines_of_a_pipe_wait_for_the_cluster_and_standard_error_says_so_once(
+def test_piped_lines_wait_for_the_cluster_with_one_notice_on_stderr(
     server: ServerThread, piped: BinaryIO, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     posted: list[bytes] = []
@@ -262,7 +262,7 @@ def test_lines_of_a_pipe_wait_for_the_cluster_and_standard_error_says_so_once(
 
 
 @pytest.mark.parametrize(("sent", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
-def test_a_pipe_that_is_interrupted_tells_which_lines_are_not_confirmed(
+def test_an_interrupted_pipe_reports_the_unconfirmed_lines(
     server: ServerThread, piped: BinaryIO, capsys: pytest.CaptureFixture[str], sent: signal.Signals, code: int
 ) -> None:
     def answer(call: PostCall, frame: PostFrame) -> None:
@@ -290,7 +290,7 @@ def test_a_pipe_that_is_interrupted_tells_which_lines_are_not_confirmed(
     )
 
 
-def test_ids_made_from_text_are_those_of_the_same_lines_in_every_run() -> None:
+def test_ids_derived_from_text_are_the_same_in_every_run() -> None:
     one, two = TextIds({}).of_lines(1, [b"one", b"two"])
     assert TextIds({}).of_lines(7, [b"two", b"one"]) == [two, one]
     assert one != two
@@ -306,14 +306,12 @@ def test_ids_made_from_text_are_those_of_the_same_lines_in_every_run() -> None:
         (["--lines", "--unique", "--id", "01a207f3-5112-77b6-880f-000000000001"], "omit --id"),
     ],
 )
-def test_switches_that_do_not_go_together_are_refused(
-    arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_incompatible_options_are_refused(arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["post", *arguments]) == 2
     assert told in capsys.readouterr().err
 
 
-def test_ids_count_up_from_the_first_lines() -> None:
+def test_ids_count_up_from_the_first_id() -> None:
     ids = LineIds("01a207f3-5112-77b6-880f-0000000000fe")
     assert ids.of(1) == "01a207f3-5112-77b6-880f-0000000000fe"
     assert ids.of_lines(2, [b"two", b"three"]) == [
@@ -322,7 +320,7 @@ def test_ids_count_up_from_the_first_lines() -> None:
     ]
 
 
-def test_ids_are_uuids_of_the_7th_version_where_none_is_given() -> None:
+def test_ids_default_to_uuid7() -> None:
     ids = LineIds(None)
     first, second = ids.of(1), ids.of(2)
     assert uuid.UUID(first).version == uuid.UUID(second).version == 7
@@ -330,13 +328,13 @@ def test_ids_are_uuids_of_the_7th_version_where_none_is_given() -> None:
     assert ids.first == first
 
 
-def test_ids_do_not_run_out_at_the_end_of_their_counter() -> None:
+def test_ids_continue_after_their_counter_overflows() -> None:
     assert LineIds("01a207f3-5112-77b6-880f-ffffffffffff").of_lines(1, [b"one", b"two"]) == [
         "01a207f3-5112-77b6-880f-ffffffffffff",
         "01a207f3-5112-77b6-880f-000000000000",
     ]
 
 
-def test_a_first_id_that_cannot_count_up_is_refused() -> None:
+def test_a_first_id_that_cannot_be_incremented_is_refused() -> None:
     with pytest.raises(click.UsageError, match="must be a UUID"):
         LineIds("order-7")

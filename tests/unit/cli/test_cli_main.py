@@ -1,4 +1,4 @@
-"""The command group: what --help says, what completion gives, what is imported when."""
+"""The command group: help, shell completion and lazy imports."""
 
 import asyncio
 import contextlib
@@ -23,7 +23,7 @@ RUN = [sys.executable, "-m", "replicad.cli"]
 
 
 def commands() -> Iterator[tuple[str, click.Command]]:
-    """Every command by its whole name, groups included."""
+    """Every command by its full name, including groups."""
     context = click.Context(cli, info_name="replicad-cli")
     for name in COMMANDS:
         command = cli.get_command(context, name)
@@ -58,9 +58,7 @@ def test_help_fits_a_terminal_of_80_columns(name: str, capsys: pytest.CaptureFix
 
 
 @pytest.mark.parametrize("name", LEAVES)
-def test_every_command_has_examples_and_the_options_that_all_have(
-    name: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_every_command_has_examples_and_the_common_options(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     text = help_of(name, capsys)
     assert "Examples:" in text
     assert f"    replicad-cli {name}" in text
@@ -70,7 +68,7 @@ def test_every_command_has_examples_and_the_options_that_all_have(
 
 
 @pytest.mark.parametrize("name", sorted(set(ALL) - set(LEAVES)))
-def test_the_help_of_a_group_has_whole_sentences_of_its_commands(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_group_help_describes_its_commands_in_whole_sentences(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     listed = " ".join(help_of(name, capsys).partition("Commands:\n")[2].split())
     command = ALL[name]
     assert isinstance(command, click.Group)
@@ -79,12 +77,12 @@ def test_the_help_of_a_group_has_whole_sentences_of_its_commands(name: str, caps
         assert " ".join((each.help or "").split()).startswith(row)
 
 
-def test_the_list_of_commands_has_the_first_sentence_of_each_ones_help() -> None:
+def test_the_command_list_shows_the_first_sentence_of_each_help_text() -> None:
     for name, (_, help_line) in COMMANDS.items():
         assert (ALL[name].help or "").partition("\n")[0] == help_line
 
 
-def test_resubmit_says_where_its_own_defaults_are_from(capsys: pytest.CaptureFixture[str]) -> None:
+def test_resubmit_help_states_the_source_of_its_defaults(capsys: pytest.CaptureFixture[str]) -> None:
     text = " ".join(help_of("quarantine resubmit", capsys).split())
     assert "[default: REPLICAD_ADDRESS, else the config's nodes]" in text
     assert "[default: REPLICAD_CA, else the config's CA]" in text
@@ -101,7 +99,7 @@ def test_every_option_has_a_help_text(name: str) -> None:
 
 
 @pytest.mark.parametrize("command", ["list", "tail"])
-def test_two_places_to_begin_with_are_bad_usage(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_two_start_positions_are_a_usage_error(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([command, "--from", "3", "-n", "10"]) == 2
     assert "--from and --last both set the first record" in capsys.readouterr().err
 
@@ -119,7 +117,7 @@ def test_no_option_takes_a_token() -> None:
             assert "token" not in (parameter.name or ""), name
 
 
-def test_the_version_is_the_packages(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_version_is_the_package_version(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--version"]) == 0
     assert capsys.readouterr().out == f"replicad-cli {replicad.__version__}\n"
 
@@ -132,28 +130,28 @@ def test_no_command_at_all_shows_the_help(capsys: pytest.CaptureFixture[str]) ->
 
 
 def run_by_shell(command: str) -> tuple[int, str, str]:
-    """How `replicad-cli COMMAND` ends, redirections and all: exit code, standard output, standard error."""
+    """Run `replicad-cli COMMAND` in a shell. Return the exit code, standard output and standard error."""
     shell = ["bash", "-o", "pipefail", "-c", f"{shlex.join(RUN)} {command}"]
     env = {**os.environ, "PYTHONPATH": str(ROOT)}  # it need not be installed, and the test may be elsewhere
     done = subprocess.run(shell, env=env, capture_output=True, text=True, check=False)
     return done.returncode, done.stdout, done.stderr
 
 
-def test_what_is_for_a_closed_standard_output_is_dropped_and_no_file_gets_it(tmp_path: Path) -> None:
+def test_output_for_a_closed_stdout_is_dropped_and_reaches_no_other_file(tmp_path: Path) -> None:
     with contextlib.chdir(tmp_path):
         assert run_by_shell("keys generate-fernet --out key >&-") == (0, "", "")
         assert run_by_shell("--help >&-") == (0, "", "")
     assert len((tmp_path / "key").read_text().strip()) == 44
 
 
-def test_a_closed_standard_error_gets_nothing_and_nobody_else_gets_it() -> None:
+def test_output_for_a_closed_stderr_is_dropped_and_reaches_no_other_file() -> None:
     assert run_by_shell("--address 127.0.0.1:1 status 2>&-") == (7, "", "")
     code, out, _ = run_by_shell("--version 2>&-")
     assert (code, out) == (0, f"replicad-cli {replicad.__version__}\n")
 
 
 @pytest.mark.parametrize("command", ["--help", "--version", "keys --help", "post --help"])
-def test_a_page_of_help_ends_as_other_output_does_where_it_cannot_be_written(command: str) -> None:
+def test_unwritable_help_fails_like_other_output(command: str) -> None:
     assert run_by_shell(f"{command} >/dev/full")[::2] == (
         11,
         "error: standard output cannot be written: No space left on device\n",
@@ -161,7 +159,7 @@ def test_a_page_of_help_ends_as_other_output_does_where_it_cannot_be_written(com
     assert run_by_shell(f"{command} | (exec <&-; sleep 0.5)") == (141, "", "")
 
 
-def test_a_standard_input_that_cannot_be_read_is_bad_usage(tmp_path: Path) -> None:
+def test_unreadable_stdin_is_a_usage_error(tmp_path: Path) -> None:
     for command in ("post", "post -", "post --lines"):
         code, out, err = run_by_shell(f"--address 127.0.0.1:1 {command} 0>{tmp_path / 'file'}")
         assert (code, out) == (2, "")
@@ -169,7 +167,7 @@ def test_a_standard_input_that_cannot_be_read_is_bad_usage(tmp_path: Path) -> No
         assert "applied: no\ntry: redirect standard input from a file or a pipe" in err
 
 
-def test_where_a_deed_cannot_be_told_the_error_says_that_it_is_done(tmp_path: Path) -> None:
+def test_an_output_failure_reports_that_the_action_was_done(tmp_path: Path) -> None:
     said = "error: standard output cannot be written: No space left on device; "
     file, key = tmp_path / "tokens.yaml", tmp_path / "n1.key"
     assert run_by_shell(f"tokens create shop --role writer --file {file} >/dev/full") == (
@@ -185,7 +183,7 @@ def test_where_a_deed_cannot_be_told_the_error_says_that_it_is_done(tmp_path: Pa
     )
 
 
-async def test_where_a_post_cannot_be_told_the_error_says_where_the_message_is() -> None:
+async def test_an_output_failure_after_a_post_reports_the_offset() -> None:
     async with ScriptedServer() as server:
         server.on_frame = lambda call, frame: call.accept(frame, first_offset=7)
         at = f"--address {server.address}"
@@ -201,7 +199,7 @@ async def test_where_a_post_cannot_be_told_the_error_says_where_the_message_is()
     assert lines[2].startswith(f"{said}the command has completed: posted 1 line  offsets 7 to 7")
 
 
-async def test_a_list_that_waits_for_an_offset_in_vain_says_so() -> None:
+async def test_a_list_that_times_out_waiting_for_an_offset_reports_it() -> None:
     async with ScriptedServer() as server:
         server.scripts.append(lambda _: _silence())
         command = f"--address {server.address} list --min-offset 999 --timeout 1s"
@@ -217,7 +215,7 @@ async def _silence() -> AsyncIterator[bytes]:
 
 
 def modules_after(*arguments: str) -> set[str]:
-    """The modules that a run of replicad-cli has imported by its end."""
+    """Return the modules that a run of replicad-cli imports."""
     script = (
         "import sys; from replicad.cli.main import main; code = main(sys.argv[1:]); "
         "print(*sys.modules, file=sys.stderr); sys.exit(code)"
@@ -226,17 +224,17 @@ def modules_after(*arguments: str) -> set[str]:
     return set(done.stderr.split())
 
 
-def test_help_waits_neither_for_grpc_nor_for_rich() -> None:
+def test_help_imports_neither_grpc_nor_rich() -> None:
     assert not {"grpc", "rich", "asyncio", "cryptography", "yaml"} & modules_after("--help")
 
 
-def test_a_command_in_a_pipe_does_not_wait_for_rich() -> None:
+def test_a_piped_command_does_not_import_rich() -> None:
     for command in ("post", "list", "tail", "status", "verify"):
         assert "rich" not in modules_after(command, "--help")
 
 
 @pytest.mark.parametrize(("shell", "word"), [("bash", "complete -o"), ("zsh", "#compdef"), ("fish", "complete --no")])
-def test_the_completion_script_is_clicks(shell: str, word: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_completion_script_comes_from_click(shell: str, word: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["completion", shell]) == 0
     script = capsys.readouterr().out
     assert word in script
@@ -246,7 +244,7 @@ def test_the_completion_script_is_clicks(shell: str, word: str, capsys: pytest.C
 
 
 def completed(words: str) -> list[str]:
-    """What bash is offered for the last of the words."""
+    """Return the bash completions for the last word."""
     env = os.environ | {
         "_REPLICAD_CLI_COMPLETE": "bash_complete",
         "COMP_WORDS": words,

@@ -1,4 +1,4 @@
-"""What the command line takes, and what it refuses with a remedy."""
+"""Parsing of option values, and the errors for invalid ones."""
 
 import json
 
@@ -13,12 +13,12 @@ from replicad.cli.post import command
 @pytest.mark.parametrize(
     ("text", "seconds"), [("5s", 5.0), ("500ms", 0.5), ("2m", 120.0), ("1h", 3600.0), ("5", 5.0), ("0.25", 0.25)]
 )
-def test_a_duration_is_read_with_its_unit_and_in_seconds_without(text: str, seconds: float) -> None:
+def test_a_duration_takes_a_unit_and_defaults_to_seconds(text: str, seconds: float) -> None:
     assert duration(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["", "5 sec", "-1s", "5d", "0s", "25h", "1e9", "nan", "\u0665s"])
-def test_what_is_no_duration_is_refused(text: str) -> None:
+def test_an_invalid_duration_is_refused(text: str) -> None:
     with pytest.raises(click.BadParameter):
         duration(text)
 
@@ -35,55 +35,55 @@ def test_what_is_no_duration_is_refused(text: str) -> None:
         ("0", 0),
     ],
 )
-def test_a_time_is_iso_8601_in_utc_unless_it_says_otherwise_or_ms(text: str, ms: int) -> None:
+def test_a_time_is_iso_8601_with_utc_as_default_or_milliseconds(text: str, ms: int) -> None:
     assert timestamp(text).timestamp() == ms / 1000
 
 
 @pytest.mark.parametrize("text", ["", "yesterday", "1969-12-31", "2026-13-01", "-5", "12:00"])
-def test_what_is_no_time_is_refused(text: str) -> None:
+def test_an_invalid_time_is_refused(text: str) -> None:
     with pytest.raises(click.BadParameter):
         timestamp(text)
 
 
 @pytest.mark.parametrize(("text", "number"), [("0", 0), ("12", 12), (str((1 << 63) - 1), (1 << 63) - 1)])
-def test_an_offset_is_a_number_that_the_log_can_have(text: str, number: int) -> None:
+def test_a_valid_offset_is_accepted(text: str, number: int) -> None:
     assert offset(text) == number
 
 
 @pytest.mark.parametrize("text", ["", "-1", "1.5", "x", str(1 << 63), "\u0663", "1_000"])
-def test_what_is_no_offset_is_refused(text: str) -> None:
+def test_an_invalid_offset_is_refused(text: str) -> None:
     with pytest.raises(click.BadParameter):
         offset(text)
 
 
 @pytest.mark.parametrize("text", ["1", "3", "31", "majority", "all"])
-def test_a_write_concern_is_taken_as_it_is(text: str) -> None:
+def test_a_valid_write_concern_is_passed_unchanged(text: str) -> None:
     assert write_concern(text) == text
 
 
 @pytest.mark.parametrize("text", ["0", "-1", "most", "", "1.0", "99999"])
-def test_what_is_no_write_concern_is_refused(text: str) -> None:
+def test_an_invalid_write_concern_is_refused(text: str) -> None:
     with pytest.raises(click.BadParameter):
         write_concern(text)
 
 
-def test_a_header_is_parted_at_its_first_equals_sign() -> None:
+def test_a_header_is_split_at_its_first_equals_sign() -> None:
     context = command.make_context("post", ["--header", "k=v=w", "--header", "j=", "text"])
     assert context.params["headers"] == {"k": "v=w", "j": ""}
 
 
 @pytest.mark.parametrize("text", ["k", "=v", "", "k=\udcff"])
-def test_what_is_no_header_is_refused(text: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_header_is_refused(text: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--address", "127.0.0.1:1", "post", "--header", text, "text"]) == 2
 
 
 @pytest.mark.parametrize(("text", "size_bytes"), [("100", 100), ("100B", 100), ("1KiB", 1024), ("64MiB", 64 << 20)])
-def test_a_size_is_read_with_its_unit_and_in_bytes_without(text: str, size_bytes: int) -> None:
+def test_a_size_takes_a_unit_and_defaults_to_bytes(text: str, size_bytes: int) -> None:
     assert size(text) == size_bytes
 
 
 @pytest.mark.parametrize("text", ["0", "-1", "1kB", "65MiB", "x"])
-def test_what_is_no_size_is_refused(text: str) -> None:
+def test_an_invalid_size_is_refused(text: str) -> None:
     with pytest.raises(click.BadParameter):
         size(text)
 
@@ -99,7 +99,7 @@ def test_what_is_no_size_is_refused(text: str) -> None:
         (["list", "--output"], False),
     ],
 )
-def test_the_format_is_known_before_anything_else_is(arguments: list[str], expected: bool) -> None:
+def test_the_format_option_is_parsed_first(arguments: list[str], expected: bool) -> None:
     assert wants_json(arguments) is expected
 
 
@@ -111,7 +111,7 @@ def test_the_format_is_known_before_anything_else_is(arguments: list[str], expec
         ["list", "--from", "x", "--output=json"],
     ],
 )
-def test_a_usage_error_is_one_object_wherever_json_is_asked_for(
+def test_a_usage_error_is_one_json_object_however_json_is_requested(
     arguments: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(arguments) == 2
@@ -165,7 +165,7 @@ def test_a_usage_error_is_one_object_wherever_json_is_asked_for(
         (["completion", "tcsh"], "'tcsh' is not one of"),
     ],
 )
-def test_bad_usage_is_told_in_words_with_exit_code_2(
+def test_a_usage_error_prints_a_message_and_exits_with_2(
     arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(arguments) == 2
@@ -175,7 +175,7 @@ def test_bad_usage_is_told_in_words_with_exit_code_2(
     assert "--help" in err
 
 
-def test_a_bad_address_in_the_environment_is_told_as_such(
+def test_an_invalid_address_in_the_environment_names_its_source(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("REPLICAD_ADDRESS", "nowhere")
@@ -183,7 +183,7 @@ def test_a_bad_address_in_the_environment_is_told_as_such(
     assert "REPLICAD_ADDRESS: address 'nowhere' is not HOST:PORT" in capsys.readouterr().err
 
 
-def test_a_token_that_cannot_be_sent_is_told_of_and_not_shown(
+def test_an_invalid_token_is_reported_but_not_shown(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("AUTH_TOKEN", "secret\n")

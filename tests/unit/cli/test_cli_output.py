@@ -1,4 +1,4 @@
-"""The two forms of what is printed, byte for byte."""
+"""The two output formats, byte for byte."""
 
 import base64
 import json
@@ -41,14 +41,14 @@ ODD = Record(12, 2, TIME_MS, 'a"b', "token", {"kind": "x,y", "tab": "a\tb"}, b"\
         ({"a,b": r"c\x2c"}, r"a\x2cb=c\\x2c"),
     ],
 )
-def test_headers_are_parted_by_commas_and_split_at_the_first_equals_sign(headers: dict[str, str], text: str) -> None:
+def test_headers_are_comma_separated_and_split_at_the_first_equals_sign(headers: dict[str, str], text: str) -> None:
     assert headers_text(headers) == text
     pairs = [pair.partition("=") for pair in text.split(",")]
     assert {_printf_b(key): _printf_b(value) for key, _, value in pairs} == headers
 
 
 def _printf_b(text: str) -> str:
-    """What bash's printf %b makes of it."""
+    """Return the output of bash's printf %b."""
     return subprocess.check_output(["bash", "-c", 'printf %b "$1"', "bash", text], text=True)
 
 
@@ -63,7 +63,7 @@ def printed(records: Iterable[Record], *, json: bool = False, terminal: bool = F
     return stream.getvalue()
 
 
-def test_a_pipe_gets_a_line_of_tab_parted_fields_a_record() -> None:
+def test_a_pipe_gets_one_tab_separated_line_per_record() -> None:
     assert printed([EPOCH, PREPARING, ODD]) == (
         "0\t2023-11-14T22:13:20.123Z\tcommitted\treplicad:epoch:1\tnode:node-1\t-\t\n"
         "1\t2023-11-14T22:13:20.123Z\tcommitted\tid-1\ttoken\t-\thello, log\n"
@@ -71,7 +71,7 @@ def test_a_pipe_gets_a_line_of_tab_parted_fields_a_record() -> None:
     )
 
 
-def test_json_has_every_field_of_a_record_and_text_only_where_it_is_utf_8() -> None:
+def test_json_has_every_record_field_and_text_only_for_utf8_payloads() -> None:
     lines = printed([PREPARING, ODD], json=True).splitlines()
     assert lines[0] == (
         '{"offset":1,"epoch":1,"time":"2023-11-14T22:13:20.123Z","id":"id-1","author":"token","headers":{},'
@@ -91,7 +91,7 @@ def test_json_has_every_field_of_a_record_and_text_only_where_it_is_utf_8() -> N
     }
 
 
-def test_what_could_not_be_decrypted_is_marked_and_what_could_is_shown_like_any_other() -> None:
+def test_undecrypted_records_are_marked_and_decrypted_ones_are_not() -> None:
     locked = PREPARING._replace(payload=b"gAAAAA==", encrypted=True, headers={"replicad:encrypted": "fernet:t"})
     opened = PREPARING._replace(encrypted=True, decrypted=True)
     assert [line.split("\t")[5:] for line in printed([locked, opened]).splitlines()] == [
@@ -124,7 +124,7 @@ def test_a_terminal_with_colour_gets_no_escape_sequence_of_the_payload(monkeypat
 
 
 @pytest.mark.parametrize("term", ["dumb", "xterm"])
-def test_colour_is_for_terminals_that_have_it_and_want_it(monkeypatch: pytest.MonkeyPatch, term: str) -> None:
+def test_colour_is_used_only_on_terminals_that_support_and_allow_it(monkeypatch: pytest.MonkeyPatch, term: str) -> None:
     monkeypatch.delenv("NO_COLOR", raising=False)
     monkeypatch.setenv("TERM", term)
     assert ("\x1b[" in printed([PREPARING], terminal=True)) is (term == "xterm")
@@ -132,7 +132,7 @@ def test_colour_is_for_terminals_that_have_it_and_want_it(monkeypatch: pytest.Mo
 
 
 @given(st.one_of(st.binary(max_size=60), st.text(max_size=60).map(lambda text: text.encode(errors="surrogatepass"))))
-def test_an_escaped_payload_is_one_harmless_line(payload: bytes) -> None:
+def test_an_escaped_payload_is_one_line_without_control_characters(payload: bytes) -> None:
     escaped = escape_payload(payload)
     assert all(character.isprintable() or character in "\u200c\u200d" for character in escaped)
 
@@ -142,7 +142,7 @@ def test_no_two_payloads_are_escaped_alike(payload: bytes) -> None:
     assert unescaped(escape_payload(payload)) == payload
 
 
-def test_printf_makes_the_payload_again() -> None:
+def test_printf_restores_an_escaped_payload() -> None:
     payload = bytes(range(1, 256)) + "grüße 👩‍👩‍👧".encode()
     made = subprocess.run(
         ["bash", "-c", 'printf %b "$1"', "-", escape_payload(payload)], capture_output=True, check=True
@@ -151,7 +151,7 @@ def test_printf_makes_the_payload_again() -> None:
 
 
 def unescaped(text: str) -> bytes:
-    """What printf(1) makes of the escapes that we use."""
+    """Decode the escapes of our output as printf(1) does."""
     made, at = bytearray(), 0
     while at < len(text):
         if text[at] != "\\":
@@ -176,14 +176,14 @@ def test_times_are_iso_8601_utc_with_ms() -> None:
     assert time_text(TIME_MS) == "2023-11-14T22:13:20.123Z"
 
 
-def test_a_posted_message_is_told_in_one_line() -> None:
+def test_a_posted_message_is_printed_on_one_line() -> None:
     assert output_module.posted_text(Posted("x", 12, False, 2)) == "offset 12  id x  on 2 nodes"
     assert output_module.posted_text(Posted("x", 12, True, 1)) == (
         "offset 12  id x  on 1 node  duplicate: the message was already in the log"
     )
 
 
-def test_posted_messages_are_an_object_each() -> None:
+def test_each_posted_message_is_one_json_object() -> None:
     lines = output_module.posted_json([Posted("x", 12, False, 2), Posted("y", 3, True, 3)]).splitlines()
     assert [json.loads(line) for line in lines] == [
         {"code": 200, "name": "OK", "id": "x", "offset": 12, "duplicate": False, "nodes": 2},
@@ -191,7 +191,7 @@ def test_posted_messages_are_an_object_each() -> None:
     ]
 
 
-def test_what_is_counted_is_in_the_singular_where_it_is_one() -> None:
+def test_a_count_of_one_uses_the_singular() -> None:
     assert [count_text(count, "record") for count in (0, 1, 2)] == ["0 records", "1 record", "2 records"]
 
 
@@ -208,11 +208,11 @@ class Full(StringIO):
         raise self.error
 
 
-def test_a_reader_who_has_gone_is_no_error() -> None:
+def test_a_closed_pipe_is_not_an_error() -> None:
     with pytest.raises(OutputClosed):
         Output(Session(), Full(BrokenPipeError(32, "Broken pipe"))).write("x")
 
 
-def test_a_full_disk_under_standard_output_is_an_error_in_words() -> None:
+def test_a_full_disk_on_stdout_gives_an_error_message() -> None:
     with pytest.raises(Failure, match="standard output cannot be written: No space left on device"):
         Output(Session(), Full(OSError(28, "No space left on device"))).write("x")

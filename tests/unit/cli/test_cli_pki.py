@@ -1,4 +1,4 @@
-"""A CA and certificates from the command line."""
+"""The pki commands of the CLI."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def objects(capsys: pytest.CaptureFixture[str], *arguments: str) -> list[dict[st
     return [json.loads(line) for line in out.splitlines()]
 
 
-def test_the_way_from_nothing_to_a_new_ca(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_commands_go_from_init_to_a_renewed_ca(capsys: pytest.CaptureFixture[str]) -> None:
     (ca,) = objects(capsys, "init", "--name", "Example CA")
     assert (ca["kind"], ca["made"], ca["usages"], ca["current"]) == ("ca", True, ["issue"], True)
     (node,) = objects(capsys, "issue", "node", "node-1", "--host", "192.0.2.1", "--host", "log.example.org")
@@ -46,14 +46,14 @@ def test_the_way_from_nothing_to_a_new_ca(capsys: pytest.CaptureFixture[str]) ->
     assert {each["current"] for each in objects(capsys, "show")} == {True}
 
 
-def test_a_second_time_nothing_is_made_and_that_is_said(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_repeated_command_creates_nothing_and_says_so(capsys: pytest.CaptureFixture[str]) -> None:
     for arguments in (("init",), ("issue", "node", "n", "--host", "h"), ("issue", "client", "c")):
         assert objects(capsys, *arguments)[0]["made"] is True
         assert objects(capsys, *arguments)[0]["made"] is False
         assert "nothing was changed, because the files already exist" in run(capsys, *arguments)[1]
 
 
-def test_show_is_a_table_with_all_that_matters(capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_prints_a_table_of_the_certificates(capsys: pytest.CaptureFixture[str]) -> None:
     run(capsys, "init")
     run(capsys, "issue", "node", "n", "--host", "192.0.2.1")
     run(capsys, "renew", "ca")
@@ -65,7 +65,7 @@ def test_show_is_a_table_with_all_that_matters(capsys: pytest.CaptureFixture[str
     assert "server+client" in rows[2]
 
 
-def test_only_what_ends_soon_is_renewed_when_asked(capsys: pytest.CaptureFixture[str]) -> None:
+def test_renewal_can_be_limited_to_expiring_certificates(capsys: pytest.CaptureFixture[str]) -> None:
     run(capsys, "init")
     run(capsys, "issue", "client", "soon", "--days", "10")
     run(capsys, "issue", "client", "late", "--days", "100")
@@ -94,7 +94,7 @@ def test_only_what_ends_soon_is_renewed_when_asked(capsys: pytest.CaptureFixture
         (("renew", "nobody"), 3, "nobody.crt does not exist"),
     ],
 )
-def test_what_can_not_be_is_told_with_the_remedy(
+def test_invalid_requests_are_reported_with_a_remedy(
     capsys: pytest.CaptureFixture[str], arguments: tuple[str, ...], code: int, complaint: str
 ) -> None:
     if arguments[0] in ("renew", "issue"):

@@ -1,4 +1,4 @@
-"""Messages of a quarantine that are posted again: what is told of them."""
+"""The output for resubmitted quarantine records."""
 
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
@@ -15,7 +15,7 @@ from replicad.errors import Applied, ExitCode, IdConflict, Unauthorized
 
 
 class Log(AbstractAsyncContextManager["Log"]):
-    """Stands in for a client of a log that has every id already, with other content."""
+    """A fake client whose log already has every id, with other content."""
 
     async def __aexit__(self, *_: type[BaseException] | BaseException | TracebackType | None) -> None:
         return None
@@ -25,15 +25,17 @@ class Log(AbstractAsyncContextManager["Log"]):
 
 
 @pytest.mark.parametrize(("count", "told"), [(1, "1 message not posted"), (2, "2 messages not posted")])
-def test_conflicts_are_counted_in_words_that_fit(count: int, told: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_conflict_message_matches_the_number_of_conflicts(
+    count: int, told: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(resubmit, "make_client", lambda *_, **__: Log())
     records = [Record(number, 1, 0, f"id-{number}", "a", {}, b"x", True) for number in range(count)]
-    config = cast(Config, None)  # is not asked: the command line has all
+    config = cast(Config, None)  # unused: the command line sets everything
     with pytest.raises(Failure, match=told):
         resubmit.post_again(Session(addresses=["127.0.0.1:1"], ca="ca.crt"), config, records, write_concern="1")
 
 
-def test_what_is_not_known_of_a_message_is_told_by_the_exit_code(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unknown_outcome_is_reported_by_the_exit_code(monkeypatch: pytest.MonkeyPatch) -> None:
     error = Unauthorized("withdrawn, after an answer was lost")
     error.applied = Applied.UNKNOWN
 

@@ -1,4 +1,4 @@
-"""Rows of the status table from what nodes tell: who is believed for what."""
+"""How the status table is built from node statuses, and which node is the source of each value."""
 
 import json
 from io import StringIO
@@ -22,8 +22,8 @@ def address(name: str) -> str:
     return f"127.0.0.1:5{name[1:]}"
 
 
-def account(name: str, *, role: str = "worker", epoch: int = 1, size: int = 10, lag: int = 0) -> Status:
-    """What a node of three tells of itself; a master sees n3 ``lag`` behind."""
+def node_status(name: str, *, role: str = "worker", epoch: int = 1, size: int = 10, lag: int = 0) -> Status:
+    """Return the status of one of three nodes. A master reports that n3 is ``lag`` behind."""
     nodes = tuple(
         NodeStatus(
             name=each,
@@ -61,9 +61,9 @@ def account(name: str, *, role: str = "worker", epoch: int = 1, size: int = 10, 
 
 def whole(**changes: Answer) -> dict[str, Answer]:
     answers: dict[str, Answer] = {
-        address("n1"): account("n1", role="master", size=1_000_000, lag=3),
-        address("n2"): account("n2", size=1_000_000),
-        address("n3"): account("n3", size=999_997),
+        address("n1"): node_status("n1", role="master", size=1_000_000, lag=3),
+        address("n2"): node_status("n2", size=1_000_000),
+        address("n3"): node_status("n3", size=999_997),
     }
     return answers | {address(name): answer for name, answer in changes.items()}
 
@@ -85,7 +85,7 @@ class Terminal(StringIO):
 
 
 def table_of(rows: list[Row], *, width: int = 140) -> str:
-    """What a terminal without colors shows."""
+    """Return the output on a terminal without colors."""
     stream = Terminal()
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("COLUMNS", str(width))
@@ -168,8 +168,8 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
     }
 
 
-def test_a_node_without_a_vote_is_shown_as_such() -> None:
-    master = account("n1", role="master")
+def test_a_non_voter_is_marked() -> None:
+    master = node_status("n1", role="master")
     nodes = tuple(node._replace(voter=node.name != "n3") for node in master.nodes)
     rows = rows_of(whole(n1=master._replace(nodes=nodes)))
     assert [row.note for row in rows] == ["", "", "not a voter"]
@@ -177,7 +177,7 @@ def test_a_node_without_a_vote_is_shown_as_such() -> None:
     assert [json.loads(line)["voter"] for line in text_of(rows, json=True).splitlines()] == [True, True, False]
 
 
-def test_a_node_that_does_not_answer_is_shown_as_such_with_the_reason() -> None:
+def test_an_unreachable_node_is_shown_with_the_reason() -> None:
     rows = rows_of(whole(n3=Unavailable("127.0.0.1:53: Connection refused")))
     assert "n3    127.0.0.1:53  worker  unreachable  -      -" in text_of(rows)
     table = table_of(rows)
@@ -192,7 +192,7 @@ def test_a_node_that_does_not_answer_is_shown_as_such_with_the_reason() -> None:
     )
 
 
-def test_without_a_master_nobody_knows_health_and_lag() -> None:
+def test_health_and_lag_are_unknown_without_a_master() -> None:
     rows = rows_of(whole(n1=Unavailable("gone")))
     assert [row.health for row in rows] == ["unknown"] * 3
     assert [row.lag for row in rows] == [None] * 3
@@ -205,10 +205,8 @@ def test_without_a_master_nobody_knows_health_and_lag() -> None:
         ("opening", "asks 2 voters", "the master n1 is opening: asks 2 voters", "start n3"),
     ],
 )
-def test_a_master_that_takes_no_posts_is_not_healthy_and_the_reason_is_told(
-    state: str, detail: str, why: str, remedy: str
-) -> None:
-    master = account("n1", role="master")._replace(state=state, detail=detail)
+def test_a_master_that_refuses_posts_is_unhealthy_with_a_reason(state: str, detail: str, why: str, remedy: str) -> None:
+    master = node_status("n1", role="master")._replace(state=state, detail=detail)
     rows = rows_of(whole(n1=master, n3=Unavailable("gone")))
     assert [row.health for row in rows] == ["UNHEALTHY", "HEALTHY", "HEALTHY"]
     assert "no master accepts posts, 2 of 3 nodes reachable" in table_of(rows)
@@ -217,7 +215,7 @@ def test_a_master_that_takes_no_posts_is_not_healthy_and_the_reason_is_told(
     assert verdict.remedy.startswith(remedy)
 
 
-def test_without_a_master_the_error_names_the_one_that_is_gone_and_what_to_do() -> None:
+def test_the_no_master_error_names_the_failed_master_and_the_remedy() -> None:
     verdict = verdict_of(rows_of(whole(n1=Unavailable("gone"))))
     assert (verdict.accepts_posts, verdict.message) == (
         False,
@@ -227,7 +225,7 @@ def test_without_a_master_the_error_names_the_one_that_is_gone_and_what_to_do() 
 
 
 def test_without_a_master_the_error_has_the_reason_of_a_worker() -> None:
-    waiting = account("n2")._replace(master="", failover="manual", detail="because")
+    waiting = node_status("n2")._replace(master="", failover="manual", detail="because")
     verdict = verdict_of(rows_of(whole(n1=Unavailable("gone"), n2=waiting, n3=waiting._replace(node="n3"))))
     assert verdict.message.endswith("no node is the master; n2: because")
     assert verdict.remedy == "start n1; if the master is lost, promote another node: replicad-cli promote NODE"
@@ -239,7 +237,7 @@ def seeing(status: Status, name: str, **changes: Any) -> Status:
     )
 
 
-N1, N2, N3 = account("n1", role="master"), account("n2"), account("n3")
+N1, N2, N3 = node_status("n1", role="master"), node_status("n2"), node_status("n3")
 WITHOUT_N3 = seeing(N1, "n3", ready=False)._replace(spare=0)
 FAILOVER: dict[str, dict[str, Answer]] = {
     "automatic, one more node may fail": {"n2": seeing(N2, "n2", priority=0)},
@@ -271,28 +269,28 @@ def test_a_link_that_is_down_is_named_if_both_nodes_answer() -> None:
 
 
 def test_quarantined_records_are_shown_with_the_command_that_lists_them() -> None:
-    rows = rows_of(whole(n2=account("n2")._replace(quarantined=50)))
+    rows = rows_of(whole(n2=node_status("n2")._replace(quarantined=50)))
     assert "n2: 50 records in quarantine; on n2's host, run: replicad-cli quarantine list\n" in table_of(rows)
     assert [json.loads(line)["quarantined"] for line in text_of(rows, json=True).splitlines()] == [0, 50, 0]
 
 
-def test_of_two_who_think_that_they_are_master_the_one_of_the_higher_epoch_is_believed() -> None:
-    rows = rows_of(whole(n2=account("n2", role="master", epoch=2, size=20, lag=7)))
+def test_of_two_masters_the_one_with_the_higher_epoch_is_used() -> None:
+    rows = rows_of(whole(n2=node_status("n2", role="master", epoch=2, size=20, lag=7)))
     assert [row.lag for row in rows] == [0, 0, 7]
 
 
-def test_an_address_that_is_no_nodes_is_shown_when_it_does_not_answer() -> None:
+def test_an_unknown_address_is_shown_if_it_does_not_answer() -> None:
     rows = rows_of({"old-host:1": Unavailable("no such host"), **whole()})
     assert [row.name for row in rows] == [*NAMES, "?"]
     assert "old-host:1" in text_of(rows)
 
 
-def test_an_answer_by_another_address_than_the_configs_counts() -> None:
+def test_an_answer_from_an_unconfigured_address_counts() -> None:
     answers = {"localhost:51" if key == address("n1") else key: answer for key, answer in whole().items()}
     assert [row.own is not None for row in rows_of(answers)] == [True] * 3
 
 
-def test_a_narrow_terminal_gets_fewer_columns_and_whole_numbers() -> None:
+def test_a_narrow_terminal_drops_columns_and_keeps_numbers_intact() -> None:
     for width in (50, 60, 80, 90):
         table = table_of(rows_of(whole()), width=width)
         assert "1000000" in table
@@ -300,21 +298,21 @@ def test_a_narrow_terminal_gets_fewer_columns_and_whole_numbers() -> None:
         assert "(a wider terminal also shows RSS" in table
 
 
-def test_what_a_node_says_is_no_markup_and_steers_no_terminal() -> None:
+def test_markup_and_control_codes_from_a_node_are_not_interpreted() -> None:
     rows = rows_of(whole(n3=Unavailable("[bold]x[/bold] \x1b[31m")))
     for text in (table_of(rows), text_of(rows)):
         assert "[bold]x[/bold] \\x1b[31m" in text
 
 
 @pytest.mark.parametrize("state", ["opening", "deposed", "waiting", "read-only"])
-def test_a_node_that_does_not_do_what_it_is_for_says_why(state: str) -> None:
-    troubled = account("n2")._replace(state=state, detail="because")
+def test_a_node_that_cannot_do_its_job_reports_why(state: str) -> None:
+    troubled = node_status("n2")._replace(state=state, detail="because")
     rows = rows_of(whole(n2=troubled))
     assert rows[1].note == "because"
     assert "n2: because" in table_of(rows)
 
 
-def test_a_certificate_that_ends_soon_is_noted() -> None:
+def test_an_expiring_certificate_is_noted() -> None:
     now_s = 1_800_000_000.0
     assert certificate_note(0, now_s=now_s) == ""
     assert certificate_note(int((now_s + 31 * 86_400) * 1000), now_s=now_s) == ""
@@ -332,26 +330,26 @@ def with_nodes(status: Status, **changes: Any) -> Status:
     [
         (whole(), "ok: ok ok ok", "All is well: n1 is the master, and all 3 nodes are healthy"),
         (
-            whole(n1=with_nodes(account("n1", role="master")._replace(commit_quorum=1), voter=False)),
+            whole(n1=with_nodes(node_status("n1", role="master")._replace(commit_quorum=1), voter=False)),
             "ok: ok ok ok",
             "All is well",
         ),
         (whole(n3=Unavailable("gone")), "warning: ok ok critical", "n3 is unreachable: the cluster still accepts"),
         (whole(n9=Unavailable("gone")), "warning: ok ok ok critical", "127.0.0.1:59 is unreachable"),
-        (whole(n2=account("n2")._replace(quarantined=1)), "warning: ok warning ok", "n2 needs attention"),
+        (whole(n2=node_status("n2")._replace(quarantined=1)), "warning: ok warning ok", "n2 needs attention"),
         (
-            whole(n1=with_nodes(account("n1", role="master"), health="UNHEALTHY")),
+            whole(n1=with_nodes(node_status("n1", role="master"), health="UNHEALTHY")),
             "critical: ok critical critical",
             "The master has no majority: n1 cannot commit posts",
         ),
         (
-            whole(n1=with_nodes(account("n1", role="master"), health="SUSPECTED")),
+            whole(n1=with_nodes(node_status("n1", role="master"), health="SUSPECTED")),
             "warning: ok warning warning",
             "n2, n3 need attention",
         ),
-        (whole(n1=account("n1", role="master")._replace(spare=0)), "warning: ok ok ok", "There is no failover"),
+        (whole(n1=node_status("n1", role="master")._replace(spare=0)), "warning: ok ok ok", "There is no failover"),
         (
-            whole(n1=account("n1", role="master")._replace(refusal="the master's disk is full")),
+            whole(n1=node_status("n1", role="master")._replace(refusal="the master's disk is full")),
             "critical: warning ok ok",
             "The cluster accepts no posts: n1 refuses them: the master's disk is full",
         ),
@@ -362,7 +360,7 @@ def with_nodes(status: Status, **changes: Any) -> Status:
         ),
     ],
 )
-def test_the_gateway_sums_up_the_same_facts(answers: dict[str, Answer], conditions: str, summary: str) -> None:
+def test_the_gateway_summarizes_the_same_status(answers: dict[str, Answer], conditions: str, summary: str) -> None:
     fields: Any = status_fields(answers)
     assert f"{fields['condition']}: {' '.join(node['condition'] for node in fields['nodes'])}" == conditions
     assert fields["summary"].startswith(summary)
@@ -375,7 +373,7 @@ def test_the_gateway_sums_up_the_same_facts(answers: dict[str, Answer], conditio
         assert {name: node[name] for name in same} == {name: printed[name] for name in same}
 
 
-EMPTY = {each: account(each, epoch=0, size=0)._replace(master="") for each in NAMES}
+EMPTY = {each: node_status(each, epoch=0, size=0)._replace(master="") for each in NAMES}
 
 
 @pytest.mark.parametrize(
@@ -402,7 +400,7 @@ EMPTY = {each: account(each, epoch=0, size=0)._replace(master="") for each in NA
         ({"n2": seeing(N2, "n2", partial=True), "n3": seeing(N3, "n3", partial=True)}, "critical no_majority"),
     ],
 )
-def test_each_problem_has_a_reason_for_programs_and_a_remedy(changes: dict[str, Answer], expected: str) -> None:
+def test_each_problem_has_a_machine_readable_reason_and_a_remedy(changes: dict[str, Answer], expected: str) -> None:
     verdict = verdict_of(rows_of(whole(**changes)))
     assert f"{verdict.condition} {verdict.reason}" == expected
     assert bool(verdict.remedy) == bool(verdict.reason)

@@ -1,4 +1,4 @@
-"""Tokens from the command line."""
+"""The token commands of the CLI."""
 
 import json
 from pathlib import Path
@@ -9,7 +9,7 @@ from replicad.cli.main import main
 
 
 @pytest.mark.parametrize("step", ["create", "list", "revoke"])
-def test_help_names_every_field_that_json_has(step: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_names_every_json_field(step: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file, json_output = str(tmp_path / "tokens.yaml"), ["--output", "json"]
     arguments = {"create": ["other", "--role", "reader"], "list": [], "revoke": ["shop", "--all"]}[step]
     assert main(["tokens", "create", "shop", "--role", "writer", "--file", file]) == 0

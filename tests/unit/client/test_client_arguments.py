@@ -1,4 +1,4 @@
-"""What both clients are given and can never work: refused by name, before anything is sent."""
+"""Both clients refuse invalid arguments by name, before they send anything."""
 
 from __future__ import annotations
 
@@ -75,14 +75,14 @@ WRONG_TYPES: dict[str, Callable[[Any], Any]] = {
 
 
 async def call_async(call: Callable[[Any], Any], client: AsyncClient) -> None:
-    """Iterators of records and results are not begun: they raise where they are made."""
+    """Make the call. Iterators are not consumed: they must raise when they are created."""
     outcome = call(client)
     if inspect.isawaitable(outcome):
         await outcome
 
 
 @pytest.mark.parametrize("name", WRONG)
-async def test_it_is_refused_by_name_before_anything_is_sent(name: str, server: ScriptedServer) -> None:
+async def test_an_invalid_argument_is_refused_by_name_before_sending(name: str, server: ScriptedServer) -> None:
     call, error, begins_with = WRONG[name]
     async with AsyncClient(server.address, token="") as client:
         with pytest.raises(error) as caught:
@@ -100,7 +100,7 @@ async def test_a_wrong_type_is_an_error_before_anything_is_sent(name: str, serve
 
 
 @pytest.mark.parametrize("name", WRONG)
-async def test_the_blocking_client_refuses_the_same(name: str, server: ScriptedServer) -> None:
+async def test_the_blocking_client_refuses_the_same_arguments(name: str, server: ScriptedServer) -> None:
     call, error, begins_with = WRONG[name]
     blocking = Client(server.address, token="")
     try:
@@ -112,7 +112,7 @@ async def test_the_blocking_client_refuses_the_same(name: str, server: ScriptedS
     assert (server.requests, server.calls.qsize()) == ([], 0)
 
 
-async def test_a_message_of_an_async_iterable_that_is_none_is_refused_as_any_other(server: ScriptedServer) -> None:
+async def test_an_invalid_message_from_an_async_iterable_is_refused(server: ScriptedServer) -> None:
     async def messages() -> AsyncIterator[Any]:
         yield 7
 
@@ -121,7 +121,7 @@ async def test_a_message_of_an_async_iterable_that_is_none_is_refused_as_any_oth
             await all_posted_async(client.post_many(messages()))
 
 
-async def test_the_largest_values_are_taken(server: ScriptedServer) -> None:
+async def test_the_maximum_values_are_accepted(server: ScriptedServer) -> None:
     server.scripts.append([listing(LogBuilder().add(1).batch.body)])
     largest = BEYOND - 1
     async with AsyncClient(server.address, token="") as client:

@@ -30,7 +30,7 @@ async def b() -> AsyncIterator[ScriptedServer]:
 
 
 def answers(server: ScriptedServer, *, master: str, outcome: Any) -> None:
-    """The server knows this address as the master's, and answers so when asked for an id."""
+    """Script the server's master address and its answer to a lookup by id."""
 
     def unary(request: Any) -> Any:
         if isinstance(request, log_pb2.StatusRequest):
@@ -44,7 +44,7 @@ def asked(server: ScriptedServer) -> list[str]:
     return [each.id for each in server.requests if isinstance(each, public.OutcomeRequest)]
 
 
-async def test_status_is_what_the_node_says(a: ScriptedServer) -> None:
+async def test_status_returns_the_status_of_the_node(a: ScriptedServer) -> None:
     a.unary = lambda request: log_pb2.StatusResponse(
         cluster="c",
         node="n1",
@@ -96,9 +96,7 @@ async def test_status_is_what_the_node_says(a: ScriptedServer) -> None:
     assert (status.commit_quorum, status.detail, status.key_id) == (2, "fine", "aa")
 
 
-async def test_status_comes_from_any_node_that_answers_or_from_the_one_that_is_named(
-    a: ScriptedServer, b: ScriptedServer
-) -> None:
+async def test_status_comes_from_any_reachable_node_or_the_named_one(a: ScriptedServer, b: ScriptedServer) -> None:
     b.unary = lambda request: log_pb2.StatusResponse(node="b")
     await a.stop()
     async with AsyncClient([a.address, b.address], token="") as client:
@@ -108,7 +106,7 @@ async def test_status_comes_from_any_node_that_answers_or_from_the_one_that_is_n
             await client.status(a.address)
 
 
-async def test_an_outcome_is_asked_of_the_master_first(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_outcome_asks_the_master_first(a: ScriptedServer, b: ScriptedServer) -> None:
     answers(a, master=b.address, outcome=NotFound("not here"))
     answers(b, master=b.address, outcome=HERE)
     async with AsyncClient(a.address, token="") as client:
@@ -116,7 +114,7 @@ async def test_an_outcome_is_asked_of_the_master_first(a: ScriptedServer, b: Scr
     assert (asked(a), asked(b)) == ([], ["x"])
 
 
-async def test_what_the_master_does_not_have_is_not_found(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_an_id_that_the_master_lacks_is_not_found(a: ScriptedServer, b: ScriptedServer) -> None:
     answers(a, master=b.address, outcome=HERE)
     answers(b, master=b.address, outcome=NotFound("not in the log"))
     async with AsyncClient([a.address, b.address], token="") as client:
@@ -125,7 +123,7 @@ async def test_what_the_master_does_not_have_is_not_found(a: ScriptedServer, b: 
 
 
 @pytest.mark.parametrize("master", ["", "127.0.0.1:1"])
-async def test_without_a_master_what_another_node_has_is_found(
+async def test_without_a_master_an_id_on_another_node_is_found(
     a: ScriptedServer, b: ScriptedServer, master: str
 ) -> None:
     answers(a, master=master, outcome=Unavailable("only the master can answer"))
@@ -134,7 +132,7 @@ async def test_without_a_master_what_another_node_has_is_found(
         assert (await client.outcome("x")).offset == 7
 
 
-async def test_without_a_master_what_no_node_has_is_not_called_not_found(a: ScriptedServer) -> None:
+async def test_without_a_master_a_missing_id_is_not_reported_as_not_found(a: ScriptedServer) -> None:
     """A worker that lags must not make a message look as if it had never been applied."""
     answers(a, master="", outcome=Unavailable("ask again"))
     async with AsyncClient(a.address, token="", timeout_s=1.0) as client:
@@ -143,7 +141,7 @@ async def test_without_a_master_what_no_node_has_is_not_called_not_found(a: Scri
 
 
 @pytest.mark.parametrize("error", [BadRequest("what?")])
-async def test_other_errors_are_told(a: ScriptedServer, error: ServiceError) -> None:
+async def test_other_errors_are_raised(a: ScriptedServer, error: ServiceError) -> None:
     answers(a, master=a.address, outcome=error)
     async with AsyncClient(a.address, token="") as client:
         with pytest.raises(BadRequest, match="what"):
@@ -152,9 +150,7 @@ async def test_other_errors_are_told(a: ScriptedServer, error: ServiceError) -> 
             await client.outcome("")
 
 
-async def test_only_a_confirmed_master_says_for_good_that_an_id_is_nowhere(
-    a: ScriptedServer, b: ScriptedServer
-) -> None:
+async def test_only_a_confirmed_master_reports_an_id_as_definitely_absent(a: ScriptedServer, b: ScriptedServer) -> None:
     """A former master that has come back names itself in its status, and has no majority."""
     answers(a, master=a.address, outcome=Unavailable("opening epoch 3"))
     answers(b, master=b.address, outcome=NotFound("not in the log"))
@@ -166,17 +162,15 @@ async def test_only_a_confirmed_master_says_for_good_that_an_id_is_nowhere(
         assert (await client.outcome("x")).offset == 7
 
 
-async def test_a_worker_leads_to_the_master(a: ScriptedServer, b: ScriptedServer) -> None:
-    """Whom the status names may be the master no more."""
+async def test_a_worker_redirects_to_the_master(a: ScriptedServer, b: ScriptedServer) -> None:
+    """The node that the status names may no longer be the master."""
     answers(a, master=a.address, outcome=NotMaster("it is n2", master="n2", master_address=b.address))
     answers(b, master=b.address, outcome=HERE)
     async with AsyncClient(a.address, token="") as client:
         assert (await client.outcome("x")).offset == 7
 
 
-async def test_an_outcome_takes_no_longer_than_the_clients_timeout_and_tells_why(
-    a: ScriptedServer, b: ScriptedServer
-) -> None:
+async def test_outcome_respects_the_client_timeout_and_reports_the_cause(a: ScriptedServer, b: ScriptedServer) -> None:
     a.unary = b.unary = lambda _: Unavailable("busy")
     async with AsyncClient([a.address, b.address], token="", timeout_s=1.0) as client:
         async with asyncio.timeout(1.5):

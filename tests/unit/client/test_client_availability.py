@@ -1,4 +1,4 @@
-"""The client logs once that the cluster is away, and once that it is back."""
+"""The client logs once that the cluster is unavailable, and once that it is available again."""
 
 from __future__ import annotations
 
@@ -21,32 +21,32 @@ async def server() -> AsyncIterator[ScriptedServer]:
         yield made
 
 
-def said(caplog: pytest.LogCaptureFixture) -> list[str]:
+def logged(caplog: pytest.LogCaptureFixture) -> list[str]:
     """Return "unavailable:" or "available" for each line."""
     return [record.getMessage().split()[5] for record in caplog.records if record.name == "replicad.client"]
 
 
-async def test_posts_that_time_out_log_once_and_only_a_post_ends_it(
+async def test_timeouts_log_one_outage_that_only_a_successful_post_ends(
     server: ScriptedServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with AsyncClient(server.address, token="", timeout_s=math.inf) as client:
         await soon(client.status())
         server.refuse_streams = Unavailable("no master")
-        while not said(caplog):  # a slow machine may not have the refusal in time
+        while not logged(caplog):  # a slow machine may not have the refusal in time
             await asyncio.gather(*(client.post("x", timeout_s=s) for s in (0.05, 0.1)), return_exceptions=True)
         await soon(client.status())
-        assert said(caplog) == ["unavailable:"]
+        assert logged(caplog) == ["unavailable:"]
         server.refuse_streams = None
         for _ in range(2):
             await soon(client.post("x"))
-    assert said(caplog) == ["unavailable:", "available"]
+    assert logged(caplog) == ["unavailable:", "available"]
 
 
 async def test_a_post_that_waits_long_logs_before_its_timeout(
     server: ScriptedServer, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def lines() -> list[str]:
-        return said(caplog)
+        return logged(caplog)
 
     monkeypatch.setattr(poster, "UNAVAILABLE_S", 0.05)
     await server.stop()
@@ -55,26 +55,26 @@ async def test_a_post_that_waits_long_logs_before_its_timeout(
         await eventually(lines, what="the warning")
         await server.start()
         await soon(waiting)
-    assert said(caplog) == ["unavailable:", "available"]
+    assert logged(caplog) == ["unavailable:", "available"]
     assert "Connection refused" in caplog.text
 
 
-async def test_reads_log_too(server: ScriptedServer, caplog: pytest.LogCaptureFixture) -> None:
+async def test_reads_log_an_outage_too(server: ScriptedServer, caplog: pytest.LogCaptureFixture) -> None:
     await server.stop()
     async with AsyncClient(server.address, token="", timeout_s=0.05) as client:
         for read in (client.status, lambda: anext(client.list())):
             with pytest.raises(Unavailable):
                 await read()
         await server.start()
-        while len(said(caplog)) < 2:
+        while len(logged(caplog)) < 2:
             await asyncio.gather(client.status(), return_exceptions=True)
-    assert said(caplog) == ["unavailable:", "available"]
+    assert logged(caplog) == ["unavailable:", "available"]
 
 
-async def test_a_refusal_is_no_outage(server: ScriptedServer, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_refusal_is_not_an_outage(server: ScriptedServer, caplog: pytest.LogCaptureFixture) -> None:
     server.on_frame = lambda call, frame: call.refuse(frame, RateLimited("slow down", retry_after_s=1000))
     async with AsyncClient(server.address, token="", timeout_s=100) as client:
         with pytest.raises(ReplicadError) as caught:
             await client.post("x")
     applied: Applied = caught.value.applied  # `make types` checks that the base class has it
-    assert (applied, said(caplog)) == (Applied.NO, [])
+    assert (applied, logged(caplog)) == (Applied.NO, [])

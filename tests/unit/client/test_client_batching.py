@@ -1,4 +1,4 @@
-"""The coalescer: what goes together, what goes first, and who never waits for whom."""
+"""Batching of posts: which share a frame, in which order frames are sent, and that lanes are independent."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ ONE: LaneKey = ("1", 10.0)
 THREE: LaneKey = ("3", 10.0)
 
 
-class Setting:
-    """Lanes, with all frames that were begun."""
+class Harness:
+    """Lanes, and all frames that they created."""
 
     def __init__(self) -> None:
         self.begun: list[CallsFrame] = []
@@ -27,8 +27,8 @@ class Setting:
         return None if taken is None else taken.ids
 
 
-async def test_what_is_posted_before_the_frame_goes_goes_in_it() -> None:
-    setting = Setting()
+async def test_posts_made_before_a_frame_is_sent_join_that_frame() -> None:
+    setting = Harness()
     for message_id in "abc":
         setting.add(ONE, message_id)
     assert setting.take() == ["a", "b", "c"]
@@ -37,8 +37,8 @@ async def test_what_is_posted_before_the_frame_goes_goes_in_it() -> None:
     assert setting.lanes.is_empty()
 
 
-async def test_each_write_concern_and_timeout_has_frames_of_its_own_that_take_turns() -> None:
-    setting = Setting()
+async def test_each_write_concern_and_timeout_has_its_own_frames_sent_in_turn() -> None:
+    setting = Harness()
     setting.add(THREE, "a")
     setting.add(ONE, "b")
     setting.add(THREE, "c")
@@ -48,8 +48,8 @@ async def test_each_write_concern_and_timeout_has_frames_of_its_own_that_take_tu
     assert setting.take() == ["d"]
 
 
-async def test_a_lane_with_a_full_window_does_not_hold_up_another() -> None:
-    setting = Setting()
+async def test_a_lane_with_a_full_window_does_not_block_another() -> None:
+    setting = Harness()
     setting.add(THREE, "a")
     assert setting.take() == ["a"]
     lane = setting.lanes.of(THREE)
@@ -64,7 +64,7 @@ async def test_a_lane_with_a_full_window_does_not_hold_up_another() -> None:
 
 
 async def test_a_lane_that_the_server_asked_to_pause_waits() -> None:
-    setting = Setting()
+    setting = Harness()
     setting.add(ONE, "a")
     lane = setting.lanes.of(ONE)
     lane.pauses = 2
@@ -76,7 +76,7 @@ async def test_a_lane_that_the_server_asked_to_pause_waits() -> None:
 
 
 async def test_frames_are_closed_when_full_and_sent_in_order() -> None:
-    setting = Setting()
+    setting = Harness()
     setting.lanes.of(ONE).spread_s = 60.0  # however slow this machine is now
     for index in range(FRAME_MESSAGES + 1):
         setting.add(ONE, str(index))
@@ -86,9 +86,9 @@ async def test_frames_are_closed_when_full_and_sent_in_order() -> None:
     assert sizes == [FRAME_MESSAGES, 1, 1, 1]
 
 
-async def test_a_frame_takes_no_caller_who_came_much_later_than_its_first() -> None:
-    """They share the first one's deadline."""
-    setting = Setting()
+async def test_a_frame_excludes_posts_made_much_later_than_its_first() -> None:
+    """The posts of a frame share the deadline of the first."""
+    setting = Harness()
     setting.add(ONE, "a")
     setting.begun[0].closes_at -= 1.0  # as if it had been begun a second ago
     setting.add(ONE, "b")
@@ -96,8 +96,8 @@ async def test_a_frame_takes_no_caller_who_came_much_later_than_its_first() -> N
     assert setting.take() == ["b"]
 
 
-async def test_frames_whose_callers_have_their_answer_are_not_sent() -> None:
-    setting = Setting()
+async def test_frames_of_already_answered_posts_are_not_sent() -> None:
+    setting = Harness()
     setting.add(ONE, "a")
     setting.begun[0].finish()
     assert setting.lanes.is_empty()
@@ -108,8 +108,8 @@ async def test_frames_whose_callers_have_their_answer_are_not_sent() -> None:
     assert setting.take() == ["c"]
 
 
-async def test_frames_that_ran_out_of_time_in_an_outage_are_not_kept() -> None:
-    setting = Setting()
+async def test_frames_that_timed_out_in_an_outage_are_dropped() -> None:
+    setting = Harness()
     for index in range(FRAME_MESSAGES * 3):
         setting.add(ONE, str(index))
     for frame in setting.begun:
@@ -118,8 +118,8 @@ async def test_frames_that_ran_out_of_time_in_an_outage_are_not_kept() -> None:
     assert not setting.lanes.of(ONE).ready
 
 
-async def test_lanes_of_timeouts_used_once_are_not_kept_for_ever() -> None:
-    setting = Setting()
+async def test_lanes_of_one_off_timeouts_are_dropped() -> None:
+    setting = Harness()
     for index in range(1000):
         setting.add(("1", 1.0 + index), str(index))
         setting.take()

@@ -1,4 +1,4 @@
-"""AsyncClient.post_many against a real gRPC server that answers what the test says."""
+"""AsyncClient.post_many against a real gRPC server with scripted answers."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ async def test_all_messages_arrive_in_order_and_so_do_the_results(log: Log, clie
     assert max(len(frame.messages) for frame in log.frames) == FRAME_MESSAGES
 
 
-async def test_an_async_iterable_is_posted_all_the_same(log: Log, client: AsyncClient) -> None:
+async def test_an_async_iterable_is_posted_too(log: Log, client: AsyncClient) -> None:
     messages = [b"%d" % index for index in range(1000)]
     results = [posted async for batch in client.post_many(slowly(*messages)) for posted in batch]
     assert log.payloads == messages
@@ -101,7 +101,7 @@ async def test_a_slow_input_is_answered_as_it_comes(log: Log, client: AsyncClien
     assert offsets == [0, 1]
 
 
-async def test_ids_and_headers_are_the_callers(log: Log, client: AsyncClient) -> None:
+async def test_caller_ids_and_headers_are_kept(log: Log, client: AsyncClient) -> None:
     batches = client.post_many([NewMessage("a", id="mine", headers={"k": "v"}), "b"], write_concern="all")
     [[first, second]] = [batch async for batch in batches]
     assert first.id == "mine"
@@ -110,7 +110,7 @@ async def test_ids_and_headers_are_the_callers(log: Log, client: AsyncClient) ->
     assert second.id == frame.messages.ids[1]
 
 
-async def test_results_come_in_input_order_though_answers_do_not(server: ScriptedServer, client: AsyncClient) -> None:
+async def test_results_keep_input_order_despite_reordered_answers(server: ScriptedServer, client: AsyncClient) -> None:
     large = [b"%d" % index * FRAME_BYTES for index in range(3)]
     batches = asyncio.ensure_future(all_posted_async(client.post_many(large)))
     call = await server.call()
@@ -120,7 +120,7 @@ async def test_results_come_in_input_order_though_answers_do_not(server: Scripte
     assert [each.offset for each in await soon(batches)] == [0, 1, 2]
 
 
-async def test_the_input_is_read_only_some_frames_ahead(server: ScriptedServer, client: AsyncClient) -> None:
+async def test_the_input_is_read_only_a_few_frames_ahead(server: ScriptedServer, client: AsyncClient) -> None:
     read = 0
 
     def messages() -> Iterator[bytes]:
@@ -142,7 +142,7 @@ async def test_the_input_is_read_only_some_frames_ahead(server: ScriptedServer, 
     await batches.aclose()
 
 
-async def test_each_message_has_its_result_and_a_bad_one_does_not_stop_the_others(
+async def test_each_message_has_a_result_and_an_invalid_one_stops_no_other(
     server: ScriptedServer, client: AsyncClient
 ) -> None:
     def answer(call: PostCall, frame: PostFrame) -> None:
@@ -181,9 +181,7 @@ async def test_a_frame_that_was_lost_is_sent_again_whole(server: ScriptedServer,
     assert [(each.offset, each.duplicate) for each in posted] == [(0, True), (1, True), (2, False)]
 
 
-async def test_of_a_frame_that_was_taken_in_part_only_the_rest_is_sent_again(
-    server: ScriptedServer, client: AsyncClient
-) -> None:
+async def test_only_the_rest_of_a_partly_accepted_frame_is_resent(server: ScriptedServer, client: AsyncClient) -> None:
     results = asyncio.ensure_future(all_posted_async(client.post_many(["a", "b"])))
     call = await server.call()
     frame = await call.frame()
@@ -213,7 +211,7 @@ async def test_a_server_that_wants_smaller_frames_gets_them(server: ScriptedServ
     assert [by_id[each.id] for each in posted] == messages
 
 
-async def test_an_error_of_the_input_comes_out_after_what_was_posted(log: Log, client: AsyncClient) -> None:
+async def test_an_input_error_is_raised_after_the_earlier_results(log: Log, client: AsyncClient) -> None:
     async def breaks() -> AsyncIterator[bytes]:
         yield b"a"
         raise OSError("disk gone")
@@ -225,7 +223,7 @@ async def test_an_error_of_the_input_comes_out_after_what_was_posted(log: Log, c
     assert log.payloads == [b"a"]
 
 
-async def test_no_messages_are_no_frames(log: Log, client: AsyncClient) -> None:
+async def test_an_empty_input_sends_no_frames(log: Log, client: AsyncClient) -> None:
     assert await all_posted_async(client.post_many([])) == []
     assert await all_posted_async(client.post_many(slowly())) == []
     assert log.frames == []
@@ -266,7 +264,7 @@ async def test_an_error_of_a_plain_iterable_is_raised_after_the_results(log: Log
     assert 0 < sum(sizes) == log.size
 
 
-async def test_closing_leaves_the_outcome_of_what_is_under_way_unknown(server: ScriptedServer) -> None:
+async def test_closing_makes_the_outcome_of_in_flight_posts_unknown(server: ScriptedServer) -> None:
     client = AsyncClient(server.address, token="")
     posting = client.post_many([bytes(FRAME_BYTES)] * 20)
     first = asyncio.ensure_future(anext(posting))

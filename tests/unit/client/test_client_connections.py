@@ -1,4 +1,4 @@
-"""Which node a client connects to, and when anew: real servers, ports that do not answer, and names that move."""
+"""Which node a client connects to and when it reconnects: real servers, silent ports and changing DNS names."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ async def server() -> AsyncIterator[ScriptedServer]:
 
 @pytest.fixture
 def silent() -> Iterator[list[str]]:
-    """Three addresses to which all packets are lost."""
+    """Three addresses that drop all packets."""
     with ExitStack() as stack:
         yield [stack.enter_context(silent_port()) for _ in range(3)]
 
 
 @pytest.mark.parametrize("what", ["post", "list", "tail", "status", "outcome"])
-async def test_addresses_that_do_not_answer_leave_a_new_client_time_for_one_that_does(
+async def test_silent_addresses_leave_a_new_client_time_to_reach_a_live_one(
     server: ScriptedServer, silent: list[str], what: str
 ) -> None:
     server.on_frame = lambda call, frame: call.accept(frame)
@@ -56,7 +56,7 @@ async def test_addresses_that_do_not_answer_leave_a_new_client_time_for_one_that
 
 
 @pytest.mark.parametrize("what", ["post", "list", "tail", "status", "outcome"])
-async def test_when_no_address_answers_in_time_that_is_told(silent: list[str], what: str) -> None:
+async def test_a_timeout_of_all_addresses_is_reported(silent: list[str], what: str) -> None:
     async with AsyncClient(silent[0], token="", timeout_s=0.3) as client:
         calls: dict[str, Any] = {
             "post": lambda: client.post("x"),
@@ -87,8 +87,8 @@ async def test_a_name_is_resolved_again_when_its_node_has_moved(
         await soon(client.status())
 
 
-async def test_an_attempt_goes_on_when_its_caller_gives_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a slow line every caller would give up, and the next one begin anew."""
+async def test_a_connection_attempt_continues_after_its_caller_gives_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise, on a slow network, every caller would time out and the next would start over."""
     made: list[SlowDial] = []
 
     class Channel:

@@ -1,4 +1,4 @@
-"""Posting and reading with encryption, against a server that answers what the test says."""
+"""Posting and reading with encryption, against a server with scripted answers."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def client(server: ScriptedServer) -> AsyncIterator[AsyncClient]:
 
 
 def stored(message_id: str, payload: bytes, headers: dict[str, str] | None = None) -> bytes:
-    """The answer of a List of a log with this record alone, at offset 0."""
+    """Return the List response of a log that has only this record, at offset 0."""
     log = LogBuilder()
     log.add_messages(messages(message_id, payloads=[payload], headers=[headers] if headers else []))
     return encode_list_response(1, [log.appends[0].batch.body])
@@ -64,9 +64,7 @@ async def conflicting(server: ScriptedServer, client: AsyncClient) -> tuple[asyn
 # --- posting ----------------------------------------------------------------------------------------------------------
 
 
-async def test_a_retry_of_the_library_sends_the_very_same_ciphertext(
-    server: ScriptedServer, client: AsyncClient
-) -> None:
+async def test_a_library_retry_sends_the_same_ciphertext(server: ScriptedServer, client: AsyncClient) -> None:
     post = asyncio.create_task(client.post("hello", id="a"))
     call = await server.call()
     first = await call.frame()
@@ -77,7 +75,7 @@ async def test_a_retry_of_the_library_sends_the_very_same_ciphertext(
     post.cancel()
 
 
-async def test_the_order_of_posts_is_the_order_of_calls_and_bulk_frames_keep_theirs(
+async def test_posts_keep_call_order_and_bulk_frames_keep_input_order(
     server: ScriptedServer, client: AsyncClient
 ) -> None:
     seen: list[str] = []
@@ -95,7 +93,7 @@ async def test_the_order_of_posts_is_the_order_of_calls_and_bulk_frames_keep_the
     assert len(seen) == 10_000
 
 
-async def test_others_have_their_turn_while_a_frame_is_encrypted(server: ScriptedServer, client: AsyncClient) -> None:
+async def test_other_tasks_run_while_a_frame_is_encrypted(server: ScriptedServer, client: AsyncClient) -> None:
     server.on_frame = lambda call, frame: call.accept(frame)
     turns = 0
 
@@ -113,26 +111,24 @@ async def test_others_have_their_turn_while_a_frame_is_encrypted(server: Scripte
     assert turns >= 5, "all in one go would be one or two"
 
 
-async def test_a_ciphertext_that_is_too_large_is_told_with_both_sizes(
-    server: ScriptedServer, client: AsyncClient
-) -> None:
+async def test_an_oversized_ciphertext_error_gives_both_sizes(server: ScriptedServer, client: AsyncClient) -> None:
     server.on_frame = lambda call, frame: call.refuse(frame, TooLarge("at most 1000 are taken"))
     error = await error_of(asyncio.create_task(client.post(b"x" * 900)))
     assert str(error) == "at most 1000 are taken; its 900 bytes are 1292 bytes if encrypted"
     assert [str(each) for each in await anext(client.post_many([b"x" * 900]))] == [str(error)]
 
 
-async def test_a_ciphertext_that_no_log_takes_is_refused_before_it_is_made(client: AsyncClient) -> None:
+async def test_a_ciphertext_above_the_hard_limit_is_refused_before_encryption(client: AsyncClient) -> None:
     with pytest.raises(TooLarge, match="50331648 bytes, and 67108964 if encrypted; no log takes more than 67108864"):
         await client.post(bytes(48 << 20))
     [refused] = await anext(client.post_many([NewMessage(bytes(48 << 20), "large")]))
     assert (type(refused), refused.id) == (TooLarge, "large")
 
 
-# --- conflicts that may be none ---------------------------------------------------------------------------------------
+# --- conflicts that may be retries ------------------------------------------------------------------------------------
 
 
-async def test_a_message_that_an_older_key_has_encrypted_is_posted_again_as_it_stands(
+async def test_a_message_encrypted_with_an_older_key_is_reposted_as_stored(
     server: ScriptedServer, client: AsyncClient
 ) -> None:
     original = OLD.seal("a", b"hello")
@@ -152,7 +148,7 @@ async def test_a_message_that_an_older_key_has_encrypted_is_posted_again_as_it_s
     [stored_sealed(OLD.seal("a", b"other")), stored("a", b"hello"), stored("a", b"hello", {"k": "v"})],
     ids=["other text", "in the clear", "in the clear with headers"],
 )
-async def test_another_message_under_the_id_stays_a_conflict(
+async def test_another_message_with_the_same_id_stays_a_conflict(
     server: ScriptedServer, client: AsyncClient, record: bytes
 ) -> None:
     server.scripts = [[record]]
@@ -171,7 +167,7 @@ async def test_another_message_under_the_id_stays_a_conflict(
     ],
     ids=["no right to read", "unknown key", "another id", "moved from another id"],
 )
-async def test_where_it_cannot_be_told_the_conflict_says_so_and_that_it_may_have_been_applied(
+async def test_an_undecidable_conflict_says_so_and_may_have_been_applied(
     server: ScriptedServer, client: AsyncClient, answer: bytes | ServiceError, reason: str
 ) -> None:
     server.scripts = [[answer]]
@@ -181,7 +177,7 @@ async def test_where_it_cannot_be_told_the_conflict_says_so_and_that_it_may_have
     assert str(error).endswith(f"(it may be the same message, encrypted earlier, but they can't be compared: {reason})")
 
 
-async def test_a_log_that_conflicts_with_its_own_record_is_believed(
+async def test_a_conflict_with_an_identical_stored_record_is_still_raised(
     server: ScriptedServer, client: AsyncClient
 ) -> None:
     server.scripts = [[stored_sealed(OLD.seal("a", b"hello"))]]
@@ -193,7 +189,7 @@ async def test_a_log_that_conflicts_with_its_own_record_is_believed(
 # --- reading ----------------------------------------------------------------------------------------------------------
 
 
-async def test_lists_are_decrypted_where_a_key_fits_and_go_on_where_none_does(
+async def test_lists_decrypt_records_with_a_matching_key_and_pass_on_the_others(
     server: ScriptedServer, client: AsyncClient
 ) -> None:
     foreign = Encryption.from_keys([OTHER_KEY]).seal("c", b"not ours")

@@ -1,4 +1,4 @@
-"""Sealing and opening: what leaves is a Fernet token with a content tag, which only the same message has again."""
+"""Encryption and decryption: a Fernet token, with a content tag that is equal only for equal messages."""
 
 from __future__ import annotations
 
@@ -37,28 +37,28 @@ def tag(sealed: Sealed) -> str:
 @pytest.mark.parametrize("payload", [b"", b"hello", bytes(range(256))])
 def test_a_message_comes_back_as_it_was_posted(payload: bytes, headers: dict[str, str]) -> None:
     sealed = ENCRYPTION.seal("a", payload, encode_headers(headers))
-    check_encoded_headers(sealed.headers)  # canonical, and taken by the gate
+    check_encoded_headers(sealed.headers)  # canonical, and passes validation
     assert payload not in sealed.payload or not payload
     opened = ENCRYPTION.open(record(sealed))
     assert (opened.payload, opened.headers, opened.encrypted, opened.decrypted) == (payload, headers, True, True)
     assert ENCRYPTION.open(opened) is opened
 
 
-def test_the_payload_is_a_token_that_cryptography_decrypts_with_the_newest_key() -> None:
+def test_the_payload_is_a_fernet_token_of_the_newest_key() -> None:
     sealed = ENCRYPTION.seal("a", b"hello")
     assert Fernet(NEW).decrypt(sealed.payload) == b"hello"
     assert ENCRYPTION.open(record(sealed)).decrypted
     assert MultiFernet([Fernet(OLD), Fernet(NEW)]).decrypt(sealed.payload) == b"hello"
 
 
-def test_each_key_decrypts_and_without_one_that_fits_the_record_stays_as_it_is() -> None:
+def test_each_key_decrypts_and_a_record_without_a_matching_key_is_unchanged() -> None:
     old = record(Encryption.from_keys([OLD]).seal("a", b"hello"))
     assert ENCRYPTION.open(old).payload == b"hello"
     assert Encryption.from_keys([OTHER]).open(old) is old
     assert (old.text, old._replace(encrypted=False).text) == (None, old.payload.decode())
 
 
-def test_the_content_tag_is_what_the_format_says() -> None:
+def test_the_content_tag_matches_the_documented_format() -> None:
     """docs/understand/formats.md, worked out by hand: HKDF is RFC 5869 with no salt."""
     extracted = hmac.digest(bytes(32), urlsafe_b64decode(NEW), hashlib.sha256)
     tag_key = hmac.digest(extracted, b"replicad content tag v1\x01", hashlib.sha256)
@@ -68,7 +68,7 @@ def test_the_content_tag_is_what_the_format_says() -> None:
     assert tag(ENCRYPTION.seal("a", b"hello", headers)) == f"fernet:{expected}"
 
 
-def test_a_retry_has_fresh_ciphertext_and_the_same_headers_and_nothing_else_has() -> None:
+def test_only_a_retry_has_the_same_headers_with_fresh_ciphertext() -> None:
     first, again = ENCRYPTION.seal("a", b"hello"), ENCRYPTION.seal("a", b"hello")
     assert first.payload != again.payload
     assert len(first.payload) == len(again.payload)
@@ -83,7 +83,7 @@ def test_a_retry_has_fresh_ciphertext_and_the_same_headers_and_nothing_else_has(
     assert len({tag(each) for each in [first, *others]}) == 6
 
 
-def test_a_ciphertext_under_another_id_or_with_other_headers_is_not_taken_for_decrypted() -> None:
+def test_a_ciphertext_with_another_id_or_headers_is_not_marked_decrypted() -> None:
     sealed = ENCRYPTION.seal("a", b"hello", encode_headers({"kind": "x"}))
     mark = {"replicad:encrypted": tag(sealed)}
     assert ENCRYPTION.open(record(sealed)).decrypted
@@ -96,24 +96,24 @@ def test_a_ciphertext_under_another_id_or_with_other_headers_is_not_taken_for_de
 
 
 @pytest.mark.parametrize("size", [0, 1, 15, 16, 17, 31, 32, 100, 1000, 4096])
-def test_the_length_of_a_ciphertext_is_known_before_it_is_made(size: int) -> None:
+def test_the_ciphertext_length_is_known_before_encryption(size: int) -> None:
     assert len(ENCRYPTION.seal("a", bytes(size)).payload) == ciphertext_bytes(size)
     assert ciphertext_bytes(size) <= size * 4 / 3 + 100
 
 
-def test_there_must_be_room_for_one_header_more() -> None:
+def test_encryption_needs_room_for_one_more_header() -> None:
     full = encode_headers({f"k{n:02}": "" for n in range(63)})
     check_encoded_headers(ENCRYPTION.seal("a", b"", full).headers)
     with pytest.raises(BadRequest, match="at most 63"):
         ENCRYPTION.seal("a", b"", encode_headers({f"k{n:02}": "" for n in range(64)}))
 
 
-def test_callers_set_no_header_of_the_logs_own() -> None:
+def test_callers_cannot_set_reserved_headers() -> None:
     with pytest.raises(BadRequest, match=r"'replicad:encrypted' begins with 'replicad:'.*rename it"):
         headers_bytes({"replicad:encrypted": "fernet:" + "a" * 43})
 
 
-def test_neither_repr_nor_pickle_nor_copy_nor_an_error_gives_a_key_away() -> None:
+def test_repr_pickle_copy_and_errors_never_leak_a_key() -> None:
     assert repr(ENCRYPTION) == "Encryption(2 keys)"
     with pytest.raises(TypeError):
         pickle.dumps(ENCRYPTION)
@@ -138,7 +138,7 @@ def test_keys_come_from_text_bytes_a_file_or_the_environment(tmp_path: Path) -> 
         assert made.open(sealed).payload == b"hello"
 
 
-def test_no_key_at_all_is_an_error_and_nothing_goes_in_the_clear() -> None:
+def test_an_empty_key_list_is_an_error_and_no_plaintext_is_sent() -> None:
     with pytest.raises(KeyFileError, match="set FERNET_KEY or"):
         Encryption.from_environment({})
     with pytest.raises(KeyFileError, match="generate-fernet"):
@@ -146,6 +146,6 @@ def test_no_key_at_all_is_an_error_and_nothing_goes_in_the_clear() -> None:
 
 
 @pytest.mark.parametrize("odd", [[5], [None], {"a": 1}])
-def test_what_is_no_key_at_all_is_named(odd: Any) -> None:
+def test_an_invalid_key_is_named_in_the_error(odd: Any) -> None:
     with pytest.raises(KeyFileError, match="key 1 is not a Fernet key"):
         Encryption.from_keys(odd)

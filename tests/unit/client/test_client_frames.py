@@ -1,4 +1,4 @@
-"""Frames: how a result is shared out among those who wait, and what an error says to each."""
+"""Frames: how results and errors are distributed to the waiting callers."""
 
 from __future__ import annotations
 
@@ -50,12 +50,12 @@ def bulk_frame(*ids: str) -> BulkFrame:
     return BulkFrame(KEY, Content(list(ids), payloads, [], sum(map(len, ids))), deadline=10.0, waiter=waiter)
 
 
-def test_a_result_of_one_run_gives_each_its_offset() -> None:
+def test_a_single_run_result_gives_each_message_its_offset() -> None:
     result = FrameResult(1, (Run(0, 2, 70, False),), nodes=2)
     assert outcomes_of(["a", "b"], result) == [Posted("a", 70, False, 2), Posted("b", 71, False, 2)]
 
 
-def test_runs_and_errors_in_any_order_are_put_in_their_places() -> None:
+def test_runs_and_errors_in_any_order_are_matched_to_their_messages() -> None:
     conflict = IdConflict("taken")
     result = FrameResult(1, (Run(2, 1, 9, True), Run(0, 1, 70, False)), ((1, conflict),), nodes=3)
     assert outcomes_of(["a", "b", "c"], result) == [Posted("a", 70, False, 3), conflict, Posted("c", 9, True, 3)]
@@ -88,7 +88,7 @@ async def test_each_caller_gets_an_error_instance_of_its_own() -> None:
     assert (first.id, second.id) == ("a", "b")
 
 
-async def test_a_caller_who_has_gone_does_not_disturb_the_others() -> None:
+async def test_a_cancelled_caller_does_not_affect_the_others() -> None:
     frame = calls_frame("a", "b")
     frame.waiters[0].cancel()
     frame.settle([Posted("a", 1, False, 2), Posted("b", 2, False, 2)])
@@ -112,7 +112,7 @@ async def test_each_error_of_a_bulk_frame_has_the_id_of_its_message() -> None:
     ]
 
 
-async def test_messages_without_an_id_get_one_when_they_are_first_sent_and_keep_it() -> None:
+async def test_messages_without_an_id_get_a_stable_one_when_first_sent() -> None:
     def ids(frame: CallsFrame) -> list[str]:
         data = frame.encode(now=0)
         return list(decode_post_frame(data, payload_bytes=9, frame_bytes=9).messages.ids)
@@ -128,7 +128,7 @@ async def test_messages_without_an_id_get_one_when_they_are_first_sent_and_keep_
     assert ids(part) == [last]
 
 
-async def test_an_error_of_one_caller_among_others_is_of_that_ones_message() -> None:
+async def test_an_error_in_a_shared_frame_refers_to_the_message_of_its_caller() -> None:
     frame = calls_frame("a", "b")
     frame.settle([Posted("a", 1, False, 2), IdConflict("b is taken")])
     error = frame.waiters[1].exception()
@@ -136,7 +136,7 @@ async def test_an_error_of_one_caller_among_others_is_of_that_ones_message() -> 
     assert error.id == "b"
 
 
-async def test_the_parts_of_a_frame_have_its_messages_and_its_history() -> None:
+async def test_the_parts_of_a_split_frame_keep_its_messages_and_history() -> None:
     for whole in (calls_frame("a", "b", "c"), bulk_frame("a", "b", "c")):
         whole.lost, whole.tries = True, 3
         first, second = whole.split([0], [1, 2])
@@ -145,7 +145,7 @@ async def test_the_parts_of_a_frame_have_its_messages_and_its_history() -> None:
         assert whole.done
 
 
-async def test_the_parts_of_a_bulk_frame_answer_for_the_whole() -> None:
+async def test_the_parts_of_a_split_bulk_frame_resolve_the_original() -> None:
     whole = bulk_frame("a", "b")
     first, second = whole.split([0], [1])
     second.settle([Posted("b", 2, False, 2)])
@@ -163,7 +163,7 @@ async def test_a_split_bulk_frame_has_its_results_once_all_parts_are_done() -> N
     assert [(each.id, type(each)) for each in await whole.waiter] == [("a", Posted), ("b", TooLarge)]
 
 
-async def test_the_timeout_sent_is_what_is_left_but_for_a_margin() -> None:
+async def test_the_timeout_sent_is_the_remaining_time_minus_a_margin() -> None:
     def timeout_ms(now: float) -> int:
         data = calls_frame("a").encode(now=now)
         return decode_post_frame(data, payload_bytes=1, frame_bytes=0).timeout_ms
@@ -185,7 +185,7 @@ async def test_headers_are_sent_only_when_a_message_has_any() -> None:
 
 
 @pytest.mark.parametrize("kind", SERVICE_ERRORS.values())
-async def test_a_refusal_never_says_not_applied_when_an_earlier_try_may_have_been(kind: type[ServiceError]) -> None:
+async def test_a_refusal_never_says_not_applied_after_an_uncertain_attempt(kind: type[ServiceError]) -> None:
     frame = calls_frame("a")
     assert final_error(frame, kind(), 0).applied is kind.applied
     frame.lost = True
@@ -195,7 +195,7 @@ async def test_a_refusal_never_says_not_applied_when_an_earlier_try_may_have_bee
         assert final_error(frame, kind(), 0).applied is kind.applied
 
 
-async def test_out_of_time_without_a_try_that_may_have_been_applied_is_the_last_refusal() -> None:
+async def test_a_timeout_without_an_uncertain_attempt_raises_the_last_refusal() -> None:
     frame = calls_frame("a")
     nothing = timeout_error(frame, None)
     assert (type(nothing), nothing.applied) == (Unavailable, Applied.NO)
@@ -203,7 +203,7 @@ async def test_out_of_time_without_a_try_that_may_have_been_applied_is_the_last_
     assert (type(of_client), of_client.message) == (Unauthorized, "who?")
 
 
-async def test_out_of_time_with_a_try_unanswered_is_an_unknown_outcome_and_names_the_last_refusal() -> None:
+async def test_a_timeout_with_an_unanswered_attempt_is_unknown_and_names_the_refusal() -> None:
     frame = calls_frame("a")
     frame.lost = True
     error = timeout_error(frame, NotMaster("not me"))

@@ -1,4 +1,4 @@
-"""What callers give to post: checked, and cut into frames."""
+"""Validating messages and splitting them into frames."""
 
 from __future__ import annotations
 
@@ -43,22 +43,22 @@ def test_bytes_text_and_whole_messages_may_be_mixed() -> None:
     assert content.size_bytes == 4 + len(content.headers[2])
 
 
-def test_messages_without_headers_have_no_headers_at_all() -> None:
+def test_messages_without_headers_produce_no_header_list() -> None:
     assert content_of([NewMessage("a"), "b"], IDS).headers == []
 
 
-def test_all_that_can_be_viewed_as_bytes_is_a_payload() -> None:
+def test_any_bytes_like_object_is_a_payload() -> None:
     assert [payload_bytes(each) for each in (b"a", bytearray(b"b"), memoryview(b"c"), "d")] == [b"a", b"b", b"c", b"d"]
 
 
 @pytest.mark.parametrize("wrong", [None, 7, ["x"], "\ud800"])
-def test_what_is_no_payload_is_a_bad_request(wrong: object) -> None:
+def test_an_invalid_payload_is_a_bad_request(wrong: object) -> None:
     with pytest.raises(BadRequest, match="payload"):
         payload_bytes(wrong)
 
 
 @pytest.mark.parametrize("wrong", ["", "x" * 129, "é", "replicad:x"])
-def test_what_is_no_id_is_a_bad_request(wrong: str) -> None:
+def test_an_invalid_id_is_a_bad_request(wrong: str) -> None:
     with pytest.raises(BadRequest):
         checked_id(wrong)
 
@@ -78,19 +78,19 @@ def test_frames_hold_all_messages_in_order_within_the_limits() -> None:
     assert ids == sorted(set(ids))
 
 
-def test_small_messages_soon_fill_whole_frames() -> None:
+def test_frames_of_small_messages_soon_reach_full_size() -> None:
     sizes = [len(frame.ids) for frame in frames_of([b"x"] * 20_000, IDS)]
     assert max(sizes) == FRAME_MESSAGES
     assert len(sizes) < 12
 
 
-def test_a_message_larger_than_a_frame_goes_alone() -> None:
+def test_a_message_larger_than_a_frame_is_sent_alone() -> None:
     large = b"x" * (FRAME_BYTES + 1)
     frames = list(frames_of([b"a", large, b"b", large, large], IDS))
     assert [len(frame.ids) for frame in frames] == [1, 1, 1, 1, 1]
 
 
-def test_headers_count_for_a_frames_size() -> None:
+def test_headers_count_towards_the_frame_size() -> None:
     headers = {f"k{index}": "v" * 4000 for index in range(60)}
     content = content_of([NewMessage(b"x", headers=headers)] * 4, IDS)
     parts = list(split(content))
@@ -116,5 +116,5 @@ def test_large_messages_are_read_only_a_few_ahead() -> None:
     assert read - before <= 4
 
 
-def test_an_input_of_nothing_is_no_frame() -> None:
+def test_an_empty_input_yields_no_frame() -> None:
     assert list(frames_of([], IDS)) == []

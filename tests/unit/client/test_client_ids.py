@@ -1,4 +1,4 @@
-"""UUIDv7 ids: the layout of RFC 9562, and that they only rise."""
+"""UUIDv7 ids: the layout of RFC 9562, and monotonicity."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from replicad.log.record import id_fault
 
 
 def source(*times_ms: int) -> UuidV7Source:
-    """With a clock that shows these times one after the other, and chance that always gives all ones."""
+    """Return an id source whose clock yields these times and whose random bits are all ones."""
     clock = iter(times_ms)
     return UuidV7Source(now_ms=lambda: next(clock), random_bits=lambda count: (1 << count) - 1)
 
 
-def test_an_id_is_a_uuid_of_version_7_with_its_time_in_front() -> None:
+def test_an_id_is_a_uuid7_with_a_timestamp_prefix() -> None:
     made = uuid.UUID(source(1_700_000_000_123).one())
     assert (made.version, made.variant) == (7, uuid.RFC_4122)
     assert made.int >> 80 == 1_700_000_000_123
 
 
-def test_an_id_is_one_that_the_log_takes() -> None:
+def test_a_generated_id_is_a_valid_message_id() -> None:
     made = UuidV7Source().one()
     assert id_fault(made) is None
     assert str(uuid.UUID(made)) == made
 
 
-def test_ids_rise_while_the_clock_stands_still_and_when_it_steps_back() -> None:
+def test_ids_increase_when_the_clock_stops_or_steps_back() -> None:
     ids = source(5, 5, 3, 6)
     made = [ids.one(), *ids.many(3), ids.one(), ids.one()]
     assert made == sorted(set(made))
@@ -44,7 +44,7 @@ def test_a_millisecond_that_runs_out_of_ids_borrows_from_the_next() -> None:
     assert len(set(second)) == 3
 
 
-def test_real_ids_of_many_threads_are_all_different() -> None:
+def test_ids_from_many_threads_are_unique() -> None:
     ids, made = UuidV7Source(), []
 
     def work() -> None:
@@ -58,8 +58,8 @@ def test_real_ids_of_many_threads_are_all_different() -> None:
     assert len(set(made)) == 4000
 
 
-def test_a_source_that_forgets_does_not_go_on_where_it_was() -> None:
+def test_a_reset_source_does_not_continue_its_sequence() -> None:
     ids = source(5, 5)
     before = ids.one()
     ids.forget()
-    assert ids.one() == before  # the same time and chance: nothing was remembered
+    assert ids.one() == before  # same time and random bits: no state was kept

@@ -1,4 +1,4 @@
-"""A stream that says nothing: when the client stays with it, and when it goes to another node. Real gRPC."""
+"""When the client keeps a silent stream, and when it moves to another node. Uses real gRPC."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ async def is_asked_again(server: ScriptedServer) -> None:
 
 
 @pytest.mark.parametrize("greets", [True, False])
-async def test_a_master_that_hangs_is_left_for_one_of_a_higher_epoch_with_the_same_id(
+async def test_a_post_moves_from_a_hung_master_to_a_newer_one_and_keeps_its_id(
     servers: list[ScriptedServer], greets: bool
 ) -> None:
     servers[0].epoch, servers[0].greets = 3, greets
@@ -75,10 +75,10 @@ async def test_a_new_master_is_found_at_an_address_that_only_a_worker_knows(serv
 
 
 @pytest.mark.parametrize("epoch", [2, 3])
-async def test_a_silent_master_is_waited_for_as_long_as_no_other_leads_a_higher_epoch(
+async def test_the_client_waits_for_a_silent_master_until_a_newer_one_exists(
     servers: list[ScriptedServer], epoch: int
 ) -> None:
-    """It may wait itself, for a node that is away."""
+    """The master may itself be waiting for an unreachable node."""
     servers[0].epoch = 3
     servers[1].refuse_streams = NotMaster("a worker", master_address=servers[0].address)
     leads(servers[2], epoch)
@@ -91,7 +91,7 @@ async def test_a_silent_master_is_waited_for_as_long_as_no_other_leads_a_higher_
         assert (await soon(posting)).offset == 5
 
 
-async def test_a_stream_without_a_post_on_it_asks_nobody(servers: list[ScriptedServer]) -> None:
+async def test_an_idle_stream_triggers_no_status_requests(servers: list[ScriptedServer]) -> None:
     leads(servers[0], 3)
     async with client_of(servers) as client:
         await client.post(b"x")
@@ -99,7 +99,7 @@ async def test_a_stream_without_a_post_on_it_asks_nobody(servers: list[ScriptedS
     assert [server.streams for server in servers] == [1, 0, 0]
 
 
-async def test_a_master_that_was_replaced_is_left_though_it_answers_what_others_post(
+async def test_a_replaced_master_is_left_even_if_it_answers_other_posts(
     servers: list[ScriptedServer],
 ) -> None:
     servers[0].epoch = 3

@@ -1,4 +1,4 @@
-"""What a program imports: ``replicad.client`` has all that its own words name."""
+"""``replicad.client`` exports every name that its docstrings mention."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ERRORS = {name for name, each in vars(errors).items() if isinstance(each, type) 
 
 
 @pytest.mark.parametrize("of", [client.AsyncClient, client.Client, client.Encryption], ids=lambda of: of.__name__)
-def test_every_error_that_a_class_is_said_to_raise_can_be_imported_beside_it(of: type) -> None:
+def test_every_documented_exception_is_exported(of: type) -> None:
     texts = [of.__doc__, *(each.__doc__ for each in vars(of).values() if callable(each))]
     named = ERRORS.intersection(re.findall(r"\b[A-Z]\w+", " ".join(filter(None, texts))))
     assert named <= set(client.__all__)
@@ -29,5 +29,5 @@ def parameters(of: type, but: Collection[str] = ()) -> dict[str, list[str]]:
     return {name: list(inspect.signature(each).parameters) for name, each in public.items() if name not in but}
 
 
-def test_the_blocking_client_takes_the_same_calls_as_the_other() -> None:
+def test_the_blocking_and_async_clients_have_the_same_signatures() -> None:
     assert parameters(client.Client) == parameters(client.AsyncClient, but=ASYNC_ALONE)

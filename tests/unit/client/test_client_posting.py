@@ -1,4 +1,4 @@
-"""AsyncClient.post against a real gRPC server that answers what the test says: good answers, bad ones, and none."""
+"""AsyncClient.post against a real gRPC server with scripted answers: valid, invalid or missing."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from replicad.wire.posts import PostFrame
 from tests.support.ending_call import EndingCall, broken
 from tests.support.scripted_server import PostCall, ScriptedServer, soon
 
-SHORT_S = 0.5  # for what is to run out of time
+SHORT_S = 0.5  # for posts that must time out
 
 
 @pytest.fixture
@@ -54,7 +54,7 @@ async def client(a: ScriptedServer) -> AsyncIterator[AsyncClient]:
 def posting(
     client: AsyncClient, *ids: str, concern: int | None = None, timeout_s: float | None = None
 ) -> list[asyncio.Task[Posted]]:
-    """Posts of messages with these ids, begun together; each payload is its id."""
+    """Start concurrent posts with these ids. Each payload is its id."""
     return [
         asyncio.ensure_future(client.post(each, id=each, write_concern=concern, timeout_s=timeout_s)) for each in ids
     ]
@@ -66,9 +66,7 @@ async def error_of(post: asyncio.Task[Posted]) -> ServiceError:
     return caught.value
 
 
-async def test_posts_made_together_are_one_frame_and_each_gets_its_own_answer(
-    a: ScriptedServer, client: AsyncClient
-) -> None:
+async def test_concurrent_posts_share_a_frame_and_get_separate_answers(a: ScriptedServer, client: AsyncClient) -> None:
     posts = posting(client, "x", "y", "z")
     call = await a.call()
     frame = await call.frame()
@@ -98,7 +96,7 @@ async def test_all_frames_go_on_one_stream_and_may_be_answered_in_any_order(
     assert a.calls.empty()
 
 
-async def test_a_frame_says_its_write_concern_and_a_timeout_shorter_than_the_callers(
+async def test_a_frame_carries_its_write_concern_and_a_shortened_timeout(
     a: ScriptedServer, client: AsyncClient
 ) -> None:
     posts = posting(client, "x", concern=3, timeout_s=2.0)
@@ -110,7 +108,7 @@ async def test_a_frame_says_its_write_concern_and_a_timeout_shorter_than_the_cal
     await soon(posts[0])
 
 
-async def test_the_token_goes_with_the_call(a: ScriptedServer) -> None:
+async def test_the_token_is_sent_with_the_call(a: ScriptedServer) -> None:
     async with AsyncClient(a.address, token="secret") as client:
         [post] = posting(client, "x")
         call = await a.call()
@@ -119,7 +117,7 @@ async def test_the_token_goes_with_the_call(a: ScriptedServer) -> None:
         await soon(post)
 
 
-async def test_w3_waits_while_w1_goes_on(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_w3_waits_while_w1_continues(a: ScriptedServer, client: AsyncClient) -> None:
     [three] = posting(client, "slow", concern=3)
     call = await a.call()
     slow = await call.frame()
@@ -132,7 +130,7 @@ async def test_w3_waits_while_w1_goes_on(a: ScriptedServer, client: AsyncClient)
     assert (await soon(three)).nodes == 3
 
 
-async def test_a_worker_names_the_master_and_the_same_messages_go_there(
+async def test_posts_follow_a_redirect_from_a_worker_to_the_master(
     a: ScriptedServer, b: ScriptedServer, client: AsyncClient
 ) -> None:
     posts = posting(client, "x", "y")
@@ -173,7 +171,7 @@ async def test_a_node_that_knows_no_master_is_left_for_the_next_address(a: Scrip
 
 
 @pytest.mark.parametrize("error", [None, Unavailable("going down"), InternalError("oops")])
-async def test_what_was_sent_on_a_stream_that_broke_is_sent_again_with_the_same_ids(
+async def test_posts_on_a_broken_stream_are_resent_with_the_same_ids(
     a: ScriptedServer, b: ScriptedServer, error: ServiceError | None
 ) -> None:
     async with AsyncClient([a.address, b.address], token="") as client:
@@ -198,7 +196,7 @@ async def test_a_server_that_dies_and_comes_back_is_found_again(a: ScriptedServe
     assert (await soon(post)).offset == 4
 
 
-async def test_nobody_listening_is_unavailable_and_certainly_not_applied(a: ScriptedServer) -> None:
+async def test_no_listener_means_unavailable_and_not_applied(a: ScriptedServer) -> None:
     await a.stop()
     async with AsyncClient(a.address, token="", timeout_s=SHORT_S) as client:
         error = await error_of(posting(client, "x")[0])
@@ -206,7 +204,7 @@ async def test_nobody_listening_is_unavailable_and_certainly_not_applied(a: Scri
     assert a.address in error.message
 
 
-async def test_refusals_until_the_time_is_over_are_not_applied(a: ScriptedServer) -> None:
+async def test_refusals_until_the_timeout_mean_not_applied(a: ScriptedServer) -> None:
     refused: list[PostFrame] = []
 
     def refuse(call: PostCall, frame: PostFrame) -> None:
@@ -220,10 +218,10 @@ async def test_refusals_until_the_time_is_over_are_not_applied(a: ScriptedServer
     assert len(refused) >= 2
 
 
-async def test_a_refused_message_is_not_sent_again_with_no_time_left_for_an_answer(
+async def test_a_refused_message_is_not_resent_just_before_its_deadline(
     a: ScriptedServer, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its fate is known now, and would not be with one more try under way when the time is over."""
+    """The outcome is known now. With another attempt in flight at the deadline, it would be unknown."""
     monkeypatch.setattr("replicad.client.post.poster.MIN_RETRY_LEFT_S", 60.0)
     [post] = posting(client, "x")
     call = await a.call()
@@ -239,7 +237,7 @@ async def test_no_answer_in_time_is_an_unknown_outcome(a: ScriptedServer, client
     assert (type(error), error.applied) == (OutcomeUnknown, Applied.UNKNOWN)
 
 
-async def test_an_unknown_outcome_has_the_id_to_ask_with(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_an_unknown_outcome_carries_the_message_id(a: ScriptedServer, client: AsyncClient) -> None:
     post = asyncio.ensure_future(client.post("the library names this one", timeout_s=SHORT_S))
     frame = await (await a.call()).frame()
     error = await error_of(post)
@@ -247,7 +245,7 @@ async def test_an_unknown_outcome_has_the_id_to_ask_with(a: ScriptedServer, clie
     assert [error.id] == frame.messages.ids
 
 
-async def test_a_lost_try_stays_unknown_whatever_other_nodes_refuse(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_a_lost_attempt_stays_unknown_after_refusals_by_other_nodes(a: ScriptedServer, b: ScriptedServer) -> None:
     async with AsyncClient([a.address, b.address], token="", timeout_s=SHORT_S) as client:
         [post] = posting(client, "x")
         await (await a.call()).frame()
@@ -257,7 +255,7 @@ async def test_a_lost_try_stays_unknown_whatever_other_nodes_refuse(a: ScriptedS
     assert (type(error), error.applied) == (OutcomeUnknown, Applied.UNKNOWN)
 
 
-async def test_a_final_refusal_after_a_lost_try_says_unknown(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_a_final_refusal_after_a_lost_attempt_is_an_unknown_outcome(a: ScriptedServer, b: ScriptedServer) -> None:
     async with AsyncClient([a.address, b.address], token="") as client:
         [post] = posting(client, "x")
         await (await a.call()).frame()
@@ -269,7 +267,7 @@ async def test_a_final_refusal_after_a_lost_try_says_unknown(a: ScriptedServer, 
 
 
 @pytest.mark.parametrize("kind", [StorageFull, Unauthorized, IdConflict, BadRequest, TooLarge])
-async def test_a_refusal_that_waiting_does_not_mend_comes_at_once(
+async def test_a_permanent_refusal_is_raised_at_once(
     a: ScriptedServer, client: AsyncClient, kind: type[ServiceError]
 ) -> None:
     [post] = posting(client, "x")
@@ -281,7 +279,7 @@ async def test_a_refusal_that_waiting_does_not_mend_comes_at_once(
 
 
 @pytest.mark.parametrize("error", [StorageFull("disk full"), WriteConcernTimeout("on 1 of 2 nodes", offset=0)])
-async def test_a_post_without_a_time_limit_waits_for_a_full_disk_and_for_a_missing_node(
+async def test_a_post_without_a_timeout_waits_out_a_full_disk_and_a_missing_node(
     a: ScriptedServer, client: AsyncClient, error: ServiceError
 ) -> None:
     [post] = posting(client, "x", timeout_s=math.inf)
@@ -301,9 +299,7 @@ async def test_a_post_without_a_time_limit_waits_for_a_full_disk_and_for_a_missi
     assert await client.delay_reason() is None
 
 
-async def test_frames_that_are_refused_one_after_the_other_are_sent_again_in_their_order(
-    a: ScriptedServer, client: AsyncClient
-) -> None:
+async def test_refused_frames_are_resent_in_order(a: ScriptedServer, client: AsyncClient) -> None:
     posts = posting(client, "x")
     call = await a.call()
     frames = [await call.frame()]
@@ -318,7 +314,7 @@ async def test_frames_that_are_refused_one_after_the_other_are_sent_again_in_the
     await soon(asyncio.gather(*posts))
 
 
-async def test_a_write_concern_timeout_tells_offset_and_nodes(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_a_write_concern_timeout_reports_offset_and_nodes(a: ScriptedServer, client: AsyncClient) -> None:
     posts = posting(client, "x", "y", concern=3)
     call = await a.call()
     frame = await call.frame()
@@ -331,7 +327,7 @@ async def test_a_write_concern_timeout_tells_offset_and_nodes(a: ScriptedServer,
     ]
 
 
-async def test_a_conflict_is_for_its_own_caller_only(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_a_conflict_affects_only_its_own_caller(a: ScriptedServer, client: AsyncClient) -> None:
     x, y, z = posting(client, "x", "y", "z")
     call = await a.call()
     frame = await call.frame()
@@ -342,7 +338,7 @@ async def test_a_conflict_is_for_its_own_caller_only(a: ScriptedServer, client: 
     assert [(await soon(x)).offset, (await soon(z)).offset] == [8, 9]
 
 
-async def test_a_message_that_spoils_its_frame_spoils_it_for_nobody_else(
+async def test_a_message_that_invalidates_its_frame_fails_no_other_message(
     a: ScriptedServer, client: AsyncClient
 ) -> None:
     ids = [f"m{index}" for index in range(9)]
@@ -365,7 +361,7 @@ async def test_a_message_that_spoils_its_frame_spoils_it_for_nobody_else(
     assert [each.id for each in results] == [each for each in ids if each != "m4"]
 
 
-async def test_only_the_messages_that_may_fare_better_are_sent_again(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_only_retryable_messages_are_resent(a: ScriptedServer, client: AsyncClient) -> None:
     x, y, z = posting(client, "x", "y", "z")
     call = await a.call()
     frame = await call.frame()
@@ -378,7 +374,7 @@ async def test_only_the_messages_that_may_fare_better_are_sent_again(a: Scripted
     assert [(await soon(x)).offset, (await soon(z)).offset] == [6, 7]
 
 
-async def test_a_message_of_unknown_outcome_stays_so_whatever_is_refused_later(a: ScriptedServer) -> None:
+async def test_an_unknown_outcome_stays_unknown_after_later_refusals(a: ScriptedServer) -> None:
     def fail_first(call: PostCall, frame: PostFrame) -> None:
         if frame.sequence == 1:
             call.answer(FrameResult(frame.sequence, errors=((0, OutcomeUnknown("stopped")),)))
@@ -391,7 +387,7 @@ async def test_a_message_of_unknown_outcome_stays_so_whatever_is_refused_later(a
     assert (type(error), error.applied) == (OutcomeUnknown, Applied.UNKNOWN)
 
 
-async def test_a_rate_limited_client_pauses_as_long_as_it_is_asked_to(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_a_rate_limited_client_pauses_for_the_requested_time(a: ScriptedServer, client: AsyncClient) -> None:
     [post] = posting(client, "x")
     call = await a.call()
     loop = asyncio.get_running_loop()
@@ -404,7 +400,7 @@ async def test_a_rate_limited_client_pauses_as_long_as_it_is_asked_to(a: Scripte
     await soon(asyncio.gather(post, later))
 
 
-async def test_a_pause_longer_than_the_callers_time_is_answered_at_once(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_a_pause_longer_than_the_timeout_fails_at_once(a: ScriptedServer, client: AsyncClient) -> None:
     [post] = posting(client, "x", timeout_s=5.0)
     call = await a.call()
     call.refuse(await call.frame(), RateLimited("come back later", retry_after_s=60))
@@ -412,7 +408,7 @@ async def test_a_pause_longer_than_the_callers_time_is_answered_at_once(a: Scrip
     assert (type(error), error.retry_after_s, error.applied) == (RateLimited, 60.0, Applied.NO)
 
 
-async def test_an_internal_error_that_does_not_mend_leaves_the_outcome_unknown(a: ScriptedServer) -> None:
+async def test_a_persistent_internal_error_leaves_the_outcome_unknown(a: ScriptedServer) -> None:
     def fail_first(call: PostCall, frame: PostFrame) -> None:
         call.refuse(frame, InternalError("a bug") if frame.sequence == 1 else Unavailable("stopping"))
 
@@ -422,7 +418,7 @@ async def test_an_internal_error_that_does_not_mend_leaves_the_outcome_unknown(a
     assert (type(error), error.applied) == (OutcomeUnknown, Applied.UNKNOWN)
 
 
-async def test_an_internal_error_is_tried_again(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_an_internal_error_is_retried(a: ScriptedServer, client: AsyncClient) -> None:
     [post] = posting(client, "x")
     call = await a.call()
     call.refuse(await call.frame(), InternalError("a bug"))
@@ -430,10 +426,10 @@ async def test_an_internal_error_is_tried_again(a: ScriptedServer, client: Async
     assert (await soon(post)).offset == 2
 
 
-async def test_a_message_that_waits_for_its_next_try_is_not_forgotten_among_many_timeouts(
+async def test_a_message_awaiting_retry_survives_many_distinct_timeouts(
     a: ScriptedServer, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each timeout has frames of its own, and what is kept of timeouts that nobody uses is limited."""
+    """Each timeout has its own frames, and the state kept for unused timeouts is limited."""
     monkeypatch.setattr("replicad.client.post.poster.next_delay", lambda attempt, rng: 0.2)
     [post] = posting(client, "x")
     call = await a.call()
@@ -446,7 +442,7 @@ async def test_a_message_that_waits_for_its_next_try_is_not_forgotten_among_many
     assert (await soon(post)).id == "x"
 
 
-async def test_a_wrong_token_is_told_at_once_and_to_all_who_wait(a: ScriptedServer) -> None:
+async def test_a_wrong_token_fails_all_waiting_posts_at_once(a: ScriptedServer) -> None:
     a.refuse_streams = Unauthorized("who are you?")
     async with AsyncClient(a.address, token="wrong") as client:
         posts = [*posting(client, "x", concern=1), *posting(client, "y", concern=2)]
@@ -456,7 +452,7 @@ async def test_a_wrong_token_is_told_at_once_and_to_all_who_wait(a: ScriptedServ
     ] * 2
 
 
-async def test_a_server_that_does_not_greet_is_written_to_all_the_same(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_frames_are_sent_even_if_the_server_sends_no_greeting(a: ScriptedServer, client: AsyncClient) -> None:
     a.greets = False
     [post] = posting(client, "x")
     call = await a.call()
@@ -473,7 +469,7 @@ async def test_an_answer_that_comes_too_late_is_ignored(a: ScriptedServer, clien
 
 
 async def _time_out(a: ScriptedServer, client: AsyncClient) -> tuple[PostCall, PostFrame]:
-    """A stream that lives, with a frame on it whose caller has gone."""
+    """Leave a frame whose caller has timed out on a live stream."""
     [first] = posting(client, "w")
     call = await a.call()
     early = await call.frame()
@@ -486,10 +482,10 @@ async def _time_out(a: ScriptedServer, client: AsyncClient) -> tuple[PostCall, P
 
 
 @pytest.mark.parametrize("clock_step_s", [1e-9, 0.25], ids=["fine-clock", "coarse-clock"])
-async def test_a_node_that_answers_nothing_is_left_for_another(
+async def test_the_client_moves_on_from_a_node_that_never_answers(
     clock_step_s: float, a: ScriptedServer, b: ScriptedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also where the loop's clock gives the greeting and the first frame one and the same time."""
+    """This also holds if the greeting and the first frame have the same loop time."""
     monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() // clock_step_s * clock_step_s)
     async with AsyncClient([a.address, b.address], token="") as client:
         await client.status(a.address)  # connect first: otherwise b may be connected sooner
@@ -501,7 +497,7 @@ async def test_a_node_that_answers_nothing_is_left_for_another(
         assert (await soon(next_post)).offset == 1
 
 
-async def test_a_server_that_accepts_connections_and_says_nothing_is_left_for_another(b: ScriptedServer) -> None:
+async def test_the_client_moves_on_from_a_server_that_only_accepts_connections(b: ScriptedServer) -> None:
     connections: list[asyncio.StreamWriter] = []
     silent = await asyncio.start_server(lambda reader, writer: connections.append(writer), "127.0.0.1", 0)
     host, port = silent.sockets[0].getsockname()
@@ -515,7 +511,7 @@ async def test_a_server_that_accepts_connections_and_says_nothing_is_left_for_an
     assert connections
 
 
-async def test_a_result_that_does_not_fit_its_frame_is_not_believed(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_a_result_that_does_not_match_its_frame_is_rejected(a: ScriptedServer, b: ScriptedServer) -> None:
     async with AsyncClient([a.address, b.address], token="") as client:
         posts = posting(client, "x", "y")
         liar = await a.call()
@@ -526,7 +522,7 @@ async def test_a_result_that_does_not_fit_its_frame_is_not_believed(a: ScriptedS
         assert [each.offset for each in await soon(asyncio.gather(*posts))] == [8, 9]
 
 
-async def test_a_caller_who_is_cancelled_leaves_the_others_alone(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_a_cancelled_caller_does_not_affect_the_others(a: ScriptedServer, client: AsyncClient) -> None:
     x, y = posting(client, "x", "y")
     call = await a.call()
     frame = await call.frame()
@@ -537,7 +533,7 @@ async def test_a_caller_who_is_cancelled_leaves_the_others_alone(a: ScriptedServ
 
 
 @pytest.mark.parametrize("end", [None, broken])
-async def test_a_client_that_is_closed_while_the_stream_that_it_writes_to_ends_does_not_hang(
+async def test_closing_does_not_hang_while_the_stream_is_ending(
     a: ScriptedServer, monkeypatch: pytest.MonkeyPatch, end: Callable[[], Exception] | None
 ) -> None:
     ending = EndingCall(end)
@@ -553,7 +549,7 @@ async def test_a_client_that_is_closed_while_the_stream_that_it_writes_to_ends_d
     assert isinstance(await error_of(second), OutcomeUnknown)
 
 
-async def test_closing_tells_everyone_what_is_known(a: ScriptedServer) -> None:
+async def test_closing_gives_every_caller_the_known_outcome(a: ScriptedServer) -> None:
     client = AsyncClient(a.address, token="")
     [sent] = posting(client, "x")
     await (await a.call()).frame()
@@ -566,7 +562,7 @@ async def test_closing_tells_everyone_what_is_known(a: ScriptedServer) -> None:
         await client.post("z")
 
 
-async def test_text_headers_and_a_made_id_arrive_as_they_should(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_text_headers_and_a_generated_id_reach_the_server(a: ScriptedServer, client: AsyncClient) -> None:
     post = asyncio.ensure_future(client.post("é", headers={"kind": "order"}))
     call = await a.call()
     frame = await call.frame()
@@ -578,9 +574,7 @@ async def test_text_headers_and_a_made_id_arrive_as_they_should(a: ScriptedServe
     assert len(posted.id) == 36
 
 
-async def test_what_cannot_be_a_message_is_refused_before_anything_is_sent(
-    a: ScriptedServer, client: AsyncClient
-) -> None:
+async def test_an_invalid_message_is_refused_before_sending(a: ScriptedServer, client: AsyncClient) -> None:
     for wrong in (
         client.post("x", id=""),
         client.post("x", id="replicad:x"),
@@ -598,7 +592,7 @@ async def test_what_cannot_be_a_message_is_refused_before_anything_is_sent(
     assert a.calls.empty()
 
 
-async def test_credentials_that_end_while_a_post_waits_leave_its_outcome_unknown(a: ScriptedServer) -> None:
+async def test_credentials_that_expire_during_a_post_leave_its_outcome_unknown(a: ScriptedServer) -> None:
     async with AsyncClient(a.address, token="withdrawn") as client:
         [post] = posting(client, "x")
         call = await a.call()
@@ -609,10 +603,8 @@ async def test_credentials_that_end_while_a_post_waits_leave_its_outcome_unknown
     assert (type(error), error.applied) == (Unauthorized, Applied.UNKNOWN)
 
 
-async def test_connections_that_are_closed_for_renewed_tls_files_are_made_anew(
-    a: ScriptedServer, client: AsyncClient
-) -> None:
-    """A call on a closed channel ends by a CancelledError that nobody has asked for."""
+async def test_connections_closed_for_renewed_tls_files_are_reopened(a: ScriptedServer, client: AsyncClient) -> None:
+    """A call on a closed channel raises CancelledError although nobody cancelled it."""
     [post] = posting(client, "x")
     first = await (await a.call()).frame()
     for _ in range(2):  # calls under way go on until the files change once more
@@ -627,9 +619,7 @@ async def test_connections_that_are_closed_for_renewed_tls_files_are_made_anew(
     assert (await soon(post)).offset == 4
 
 
-async def test_of_a_master_that_workers_name_it_is_told_why_it_cannot_be_reached(
-    a: ScriptedServer, b: ScriptedServer
-) -> None:
+async def test_the_error_says_why_a_redirect_target_is_unreachable(a: ScriptedServer, b: ScriptedServer) -> None:
     await a.stop()
     b.on_frame = lambda call, frame: call.refuse(
         frame, NotMaster("n2 is a worker; the master is n1", master="n1", master_address=a.address)
@@ -641,8 +631,8 @@ async def test_of_a_master_that_workers_name_it_is_told_why_it_cannot_be_reached
     assert "n2 is a worker; the master is n1, which does not answer: " in error.message
 
 
-async def test_what_is_too_large_for_grpc_is_refused_and_holds_up_nobody(a: ScriptedServer) -> None:
-    """gRPC ends the whole stream for it, with what else is on it."""
+async def test_a_message_too_large_for_grpc_is_refused_and_blocks_no_other(a: ScriptedServer) -> None:
+    """gRPC would end the whole stream, including the other frames on it."""
     a.receive_bytes = 1 << 20
     await a.stop()
     await a.start()
@@ -671,7 +661,7 @@ async def test_a_client_belongs_to_one_event_loop(a: ScriptedServer) -> None:
     await asyncio.to_thread(again)
 
 
-async def test_what_is_too_large_and_ran_out_of_time_is_not_laid_to_another(a: ScriptedServer) -> None:
+async def test_a_timed_out_oversized_message_does_not_fail_another_post(a: ScriptedServer) -> None:
     async with AsyncClient(a.address, token="") as client:
         [small] = posting(client, "small", concern=3)
         call = await a.call()

@@ -1,4 +1,4 @@
-"""AsyncClient.list and tail against a real gRPC server that breaks off, lags, skips and repeats as the test says."""
+"""AsyncClient.list and tail against a real gRPC server scripted to disconnect, lag, skip and repeat."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def page(*records: tuple[int, str], next_offset: int, has_more: bool = False) ->
 
 
 def log(*counts: int) -> list[bytes]:
-    """Bodies of batches with so many records each, from offset 0."""
+    """Return batch bodies with these record counts, from offset 0."""
     builder = LogBuilder()
     return [builder.add(count).batch.body for count in counts]
 
@@ -61,7 +61,7 @@ async def offsets(records: AsyncIterator[Record]) -> list[int]:
 
 
 async def first_offsets(records: AsyncIterator[Record], count: int) -> list[int]:
-    """Of a tail, which never ends."""
+    """Return the first offsets of an endless tail."""
     async with asyncio.timeout(10):
         return [(await anext(records)).offset for _ in range(count)]
 
@@ -75,7 +75,7 @@ async def test_a_list_gives_every_record_of_every_response(a: ScriptedServer, cl
     assert records[4].payload == b"payload of m-000004"
 
 
-async def test_a_list_asks_for_what_its_caller_wants(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_a_list_request_carries_the_arguments_of_the_caller(a: ScriptedServer, client: AsyncClient) -> None:
     a.scripts += [[], []]
     await offsets(client.list(7, limit=3, level="local", min_offset=9, since=at_ms(1), until=at_ms(2)))
     await offsets(client.list())
@@ -86,7 +86,7 @@ async def test_a_list_asks_for_what_its_caller_wants(a: ScriptedServer, client: 
 
 
 @pytest.mark.parametrize("level", ["committed", "linearizable"])
-async def test_the_last_records_are_counted_back_from_the_end_at_that_level(
+async def test_last_counts_back_from_the_end_of_the_requested_level(
     a: ScriptedServer, client: AsyncClient, level: str
 ) -> None:
     first, second = log(3, 2)
@@ -100,7 +100,7 @@ async def test_the_last_records_are_counted_back_from_the_end_at_that_level(
     assert await offsets(client.list(last=9, limit=2, level=level)) == [0, 1]
 
 
-async def test_the_last_local_records_are_those_on_the_nodes_disk(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_last_at_level_local_counts_the_records_on_disk(a: ScriptedServer, client: AsyncClient) -> None:
     a.unary = lambda _: log_pb2.StatusResponse(size=5, commit_size=3)
     a.scripts.append([listing(log(3, 2)[1])])
     assert await offsets(client.list(last=2, level="local")) == [3, 4]
@@ -116,7 +116,7 @@ async def test_a_tail_begins_with_the_last_records_or_with_none(a: ScriptedServe
         client.tail(7, last=2)
 
 
-async def test_batches_come_as_they_are_stored(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_batches_are_returned_as_stored(a: ScriptedServer, client: AsyncClient) -> None:
     first, second = log(3, 2)
     a.scripts.append([listing(first, second)])
     assert [len(batch) async for batch in client.list_batches()] == [3, 2]
@@ -130,9 +130,7 @@ async def test_a_limit_holds_even_when_the_server_sends_more(a: ScriptedServer, 
     assert len(a.requests) == 1
 
 
-async def test_a_list_that_breaks_off_goes_on_where_it_was_with_another_node(
-    a: ScriptedServer, b: ScriptedServer
-) -> None:
+async def test_an_interrupted_list_resumes_on_another_node(a: ScriptedServer, b: ScriptedServer) -> None:
     first, second, third = log(3, 1, 2)
     a.scripts.append([listing(first, commit_size=6), Unavailable("going down")])
     b.scripts.append([listing(second, third, commit_size=6)])
@@ -141,7 +139,7 @@ async def test_a_list_that_breaks_off_goes_on_where_it_was_with_another_node(
     assert b.requests == [log_pb2.ListRequest(from_offset=3, level="committed", min_offset=5)]
 
 
-async def test_a_list_with_a_limit_that_breaks_off_asks_for_what_is_left(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_an_interrupted_list_with_a_limit_requests_only_the_rest(a: ScriptedServer, b: ScriptedServer) -> None:
     first, second = log(3, 2)
     a.scripts.append([listing(first, commit_size=100), Unavailable("going down")])
     b.scripts.append([listing(second)])
@@ -150,7 +148,7 @@ async def test_a_list_with_a_limit_that_breaks_off_asks_for_what_is_left(a: Scri
     assert b.requests == [log_pb2.ListRequest(from_offset=3, limit=2, level="committed", min_offset=4)]
 
 
-async def test_a_node_that_dies_in_the_middle_is_replaced(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_a_read_moves_to_another_node_if_its_node_dies(a: ScriptedServer, b: ScriptedServer) -> None:
     first, second = log(3, 2)
 
     async def dies(request: object) -> AsyncIterator[bytes | ServiceError]:
@@ -190,7 +188,7 @@ async def test_a_list_by_time_may_leave_out_records_but_not_repeat_them(a: Scrip
         await offsets(client.list(until=at_ms(1 << 45)))
 
 
-async def test_a_linearizable_list_follows_to_the_master(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_a_linearizable_list_follows_a_redirect_to_the_master(a: ScriptedServer, b: ScriptedServer) -> None:
     [body] = log(2)
     a.scripts.append([NotMaster("ask b", master="b", master_address=b.address)])
     b.scripts.append([listing(body)])
@@ -211,9 +209,7 @@ async def test_reads_stay_with_the_address_that_works(a: ScriptedServer, b: Scri
 
 
 @pytest.mark.parametrize("error", [OffsetExpired("gone", offset=9), BadRequest("no")])
-async def test_what_waiting_does_not_mend_is_raised_at_once(
-    a: ScriptedServer, client: AsyncClient, error: ServiceError
-) -> None:
+async def test_a_permanent_error_is_raised_at_once(a: ScriptedServer, client: AsyncClient, error: ServiceError) -> None:
     a.scripts += [[error], [error]]
     with pytest.raises(type(error), match=error.message) as caught:
         await offsets(client.list())
@@ -223,7 +219,7 @@ async def test_what_waiting_does_not_mend_is_raised_at_once(
 
 
 @pytest.mark.parametrize("tails", [True, False])
-async def test_records_that_every_node_has_damaged_end_a_read_and_the_error_says_where_whole_ones_go_on(
+async def test_records_damaged_on_every_node_end_a_read_with_the_resume_offset(
     a: ScriptedServer, b: ScriptedServer, tails: bool
 ) -> None:
     first, _, _ = log(3, 1, 2)
@@ -243,7 +239,7 @@ async def test_records_that_every_node_has_damaged_end_a_read_and_the_error_says
     assert caught.value.offset == 4
 
 
-async def test_a_tail_goes_on_with_a_node_where_the_next_record_is_whole(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_a_tail_continues_on_a_node_where_the_next_record_is_intact(a: ScriptedServer, b: ScriptedServer) -> None:
     first, second = log(3, 2)
     a.scripts.append([listing(), listing(first), Unavailable("offsets 3 to 4 can't be read", offset=5)])
     b.scripts.append([listing(), listing(second)])
@@ -251,14 +247,14 @@ async def test_a_tail_goes_on_with_a_node_where_the_next_record_is_whole(a: Scri
         assert await first_offsets(client.tail(), 5) == list(range(5))
 
 
-async def test_a_list_gives_up_when_its_time_is_over(a: ScriptedServer) -> None:
+async def test_a_list_gives_up_at_its_timeout(a: ScriptedServer) -> None:
     await a.stop()
     async with AsyncClient(a.address, token="", timeout_s=0.2) as client:
         with pytest.raises(Unavailable, match=a.address):
             await offsets(client.list())
 
 
-async def test_a_node_that_stops_in_the_middle_is_not_waited_for_for_ever(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_a_read_does_not_wait_forever_for_a_stalled_node(a: ScriptedServer, b: ScriptedServer) -> None:
     first, second = log(2, 2)
 
     async def hangs(request: object) -> AsyncIterator[bytes | ServiceError]:
@@ -271,7 +267,7 @@ async def test_a_node_that_stops_in_the_middle_is_not_waited_for_for_ever(a: Scr
         assert await offsets(client.list()) == [0, 1, 2, 3]
 
 
-async def test_a_rate_limited_reader_comes_back_when_it_is_asked_to(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_a_rate_limited_reader_retries_after_the_requested_delay(a: ScriptedServer, client: AsyncClient) -> None:
     [body] = log(2)
     a.scripts += [[RateLimited("too many", retry_after_s=0.1)], [listing(body)]]
     loop = asyncio.get_running_loop()
@@ -280,16 +276,14 @@ async def test_a_rate_limited_reader_comes_back_when_it_is_asked_to(a: ScriptedS
     assert loop.time() - begun >= 0.1
 
 
-async def test_a_large_record_comes_whole(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_a_large_record_is_read_intact(a: ScriptedServer, client: AsyncClient) -> None:
     payload = bytes(32 << 20)
     a.scripts.append([listing(LogBuilder().add_messages(messages("large", payloads=[payload])).batch.body)])
     [record] = [record async for record in client.list()]
     assert record.payload == payload
 
 
-async def test_a_tail_follows_what_comes_and_takes_signs_of_life_for_what_they_are(
-    a: ScriptedServer, client: AsyncClient
-) -> None:
+async def test_a_tail_yields_new_records_and_skips_keepalives(a: ScriptedServer, client: AsyncClient) -> None:
     first, second = log(2, 1)
     more = asyncio.Event()
 
@@ -310,7 +304,7 @@ async def test_a_tail_follows_what_comes_and_takes_signs_of_life_for_what_they_a
     await tail.aclose()
 
 
-async def test_a_tail_goes_on_where_it_was_through_every_kind_of_break(a: ScriptedServer, b: ScriptedServer) -> None:
+async def test_a_tail_resumes_after_every_kind_of_interruption(a: ScriptedServer, b: ScriptedServer) -> None:
     bodies = log(2, 2, 2, 2)
 
     async def dies(request: object) -> AsyncIterator[bytes | ServiceError]:
@@ -329,7 +323,7 @@ async def test_a_tail_goes_on_where_it_was_through_every_kind_of_break(a: Script
     assert [request.from_offset for request in b.requests][:2] == [2, 6]
 
 
-async def test_a_tail_that_worked_once_never_gives_up_and_says_that_it_waits(a: ScriptedServer) -> None:
+async def test_an_established_tail_never_gives_up_and_reports_that_it_waits(a: ScriptedServer) -> None:
     first, second = log(2, 1)
     a.scripts.append([listing(first)])
     async with AsyncClient(a.address, token="", timeout_s=0.5) as client:
@@ -348,7 +342,7 @@ async def test_a_tail_that_worked_once_never_gives_up_and_says_that_it_waits(a: 
         await tail.aclose()
 
 
-async def test_a_tail_that_reaches_nobody_at_first_says_so(a: ScriptedServer) -> None:
+async def test_a_tail_that_cannot_connect_at_the_start_raises(a: ScriptedServer) -> None:
     await a.stop()
     async with AsyncClient(a.address, token="", timeout_s=0.2) as client:
         with pytest.raises(Unavailable, match=a.address):
@@ -373,7 +367,7 @@ async def test_leaving_a_tail_ends_the_call_on_the_server(a: ScriptedServer, cli
     await soon(left.wait())
 
 
-async def test_arguments_that_can_never_work_are_refused_at_once(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_invalid_arguments_are_refused_at_once(a: ScriptedServer, client: AsyncClient) -> None:
     wrong: list[Callable[[], object]] = [
         lambda: client.list(-1),
         lambda: client.list(1 << 63),
@@ -388,9 +382,7 @@ async def test_arguments_that_can_never_work_are_refused_at_once(a: ScriptedServ
     assert a.requests == []
 
 
-async def test_a_list_by_time_that_breaks_off_is_not_ended_by_a_node_that_is_behind(
-    a: ScriptedServer, b: ScriptedServer
-) -> None:
+async def test_an_interrupted_list_by_time_is_not_ended_by_a_lagging_node(a: ScriptedServer, b: ScriptedServer) -> None:
     first, _ = log(2, 2)
     a.scripts.append([listing(first, commit_size=4), Unavailable("gone")])
     b.scripts.append([Unavailable("it is behind")])
@@ -400,7 +392,7 @@ async def test_a_list_by_time_that_breaks_off_is_not_ended_by_a_node_that_is_beh
     assert [(each.HasField("min_offset"), each.min_offset) for each in b.requests] == [(True, 3)]
 
 
-async def test_closing_ends_reads_with_an_error_of_ours_and_none_begins_after_it(a: ScriptedServer) -> None:
+async def test_closing_ends_reads_with_a_client_error_and_refuses_new_ones(a: ScriptedServer) -> None:
     [body] = log(1)
 
     async def waits(_: object) -> AsyncIterator[bytes | ServiceError]:
@@ -436,7 +428,7 @@ async def test_a_node_that_hangs_leaves_time_for_the_others(a: ScriptedServer, b
     assert reads == [[0, 1]] * 4
 
 
-def test_on_a_slow_line_a_response_is_given_longer_with_each_try() -> None:
+def test_the_response_timeout_grows_with_each_attempt() -> None:
     reader = Nodes(("a", "b"), Connections(""), timeout_s=10.0)
 
     def waits(**known: bool) -> list[float]:
@@ -460,7 +452,7 @@ async def test_a_tail_whose_first_node_hangs_goes_to_another(a: ScriptedServer, 
         assert (await soon(anext(client.tail()))).offset == 0
 
 
-async def test_errors_that_come_at_once_do_not_make_a_silent_node_be_waited_for_longer(
+async def test_immediate_errors_do_not_extend_the_timeout_for_a_silent_node(
     a: ScriptedServer, b: ScriptedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("replicad.client.nodes.TAIL_SILENCE_S", 0.3)
@@ -471,11 +463,11 @@ async def test_errors_that_come_at_once_do_not_make_a_silent_node_be_waited_for_
     async with AsyncClient([a.address, b.address], token="") as client:
         tail = client.tail()
         await soon(anext(tail))
-        async with asyncio.timeout(4.0):  # of which the tries take up to 2.5; doubled seven times it were 20
+        async with asyncio.timeout(4.0):  # the attempts take up to 2.5; seven doublings would take 20
             assert (await anext(tail)).offset == 1
 
 
-async def test_a_node_that_only_greets_a_tail_is_not_asked_without_a_pause(a: ScriptedServer) -> None:
+async def test_a_tail_backs_off_from_a_node_that_only_greets(a: ScriptedServer) -> None:
     a.scripts += [[listing(), Unavailable("offset 0 is damaged")]] * 5000
     async with AsyncClient(a.address, token="") as client:
         with pytest.raises(TimeoutError):
@@ -483,8 +475,8 @@ async def test_a_node_that_only_greets_a_tail_is_not_asked_without_a_pause(a: Sc
     assert len(a.requests) < 50
 
 
-async def test_who_is_cancelled_while_the_call_that_it_reads_ends_is_cancelled() -> None:
-    """Else a closed client's reader goes on, and tries the next node."""
+async def test_a_reader_cancelled_while_its_call_ends_is_cancelled() -> None:
+    """Otherwise the reader of a closed client would continue on the next node."""
     call = EndingCall(broken)
     task = asyncio.create_task(read_response(cast("Any", call), "127.0.0.1:1"))
     await soon(call.waited_for.wait())
@@ -508,7 +500,7 @@ async def test_a_filter_holds_even_if_the_node_ignores_it(a: ScriptedServer, cli
     assert await offsets(client.list(author="anna", limit=2)) == [1, 3]
 
 
-async def test_a_search_that_goes_back_is_an_error(a: ScriptedServer, client: AsyncClient) -> None:
+async def test_a_search_that_goes_backwards_is_an_error(a: ScriptedServer, client: AsyncClient) -> None:
     for wrong in page((4, "anna"), next_offset=9), page((6, "anna"), next_offset=6):
         a.scripts += [[listing(commit_size=9)], [wrong]]
         with pytest.raises(PeerError, match="the next record is"):

@@ -1,4 +1,4 @@
-"""When and where to try again."""
+"""Retry delays and the choice of the next address."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from replicad.errors import (
 
 
 class Highest(Random):
-    """Chance that always takes the upper end."""
+    """A random source that always returns the upper bound."""
 
     def uniform(self, a: float, b: float) -> float:
         return b
@@ -44,20 +44,20 @@ def test_delays_have_jitter() -> None:
     assert min(delays) < 0.6 * MAX_DELAY_S < 0.9 * MAX_DELAY_S < max(delays)
 
 
-def test_each_address_is_tried_once_at_once_and_then_with_growing_delays() -> None:
+def test_each_address_is_tried_once_without_delay_and_then_with_backoff() -> None:
     way = route("a", "b", "c")
     steps = [(way.failed(), way.current) for _ in range(5)]
     assert [address for _, address in steps] == ["b", "c", "a", "b", "c"]
     assert [delay for delay, _ in steps] == [0.0, 0.0, 0.0, FIRST_DELAY_S, 2 * FIRST_DELAY_S]
 
 
-def test_a_named_master_is_gone_to_at_once_even_if_it_was_not_configured() -> None:
+def test_a_redirect_is_followed_at_once_even_to_an_unconfigured_address() -> None:
     way = route("a", "b")
     assert way.failed("elsewhere") == 0.0
     assert way.current == "elsewhere"
 
 
-def test_when_the_named_master_is_no_good_the_configured_addresses_are_tried() -> None:
+def test_a_failed_redirect_falls_back_to_the_configured_addresses() -> None:
     way = route("a", "b")
     way.failed("elsewhere")
     way.failed()
@@ -74,20 +74,20 @@ def test_a_node_that_knows_no_master_or_names_itself_is_left_for_the_next() -> N
     assert way.current == "a"
 
 
-def test_nodes_that_name_each_other_the_master_do_not_make_us_spin() -> None:
+def test_a_redirect_loop_does_not_cause_busy_retries() -> None:
     way = route("a", "b")
     delays = [way.failed("b" if way.current == "a" else "a") for _ in range(8)]
     assert delays[2:] == [next_delay(attempt, Highest()) for attempt in range(6)]
 
 
-def test_delays_stay_short_while_a_node_expects_a_master_and_a_new_master_is_tried_at_once() -> None:
+def test_delays_stay_short_during_an_election_and_a_new_master_is_tried_at_once() -> None:
     way = route("a", "b", "c")
     assert max(way.failed(fast_retry=way.current == "b") for _ in range(30)) == 0.05
     assert max(way.failed() for _ in range(4)) == 1.0
     assert way.failed("c") == 0.0
 
 
-def test_success_forgets_the_failures() -> None:
+def test_success_resets_the_backoff() -> None:
     way = route("a")
     way.failed()
     assert way.failed() > 0
@@ -95,31 +95,31 @@ def test_success_forgets_the_failures() -> None:
     assert way.failed() == 0.0
 
 
-def test_a_route_of_one_address_stays_there() -> None:
+def test_a_route_with_one_address_keeps_using_it() -> None:
     way = route("a")
     way.failed()
     assert way.current == "a"
 
 
 @pytest.mark.parametrize("kind", SERVICE_ERRORS.values())
-def test_only_errors_that_may_mend_themselves_are_tried_again(kind: type[ServiceError]) -> None:
+def test_only_transient_errors_are_retried(kind: type[ServiceError]) -> None:
     expected = kind in (NotMaster, Unavailable, RateLimited, OutcomeUnknown, InternalError)
     assert may_retry(kind()) is expected
 
 
 @pytest.mark.parametrize("kind", [StorageFull, WriteConcernTimeout])
-def test_what_a_person_must_repair_is_tried_again_only_with_much_time_left(kind: type[ServiceError]) -> None:
+def test_errors_that_need_an_operator_are_retried_only_with_a_long_timeout(kind: type[ServiceError]) -> None:
     assert may_retry(kind(), left_s=60.0)
     assert not may_retry(kind(), left_s=5.0)
 
 
-def test_an_error_of_a_later_release_that_says_not_applied_is_final() -> None:
+def test_an_unknown_error_code_that_says_not_applied_is_final() -> None:
     error = InternalError("451 SEALED")
     error.applied = Applied.NO
     assert not may_retry(error)
 
 
-def test_an_own_instance_has_all_that_the_original_says() -> None:
+def test_a_copied_error_keeps_all_fields() -> None:
     original = Unavailable("x", offset=3, nodes=2, master="m", master_address="a", retry_after_s=1.5)
     original.applied = Applied.UNKNOWN
     original.__cause__ = ValueError("why")
@@ -130,7 +130,7 @@ def test_an_own_instance_has_all_that_the_original_says() -> None:
     assert copy_error(original, "y").message == "y"
 
 
-def test_of_several_that_met_the_same_failure_one_moves_on() -> None:
+def test_concurrent_failures_advance_the_route_only_once() -> None:
     way = route("a", "b")
     for _ in range(2):  # the second would lead back
         way.failed(tried="a")

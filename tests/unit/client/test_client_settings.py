@@ -1,4 +1,4 @@
-"""Arguments and environment."""
+"""Client settings from arguments and the environment."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ def settings(addresses: str | list[str] | None = None, **env: str) -> tuple[tupl
     return made.addresses, made.token
 
 
-def test_addresses_come_from_the_argument_else_the_environment_else_the_default() -> None:
+def test_addresses_come_from_argument_then_environment_then_default() -> None:
     assert settings("a:1, b:2,a:1", REPLICAD_ADDRESS="c:3") == (("a:1", "b:2"), "")
     assert settings(["a:1", "b:2"]) == (("a:1", "b:2"), "")
     assert settings(REPLICAD_ADDRESS="[::1]:3,localhost:4", AUTH_TOKEN="t") == (("[::1]:3", "localhost:4"), "t")
     assert settings(REPLICAD_ADDRESS="") == (("127.0.0.1:50052",), "")
 
 
-def test_an_argument_overrides_the_token_of_the_environment_also_when_it_is_empty() -> None:
+def test_a_token_argument_overrides_the_environment_even_if_empty() -> None:
     made = make_settings("a:1", token="", timeout_s=1, write_concern=2, env={"AUTH_TOKEN": "t"})
     assert (made.token, made.write_concern) == ("", "2")
 
@@ -38,7 +38,7 @@ def test_the_token_is_not_shown() -> None:
     assert "secret" not in repr(made)
 
 
-def test_a_token_goes_to_another_machine_only_with_tls() -> None:
+def test_a_token_is_sent_to_a_remote_host_only_with_tls() -> None:
     for address in ("a:1", "127.0.0.1:1,10.0.0.1:2", "[2001:db8::1]:3"):
         with pytest.raises(ValueError, match=r"unencrypted.*--ca, REPLICAD_CA") as caught:
             settings(address, AUTH_TOKEN="secret")
@@ -47,7 +47,7 @@ def test_a_token_goes_to_another_machine_only_with_tls() -> None:
 
 
 @pytest.mark.parametrize("token", ["secret\n", "se cret", "secr\xe9t", "\tsecret", "secret\x7f"])
-def test_a_token_that_no_call_can_carry_is_refused_and_not_shown(token: str) -> None:
+def test_an_invalid_token_is_refused_and_not_shown(token: str) -> None:
     for kind in (AsyncClient, Client):
         with pytest.raises(ValueError, match=r"^the token has .*give") as caught:
             kind("127.0.0.1:1", token=token)
@@ -61,7 +61,7 @@ def test_a_tls_file_is_named_by_its_path() -> None:
     assert made.tls == TlsFiles("a/ca.crt")
 
 
-def test_tls_files_come_from_arguments_else_the_environment() -> None:
+def test_tls_files_come_from_arguments_then_environment() -> None:
     env = {"REPLICAD_CA": "e-ca", "REPLICAD_CERTIFICATE": "e-crt", "REPLICAD_KEY": "e-key"}
     made = make_settings("a:1", token="", timeout_s=1, write_concern=None, ca="ca", env=env)
     assert made.tls == TlsFiles("ca", "e-crt", "e-key")
@@ -77,7 +77,7 @@ def test_tls_files_come_from_arguments_else_the_environment() -> None:
         ({"certificate": "a", "key": "b"}, "REPLICAD_CA"),
     ],
 )
-def test_tls_files_that_need_another_are_refused_with_its_name(files: dict[str, str], missing: str) -> None:
+def test_an_incomplete_set_of_tls_files_names_the_missing_one(files: dict[str, str], missing: str) -> None:
     with pytest.raises(ValueError, match=missing):
         make_settings("a:1", token=None, timeout_s=1, write_concern=None, env={}, **files)
 
@@ -86,7 +86,7 @@ def test_tls_files_that_need_another_are_refused_with_its_name(files: dict[str, 
     "addresses",
     ["", ",", "host", "host:", ":1", "host:port", "127.0.0.1:99999", "a:0", "a:²", "::1:5", "a b:1", []],
 )
-def test_what_is_no_address_is_refused(addresses: Any) -> None:
+def test_an_invalid_address_is_refused(addresses: Any) -> None:
     with pytest.raises(ValueError, match=r"HOST:PORT"):
         make_settings(addresses, token=None, timeout_s=1, write_concern=None, env={})
 
@@ -98,7 +98,7 @@ def test_a_timeout_is_a_positive_number(timeout_s: float) -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [9.2e9, sys.float_info.max, 10**400, math.inf])
-async def test_a_timeout_that_is_as_good_as_none_is_taken(timeout_s: float) -> None:
+async def test_a_practically_infinite_timeout_is_accepted(timeout_s: float) -> None:
     async with ScriptedServer() as server, AsyncClient(server.address, token="", timeout_s=timeout_s) as client:
         server.on_frame = lambda call, frame: call.accept(frame)
         assert (await soon(client.status())).size == 0

@@ -1,4 +1,4 @@
-"""The blocking client, called from threads as its users do, against a real gRPC server in the test's loop."""
+"""The blocking client, called from threads, against a real gRPC server in the test's loop."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ async def test_posts_of_many_threads_each_get_their_own_answer(server: ScriptedS
     assert sorted(results.values()) == list(range(THREADS * 20))
 
 
-async def test_an_error_is_raised_in_the_thread_that_called(server: ScriptedServer, client: Client) -> None:
+async def test_an_error_is_raised_in_the_calling_thread(server: ScriptedServer, client: Client) -> None:
     server.on_frame = lambda call, frame: call.answer(
         FrameResult(frame.sequence, errors=((0, IdConflict("taken", offset=3)),))
     )
@@ -129,7 +129,7 @@ async def test_a_list_and_the_head_of_a_tail_are_plain_iterators(server: Scripte
     await soon(left.wait())
 
 
-async def test_status_and_outcome_are_asked(server: ScriptedServer, client: Client) -> None:
+async def test_status_and_outcome_work(server: ScriptedServer, client: Client) -> None:
     def unary(request: object) -> object:
         if isinstance(request, log_pb2.StatusRequest):
             return log_pb2.StatusResponse(node="n1", master_address=server.address)
@@ -140,7 +140,7 @@ async def test_status_and_outcome_are_asked(server: ScriptedServer, client: Clie
     assert (await asyncio.to_thread(client.outcome, "x")).offset == 4
 
 
-async def test_a_closed_client_ends_its_thread_and_takes_no_more(server: ScriptedServer) -> None:
+async def test_a_closed_client_stops_its_thread_and_refuses_calls(server: ScriptedServer) -> None:
     client = Client(server.address, token="")
     posting = asyncio.create_task(asyncio.to_thread(client.post, "x"))
     await (await server.call()).frame()
@@ -154,7 +154,7 @@ async def test_a_closed_client_ends_its_thread_and_takes_no_more(server: Scripte
     assert "replicad-client" not in {thread.name for thread in threading.enumerate()}
 
 
-async def test_it_works_as_a_context_manager(server: ScriptedServer) -> None:
+async def test_the_client_is_a_context_manager(server: ScriptedServer) -> None:
     Log(server)
 
     def work() -> int:
@@ -164,14 +164,16 @@ async def test_it_works_as_a_context_manager(server: ScriptedServer) -> None:
     assert await asyncio.to_thread(work) == 0
 
 
-async def test_an_invalid_message_is_a_result_in_its_place(server: ScriptedServer, client: Client) -> None:
+async def test_an_invalid_message_yields_an_error_result_at_its_position(
+    server: ScriptedServer, client: Client
+) -> None:
     log, messages = Log(server), [*[bytes(100)] * 5000, 7, b"last"]
     results = await asyncio.to_thread(lambda: [each for some in client.post_many(messages) for each in some])  # type: ignore[arg-type]
     assert [n for n, each in enumerate(results) if isinstance(each, BadRequest)] == [5000]
     assert (len(results), log.size) == (5002, 5001)
 
 
-async def test_readers_of_a_client_that_another_thread_closes_are_told(server: ScriptedServer) -> None:
+async def test_readers_get_an_error_when_another_thread_closes_the_client(server: ScriptedServer) -> None:
     server.scripts.append(lambda _: _one_and_no_more())
     client = Client(server.address, token="")
 
@@ -198,8 +200,8 @@ async def _one_and_no_more() -> AsyncIterator[bytes]:
     await forever()
 
 
-async def test_an_iterator_that_nobody_reads_to_its_end_holds_up_nothing(server: ScriptedServer) -> None:
-    """The garbage collector ends it in whichever thread it runs, and an interpreter's exit as well."""
+async def test_an_abandoned_iterator_blocks_nothing(server: ScriptedServer) -> None:
+    """The garbage collector may finalize it in any thread, or at interpreter exit."""
     server.scripts += [lambda _: _one_and_no_more()] * 2
     program = (
         "import gc, sys, threading\n"
@@ -219,7 +221,7 @@ async def test_an_iterator_that_nobody_reads_to_its_end_holds_up_nothing(server:
     assert (process.returncode, out) == (0, b"0\n")
 
 
-def test_what_is_called_while_the_interpreter_ends_does_not_wait_for_a_thread_that_stands_still() -> None:
+def test_calls_at_interpreter_shutdown_do_not_wait_for_the_stopped_thread() -> None:
     program = (
         "from replicad.client import Client, Unavailable\n"
         "class Reporter:\n"
@@ -241,7 +243,7 @@ def test_what_is_called_while_the_interpreter_ends_does_not_wait_for_a_thread_th
     ), done.stderr
 
 
-async def test_a_post_many_whose_client_is_closed_says_that_the_outcome_is_unknown(server: ScriptedServer) -> None:
+async def test_closing_during_post_many_reports_an_unknown_outcome(server: ScriptedServer) -> None:
     frames: list[PostFrame] = []
 
     def answer_the_first(call: PostCall, frame: PostFrame) -> None:

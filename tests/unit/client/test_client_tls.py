@@ -1,4 +1,4 @@
-"""The client's TLS files: read again when they have changed, and only as a whole."""
+"""The client reloads changed TLS files, but only as a consistent set."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def files(shown: Shown, monkeypatch: pytest.MonkeyPatch) -> TlsFiles:
     return TlsFiles(str(shown.ca), str(shown.certificate), str(shown.key))
 
 
-def test_files_as_they_were_are_not_renewed_and_a_whole_change_is_once(files: TlsFiles, tmp_path: Path) -> None:
+def test_only_changed_files_are_reloaded_and_only_once(files: TlsFiles, tmp_path: Path) -> None:
     mine = ClientTls(files)
     assert not mine.renewed()
     before = mine.credentials
@@ -35,7 +35,7 @@ def test_files_as_they_were_are_not_renewed_and_a_whole_change_is_once(files: Tl
     assert not mine.renewed()
 
 
-def test_half_a_change_is_not_taken_until_the_rest_is_there(files: TlsFiles) -> None:
+def test_a_partial_change_is_not_loaded_until_it_is_complete(files: TlsFiles) -> None:
     mine = ClientTls(files)
     before, key = mine.credentials, Path(files.key).read_bytes()
     Path(files.key).write_bytes(key[:50])
@@ -48,14 +48,14 @@ def test_half_a_change_is_not_taken_until_the_rest_is_there(files: TlsFiles) -> 
     assert mine.renewed()
 
 
-def test_the_files_are_not_looked_at_for_every_call(files: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_files_are_not_checked_on_every_call(files: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tls, "CHECK_INTERVAL_S", 60.0)
     mine = ClientTls(files)
     Path(files.ca).touch()
     assert not mine.renewed()
 
 
-async def test_a_change_makes_new_connections_and_those_from_before_go_on_for_one_more(files: TlsFiles) -> None:
+async def test_old_connections_stay_open_until_the_second_change(files: TlsFiles) -> None:
     connections = Connections("", ClientTls(files))
     first = connections.to("127.0.0.1:1")
     assert connections.to("127.0.0.1:1") is first
@@ -69,7 +69,7 @@ async def test_a_change_makes_new_connections_and_those_from_before_go_on_for_on
     await connections.close()
 
 
-async def test_files_that_can_not_be_used_are_told_when_the_client_is_made(shown: Shown) -> None:
+async def test_unusable_files_are_reported_when_the_client_is_created(shown: Shown) -> None:
     with pytest.raises(ConfigError, match=r"^ca: /none: no such file; get ca.crt from the cluster's administrator"):
         AsyncClient("127.0.0.1:1", ca="/none")
     assert shown.key
@@ -78,7 +78,7 @@ async def test_files_that_can_not_be_used_are_told_when_the_client_is_made(shown
         AsyncClient("127.0.0.1:1", ca=str(shown.ca), certificate=str(shown.certificate), key=str(shown.key))
 
 
-async def test_an_address_that_a_node_has_named_gets_no_token_in_the_clear(files: TlsFiles) -> None:
+async def test_a_redirect_address_gets_no_token_in_plaintext(files: TlsFiles) -> None:
     sent = [("authorization", "Bearer t")]
     for address, tls_of_it, expected in (
         ("127.0.0.1:1", None, sent),

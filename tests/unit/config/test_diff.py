@@ -1,4 +1,4 @@
-"""What a reload takes of a changed config and what it leaves to a restart; never a mixture that breaks a rule."""
+"""Which config changes a reload applies and which need a restart. The result is always a valid config."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from replicad.config.model import Config, parse
 from replicad.config.sections import Section, Sections, walk_keys
 from replicad.errors import ConfigError
 from tests.support.builders import vkey
-from tests.unit.config.test_model import former_node, later, sample, with_node, with_tls
+from tests.unit.config.test_model import former_node, other_key, sample, with_node, with_tls
 
 
 def config(**changes: Any) -> Config:
@@ -63,7 +63,7 @@ def with_value(key: str, value: Any) -> Config:
 
 
 def values() -> dict[str, Any]:
-    """Every key that stands by itself, with its declaration."""
+    """Return every standalone key with its declaration."""
     return {
         ".".join(map(str, path)): key
         for path, key in walk_keys(Config)
@@ -72,12 +72,12 @@ def values() -> dict[str, Any]:
     }
 
 
-def test_there_is_another_value_for_every_key() -> None:
+def test_every_key_has_an_alternative_test_value() -> None:
     assert OTHER_VALUES.keys() == values().keys()
 
 
 @pytest.mark.parametrize("key", OTHER_VALUES)
-def test_a_key_is_taken_or_told_as_it_is_declared(key: str) -> None:
+def test_a_key_is_reloaded_or_reported_as_declared(key: str) -> None:
     running, wanted = config(), with_value(key, OTHER_VALUES[key])
     assert wanted != running
     made = plan(running, wanted)
@@ -98,19 +98,19 @@ def test_the_metrics_port_changes_only_at_a_restart() -> None:
         assert (made.config, made.taken, [change.key for change in made.need_restart]) == (running, (), [key])
 
 
-def test_a_change_tells_both_values_as_the_file_would_have_them() -> None:
+def test_a_change_reports_both_values_in_config_syntax() -> None:
     (change,) = plan(config(), config(timeouts={"suspect": "1500ms"})).taken
     assert (change.key, change.runs_with, change.wanted) == ("timeouts.suspect", "2s", "1.5s")
 
 
-def test_what_is_live_is_taken_though_something_else_needs_a_restart() -> None:
+def test_live_keys_are_applied_even_if_others_need_a_restart() -> None:
     made = plan(config(), config(listen="127.0.0.1:6000", log={"level": "debug"}, min_nodes="all"))
     assert made.config == config(log={"level": "debug"}, min_nodes="all")
     assert [change.key for change in made.taken] == ["min_nodes", "log.level"]
     assert [change.key for change in made.need_restart] == ["listen"]
 
 
-def test_a_key_of_a_node_is_told_by_its_place_and_other_nodes_by_their_number() -> None:
+def test_node_keys_are_reported_by_path_and_other_nodes_by_count() -> None:
     wanted = parse(with_node(1, address="127.0.0.1:6000"), env={})
     assert [change.key for change in plan(config(), wanted).need_restart] == ["nodes[1].address"]
     fewer = config(nodes=sample()["nodes"][:2])
@@ -130,7 +130,7 @@ def test_a_key_of_a_node_is_told_by_its_place_and_other_nodes_by_their_number() 
         ("warn_days", 1, True),
     ],
 )
-def test_of_tls_all_is_taken_but_the_port(name: str, value: Any, live: bool) -> None:
+def test_all_tls_keys_but_the_port_are_reloaded(name: str, value: Any, live: bool) -> None:
     running, wanted = parse(with_tls(), env={}), parse(with_tls(**{name: value}), env={})
     made = plan(running, wanted)
     assert [change.key for change in made.taken] == ([f"tls.{name}"] if live else [])
@@ -138,7 +138,7 @@ def test_of_tls_all_is_taken_but_the_port(name: str, value: Any, live: bool) -> 
     assert made.config == (wanted if live else running)
 
 
-def test_whether_there_is_tls_at_all_needs_a_restart() -> None:
+def test_turning_tls_on_or_off_needs_a_restart() -> None:
     without = config()
     mapping = with_tls()
     mapping["listen"] = "127.0.0.1:50052"
@@ -153,15 +153,18 @@ def test_whether_there_is_tls_at_all_needs_a_restart() -> None:
         assert made.config == running
 
 
-def test_the_public_keys_of_every_node_are_taken_whatever_the_order_of_the_nodes() -> None:
+def test_public_keys_are_reloaded_regardless_of_node_order() -> None:
     mapping = sample()
     mapping["nodes"].reverse()  # node-3 first
-    mapping["nodes"][0] |= {"public_key": later("node-3"), "former_keys": [{"public_key": vkey("node-3"), "until": 7}]}
+    mapping["nodes"][0] |= {
+        "public_key": other_key("node-3"),
+        "former_keys": [{"public_key": vkey("node-3"), "until": 7}],
+    }
     made = plan(config(), parse(mapping, env={}))
     assert [change.key for change in made.taken] == ["nodes[2].public_key", "nodes[2].former_keys"]
     assert made.need_restart == ()
     assert [node.name for node in made.config.nodes] == ["node-1", "node-2", "node-3"]
-    assert made.config.nodes[2].public_key == later("node-3")
+    assert made.config.nodes[2].public_key == other_key("node-3")
     assert [(former.public_key, former.until) for former in made.config.nodes[2].former_keys] == [(vkey("node-3"), 7)]
 
     mapping["nodes"][0]["former_keys"][0]["until"] = 9
@@ -169,8 +172,8 @@ def test_the_public_keys_of_every_node_are_taken_whatever_the_order_of_the_nodes
     assert (change.key, change.runs_with, change.wanted) == ("nodes[2].former_keys[0].until", "7", "9")
 
 
-def test_no_key_is_taken_from_a_file_with_other_nodes() -> None:
-    """A public key of the same place may be another node's."""
+def test_no_public_key_is_reloaded_from_a_file_with_other_nodes() -> None:
+    """The public key at the same position may belong to another node."""
     mapping = sample()
     mapping["nodes"][2] |= {"name": "node-4", "public_key": vkey("node-4")}
     made = plan(config(), parse(mapping, env={}))
@@ -178,7 +181,7 @@ def test_no_key_is_taken_from_a_file_with_other_nodes() -> None:
     assert [change.key for change in made.need_restart] == ["nodes[2].name", "nodes[2].public_key"]
 
 
-def test_former_nodes_are_taken_while_the_nodes_are_the_same() -> None:
+def test_former_nodes_are_reloaded_if_the_nodes_are_unchanged() -> None:
     made = plan(config(), config(former_nodes=[former_node()]))
     assert made.config == config(former_nodes=[former_node()])
     assert [change.key for change in made.taken] == ["former_nodes"]
@@ -188,8 +191,8 @@ def test_former_nodes_are_taken_while_the_nodes_are_the_same() -> None:
     assert (other.config.former_nodes[0].name, other.need_restart) == ("node-9", ())
 
 
-def test_a_node_that_leaves_goes_from_the_one_list_to_the_other_at_the_restart() -> None:
-    """Until then it may be called and believed as before: nothing of the file would break a rule by half."""
+def test_a_removed_node_becomes_a_former_node_only_at_restart() -> None:
+    """Until then it is dialled and trusted as before: applying half of the change would be invalid."""
     mapping = sample(former_nodes=[former_node("node-3")], log={"level": "debug"})
     del mapping["nodes"][2]
     made = plan(config(), parse(mapping, env={}))
@@ -198,7 +201,7 @@ def test_a_node_that_leaves_goes_from_the_one_list_to_the_other_at_the_restart()
     assert [change.key for change in made.need_restart] == ["nodes", "former_nodes"]
 
 
-def test_a_vote_is_given_and_taken_by_a_restart() -> None:
+def test_changing_a_vote_needs_a_restart() -> None:
     made = plan(config(), parse(with_node(2, voter=False), env={}))
     (change,) = made.need_restart
     assert (change.key, change.runs_with, change.wanted) == ("nodes[2].voter", "true", "false")
@@ -210,7 +213,7 @@ def test_the_same_config_changes_nothing() -> None:
     assert (made.config, made.taken, made.need_restart) == (config(), (), ())
 
 
-def test_what_does_not_go_with_what_stays_is_refused_as_a_whole() -> None:
+def test_a_reload_that_conflicts_with_the_retained_values_is_refused() -> None:
     """Five nodes are enough for the write concern in the file, but the node runs with three."""
     five = [{**sample()["nodes"][0], "name": f"n{n}", "address": f"127.0.0.1:{n}"} for n in range(1, 6)]
     for node in five:
@@ -223,7 +226,7 @@ def test_what_does_not_go_with_what_stays_is_refused_as_a_whole() -> None:
     assert fault.endswith("; or restart the node to apply the whole file")
 
 
-def test_a_config_that_holds_now_can_be_compared_again() -> None:
+def test_a_reloaded_config_can_be_compared_again() -> None:
     first = plan(config(), config(listen="127.0.0.1:6000", limits={"window": "128MiB"})).config
     again = plan(first, config(limits={"window": "256MiB"}))
     assert [change.runs_with for change in again.taken] == ["128MiB"]

@@ -1,4 +1,4 @@
-"""The config file: where each fault stands in it, what YAML allows and we do not, and the example that ships."""
+"""The config file: error locations, YAML features that are refused, and the packaged example."""
 
 from __future__ import annotations
 
@@ -46,33 +46,31 @@ def write(folder: Path, text: str) -> Path:
 
 
 def faults_in(path: Path, env: dict[str, str] | None = None) -> list[str]:
-    """The faults, without the folder of the file."""
+    """Return the errors, without the directory of the file."""
     with pytest.raises(ConfigError) as caught:
         load_config(path, env or {})
     return [fault.replace(f"{path.parent}/", "") for fault in caught.value.faults]
 
 
-def test_a_good_file_gives_its_config_and_relative_paths_count_from_its_folder(tmp_path: Path) -> None:
+def test_a_valid_file_loads_with_paths_relative_to_its_directory(tmp_path: Path) -> None:
     config = load_config(write(tmp_path, GOOD), {})
     assert config.data_dir == str(tmp_path / "data")
     assert config.key_file == "/etc/replicad/node.key"
     assert [node.name for node in config.nodes] == ["node-1", "node-2"]
 
 
-def test_a_relative_path_of_the_file_itself_is_as_good(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_config_path_may_be_relative(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path, GOOD)
     monkeypatch.chdir(tmp_path)
     assert load_config("replicad.yaml", {}).data_dir == str(tmp_path / "data")
 
 
-def test_the_environment_of_the_process_counts_when_none_is_given(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_process_environment_is_the_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PORT", "6000")
     assert load_config(write(tmp_path, GOOD)).listen == "127.0.0.1:6000"
 
 
-def test_a_credential_is_the_key_whatever_the_file_says_and_may_be_the_only_one(tmp_path: Path) -> None:
+def test_a_credential_overrides_the_key_file_and_may_be_the_only_key(tmp_path: Path) -> None:
     env = {"CREDENTIALS_DIRECTORY": str(tmp_path / "credentials")}
     (tmp_path / "credentials").mkdir()
     without = GOOD.replace("key: /etc/replicad/node.key\n", "")
@@ -85,12 +83,12 @@ def test_a_credential_is_the_key_whatever_the_file_says_and_may_be_the_only_one(
         assert load_config(write(tmp_path, text), env).key_file == str(tmp_path / "credentials" / "node.key")
 
 
-def test_who_does_not_sign_needs_no_key(tmp_path: Path) -> None:
+def test_a_command_that_does_not_sign_needs_no_key(tmp_path: Path) -> None:
     config = load_config(write(tmp_path, GOOD.replace("key: /etc/replicad/node.key\n", "")), {}, signs=False)
     assert config.key_file == os.devnull
 
 
-def test_a_key_in_the_file_itself_is_told_though_a_credential_stands_for_it(tmp_path: Path) -> None:
+def test_an_inline_key_is_reported_even_if_a_credential_overrides_it(tmp_path: Path) -> None:
     (tmp_path / "node.key").touch()
     text = GOOD.replace("key: /etc/replicad/node.key", "key: |\n  -----BEGIN PRIVATE " + "KEY-----")
     (fault,) = faults_in(write(tmp_path, text), {"CREDENTIALS_DIRECTORY": str(tmp_path)})
@@ -189,7 +187,7 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
 
 
 @pytest.mark.parametrize("case", FAULTS)
-def test_a_fault_names_the_file_the_line_the_key_and_the_remedy(case: str, tmp_path: Path) -> None:
+def test_an_error_names_file_line_key_and_remedy(case: str, tmp_path: Path) -> None:
     pattern, replacement, beginning, remedy = FAULTS[case]
     assert pattern in GOOD
     faults = faults_in(write(tmp_path, GOOD.replace(pattern, replacement, 1)))
@@ -201,7 +199,7 @@ def test_a_fault_names_the_file_the_line_the_key_and_the_remedy(case: str, tmp_p
     assert "hunter2" not in faults[0]
 
 
-def test_faults_come_in_the_files_order_and_the_environments_last(tmp_path: Path) -> None:
+def test_errors_are_in_file_order_with_the_environment_last(tmp_path: Path) -> None:
     text = GOOD.replace("50053", "x").replace("example", "E").replace("role: master", "role: boss\nrole: x")
     faults = faults_in(write(tmp_path, text), {"PORT": "x"})
     assert [re.sub(r"(:\d+: )?([^:]*): .*", r"\1\2", fault) for fault in faults] == [
@@ -212,7 +210,7 @@ def test_faults_come_in_the_files_order_and_the_environments_last(tmp_path: Path
     ]
 
 
-def test_a_file_that_is_missing_or_is_a_folder_is_told_with_a_remedy(tmp_path: Path) -> None:
+def test_a_missing_file_or_a_directory_is_reported_with_a_remedy(tmp_path: Path) -> None:
     (missing,) = faults_in(tmp_path / "none.yaml")
     assert missing.startswith("none.yaml: no such file; give the path with --config")
     (folder,) = faults_in(tmp_path)
@@ -232,27 +230,27 @@ def test_a_file_that_is_missing_or_is_a_folder_is_told_with_a_remedy(tmp_path: P
     ],
     ids=["empty", "comments", "list", "latin-1", "large", "deep", "complex key"],
 )
-def test_a_file_that_is_no_config_is_told_so(content: bytes, beginning: str, tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_config_is_reported(content: bytes, beginning: str, tmp_path: Path) -> None:
     path = tmp_path / "replicad.yaml"
     path.write_bytes(content)
     assert any(fault.startswith(beginning) for fault in faults_in(path)), faults_in(path)
 
 
-def test_a_byte_order_mark_is_no_fault(tmp_path: Path) -> None:
+def test_a_byte_order_mark_is_accepted(tmp_path: Path) -> None:
     path = tmp_path / "replicad.yaml"
     path.write_bytes(b"\xef\xbb\xbf" + GOOD.encode())
     assert load_config(path, {}).cluster == "example"
 
 
 @given(st.binary(max_size=80) | st.text(alphabet="abk: -[]{}\"'!&*?|>#%@,\n\t~=<0.12e", max_size=60).map(str.encode))
-def test_no_content_whatever_raises_anything_but_a_config_error(tmp_path: Path, content: bytes) -> None:
+def test_arbitrary_content_raises_only_config_errors(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "replicad.yaml"
     path.write_bytes(content)
     assert all(fault.isprintable() for fault in faults_in(path))
 
 
 @given(st.integers(0, len(GOOD)), st.text(alphabet="abk: -[]{}\"'!&*?|>#%@,\n\t~=<0.12e", max_size=8))
-def test_no_edit_of_a_good_file_raises_anything_but_a_config_error(tmp_path: Path, at: int, edit: str) -> None:
+def test_any_edit_of_a_valid_file_raises_only_config_errors(tmp_path: Path, at: int, edit: str) -> None:
     path = write(tmp_path, GOOD[:at] + edit + GOOD[at + len(edit) :])
     faults: list[str] = []
     try:
@@ -266,7 +264,7 @@ def test_no_edit_of_a_good_file_raises_anything_but_a_config_error(tmp_path: Pat
 
 
 def example_with_keys(folder: Path, example: Path = EXAMPLE) -> str:
-    """The example with the public keys filled in, as its reader would."""
+    """Return the example with the public keys filled in."""
 
     def line(match: re.Match[str]) -> str:
         return generate(match[1], folder / f"{match[1]}.key")
@@ -277,7 +275,7 @@ def example_with_keys(folder: Path, example: Path = EXAMPLE) -> str:
 
 
 def with_tls(example: str) -> str:
-    """The example with the lines in force that have no space behind their #: those of TLS."""
+    """Return the example with the TLS lines uncommented. They have no space after the #."""
     text, lines = re.subn(r"^( *)#(?=(?:  )?(?:# |[a-z_]+:))", r"\1", example, flags=re.MULTILINE)
     assert lines > 10
     return text
@@ -288,7 +286,7 @@ def test_the_example_loads_when_its_keys_are_filled_in(tmp_path: Path) -> None:
     assert config.voters == 3
 
 
-def test_the_example_as_it_is_is_told_so_in_one_line_that_says_what_to_do(tmp_path: Path) -> None:
+def test_the_unedited_example_gives_one_error_with_a_remedy(tmp_path: Path) -> None:
     (fault,) = faults_in(EXAMPLE)
     assert fault.startswith("replicad.yaml: is still the example; edit it: ")
     assert "`replicad-cli keys generate NODE`" in fault
@@ -296,7 +294,7 @@ def test_the_example_as_it_is_is_told_so_in_one_line_that_says_what_to_do(tmp_pa
     assert "is still the example" in fault
 
 
-def test_the_example_half_filled_in_asks_for_the_other_keys_alone(tmp_path: Path) -> None:
+def test_a_half_filled_example_asks_only_for_the_remaining_keys(tmp_path: Path) -> None:
     text = EXAMPLE.read_text(encoding="utf-8")
     faults = faults_in(write(tmp_path, text.replace("node-2+00000000+PUT-THE-LINE-OF-NODE-2-HERE", vkey("node-2"))))
     assert [fault.split(": ")[1] for fault in faults] == ["nodes[0].public_key", "nodes[2].public_key"]
@@ -304,9 +302,7 @@ def test_the_example_half_filled_in_asks_for_the_other_keys_alone(tmp_path: Path
 
 
 @pytest.mark.parametrize("role", ["master", "worker"])
-def test_the_example_of_a_role_is_that_of_a_node_of_the_same_cluster_and_says_no_default_again(
-    role: str, tmp_path: Path
-) -> None:
+def test_the_role_example_matches_the_cluster_and_repeats_no_default(role: str, tmp_path: Path) -> None:
     path = EXAMPLE.with_name(f"{role}.yaml")
     (fault,) = faults_in(path)
     assert fault.startswith(f"{role}.yaml: is still the example; edit it: ")
@@ -319,7 +315,7 @@ def test_the_example_of_a_role_is_that_of_a_node_of_the_same_cluster_and_says_no
     assert all(shown[name] != key.default for name, key in optional.items() if name in shown)
 
 
-def test_the_example_names_the_keys_that_a_reload_does_not_take() -> None:
+def test_the_example_names_the_keys_that_need_a_restart() -> None:
     comment = " ".join(EXAMPLE.read_text(encoding="utf-8").replace("\n#", " ").split())
     named = re.search(r"as do the required keys: ([^:]*?)\. ", f"{comment} ")
     need_restart = {
@@ -335,8 +331,8 @@ def is_section(key: KeyInfo) -> bool:
     return isinstance(key.kind, Section)
 
 
-def is_told_of_alone(path: tuple[str | int, ...]) -> bool:
-    """Whether it is a key of a list's entries that a new cluster's config does not have."""
+def is_optional_entry_key(path: tuple[str | int, ...]) -> bool:
+    """Return whether this is a key of a list entry that the config of a new cluster does not have."""
     return "former_keys" in path or "former_nodes" in path or path[-1] in ("voter", "priority")
 
 
@@ -344,7 +340,7 @@ def test_the_example_shows_every_key_with_its_default(tmp_path: Path) -> None:
     shown = yaml.safe_load(with_tls(EXAMPLE.read_text(encoding="utf-8")))
     config = load_config(write(tmp_path, with_tls(example_with_keys(tmp_path))), {})
     for path, key in walk_keys(Config):
-        if is_told_of_alone(path) or key.default == "":  # there only as a comment
+        if is_optional_entry_key(path) or key.default == "":  # there only as a comment
             continue
         place = shown
         for part in path:
@@ -354,7 +350,7 @@ def test_the_example_shows_every_key_with_its_default(tmp_path: Path) -> None:
             assert getattr(holder, key.field) == key.default, path
 
 
-def test_who_does_not_sign_may_still_need_the_key_of_its_certificate(tmp_path: Path) -> None:
+def test_a_command_that_does_not_sign_may_still_need_the_tls_key(tmp_path: Path) -> None:
     whole = with_tls(example_with_keys(tmp_path))
     without = re.sub(r"\n  key: .*", "", whole, count=1)
     tls = load_config(write(tmp_path, whole), {}, signs=False).tls
@@ -365,14 +361,14 @@ def test_who_does_not_sign_may_still_need_the_key_of_its_certificate(tmp_path: P
     assert load_config(write(tmp_path, without), {}, signs=False, dials=False).tls is not None
 
 
-def test_the_example_without_its_tls_is_a_config_for_this_machine(tmp_path: Path) -> None:
+def test_the_example_without_tls_is_a_valid_local_config(tmp_path: Path) -> None:
     assert load_config(write(tmp_path, example_with_keys(tmp_path)), {}).tls is None
 
 
-def test_the_example_tells_of_every_default_in_a_comment() -> None:
+def test_the_example_documents_every_default_in_a_comment() -> None:
     text = with_tls(EXAMPLE.read_text(encoding="utf-8"))
     for path, key in walk_keys(Config):
-        if is_told_of_alone(path):
+        if is_optional_entry_key(path):
             assert re.search(rf"^ *#   (- |  )?{path[-1]}\b", text, re.MULTILINE), path
             continue
         if key.required or isinstance(key.kind, Section) or str(path[-1]).startswith("reconnect"):

@@ -26,7 +26,7 @@ PEM_HEAD = "-----BEGIN PRIVATE " + "KEY-----"
 
 
 def sample(**changes: Any) -> dict[str, Any]:
-    """A good mapping of three nodes, with top-level keys changed; a change to ... removes the key."""
+    """Return a valid mapping of three nodes with top-level keys changed. The value ... removes a key."""
     mapping: dict[str, Any] = {
         "cluster": "example",
         "node": "node-1",
@@ -50,7 +50,7 @@ def with_node(index: int, **changes: Any) -> dict[str, Any]:
 
 
 def with_tls(node_3: Any = "log-3.example.org:6003", **changes: Any) -> dict[str, Any]:
-    """A good mapping with TLS, on addresses beyond this machine."""
+    """Return a valid mapping with TLS and non-local addresses."""
     mapping = sample(listen="0.0.0.0:50052")
     for entry, mutual in zip(
         mapping["nodes"], ("log-1.example.org:6001", "log-2.example.org:6002", node_3), strict=True
@@ -75,7 +75,7 @@ def test_with_tls_any_address_may_be_listened_on() -> None:
     assert parse(sample(), env={}).tls is None
 
 
-def test_an_empty_tls_section_is_not_taken_for_one_that_is_left_out() -> None:
+def test_an_empty_tls_section_differs_from_a_missing_one() -> None:
     mapping = with_tls()
     mapping["tls"] = None
     faults = faults_of(mapping)
@@ -84,7 +84,7 @@ def test_an_empty_tls_section_is_not_taken_for_one_that_is_left_out() -> None:
     ]  # fmt: skip
 
 
-def test_the_tls_key_as_a_credential_stands_for_the_one_in_the_file() -> None:
+def test_a_tls_key_credential_overrides_the_key_file() -> None:
     for mapping in (with_tls(key=...), with_tls()):
         config = parse(mapping, env={}, tls_credential="/run/credentials/tls.key")
         assert config.tls
@@ -92,7 +92,7 @@ def test_the_tls_key_as_a_credential_stands_for_the_one_in_the_file() -> None:
     assert parse(sample(), env={}, tls_credential="/run/credentials/tls.key").tls is None
 
 
-def test_a_config_with_the_required_keys_alone_has_all_defaults() -> None:
+def test_a_minimal_config_has_all_defaults() -> None:
     config = parse(sample(), env={})
     assert (config.cluster, config.node, config.role) == ("example", "node-1", "master")
     assert (config.data_dir, config.key_file) == ("/var/lib/replicad", "/etc/replicad/node.key")
@@ -103,7 +103,7 @@ def test_a_config_with_the_required_keys_alone_has_all_defaults() -> None:
     assert config.this_node.public_key == vkey("node-1")
 
 
-def test_every_key_that_is_given_reaches_its_field_in_the_fields_unit() -> None:
+def test_every_key_reaches_its_field_in_the_right_unit() -> None:
     config = parse(
         sample(
             write_concern={"default": 2, "timeout": "1500ms"},
@@ -341,7 +341,7 @@ FAULTS: dict[str, tuple[object, str, str]] = {
 
 
 @pytest.mark.parametrize("case", FAULTS)
-def test_a_fault_is_told_alone_with_its_path_and_remedy(case: str) -> None:
+def test_one_mistake_gives_one_error_with_path_and_remedy(case: str) -> None:
     mapping, beginning, remedy = FAULTS[case]
     faults = faults_of(mapping)
     matching = [fault for fault in faults if fault.startswith(beginning)]
@@ -354,7 +354,7 @@ def test_a_fault_is_told_alone_with_its_path_and_remedy(case: str) -> None:
     assert "MC4C" not in str(faults)
 
 
-def test_two_nodes_of_one_name_or_key_are_told() -> None:
+def test_duplicate_node_names_and_keys_are_reported() -> None:
     mapping = with_node(1, name="node-1", public_key=vkey("node-1"))
     assert faults_of(mapping) == [
         "nodes[1].name: is the same as nodes[0].name; give every node a unique name, also among former_nodes",
@@ -363,28 +363,28 @@ def test_two_nodes_of_one_name_or_key_are_told() -> None:
     ]
 
 
-def later(name: str, number: int = 2) -> str:
-    """The public line of another key of the node."""
+def other_key(name: str, number: int = 2) -> str:
+    """Return the public key line of another key of the node."""
     seed = hashlib.sha256(f"{name} {number}".encode()).digest()
     return Signer(name, Ed25519PrivateKey.from_private_bytes(seed)).verifier.line
 
 
-def test_a_node_may_have_former_keys_and_signs_with_those_that_have_no_end() -> None:
-    former = [{"public_key": vkey("node-1")}, {"public_key": later("node-1", 3), "until": 0}]
-    node = parse(with_node(0, public_key=later("node-1"), former_keys=former), env={}).this_node
+def test_a_node_may_have_former_keys_and_signs_with_those_without_until() -> None:
+    former = [{"public_key": vkey("node-1")}, {"public_key": other_key("node-1", 3), "until": 0}]
+    node = parse(with_node(0, public_key=other_key("node-1"), former_keys=former), env={}).this_node
     assert [(each.public_key, each.until) for each in node.former_keys] == [
         (vkey("node-1"), None),
-        (later("node-1", 3), 0),
+        (other_key("node-1", 3), 0),
     ]
-    assert node.signing_keys == (later("node-1"), vkey("node-1"))
+    assert node.signing_keys == (other_key("node-1"), vkey("node-1"))
     assert parse(with_node(0, former_keys=[]), env={}).this_node.signing_keys == (vkey("node-1"),)
 
 
-def test_a_former_key_is_of_its_node_and_of_no_other_and_stands_once() -> None:
+def test_a_former_key_belongs_to_one_node_and_appears_once() -> None:
     former = [
         {"public_key": vkey("node-2")},
         {"public_key": vkey("node-1")},
-        {"public_key": later("node-1"), "until": -1},
+        {"public_key": other_key("node-1"), "until": -1},
         {"until": 5},
     ]
     assert [fault.partition("; ")[0] for fault in faults_of(with_node(0, former_keys=former))] == [
@@ -400,7 +400,7 @@ def former_node(name: str = "node-0", *, until: Any = 7, **changes: Any) -> dict
     return {"name": name, "keys": [{"public_key": vkey(name), "until": until}], **changes}
 
 
-def test_a_node_that_has_left_keeps_its_keys_each_with_its_end() -> None:
+def test_a_former_node_keeps_its_keys_each_with_until() -> None:
     config = parse(sample(former_nodes=[former_node(), former_node("node-9", until=0)]), env={})
     assert [(node.name, [(key.public_key, key.until) for key in node.keys]) for node in config.former_nodes] == [
         ("node-0", [(vkey("node-0"), 7)]),
@@ -409,7 +409,7 @@ def test_a_node_that_has_left_keeps_its_keys_each_with_its_end() -> None:
     assert parse(sample(), env={}).former_nodes == ()
 
 
-def test_a_node_that_has_left_is_no_node_and_its_keys_are_its_own_and_have_an_end() -> None:
+def test_a_former_node_needs_a_unique_name_and_unique_keys_with_until() -> None:
     former = [
         former_node("node-1"),
         former_node(keys=[{"public_key": vkey("node-2"), "until": 1}, {"public_key": vkey("node-0")}]),
@@ -426,7 +426,7 @@ def test_a_node_that_has_left_is_no_node_and_its_keys_are_its_own_and_have_an_en
 
 
 @pytest.mark.parametrize(("without_vote", "voters", "commit_quorum"), [([], 3, 2), ([2], 2, 2), ([1, 2], 1, 1)])
-def test_quorums_are_of_the_nodes_that_have_a_vote(without_vote: list[int], voters: int, commit_quorum: int) -> None:
+def test_quorums_count_only_voters(without_vote: list[int], voters: int, commit_quorum: int) -> None:
     mapping = sample()
     for index in without_vote:
         mapping["nodes"][index]["voter"] = False
@@ -434,7 +434,7 @@ def test_quorums_are_of_the_nodes_that_have_a_vote(without_vote: list[int], vote
     assert (config.voters, config.commit_quorum) == (voters, commit_quorum)
 
 
-def test_a_master_has_a_vote_and_one_node_at_least() -> None:
+def test_the_master_must_be_a_voter_and_one_voter_is_required() -> None:
     assert faults_of(with_node(0, voter=False)) == [
         "nodes[0].voter: is false, and node-1 is the master; give it a vote, or make a node with a vote the master"
     ]
@@ -446,14 +446,14 @@ def test_a_master_has_a_vote_and_one_node_at_least() -> None:
     assert faults_of(with_node(0, voter=0)) == ["nodes[0].voter: is 0; write true or false, without quotes"]
 
 
-def test_a_default_write_concern_counts_voters_alone() -> None:
+def test_the_default_write_concern_counts_only_voters() -> None:
     mapping = with_node(2, voter=False) | {"write_concern": {"default": 3}}
     assert faults_of(mapping) == [
         "write_concern.default: is 3, but only 2 nodes have a vote; write a number from 1 to 2, majority or all"
     ]
 
 
-def test_all_faults_are_told_at_once() -> None:
+def test_all_errors_are_reported_at_once() -> None:
     mapping = sample(
         role="boss", listen="0.0.0.0:1", limits={"payload": "1MB", "nope": 1}, timeouts={"heartbeat": "1h"}, key=...
     )
@@ -473,13 +473,13 @@ def test_all_faults_are_told_at_once() -> None:
 # --- environment ------------------------------------------------------------------------------------------------
 
 
-def test_port_replaces_the_port_of_listen_alone() -> None:
+def test_port_replaces_only_the_port_of_listen() -> None:
     config = parse(sample(listen="[::1]:1"), env={"PORT": "6000"})
     assert config.listen == "[::1]:6000"
     assert config.this_node.address == "127.0.0.1:50052"
 
 
-def test_machine_id_names_the_node_also_where_the_file_has_none_or_a_bad_one() -> None:
+def test_machine_id_overrides_a_missing_or_invalid_node_name() -> None:
     for node in (..., "node-1", "NOT A NAME"):
         assert parse(sample(node=node), env={"MACHINE_ID": "node-3"}).node == "node-3"
 
@@ -507,7 +507,7 @@ def test_the_token_comes_from_the_environment_and_is_not_in_the_repr() -> None:
         ("AUTH_TOKEN", "x" * 5000, "the token has 5000 characters", "8 to 4096"),
     ],
 )
-def test_a_bad_variable_is_a_fault_under_its_own_name(variable: str, value: str, wrong: str, remedy: str) -> None:
+def test_an_invalid_variable_is_reported_under_its_own_name(variable: str, value: str, wrong: str, remedy: str) -> None:
     (fault,) = faults_of(sample(), {variable: value})
     assert fault.startswith(f"environment {variable}: ")
     assert wrong in fault
@@ -527,13 +527,13 @@ def test_durations_are_read_in_seconds(text: str, seconds: float) -> None:
 
 
 @given(st.integers(1, 3_600_000))
-def test_a_duration_that_is_shown_reads_as_itself(milliseconds: int) -> None:
+def test_a_formatted_duration_parses_to_the_same_value(milliseconds: int) -> None:
     kind = Duration("", at_least=0.001, at_most=3600)
     assert kind.read(kind.show(milliseconds / 1000)) == milliseconds / 1000
 
 
 @given(st.integers(1, 1 << 40))
-def test_a_size_that_is_shown_reads_as_itself(size: int) -> None:
+def test_a_formatted_size_parses_to_the_same_value(size: int) -> None:
     kind = Size("", at_most=1 << 40)
     assert kind.read(kind.show(size)) == size
     assert kind.read(size) == size
@@ -556,12 +556,12 @@ def test_a_size_that_is_shown_reads_as_itself(size: int) -> None:
         ("127.0.0.1.example.org", False),
     ],
 )
-def test_only_this_machines_own_addresses_are_loopback(host: str, loopback: bool) -> None:
+def test_only_local_addresses_are_loopback(host: str, loopback: bool) -> None:
     assert is_loopback(host) is loopback
 
 
 @given(st.sampled_from(["127.0.0.1", "::1", "localhost", "log-1.example.org"]), st.integers(1, 65535))
-def test_an_address_splits_into_what_it_was_joined_from(host: str, port: int) -> None:
+def test_splitting_an_address_reverses_joining_it(host: str, port: int) -> None:
     assert split_address(join_address(host, port)) == (host, port)
 
 
@@ -604,7 +604,7 @@ def test_a_key_that_release_0_3_ignored_is_an_error() -> None:
     ]
 
 
-# --- whatever comes in ------------------------------------------------------------------------------------------
+# --- arbitrary input --------------------------------------------------------------------------------------------
 
 scalars = (
     st.none()
@@ -638,12 +638,12 @@ def assert_only_clean_faults(mapping: object, env: dict[str, str]) -> None:
 
 
 @given(trees, st.dictionaries(st.sampled_from(["PORT", "MACHINE_ID", "AUTH_TOKEN"]), st.text(max_size=12)))
-def test_no_mapping_whatever_raises_anything_but_a_config_error(mapping: object, env: dict[str, str]) -> None:
+def test_an_arbitrary_mapping_raises_only_config_errors(mapping: object, env: dict[str, str]) -> None:
     assert_only_clean_faults(mapping, env)
 
 
 @given(st.sampled_from([path for path, _ in walk_keys(Config)]), trees)
-def test_no_value_of_any_key_raises_anything_but_a_config_error(path: tuple[str | int, ...], value: object) -> None:
+def test_an_arbitrary_value_of_any_key_raises_only_config_errors(path: tuple[str | int, ...], value: object) -> None:
     mapping: Any = sample()
     place = mapping
     for part, below in pairwise(path):

@@ -27,7 +27,7 @@ def with_a_log(*ids: str) -> PostStage:
 # --- new messages -----------------------------------------------------------------------------------------------
 
 
-def test_new_messages_are_queued_without_a_look_at_the_disk() -> None:
+def test_new_messages_are_queued_without_a_disk_lookup() -> None:
     stage = PostStage()
     assert stage.post("a", "b") == []
     assert stage.posts.queued
@@ -37,7 +37,7 @@ def test_new_messages_are_queued_without_a_look_at_the_disk() -> None:
     assert stage.sync() == ["answer #1: [0-1]@0 new, on 1"]
 
 
-def test_frames_get_offsets_in_the_order_in_which_they_came() -> None:
+def test_frames_get_offsets_in_arrival_order() -> None:
     stage = PostStage()
     stage.post("b", "a")
     stage.post("z")
@@ -50,7 +50,7 @@ def test_frames_get_offsets_in_the_order_in_which_they_came() -> None:
     ]
 
 
-def test_an_answer_waits_for_as_many_nodes_as_were_asked_for_and_tells_how_many_there_are() -> None:
+def test_an_answer_waits_for_the_write_concern_and_reports_the_node_count() -> None:
     stage = PostStage()
     stage.post("a", w=2)
     stage.post("b", w=3)
@@ -78,7 +78,7 @@ def test_a_post_that_waits_for_nodes_keeps_no_payload() -> None:
     assert sys.getrefcount(payload) == references
 
 
-def test_a_large_post_in_doubt_that_waits_for_nodes_keeps_next_to_nothing_for_each_message() -> None:
+def test_a_large_looked_up_post_keeps_little_memory_per_message_while_it_waits() -> None:
     """Ids that do not increase need a look-up. A run and an answer for each message would take megabytes."""
     ids = [f"{n:05}" for n in range(4000)]
     stage = with_a_log(*ids[:2000])
@@ -90,7 +90,7 @@ def test_a_large_post_in_doubt_that_waits_for_nodes_keeps_next_to_nothing_for_ea
     assert (len(frame.asked), len(frame.looked_up), len(frame.contents), len(frame.messages)) == (0, 0, 0, 0)
 
 
-def test_a_batch_takes_whole_frames_while_they_fit_and_one_at_least() -> None:
+def test_a_batch_takes_whole_frames_while_they_fit_and_at_least_one() -> None:
     stage = PostStage()
     stage.post("a", "b", "c")
     stage.post("d", "e")
@@ -100,7 +100,7 @@ def test_a_batch_takes_whole_frames_while_they_fit_and_one_at_least() -> None:
     assert stage.seal() == 0
 
 
-def test_a_batch_is_closed_by_its_bytes() -> None:
+def test_a_batch_is_closed_at_its_byte_limit() -> None:
     stage = PostStage()
     for name in "abc":
         stage.post(name, payloads=[bytes(400)])
@@ -173,7 +173,7 @@ def test_an_id_that_the_disk_does_not_know_is_new() -> None:
     assert stage.sync() == ["answer #1: [0]@2 new, on 1"]
 
 
-def test_what_the_disk_is_asked_about_counts_as_queued_until_it_is_in_a_batch_or_answered() -> None:
+def test_a_frame_in_lookup_counts_as_queued_until_batched_or_answered() -> None:
     """Otherwise a client with ids that do not increase could fill the memory while the disk is slow."""
     stage = with_a_log("m")
     for message_id in ("a", "b", "m"):
@@ -192,7 +192,7 @@ def test_what_the_disk_is_asked_about_counts_as_queued_until_it_is_in_a_batch_or
 
 
 @pytest.mark.parametrize("end", ["stored", "expired", "refused", "abandoned"])
-def test_a_retry_of_what_is_not_on_disk_yet_counts_as_queued_until_it_is_compared_or_answered(end: str) -> None:
+def test_a_retry_of_an_unstored_message_counts_as_queued_until_resolved(end: str) -> None:
     stage = PostStage()
     for _ in range(2):
         stage.post("a", payloads=[bytes(100)], deadline=5.0)
@@ -213,14 +213,14 @@ def test_a_retry_of_what_is_not_on_disk_yet_counts_as_queued_until_it_is_compare
     assert stage.posts.queue_bytes == 0
 
 
-def test_only_the_ids_in_doubt_are_asked_about() -> None:
+def test_only_uncertain_ids_are_looked_up() -> None:
     stage = with_a_log("b", "d")
     stage.post("e")
     assert stage.post("c", "e", "f") == ["disk: find c for #2"]
     assert stage.disk() == []  # e is not on disk yet, so there is nothing to compare it with
 
 
-def test_new_messages_duplicates_and_conflicts_of_one_frame_are_each_answered_for_what_they_are() -> None:
+def test_new_duplicate_and_conflicting_messages_of_a_frame_get_own_results() -> None:
     stage = with_a_log("a", "b", "c")
     own = [b"payload of a", b"payload of z", b"not that of b", b"payload of zz"]
     assert stage.post("a", "z", "b", "zz", payloads=own) == ["disk: find a,b for #1"]
@@ -239,7 +239,7 @@ def test_a_duplicate_waits_for_the_write_concern_it_asks_for() -> None:
     assert stage.reach(1, 1, 1) == ["answer #1: [0]@0 duplicate, on 3"]
 
 
-def test_a_frame_in_doubt_does_not_hold_up_the_one_after_it() -> None:
+def test_a_frame_in_lookup_does_not_block_the_next() -> None:
     stage = with_a_log("m")
     stage.post("a")
     stage.post("z")
@@ -250,7 +250,7 @@ def test_a_frame_in_doubt_does_not_hold_up_the_one_after_it() -> None:
     assert stage.sync() == ["answer #1: [0]@2 new, on 1"]
 
 
-def test_an_answer_for_a_frame_that_is_not_asked_about_changes_nothing() -> None:
+def test_an_unrequested_lookup_result_changes_nothing() -> None:
     stage = with_a_log("m")
     assert stage.posts.ids_found(77, {"m": 0}, stored_size=1) == []
     assert stage.posts.content_read(77, {}, stored_size=1) == []
@@ -290,29 +290,29 @@ def test_other_headers_under_the_same_id_are_a_conflict_encrypted_or_not(headers
     assert retried(with_one_record(b"cipher 1", TAG), b"cipher 2", headers) == CONFLICT
 
 
-def test_a_retry_in_the_clear_of_what_stands_encrypted_is_a_conflict_and_so_is_the_reverse() -> None:
+def test_a_plaintext_retry_of_an_encrypted_message_conflicts_and_vice_versa() -> None:
     assert retried(with_one_record(b"cipher 1", TAG), b"the text", {}) == CONFLICT
     assert retried(with_one_record(b"the text", {}), b"cipher 1", TAG) == CONFLICT
 
 
-def test_a_content_tag_that_another_author_has_copied_does_not_make_a_duplicate() -> None:
+def test_a_content_tag_copied_by_another_author_is_not_a_duplicate() -> None:
     assert retried(with_one_record(b"cipher 1", TAG, author="mallory"), b"cipher 2", TAG) == CONFLICT
     assert retried(with_one_record(b"cipher 1", TAG, author="frame 11"), b"cipher 2", TAG) == CONFLICT
 
 
-def test_the_very_ciphertext_is_a_duplicate_whoever_posts_it() -> None:
+def test_an_identical_ciphertext_is_a_duplicate_for_any_author() -> None:
     assert retried(with_one_record(b"cipher 1", TAG, author="mallory"), b"cipher 1", TAG) == DUPLICATE
 
 
-def test_ciphertexts_of_two_lengths_are_not_of_one_message() -> None:
+def test_ciphertexts_of_different_lengths_are_different_messages() -> None:
     assert retried(with_one_record(b"cipher 1", TAG), b"cipher", TAG) == CONFLICT
 
 
-def test_a_value_that_looks_like_the_header_does_not_stand_in_for_it() -> None:
+def test_a_value_that_looks_like_the_header_is_not_taken_as_the_header() -> None:
     assert retried(with_one_record(b"cipher 1", NOT_THE_HEADER), b"cipher 2", NOT_THE_HEADER) == CONFLICT
 
 
-def test_within_a_frame_the_content_tag_tells_retry_from_conflict_too() -> None:
+def test_the_content_tag_separates_retry_from_conflict_within_a_frame() -> None:
     stage = PostStage()
     stage.post("a", "a", "a", payloads=[b"c1", b"c2", b"c3"], headers=[TAG, TAG, OTHER_TAG])
     assert stage.seal() == 1
@@ -344,14 +344,14 @@ def test_two_messages_of_one_frame_with_one_id_and_other_content_are_in_conflict
     assert stage.sync() == ["answer #1: [0-1]@0 new, [3]@0 duplicate, [2] ID_CONFLICT applied=no @0, on 1"]
 
 
-def test_headers_tell_messages_of_one_frame_apart() -> None:
+def test_headers_distinguish_messages_within_a_frame() -> None:
     stage = PostStage()
     stage.post("a", "a", "a", payloads=[b"p"] * 3, headers=[{"k": "1"}, {"k": "2"}, {"k": "1"}])
     assert stage.seal() == 1
     assert stage.sync() == ["answer #1: [0]@0 new, [2]@0 duplicate, [1] ID_CONFLICT applied=no @0, on 1"]
 
 
-def test_a_frame_of_conflicts_alone_is_answered_at_once() -> None:
+def test_a_frame_with_only_conflicts_is_answered_at_once() -> None:
     stage = with_a_log("a")
     stage.post("a", "a", payloads=[b"x", b"y"])
     stage.disk()
@@ -406,19 +406,19 @@ def test_a_retry_while_the_original_is_being_written_waits_for_the_disk() -> Non
     assert stage.sync() == ["answer #2: [0]@0 duplicate, [1]@1 new, on 1"]
 
 
-def test_two_equal_frames_in_doubt_at_once_are_written_once() -> None:
+def test_two_equal_frames_in_concurrent_lookup_are_written_once() -> None:
     stage = with_a_log("m")
     stage.post("a")
     stage.post("a")
-    assert stage.disk() == []  # the disk knows no a: the first is admitted
-    assert stage.disk() == []  # nor now, but memory does
+    assert stage.disk() == []  # a is not on disk: the first is admitted
+    assert stage.disk() == []  # still not on disk, but in memory
     assert stage.seal() == 1
     assert stage.sync() == ["disk: content of 1 for #2", "answer #1: [0]@1 new, on 1"]
     stage.disk()
     assert stage.reach(2) == ["answer #2: [0]@1 duplicate, on 1"]
 
 
-def test_an_id_admitted_while_the_disk_was_asked_about_it_is_found_in_memory() -> None:
+def test_an_id_admitted_during_its_lookup_is_found_in_memory() -> None:
     """The answer from disk is older than the record, so memory must keep the id meanwhile."""
     log = LogBuilder()
     log.add_messages(messages("m"))
@@ -430,7 +430,7 @@ def test_an_id_admitted_while_the_disk_was_asked_about_it_is_found_in_memory() -
     assert stage.disk() == []
     stage.seal()
     stage.sync()
-    for n in range(20):  # enough to make memory forget all it may
+    for n in range(20):  # enough to evict all evictable ids
         stage.post(f"z{n:02}")
         stage.seal()
         stage.sync()
@@ -442,7 +442,7 @@ def test_an_id_admitted_while_the_disk_was_asked_about_it_is_found_in_memory() -
     assert [(run.first_offset, run.duplicate) for run in stage.answers[1].runs] == [(1, True), (22, False)]
 
 
-def test_an_id_that_memory_forgot_while_the_disk_was_asked_about_another_is_asked_about_too() -> None:
+def test_an_id_evicted_during_another_lookup_is_looked_up_too() -> None:
     """The answer from disk holds only for the ids in the request."""
     log = LogBuilder()
     log.add_messages(messages("m"))
@@ -463,7 +463,7 @@ def test_an_id_that_memory_forgot_while_the_disk_was_asked_about_another_is_aske
     assert stage.sync() == ["answer #2: [0]@10 new, [1]@1 duplicate, on 1"]
 
 
-# --- taking back what was queued --------------------------------------------------------------------------------
+# --- withdrawing queued messages --------------------------------------------------------------------------------
 
 
 def test_refused_messages_were_not_applied_and_their_ids_are_free_again() -> None:
@@ -482,7 +482,7 @@ def test_refused_messages_were_not_applied_and_their_ids_are_free_again() -> Non
     assert stage.sync() == ["answer #3: [0]@1 new, on 1"]
 
 
-def test_duplicates_in_a_refused_frame_go_on_waiting_for_their_write_concern() -> None:
+def test_duplicates_in_a_refused_frame_keep_waiting_for_their_write_concern() -> None:
     stage = with_a_log("a")
     stage.post("a", "z", w=2)
     stage.disk()
@@ -492,7 +492,7 @@ def test_duplicates_in_a_refused_frame_go_on_waiting_for_their_write_concern() -
     assert stage.reach(1, 1) == ["answer #1: [0]@0 duplicate, [1] STORAGE_FULL applied=no, on 2"]
 
 
-def test_duplicates_in_a_refused_frame_time_out_as_others_do() -> None:
+def test_duplicates_in_a_refused_frame_time_out_normally() -> None:
     stage = with_a_log("a")
     stage.post("a", "z", w=2, deadline=7.0)
     stage.disk()
@@ -504,7 +504,7 @@ def test_duplicates_in_a_refused_frame_time_out_as_others_do() -> None:
     ]
 
 
-def test_a_retry_of_a_message_that_was_taken_back_was_not_applied_either() -> None:
+def test_a_retry_of_a_withdrawn_message_is_not_applied_either() -> None:
     stage = PostStage()
     stage.post("a")
     stage.post("a")
@@ -514,7 +514,7 @@ def test_a_retry_of_a_message_that_was_taken_back_was_not_applied_either() -> No
     ]
 
 
-def test_a_retry_of_a_message_that_is_in_a_batch_is_not_told_that_it_was_not_applied() -> None:
+def test_a_retry_of_a_batched_message_is_not_reported_as_not_applied() -> None:
     """The batch may be on workers, and is stored when there is free space. The retry waits for that."""
     stage = PostStage()
     stage.post("a")
@@ -526,7 +526,7 @@ def test_a_retry_of_a_message_that_is_in_a_batch_is_not_told_that_it_was_not_app
     assert stage.reach(1) == ["answer #2: [0]@0 duplicate, on 1"]
 
 
-def test_a_frame_that_waits_for_a_sealed_and_for_a_refused_message_is_told_which_is_which() -> None:
+def test_a_frame_waiting_for_a_sealed_and_a_refused_message_gets_both_results() -> None:
     stage = PostStage()
     stage.post("a")
     stage.seal()
@@ -538,7 +538,7 @@ def test_a_frame_that_waits_for_a_sealed_and_for_a_refused_message_is_told_which
     ]
 
 
-def test_a_frame_in_doubt_outlives_a_refusal_and_takes_the_place_of_what_was_refused() -> None:
+def test_a_frame_in_lookup_survives_a_refusal_and_replaces_the_refused_message() -> None:
     stage = with_a_log("m")
     stage.post("a")
     stage.post("z")
@@ -548,7 +548,7 @@ def test_a_frame_in_doubt_outlives_a_refusal_and_takes_the_place_of_what_was_ref
     assert stage.sync() == ["answer #1: [0]@1 new, on 1"]
 
 
-def test_a_large_frame_that_is_refused_in_part_is_told_of_every_message() -> None:
+def test_a_large_partly_refused_frame_gets_a_result_for_every_message() -> None:
     ids = [f"{n:05}" for n in range(300)]
     stage = with_a_log(*ids)
     stage.post(*ids, *(f"z{n:05}" for n in range(300)), *ids)
@@ -571,7 +571,7 @@ def test_a_conflict_with_a_message_of_the_same_frame_ends_when_that_is_refused()
 # --- deadlines --------------------------------------------------------------------------------------------------
 
 
-def test_past_its_deadline_a_frame_is_told_for_each_message_where_it_stands_and_on_how_many_nodes() -> None:
+def test_a_timed_out_frame_reports_offset_and_node_count_of_each_message() -> None:
     stage = PostStage()
     stage.post("a", "b", w=3, deadline=5.0)
     stage.seal()
@@ -583,7 +583,7 @@ def test_past_its_deadline_a_frame_is_told_for_each_message_where_it_stands_and_
     assert stage.reach(2, 2, 2) == []
 
 
-def test_past_its_deadline_nothing_is_said_of_what_is_not_on_disk() -> None:
+def test_a_timed_out_frame_reports_unstored_messages_as_unknown() -> None:
     stage = PostStage()
     stage.post("a", deadline=5.0)
     assert stage.out(stage.posts.expired(5.0, [0, 0, 0])) == ["answer #1: [0] OUTCOME_UNKNOWN applied=unknown"]
@@ -591,7 +591,7 @@ def test_past_its_deadline_nothing_is_said_of_what_is_not_on_disk() -> None:
     assert stage.sync() == []
 
 
-def test_past_its_deadline_conflicts_stay_conflicts() -> None:
+def test_conflicts_stay_conflicts_after_the_deadline() -> None:
     stage = with_a_log("a")
     stage.post("a", "z", payloads=[b"x", b"y"], w=2, deadline=5.0)
     stage.disk()
@@ -604,7 +604,7 @@ def test_past_its_deadline_conflicts_stay_conflicts() -> None:
 
 
 @pytest.mark.slow
-def test_past_its_deadline_a_large_frame_that_is_on_enough_nodes_in_part_holds_up_nobody() -> None:
+def test_a_large_partly_replicated_frame_times_out_quickly() -> None:
     """Each message is a run of its own. Comparing them with each other once took seconds."""
     ids = [f"{n:05}" for n in range(4096)]
     stage = with_a_log(*ids)
@@ -632,10 +632,10 @@ def test_a_retry_whose_original_does_not_reach_the_disk_has_a_deadline_too() -> 
     assert stage.sync() == ["answer #1: [0]@0 new, on 1"]
 
 
-# --- the end ----------------------------------------------------------------------------------------------------
+# --- abandoning -------------------------------------------------------------------------------------------------
 
 
-def test_abandoning_answers_everything_under_way_once() -> None:
+def test_abandoning_answers_every_pending_frame_once() -> None:
     stage = with_a_log("m")
     stage.post("z")  # admitted
     stage.post("a")  # held: the disk is asked

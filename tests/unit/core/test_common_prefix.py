@@ -16,7 +16,7 @@ from tests.support.transcript import show_all
 
 
 def search(*, low: int, high: int, agree: int) -> tuple[int, list[int]]:
-    """The size found and the questions asked, for logs that agree up to ``agree``."""
+    """Return the size found and the comparisons made, for logs that agree up to ``agree``."""
     common, asked = PrefixSearch(low=low, high=high), []
     while (next_size := common.next_size) is not None:
         asked.append(next_size)
@@ -28,7 +28,7 @@ def test_logs_that_agree_at_the_top_are_compared_once() -> None:
     assert search(low=0, high=1000, agree=1000) == (1000, [1000])
 
 
-def test_every_parting_point_is_found() -> None:
+def test_every_divergence_point_is_found() -> None:
     for high in range(40):
         for low in range(high + 1):
             for agree in range(low, high + 1):
@@ -38,7 +38,7 @@ def test_every_parting_point_is_found() -> None:
                 assert len(set(asked)) == len(asked)
 
 
-def test_a_million_records_take_about_twenty_questions() -> None:
+def test_a_million_records_take_about_twenty_comparisons() -> None:
     rng = random.Random(3)
     for agree in rng.sample(range(1_000_000), 50):
         found, asked = search(low=0, high=1_000_000, agree=agree)
@@ -47,12 +47,12 @@ def test_a_million_records_take_about_twenty_questions() -> None:
 
 
 @pytest.mark.parametrize(("low", "high"), [(1, 1), (5, 5), (5, 6), (5, 100)])
-def test_logs_that_part_below_what_was_taken_for_granted_do_not_agree(low: int, high: int) -> None:
-    """The low end is compared, too, so that a fork below the commit size is found."""
+def test_a_divergence_below_the_lower_bound_is_detected(low: int, high: int) -> None:
+    """The lower bound is compared too, so that a fork below the commit size is found."""
     assert search(low=low, high=high, agree=low - 1)[0] == -1
 
 
-def test_the_answer_always_stands_for_a_comparison() -> None:
+def test_the_result_is_always_confirmed_by_a_comparison() -> None:
     for agree in range(-1, 9):
         found, asked = search(low=3, high=8, agree=agree)
         assert found == -1 or found in asked
@@ -105,27 +105,27 @@ def logs(*, common: int, own: int, peer: int) -> tuple[LogBuilder, LogBuilder]:
     return one, two
 
 
-def test_equal_logs_are_found_equal_without_asking_anybody() -> None:
+def test_equal_logs_need_no_request() -> None:
     own, peer = logs(common=9, own=9, peer=9)
     assert run(own, peer) == (9, [])
 
 
-def test_a_shorter_peer_tells_its_root_in_its_promise() -> None:
+def test_the_root_of_a_shorter_peer_comes_from_its_promise() -> None:
     own, peer = logs(common=4, own=9, peer=4)
     assert run(own, peer) == (4, ["disk: root at 4 for n2"])
 
 
-def test_a_longer_peer_is_asked_for_its_root_at_the_own_end() -> None:
+def test_a_longer_peer_is_asked_for_its_root_at_the_local_size() -> None:
     own, peer = logs(common=4, own=4, peer=9)
     assert run(own, peer) == (4, ["n2 < root? 4"])
 
 
-def test_an_empty_peer_agrees_at_nothing() -> None:
+def test_an_empty_peer_has_a_common_size_of_zero() -> None:
     own, peer = logs(common=0, own=3, peer=0)
     assert run(own, peer)[0] == 0
 
 
-def test_logs_that_parted_are_followed_back_to_where_they_did() -> None:
+def test_diverged_logs_are_searched_back_to_the_divergence() -> None:
     for common in range(12):
         own, peer = logs(common=common, own=14, peer=12)
         agreed, effects = run(own, peer)
@@ -133,13 +133,13 @@ def test_logs_that_parted_are_followed_back_to_where_they_did() -> None:
         assert len(effects) <= 10
 
 
-def test_logs_that_part_below_the_low_end_do_not_agree() -> None:
+def test_peer_logs_that_diverge_below_the_lower_bound_do_not_agree() -> None:
     own, peer = logs(common=3, own=8, peer=8)
     assert run(own, peer, low=4)[0] == -1
     assert run(own, peer, low=3)[0] == 3
 
 
-def test_answers_about_another_size_are_not_taken_for_the_one_in_question() -> None:
+def test_answers_about_another_size_are_ignored() -> None:
     own, peer = logs(common=2, own=8, peer=6)
     log = own_log(own)
     root_search = RootSearch("n2", 7, promise("n2", peer), low=0, high=6)
@@ -167,7 +167,7 @@ def test_answers_may_come_in_either_order(own_first: bool) -> None:
     assert show_all(last) == ["disk: root at 4 for n2", "n2 < root? 4"]
 
 
-def test_after_the_end_of_the_search_nothing_moves_it() -> None:
+def test_a_finished_search_ignores_further_answers() -> None:
     own, peer = logs(common=4, own=4, peer=4)
     root_search, log = RootSearch("n2", 7, promise("n2", peer), low=0, high=4), own_log(own)
     assert root_search.ask(log) == []

@@ -92,7 +92,7 @@ def test_a_master_that_falls_silent_is_replaced_after_the_election_timeout() -> 
 
 
 @pytest.mark.parametrize("answer", [{"granted": False}, {"leads": True}], ids=str)
-def test_it_stays_a_worker_while_another_voter_hears_a_master(answer: dict[str, Any]) -> None:
+def test_a_worker_does_not_campaign_while_another_voter_hears_a_master(answer: dict[str, Any]) -> None:
     script = follower()
     script.down("n1#1")
     assert campaigns(script, **answer) is None
@@ -112,7 +112,7 @@ def test_it_stays_a_worker_while_another_voter_hears_a_master(answer: dict[str, 
     ],
     ids=str,
 )
-def test_it_waits_longer_for_a_node_that_ranks_higher(rival: dict[str, Any], is_better: bool) -> None:
+def test_a_worker_waits_longer_for_a_higher_ranked_node(rival: dict[str, Any], is_better: bool) -> None:
     script = follower(priorities={"n2": 5})
     lost_at = script.now
     script.down("n1#1")
@@ -120,7 +120,7 @@ def test_it_waits_longer_for_a_node_that_ranks_higher(rival: dict[str, Any], is_
     assert (script.now - lost_at >= 3 * HEARTBEAT_S) == is_better
 
 
-def test_it_waits_longer_for_a_node_that_campaigns_already() -> None:
+def test_a_worker_waits_longer_for_a_node_that_already_campaigns() -> None:
     script = follower()
     script.down("n1#1")
     script.tick(HEARTBEAT_S)
@@ -142,7 +142,7 @@ def test_after_a_tie_with_an_unreachable_node_the_first_name_campaigns_first(
     assert (script.now - tied_at >= 2 * HEARTBEAT_S) == waits
 
 
-def test_each_attempt_waits_for_another_part_of_a_heartbeat() -> None:
+def test_each_attempt_waits_a_different_fraction_of_a_heartbeat() -> None:
     delays_s = set()
     for epoch in range(5, 10):
         script = last_master(promised=epoch, automatic=True)
@@ -159,7 +159,7 @@ def test_after_a_tie_with_a_node_that_answers_the_rank_decides() -> None:
     assert campaigns(script, within_s=HEARTBEAT_S, promised_epoch=5, promised_to="n1")
 
 
-def test_a_worker_asks_after_two_heartbeats_of_silence_and_names_its_master_only_while_it_hears_it() -> None:
+def test_a_worker_pre_votes_after_two_silent_heartbeats_and_later_drops_its_master() -> None:
     script = follower()
     assert script.tick(HEARTBEAT_S) == []
     assert script.tick(HEARTBEAT_S) == ["n1 < pre-vote of n2", "n3 < pre-vote of n2"]
@@ -172,11 +172,11 @@ def test_a_misplaced_delayed_or_partial_answer_does_not_count(answer: dict[str, 
     assert campaigns(follower(), **answer) is None
 
 
-def test_the_answer_of_a_node_without_a_vote_does_not_count() -> None:
+def test_the_answer_of_a_non_voter_does_not_count() -> None:
     assert campaigns(follower(workers=("n1", "n3", "n4"), non_voters=frozenset({"n3"}))) is None
 
 
-def test_a_node_that_starts_expects_a_master_unless_it_was_the_master() -> None:
+def test_a_starting_node_expects_a_master_unless_it_was_the_master() -> None:
     assert not grants(started(stored(master_log())))
     assert grants(last_master())
     assert not grants(started(new_disk())), "a partial node never grants"
@@ -222,7 +222,7 @@ def test_an_answer_counts_only_while_its_stream_is_up() -> None:
     ],
     ids=["manual", "no vote", "two voters", "priority 0", "new disk"],
 )
-def test_it_never_campaigns_with(changes: dict[str, Any]) -> None:
+def test_an_ineligible_worker_never_campaigns(changes: dict[str, Any]) -> None:
     script = follower(**changes)
     for _ in range(12):
         script.now += HEARTBEAT_S
@@ -267,7 +267,7 @@ def test_the_last_master_returns_unless_a_voter_knows_a_later_one(
     assert lead == (above and f"become master above e{above}")
 
 
-def test_a_restarted_master_waits_without_end_and_names_the_missing_voters() -> None:
+def test_a_restarted_master_waits_indefinitely_and_names_the_missing_voters() -> None:
     script = last_master()
     assert turn(script.tick(1000)) is None
     assert script.machine.detail.endswith("2 of 3 voters must answer; waiting for n1, n3")
@@ -301,7 +301,7 @@ def asked(event: Promote | FrameArrived) -> WorkerScript:
     return script
 
 
-def test_a_promoted_node_waits_a_while_for_a_silent_master_and_leads_above_every_promise() -> None:
+def test_a_promoted_node_waits_for_a_silent_master_and_exceeds_every_promise() -> None:
     script = asked(Promote())
     assert campaigns(script, within_s=FAILOVER_S - 0.1, granted=False) is None
     assert reply(script, granted=False, promised_epoch=6) is None
@@ -327,7 +327,7 @@ def test_a_promoted_node_gives_up_if_too_few_voters_answer() -> None:
     assert reply(script) is None
 
 
-def test_a_promoted_node_gives_way_to_a_new_master() -> None:
+def test_a_promoted_node_yields_to_a_new_master() -> None:
     script = asked(Promote())
     script.prepare("n3#1", 2, master="n3")
     assert script.machine.election.request_failure == "n3 has become the master meanwhile"
@@ -374,7 +374,7 @@ def master(**changes: object) -> MasterScript:
     return MasterScript(adjust=adjusted(**AUTOMATIC | changes)).opened()
 
 
-def test_a_master_without_a_majority_gives_up_before_another_is_elected() -> None:
+def test_a_master_without_a_majority_steps_down_before_another_is_elected() -> None:
     script = master()
     script.post("a", w=2)
     assert script.machine.wake_at() <= script.now + HEARTBEAT_S
@@ -393,7 +393,7 @@ def test_one_of_two_workers_is_enough() -> None:
     assert script.machine.state.value == "open"
 
 
-def test_a_worker_that_asks_is_heard_although_its_answers_are_late() -> None:
+def test_pre_votes_count_as_contact_although_acknowledgements_are_late() -> None:
     script = master()
     for _ in range(10):
         script.tick(HEARTBEAT_S)
@@ -413,7 +413,7 @@ def test_a_paused_master_does_not_trust_frames_from_before_the_pause() -> None:
     assert script.acks("n2", 1)[-1] == "become worker, 1 to n1"
 
 
-def test_a_worker_that_asks_but_cannot_get_the_log_is_not_heard() -> None:
+def test_pre_votes_of_a_worker_that_cannot_replicate_are_not_contact() -> None:
     script = master()
     script.down("n3")
     script.tick(1.0)
@@ -421,7 +421,7 @@ def test_a_worker_that_asks_but_cannot_get_the_log_is_not_heard() -> None:
     assert script.tick(HEARTBEAT_S)[-1] == "become worker, 1 to n1"
 
 
-def test_an_opening_that_makes_no_progress_is_given_up() -> None:
+def test_an_opening_without_progress_is_abandoned() -> None:
     script = MasterScript(voters=5)
     script.start()
     script.settle()
@@ -447,7 +447,7 @@ def test_an_opening_that_makes_no_progress_is_given_up() -> None:
     ],
     ids=str,
 )
-def test_a_full_master_hands_over_if_the_others_can_continue(
+def test_a_master_with_a_full_disk_hands_over_if_the_others_can_continue(
     changes: dict[str, Any], n3_is_unfit: bool, successor: str
 ) -> None:
     script = master(**changes)

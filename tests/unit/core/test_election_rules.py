@@ -25,7 +25,7 @@ from tests.support.script import master_log, stored
         (PreVote(CLUSTER, "n9"), "unknown"),
     ],
 )
-def test_a_caller_is_judged_by_cluster_log_and_name(frame: PreVote | Prepare, reason: str | None) -> None:
+def test_a_caller_is_checked_by_cluster_log_id_and_name(frame: PreVote | Prepare, reason: str | None) -> None:
     refusal = caller_refusal(settings("n1"), OwnLog.restore(stored(master_log()).load(), 0), frame)
     assert (refusal.reason if refusal else None) == reason
 
@@ -33,7 +33,7 @@ def test_a_caller_is_judged_by_cluster_log_and_name(frame: PreVote | Prepare, re
 @pytest.mark.parametrize(
     ("master", "epoch", "refused"), [("n2", 6, False), ("n3", 5, False), ("n2", 5, True), ("n3", 4, True)]
 )
-def test_a_master_is_followed_whose_epoch_is_above_the_promise_or_is_promised_to_it(
+def test_a_master_is_followed_if_its_epoch_is_higher_or_was_promised_to_it(
     master: str, epoch: int, refused: bool
 ) -> None:
     assert bool(epoch_refusal(Prepare(CLUSTER, master, epoch), epoch=5, promised_to="n3")) == refused

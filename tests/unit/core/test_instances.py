@@ -75,7 +75,7 @@ def test_a_restarted_node_is_accepted_with_all_its_frames(silent: bool) -> None:
     [FIRST["old"], replace(FIRST["young"], log_id=7), replace(FIRST["young"], cluster="other")],
     ids=["same process", "other log", "other cluster"],
 )
-def test_no_second_instance_is_seen_in(frame: PreVote) -> None:
+def test_a_harmless_pre_vote_is_not_taken_for_a_second_instance(frame: PreVote) -> None:
     node = Observer("old")
     assert node.says("second", frame) == []
     assert node.passed == [FIRST["old"], frame]

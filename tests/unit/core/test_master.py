@@ -30,7 +30,7 @@ def test_a_batch_goes_to_the_disk_and_to_the_workers_at_the_same_time() -> None:
     ]
 
 
-def test_what_arrives_while_batches_are_being_written_becomes_the_next_batch() -> None:
+def test_posts_that_arrive_during_a_write_form_the_next_batch() -> None:
     script = opened(unstored_batches=2)
     assert script.post("a")[0] == "disk: store 1..2 e1 commit=1"
     assert script.post("b")[0] == "disk: store 2..3 e1 commit=1"
@@ -61,7 +61,7 @@ def test_a_post_waits_for_announced_ones_only_for_a_limited_time() -> None:
     assert script.machine.wake_at() > script.now
 
 
-def test_a_batch_holds_no_more_records_than_the_limit_unless_one_frame_has_more() -> None:
+def test_a_batch_exceeds_the_record_limit_only_for_a_single_frame() -> None:
     script = opened(batch_records=3, unstored_batches=1)
     script.post("a")
     script.post("b", "c")
@@ -81,7 +81,7 @@ def test_a_batch_is_cut_by_bytes_too() -> None:
     assert script.disk()[2] == "disk: store 4..5 e1 commit=1"
 
 
-def test_records_carry_the_time_at_which_their_batch_was_made() -> None:
+def test_records_carry_the_creation_time_of_their_batch() -> None:
     script = opened()
     script.tick(12.5)
     script.post("a")
@@ -93,7 +93,7 @@ def test_records_carry_the_time_at_which_their_batch_was_made() -> None:
 
 
 @pytest.mark.parametrize(("w", "order"), [(1, "n1"), (2, "n1 n2"), (2, "n1 n3"), (3, "n1 n2 n3"), (3, "n3 n2 n1")])
-def test_a_post_is_answered_when_that_many_nodes_have_it_and_not_before(w: int, order: str) -> None:
+def test_a_post_is_answered_only_when_its_write_concern_is_met(w: int, order: str) -> None:
     script = opened()
     script.post("a", w=w)
     nodes = order.split()
@@ -109,7 +109,7 @@ def answers(script: MasterScript, node: str) -> list[str]:
     return [line for line in lines if line.startswith("answer")]
 
 
-def test_the_master_itself_is_always_among_them() -> None:
+def test_every_write_concern_includes_the_master() -> None:
     script = opened()
     script.post("a", w=2)
     assert answers(script, "n2") == []
@@ -118,7 +118,7 @@ def test_the_master_itself_is_always_among_them() -> None:
     assert script.machine.log.commit_size == 2
 
 
-def test_w3_waits_for_a_worker_that_is_down_while_w1_and_w2_go_on() -> None:
+def test_w3_waits_for_a_stopped_worker_while_w1_and_w2_continue() -> None:
     script = opened()
     script.down("n3")
     script.post("for all", w=3, timeout_s=1e6)
@@ -143,7 +143,7 @@ def test_w3_is_answered_when_the_worker_is_back_and_has_caught_up() -> None:
     assert script.acks("n3", 2) == ["answer #1: [0]@1 new, on 3"]
 
 
-def test_a_deadline_that_passes_is_answered_with_how_many_nodes_have_it() -> None:
+def test_a_timeout_reports_how_many_nodes_have_the_record() -> None:
     script = opened()
     script.down("n3")
     script.post("a", w=3, timeout_s=2.0)
@@ -203,7 +203,7 @@ def test_the_commit_size_moves_only_over_a_record_of_this_epoch() -> None:
     assert script.machine.log.commit_size == 4
 
 
-def test_the_commit_size_never_passes_the_own_disk() -> None:
+def test_the_commit_size_never_exceeds_the_local_stored_size() -> None:
     script = opened()
     script.post("a")
     script.acks("n2", 2)
@@ -213,7 +213,7 @@ def test_the_commit_size_never_passes_the_own_disk() -> None:
     assert script.machine.log.commit_size == 2
 
 
-def test_the_next_batch_tells_workers_the_commit_size() -> None:
+def test_the_next_batch_carries_the_commit_size_to_workers() -> None:
     script = opened()
     script.post("a")
     script.settle()
@@ -225,7 +225,7 @@ def test_the_next_batch_tells_workers_the_commit_size() -> None:
     ]
 
 
-def with_an_untold_commit_size() -> MasterScript:
+def with_unsent_commit_size() -> MasterScript:
     """A master with a new commit size that no batch has carried yet. Heartbeats carry it after 5 ms."""
     script = opened(announce_s=0.005)
     script.tick(0.01)
@@ -235,21 +235,21 @@ def with_an_untold_commit_size() -> MasterScript:
     return script
 
 
-def test_a_commit_size_that_no_batch_has_carried_is_told_by_itself_soon() -> None:
-    script = with_an_untold_commit_size()
+def test_a_commit_size_that_no_batch_carried_is_soon_sent_separately() -> None:
+    script = with_unsent_commit_size()
     assert script.machine.wake_at() == pytest.approx(script.now + 0.005)
     assert script.tick(0.006) == ["n2 < heartbeat commit=2 probe=0", "n3 < heartbeat commit=2 probe=0"]
     assert script.tick(0.006) == []
 
 
-def test_a_commit_size_that_a_batch_has_carried_is_not_told_again() -> None:
-    script = with_an_untold_commit_size()
+def test_a_commit_size_that_a_batch_carried_is_not_sent_again() -> None:
+    script = with_unsent_commit_size()
     script.post("b")
     assert script.tick(0.006) == []
 
 
-def test_while_batches_go_out_they_tell_the_commit_size_and_nothing_else_does() -> None:
-    script = with_an_untold_commit_size()
+def test_under_load_only_batches_carry_the_commit_size() -> None:
+    script = with_unsent_commit_size()
     script.tick(0.003)
     script.post("b")
     script.settle()
@@ -261,7 +261,7 @@ def test_while_batches_go_out_they_tell_the_commit_size_and_nothing_else_does() 
 # --- the window, and workers that lag ---------------------------------------------------------------------------
 
 
-def test_a_worker_whose_window_is_full_is_sent_no_more_and_holds_up_nobody() -> None:
+def test_a_worker_with_a_full_window_gets_no_more_and_blocks_no_other() -> None:
     script = opened(window_bytes=1)
     assert script.post("a")[1:] == ["n2 < append 1..2 e1 commit=1", "n3 < append 1..2 e1 commit=1"]
     script.disk()
@@ -296,7 +296,7 @@ def test_a_worker_that_lags_beyond_memory_is_fed_from_the_disk_within_its_window
     assert script.machine.workers["n3"].acked_size == 7
 
 
-def test_what_is_held_in_memory_for_a_worker_that_is_down_is_bounded() -> None:
+def test_memory_held_for_a_stopped_worker_is_bounded() -> None:
     script = opened(cache_bytes=5000, window_bytes=3000)
     script.down("n3")
     for n in range(100):
@@ -310,7 +310,7 @@ def test_what_is_held_in_memory_for_a_worker_that_is_down_is_bounded() -> None:
 # --- health -----------------------------------------------------------------------------------------------------
 
 
-def test_an_idle_master_lets_its_workers_hear_from_it() -> None:
+def test_an_idle_master_sends_heartbeats() -> None:
     script = opened(heartbeat_s=0.5)
     assert [line.split(" < ")[1] for line in script.tick(0.01)] == ["heartbeat commit=1 probe=0"] * 2
     assert script.machine.wake_at() == pytest.approx(script.now + 0.5)
@@ -358,7 +358,7 @@ def test_a_suspected_worker_that_answers_is_healthy_again() -> None:
     assert [worker.health for worker in script.machine.workers.values()] == [Health.HEALTHY, Health.SUSPECTED]
 
 
-def test_losing_a_worker_is_noted_once() -> None:
+def test_a_lost_worker_is_logged_once() -> None:
     script = opened()
     script.down("n2")
     script.down("n2")
@@ -368,14 +368,14 @@ def test_losing_a_worker_is_noted_once() -> None:
 # --- min_nodes --------------------------------------------------------------------------------------------------
 
 
-def test_with_fewer_nodes_reachable_than_min_nodes_posts_are_refused_before_anything_is_appended() -> None:
+def test_below_min_nodes_posts_are_refused_before_any_append() -> None:
     script = opened(min_nodes=3)
     script.post("a")
     script.down("n3")
     assert script.post("b") == ["answer #2: all UNAVAILABLE applied=no"]
     assert script.machine.log.tip == 2
     script.up("n3")
-    assert script.post("b") == ["answer #3: all UNAVAILABLE applied=no"]  # reachable is who follows
+    assert script.post("b") == ["answer #3: all UNAVAILABLE applied=no"]  # only a worker that follows is reachable
     script.says("n3", promise_up_to(script, "n3", 1))
     script.settle()
     assert script.post("b")[0] == "disk: store 2..3 e1 commit=1"
@@ -388,7 +388,7 @@ def test_a_suspected_worker_still_counts_as_reachable() -> None:
     assert script.post("a")[0] == "disk: store 1..2 e1 commit=1"
 
 
-def test_with_min_nodes_1_a_master_alone_takes_posts() -> None:
+def test_with_min_nodes_1_a_lone_master_accepts_posts() -> None:
     script = opened(min_nodes=1)
     script.down("n2")
     script.down("n3")
@@ -446,12 +446,12 @@ def test_heartbeats_report_a_full_disk_before_a_write_has_failed() -> None:
 # --- unexpected answers -----------------------------------------------------------------------------------------
 
 
-def test_the_disks_answer_for_a_frame_that_is_answered_already_changes_nothing() -> None:
+def test_a_lookup_result_for_an_answered_frame_changes_nothing() -> None:
     script = opened()
     assert script.feed(IdsFound(77, {"x": 0})) == []
 
 
-def test_reserved_ids_of_the_log_do_not_make_memory_ask_the_disk() -> None:
+def test_reserved_ids_cause_no_disk_lookups() -> None:
     """The epoch record's id is greater than any UUID: it must not count as the greatest id in the log."""
     script = MasterScript(voters=1)
     script.start()
@@ -465,7 +465,7 @@ def test_reserved_ids_of_the_log_do_not_make_memory_ask_the_disk() -> None:
 # --- other settings ---------------------------------------------------------------------------------------------
 
 
-def test_new_limits_and_timeouts_hold_from_the_next_event_on() -> None:
+def test_new_limits_and_timeouts_apply_from_the_next_event() -> None:
     script = opened()
     script.down("n3")
     settings = replace(script.machine.settings, min_nodes=3, waiting_frames=1, heartbeat_s=0.02, window_bytes=4096)
@@ -479,7 +479,7 @@ def test_new_limits_and_timeouts_hold_from_the_next_event_on() -> None:
     assert script.post("c", w=3) == ["answer #3: all RATE_LIMITED applied=no"]
 
 
-def test_other_nodes_are_no_new_settings() -> None:
+def test_new_settings_cannot_change_the_nodes() -> None:
     script = opened()
     with pytest.raises(InvariantError, match="the nodes changed"):
         script.feed(Reconfigured(replace(script.machine.settings, workers=("n2",)), keyring()))

@@ -55,7 +55,7 @@ def test_a_master_of_one_opens_by_itself() -> None:
     assert last_leaf(script.store) == ("replicad:epoch:1", "node:n1")
 
 
-def test_the_first_record_of_an_epoch_is_at_the_logs_end_so_user_records_of_a_new_log_begin_at_1() -> None:
+def test_the_epoch_record_is_appended_first_so_user_records_start_at_1() -> None:
     script = MasterScript(voters=1)
     script.start()
     script.settle()
@@ -63,7 +63,7 @@ def test_the_first_record_of_an_epoch_is_at_the_logs_end_so_user_records_of_a_ne
     assert script.settle() == ["answer #1: [0]@1 new, on 1"]
 
 
-def test_no_prepare_is_sent_before_the_own_promise_is_on_disk() -> None:
+def test_no_prepare_is_sent_before_the_local_promise_is_on_disk() -> None:
     script = MasterScript()
     script.start()
     assert script.up("n2") == []
@@ -116,7 +116,7 @@ def test_the_master_opens_when_its_first_record_is_on_the_commit_quorum(voters: 
     assert script.acks(workers[acks_needed - 1], 1) == ["state open"]
 
 
-def test_the_own_disk_counts_last_too() -> None:
+def test_opening_also_waits_for_the_local_disk() -> None:
     """Two workers store the first record before this master does. It opens only after its own disk has it, too."""
     script = MasterScript()
     script.start()
@@ -134,7 +134,7 @@ def test_the_own_disk_counts_last_too() -> None:
     assert script.disk() == ["state open"]
 
 
-def test_until_it_is_open_posts_are_refused_before_anything_is_appended() -> None:
+def test_posts_are_refused_before_any_append_until_the_master_is_open() -> None:
     script = MasterScript()
     script.start()
     assert script.post("early") == ["answer #1: all UNAVAILABLE applied=no"]
@@ -147,7 +147,7 @@ def test_until_it_is_open_posts_are_refused_before_anything_is_appended() -> Non
     assert script.store.load().size == 1
 
 
-def test_a_worker_that_is_gone_before_the_quorum_is_complete_does_not_count() -> None:
+def test_a_worker_lost_before_the_quorum_is_complete_does_not_count() -> None:
     script = MasterScript(voters=5)
     script.start()
     script.disk()
@@ -167,14 +167,14 @@ def test_a_stream_that_replaces_another_needs_a_promise_of_its_own() -> None:
     script.disk()
     script.up("n2")
     script.says("n2", promise("n2"))
-    assert script.up("n2") == ["n2 < prepare e1 from n1"]  # with no word that the old one is down
+    assert script.up("n2") == ["n2 < prepare e1 from n1"]  # no event reports that the old one is down
     script.up("n3")
     assert script.says("n3", promise("n3")) == []
     script.says("n2", promise("n2"))
     assert script.confirm_promises()[0] == "disk: store 0..1 e1 commit=0"
 
 
-def test_a_promise_does_not_count_unless_its_node_answers_a_probe_after_the_last_promise() -> None:
+def test_a_promise_counts_only_after_its_node_answers_a_later_probe() -> None:
     """n2 may have lost its disk, and with it its promise, before n3 promised."""
     script = MasterScript(voters=5)
     script.start()
@@ -191,7 +191,7 @@ def test_a_promise_does_not_count_unless_its_node_answers_a_probe_after_the_last
     assert script.acks("n3", 0, probe=2)[0] == "disk: store 0..1 e1 commit=0"
 
 
-def test_another_node_at_a_workers_address_is_sent_away() -> None:
+def test_a_wrong_node_at_the_address_of_a_worker_is_rejected() -> None:
     script = MasterScript()
     script.start()
     script.disk()
@@ -205,7 +205,7 @@ def test_another_node_at_a_workers_address_is_sent_away() -> None:
 
 
 @pytest.mark.parametrize(("epoch", "to", "follows"), [(7, "n3", "7 to n3"), (7, "", "7 to n1"), (1, "n3", "1 to n1")])
-def test_an_opening_master_gives_way_to_an_equal_or_higher_promise(epoch: int, to: str, follows: str) -> None:
+def test_an_opening_master_yields_to_an_equal_or_higher_promise(epoch: int, to: str, follows: str) -> None:
     script = MasterScript()
     script.start()
     script.disk()
@@ -213,7 +213,7 @@ def test_an_opening_master_gives_way_to_an_equal_or_higher_promise(epoch: int, t
     assert script.says("n2", Refused("epoch", "promised", epoch, to))[-1] == f"become worker, {follows}"
 
 
-def test_a_refusal_with_no_higher_promise_ends_the_stream_alone() -> None:
+def test_a_refusal_without_a_higher_promise_ends_only_the_stream() -> None:
     script = MasterScript()
     script.start()
     script.disk()
@@ -256,7 +256,7 @@ def opening_behind(theirs: int = 3, *, voters: int = 3, own_records: int = 0) ->
     return script, ahead
 
 
-def test_a_tail_comes_in_parts_as_large_as_are_asked_for() -> None:
+def test_a_tail_is_fetched_in_parts_of_the_requested_size() -> None:
     script, ahead = opening_behind(theirs=3)
     assert script.says("n2", promise("n2", ahead)) == ["n2 < root? 2"]
     script.says("n2", RootAnswer(2, ahead.appends[1].batch.root))
@@ -285,7 +285,7 @@ def test_records_are_fetched_from_the_worker_with_the_most_recent_log() -> None:
     assert script.says("n3", promise("n3", further)) == ["n3 < root? 2"]
 
 
-def test_the_longest_log_is_not_fetched_where_a_shorter_one_is_of_a_later_epoch() -> None:
+def test_a_shorter_log_of_a_later_epoch_is_preferred_to_the_longest() -> None:
     own, later = histories(common=2, theirs=2)
     longer = own.fork()
     longer.add()
@@ -309,7 +309,7 @@ def test_a_tail_is_not_fetched_from_a_worker_that_has_the_same_log_or_less() -> 
     assert script.says("n2", promise("n2", own))[0] == "disk: store 3..4 e2 commit=0"
 
 
-def test_an_own_tail_that_differs_is_quarantined_before_the_other_is_fetched() -> None:
+def test_a_divergent_local_tail_is_quarantined_before_the_fetch() -> None:
     script, ahead = opening_behind(theirs=3, own_records=2)
     assert script.says("n2", promise("n2", ahead)) == ["n2 < root? 4"]
     assert agree_on(script, ahead, 4) == ["disk: root at 2 for n2", "n2 < root? 2"]
@@ -329,7 +329,7 @@ def agree_on(script: MasterScript, ahead: LogBuilder, size: int) -> list[str]:
     return script.says("n2", RootAnswer(size, stored(ahead).root_at(size)))
 
 
-def test_a_log_that_parts_below_the_own_commit_size_is_never_taken_over() -> None:
+def test_a_log_that_diverges_below_the_local_commit_size_is_never_adopted() -> None:
     own, _ = histories(common=2)
     other = LogBuilder("n3", epoch=2, seed=7)
     for _ in range(4):
@@ -363,7 +363,7 @@ BAD_TAILS: list[tuple[str, Callable[[LogBuilder], Supply]]] = [
 
 
 @pytest.mark.parametrize(("reason", "bad"), BAD_TAILS)
-def test_a_tail_is_checked_as_a_worker_checks_it_and_a_bad_one_changes_nothing(
+def test_a_fetched_tail_is_verified_and_an_invalid_one_changes_nothing(
     reason: str, bad: Callable[[LogBuilder], Supply]
 ) -> None:
     script, ahead = fetching()
@@ -377,7 +377,7 @@ def forged(good: Supply, **changes: object) -> Supply:
     return replace(good, batches=(replace(good.batches[0], **changes), *good.batches[1:]))  # type: ignore[arg-type]
 
 
-def test_what_was_good_of_a_bad_tail_is_kept() -> None:
+def test_the_valid_prefix_of_an_invalid_tail_is_kept() -> None:
     script, ahead = fetching()
     good = supply(ahead, 2)
     bad = replace(good, batches=(good.batches[0], replace(good.batches[1], signature=bytes(64)), good.batches[2]))
@@ -386,7 +386,7 @@ def test_what_was_good_of_a_bad_tail_is_kept() -> None:
     assert script.store.load().size == 3
 
 
-def test_when_the_source_is_gone_the_fetch_begins_again_with_the_next_stream() -> None:
+def test_the_fetch_restarts_when_its_source_reconnects() -> None:
     script, ahead = fetching()
     script.says("n2", supply(ahead, 2, count=1))
     assert script.down("n2") == []
@@ -397,7 +397,7 @@ def test_when_the_source_is_gone_the_fetch_begins_again_with_the_next_stream() -
     assert agree_on(script, ahead, 3) == ["n2 < fetch 3"]
 
 
-def test_when_the_source_is_gone_the_next_one_ahead_is_fetched_from() -> None:
+def test_the_fetch_moves_to_the_next_node_ahead_if_its_source_is_lost() -> None:
     own, ahead = histories(common=2, theirs=2)
     further = ahead.fork()
     further.add()
@@ -411,7 +411,7 @@ def test_when_the_source_is_gone_the_next_one_ahead_is_fetched_from() -> None:
     assert agree_on(script, ahead, 2) == ["n2 < fetch 2"]
 
 
-def test_when_the_source_is_gone_and_a_quorum_without_it_is_there_the_epoch_begins() -> None:
+def test_the_epoch_begins_without_a_lost_source_if_a_quorum_remains() -> None:
     """The source is not needed: records that only it has were never committed."""
     script, _ = fetching()
     script.up("n3")
@@ -419,7 +419,7 @@ def test_when_the_source_is_gone_and_a_quorum_without_it_is_there_the_epoch_begi
     assert script.down("n2")[0] == "disk: store 2..3 e3 commit=0"
 
 
-def test_a_tail_that_is_being_written_when_its_source_is_gone_is_on_disk_before_the_epoch_begins() -> None:
+def test_a_pending_tail_of_a_lost_source_is_stored_before_the_epoch_begins() -> None:
     script, ahead = fetching()
     script.says("n2", supply(ahead, 2, count=2))
     script.up("n3")
@@ -429,7 +429,7 @@ def test_a_tail_that_is_being_written_when_its_source_is_gone_is_on_disk_before_
     assert script.disk(1)[0] == "disk: store 4..5 e3 commit=0"
 
 
-def test_the_ids_of_a_fetched_tail_are_known_not_to_be_new() -> None:
+def test_the_ids_of_a_fetched_tail_are_detected_as_duplicates() -> None:
     """They are not in memory, so the disk is asked, and a retry gets its original offset."""
     script, ahead = fetching()
     script.says("n2", supply(ahead, 2))
@@ -441,7 +441,7 @@ def test_the_ids_of_a_fetched_tail_are_known_not_to_be_new() -> None:
     assert script.post("zzz")[0] == "disk: store 6..7 e3 commit=6"  # and greater ones still need no disk
 
 
-def test_a_disk_that_fills_up_during_the_fetch_ends_the_stream_and_the_fetch_begins_again() -> None:
+def test_a_full_disk_during_the_fetch_ends_the_stream_and_restarts_the_fetch() -> None:
     script, ahead = fetching()
     script.full = True
     script.says("n2", supply(ahead, 2))
@@ -456,7 +456,7 @@ def test_a_disk_that_fills_up_during_the_fetch_ends_the_stream_and_the_fetch_beg
     assert script.acks("n2", 6) == ["state open"]
 
 
-def test_a_promoted_node_without_disk_space_for_the_tail_gives_way() -> None:
+def test_a_promoted_node_without_disk_space_for_the_tail_gives_up() -> None:
     script, ahead = fetching()
     script.full = True
     script.says("n2", supply(ahead, 2))
@@ -467,7 +467,7 @@ def test_a_promoted_node_without_disk_space_for_the_tail_gives_way() -> None:
     assert lines[-1] == f"become worker, {epoch + 1} to n2"
 
 
-def test_a_disk_that_is_full_when_the_epoch_begins_is_tried_again() -> None:
+def test_the_epoch_record_is_retried_after_a_full_disk() -> None:
     script = MasterScript()
     script.start()
     script.disk()
@@ -484,7 +484,7 @@ def test_a_disk_that_is_full_when_the_epoch_begins_is_tried_again() -> None:
     assert script.disk() == ["state open"]
 
 
-def test_a_worker_that_connects_after_the_epoch_has_begun_replicates_like_any_other() -> None:
+def test_a_worker_that_connects_after_the_epoch_began_replicates_normally() -> None:
     script = MasterScript()
     script.start()
     script.disk()
@@ -496,7 +496,7 @@ def test_a_worker_that_connects_after_the_epoch_has_begun_replicates_like_any_ot
     assert script.says("n3", promise("n3")) == ["n3 < append 0..1 e1 commit=1"]
 
 
-def test_a_worker_with_more_records_that_connects_after_the_epoch_has_begun_is_truncated() -> None:
+def test_a_late_worker_with_extra_records_is_truncated() -> None:
     """It was not needed for the majority, so its additional records were never committed."""
     own, ahead = histories(common=2, theirs=2)
     script = MasterScript(store=stored(own, promised=(2, "n3")))

@@ -59,7 +59,7 @@ def test_the_first_record_of_an_epoch_names_its_voters() -> None:
     assert began(script) == EpochLists(("n1", "n2", "n4"))
 
 
-def test_a_log_of_release_0_1_says_nothing_and_opens_with_the_configured_list() -> None:
+def test_a_release_0_1_log_names_no_voters_and_opens_with_the_configured_list() -> None:
     log = LogBuilder("n1")
     log.add_epoch(1)
     script = opening(stored(log, commit_size=1), nodes=NEW)
@@ -69,7 +69,7 @@ def test_a_log_of_release_0_1_says_nothing_and_opens_with_the_configured_list() 
     assert script.machine.state is State.OPEN
 
 
-def test_a_jump_to_other_nodes_does_not_open_and_says_why_once() -> None:
+def test_a_jump_to_other_voters_does_not_open_and_logs_the_reason_once() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=NEW)
     all_promise(script, "n4", "n5")
     (note,) = script.notes
@@ -87,7 +87,7 @@ def test_a_jump_to_other_nodes_does_not_open_and_says_why_once() -> None:
     assert script.events_noted.count("unknown_voters") == 1
 
 
-def test_with_a_former_voter_among_the_nodes_the_same_list_opens() -> None:
+def test_the_same_list_opens_with_a_former_voter_as_a_non_voter() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=(*NEW, "n2"), without_vote=["n2"])
     all_promise(script, "n4")
     assert script.machine.detail.startswith("the voters n1, n2, n3 may still be in force")
@@ -97,7 +97,7 @@ def test_with_a_former_voter_among_the_nodes_the_same_list_opens() -> None:
     assert began(script) == EpochLists(NEW, (OLD,))
 
 
-def test_an_epoch_opens_only_when_its_first_record_is_on_a_commit_quorum_of_the_old_list_and_of_the_new() -> None:
+def test_an_epoch_opens_only_with_a_quorum_of_both_the_old_and_the_new_list() -> None:
     for first, last in (("n4", "n2"), ("n2", "n4")):
         script = opening(stored(log_of(), commit_size=2), nodes=(*NEW, "n2"), without_vote=["n2"])
         all_promise(script, "n4", "n2")
@@ -109,7 +109,7 @@ def test_an_epoch_opens_only_when_its_first_record_is_on_a_commit_quorum_of_the_
         assert (script.machine.state, script.machine.log.commit_size) == (State.OPEN, 3)
 
 
-def test_once_open_the_configured_voters_alone_count() -> None:
+def test_once_open_only_the_configured_voters_count() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=(*NEW, "n2"), without_vote=["n2"])
     all_promise(script, "n4", "n2")
     script.settle()
@@ -123,7 +123,7 @@ def test_once_open_the_configured_voters_alone_count() -> None:
     assert script.machine.log.commit_size == 4
 
 
-def test_a_node_without_a_vote_is_fed_and_counts_in_nothing() -> None:
+def test_a_non_voter_replicates_and_counts_in_no_quorum() -> None:
     script = opening(stored(), nodes=("n1", "n2", "n3"), without_vote=["n3"])
     for worker in ("n2", "n3"):
         script.says(worker, promise(worker))
@@ -231,7 +231,7 @@ def test_with_too_many_lists_of_voters_the_epoch_does_not_begin() -> None:
 # --- when an operator accepts that data is lost -----------------------------------------------------------------
 
 
-def test_an_operator_waives_the_voters_that_are_gone_and_the_log_says_so() -> None:
+def test_a_waiver_of_lost_voters_is_recorded_in_the_log() -> None:
     script = opening(stored(log_of(), commit_size=1), nodes=("n1", "n4"))
     all_promise(script, "n4")
     assert script.machine.detail.startswith("the voters n1, n2, n3 may still be in force")
@@ -271,20 +271,20 @@ def test_with_accept_data_loss_all_configured_voters_must_promise() -> None:
     assert script.store.load().size == 4, "what the fifth alone had is in the log"
 
 
-def test_forced_where_all_quorums_are_there_nothing_is_waived() -> None:
+def test_a_forced_opening_with_all_quorums_waives_nothing() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=("n1", "n2"), accept_data_loss=True)
     all_promise(script, "n2")
     assert began(script) == EpochLists(("n1", "n2"), (OLD,))
     assert script.events_noted == ["worker_replicating"]
 
 
-def test_with_accept_data_loss_a_dead_voter_is_not_needed_once_the_old_list_has_its_quorum() -> None:
+def test_accept_data_loss_needs_no_dead_voter_once_the_old_list_has_a_quorum() -> None:
     script = opening(stored(log_of(), commit_size=2), nodes=("n1", "n2", "n5"), accept_data_loss=True)
     all_promise(script, "n2")
     assert began(script) == EpochLists(("n1", "n2", "n5"), (OLD,)), "n5 is dead, and nothing is to be waived"
 
 
-def test_what_was_waived_is_not_asked_for_at_the_next_start() -> None:
+def test_waived_voters_are_not_required_at_the_next_start() -> None:
     log = log_of()
     log.add_epoch(2, lists=EpochLists(("n1", "n4"), (), (OLD,)))
     script = opening(stored(log, commit_size=1), nodes=("n1", "n4"))

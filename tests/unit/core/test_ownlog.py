@@ -13,7 +13,7 @@ def filled(*counts: int, limit_bytes: int = 0) -> tuple[RecentBatches, LogBuilde
     return recent, log
 
 
-def test_a_batch_is_found_by_the_offset_it_begins_at_and_by_no_other() -> None:
+def test_a_batch_is_found_only_by_its_first_offset() -> None:
     recent, log = filled(2, 3)
     assert recent.beginning_at(0) is log.appends[0].batch
     assert recent.beginning_at(2) is log.appends[1].batch
@@ -27,7 +27,7 @@ def test_a_root_is_known_where_a_batch_ends() -> None:
     assert [recent.root_at(size) for size in (0, 1, 3, 4, 6)] == [None] * 5
 
 
-def test_what_is_not_on_disk_is_never_dropped() -> None:
+def test_unstored_batches_are_never_evicted() -> None:
     recent, log = filled(1, 1, 1, limit_bytes=0)
     recent.trim(stored_size=1)
     assert [recent.beginning_at(offset) is not None for offset in range(3)] == [False, True, True]
@@ -35,7 +35,7 @@ def test_what_is_not_on_disk_is_never_dropped() -> None:
     assert recent.root_at(2) == log.appends[1].batch.root
 
 
-def test_the_oldest_on_disk_are_dropped_down_to_the_limit() -> None:
+def test_the_oldest_stored_batches_are_evicted_down_to_the_limit() -> None:
     recent, log = filled(5, 5, 5, 5)
     two = len(log.appends[0].batch.body) + len(log.appends[1].batch.body)
     limited = RecentBatches(two)
@@ -47,7 +47,7 @@ def test_the_oldest_on_disk_are_dropped_down_to_the_limit() -> None:
     assert recent.beginning_at(15) is None
 
 
-def test_after_clearing_it_takes_batches_again() -> None:
+def test_batches_can_be_added_after_clearing() -> None:
     recent, _ = filled(3)
     recent.clear()
     assert recent.beginning_at(0) is None

@@ -63,7 +63,7 @@ def test_a_worker_is_down_and_unhealthy_until_a_stream_is_up() -> None:
     assert (progress.connected_at, progress.last_sent, progress.last_heard) == (5.0, 5.0, 0.0)
 
 
-def test_every_stream_is_a_session_of_its_own() -> None:
+def test_every_stream_is_a_new_session() -> None:
     progress = worker()
     sessions = []
     for _ in range(3):
@@ -74,7 +74,7 @@ def test_every_stream_is_a_session_of_its_own() -> None:
     assert len(set(sessions)) == 6
 
 
-def test_what_a_worker_acknowledged_still_counts_while_it_is_down() -> None:
+def test_acknowledgements_still_count_while_a_worker_is_down() -> None:
     log, builder = log_of(1, 2)
     progress = replicating(log, builder)
     progress.down("gone")
@@ -99,7 +99,7 @@ def test_a_worker_in_sync_gets_truncate_and_replicates_after_its_answer() -> Non
     assert (progress.phase, progress.acked_size, progress.next_offset) == (Phase.REPLICATING, 3, 3)
 
 
-def test_a_worker_that_is_behind_within_memory_is_sent_what_it_lacks() -> None:
+def test_a_worker_that_lags_within_memory_is_sent_the_missing_batches() -> None:
     log, _ = log_of(1, 2, 3)
     behind = LogBuilder()
     behind.add(1)
@@ -107,13 +107,13 @@ def test_a_worker_that_is_behind_within_memory_is_sent_what_it_lacks() -> None:
     assert lines(progress.begin_search(log)) == ["n2 < append 1..3 e1 commit=0", "n2 < append 3..6 e1 commit=0"]
 
 
-def test_an_empty_worker_is_sent_everything_without_a_question() -> None:
+def test_an_empty_worker_is_sent_everything_without_a_search() -> None:
     log, _ = log_of(2)
     progress = with_promise()
     assert lines(progress.begin_search(log)) == ["n2 < append 0..2 e1 commit=0"]
 
 
-def test_a_worker_whose_end_memory_does_not_know_the_root_of_needs_the_disk() -> None:
+def test_a_root_that_is_not_in_memory_is_read_from_disk() -> None:
     log, builder = log_of(1, 2, cache_bytes=0)
     behind = LogBuilder()
     behind.add(1)
@@ -158,7 +158,7 @@ def test_a_worker_whose_log_differs_below_its_commit_size_gets_no_batches() -> N
     assert "do not delete the data directory of either node" in progress.fault
 
 
-def test_why_a_worker_cannot_follow_is_told_until_it_follows_or_is_gone() -> None:
+def test_a_follow_error_is_reported_until_the_worker_follows_or_disconnects() -> None:
     log, builder = log_of(2)
     other = LogBuilder(seed=5)
     other.add(2)
@@ -180,7 +180,7 @@ def test_why_a_worker_cannot_follow_is_told_until_it_follows_or_is_gone() -> Non
     assert (progress.fault, progress.detail) == ("", "nobody takes connections there")
 
 
-def test_a_worker_that_takes_batches_has_no_fault_however_far_it_is_behind() -> None:
+def test_a_lagging_worker_that_accepts_batches_has_no_error() -> None:
     log, _ = log_of(1, 1, 1)
     progress = with_promise()
     progress.fault = "does not verify"
@@ -200,7 +200,7 @@ def test_a_worker_that_has_committed_more_than_the_master_has_gets_no_batches() 
     assert lines(progress.peer_root_arrived(2, log.tree.root(), log)) == ["hang up n2: fork"]
 
 
-def test_the_search_does_not_ask_the_disk_for_what_is_not_on_it() -> None:
+def test_the_search_does_not_ask_the_disk_for_unstored_records() -> None:
     """The worker's log ends inside a batch that this master is still writing, so the logs differ there."""
     log, _ = log_of(1, 5, stored_size=1)
     other = LogBuilder(seed=3)
@@ -212,7 +212,7 @@ def test_the_search_does_not_ask_the_disk_for_what_is_not_on_it() -> None:
 # --- the window -------------------------------------------------------------------------------------------------
 
 
-def test_nothing_more_is_sent_when_the_window_is_full_until_an_answer_makes_room() -> None:
+def test_a_full_window_stops_sending_until_an_acknowledgement() -> None:
     log, builder = log_of(1)
     progress = replicating(log, builder, window_bytes=1)
     for _ in range(3):
@@ -235,7 +235,7 @@ def test_the_window_is_counted_in_bytes_of_bodies() -> None:
     assert progress.in_flight_bytes == sum(len(append.batch.body) for append in builder.appends[1:4])
 
 
-def test_answers_are_cumulative() -> None:
+def test_acknowledgements_are_cumulative() -> None:
     log, builder = log_of(1)
     progress = replicating(log, builder)
     for _ in range(3):
@@ -247,7 +247,7 @@ def test_answers_are_cumulative() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, 4, 100])
-def test_an_answer_that_is_old_or_beyond_what_was_sent_is_ignored(size: int) -> None:
+def test_a_stale_or_too_high_acknowledgement_is_ignored(size: int) -> None:
     log, builder = log_of(1)
     progress = replicating(log, builder)
     log.appended(builder.add(2), builder.tree.copy())
@@ -256,7 +256,7 @@ def test_an_answer_that_is_old_or_beyond_what_was_sent_is_ignored(size: int) -> 
     assert progress.acked_size == 1
 
 
-def test_an_answer_before_the_logs_are_known_to_agree_does_not_count() -> None:
+def test_an_acknowledgement_before_the_logs_agree_does_not_count() -> None:
     log, builder = log_of(1, 2)
     progress = with_promise(builder)
     progress.acknowledged(Ack(3, 0))
@@ -264,7 +264,7 @@ def test_an_answer_before_the_logs_are_known_to_agree_does_not_count() -> None:
     del log
 
 
-def test_the_latest_probe_answered_is_kept_and_never_falls() -> None:
+def test_the_latest_answered_probe_never_decreases() -> None:
     log, builder = log_of(1)
     progress = replicating(log, builder)
     progress.acknowledged(Ack(1, 5))
@@ -295,13 +295,13 @@ def behind(*, window_bytes: int = 1 << 20, read_bytes: int = 1 << 16) -> tuple[P
     return progress, log, builder
 
 
-def test_what_is_not_in_memory_is_asked_of_the_disk_once() -> None:
+def test_batches_missing_from_memory_are_read_from_disk_once() -> None:
     progress, log, _ = behind()
     assert lines(progress.feed(log)) == ["disk: read 1..9 for n2"]
     assert lines(progress.feed(log)) == []
 
 
-def test_what_was_read_is_sent_and_memory_goes_on_from_there() -> None:
+def test_sending_continues_from_memory_after_the_disk_read() -> None:
     progress, log, builder = behind()
     progress.feed(log)
     batches = [append.batch for append in builder.appends[1:4]]
@@ -330,7 +330,7 @@ def test_the_disk_is_not_asked_while_the_window_is_full() -> None:
     assert lines(progress.feed(log)) == ["disk: read 3..9 for n2"]
 
 
-def test_no_more_is_read_at_once_than_the_window_has_room_for() -> None:
+def test_a_read_is_limited_to_the_free_window() -> None:
     progress, log, _ = behind(window_bytes=700, read_bytes=500)
     (effect,) = progress.feed(log)
     assert effect == ReadBatches("n2", progress.session, 1, 9, 500)
@@ -339,13 +339,13 @@ def test_no_more_is_read_at_once_than_the_window_has_room_for() -> None:
     assert effect == ReadBatches("n2", progress.session, 1, 9, 300)
 
 
-def test_batches_that_do_not_follow_what_was_sent_are_not_sent() -> None:
+def test_non_contiguous_batches_are_not_sent() -> None:
     progress, log, builder = behind()
     progress.feed(log)
     assert lines(progress.batches_read([builder.appends[2].batch], log)) == ["disk: read 1..9 for n2"]
 
 
-def test_batches_read_for_a_stream_that_is_gone_are_not_sent() -> None:
+def test_batches_read_for_a_closed_stream_are_not_sent() -> None:
     progress, log, builder = behind()
     progress.feed(log)
     progress.down("gone")
@@ -355,7 +355,7 @@ def test_batches_read_for_a_stream_that_is_gone_are_not_sent() -> None:
 # --- commit size and heartbeats ---------------------------------------------------------------------------------
 
 
-def test_a_batch_and_a_heartbeat_carry_the_commit_size_and_that_is_remembered() -> None:
+def test_the_commit_size_sent_in_a_batch_or_heartbeat_is_remembered() -> None:
     log, builder = log_of(2)
     progress = replicating(log, builder)
     log.commit(2)

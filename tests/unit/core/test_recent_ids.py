@@ -15,7 +15,7 @@ def test_an_id_greater_than_all_before_it_is_known_to_be_new() -> None:
     assert not ids.may_be_older("n")
 
 
-def test_an_id_not_greater_than_an_old_one_is_the_disks_to_tell() -> None:
+def test_an_id_not_greater_than_an_old_one_needs_a_disk_lookup() -> None:
     ids = RecentIds(limit=10, greatest_id="m")
     assert not ids.all_new(["a"])
     assert not ids.all_new(["n", "m"])
@@ -35,7 +35,7 @@ def test_an_id_twice_in_one_frame_is_not_all_new() -> None:
     assert not RecentIds(limit=10, greatest_id="").all_new(["x", "y", "x"])
 
 
-def test_ids_taken_back_are_new_again() -> None:
+def test_withdrawn_ids_are_new_again() -> None:
     ids = RecentIds(limit=10, greatest_id="")
     ids.add(["a", "b"], 0)
     ids.remove(["a", "b"])
@@ -44,14 +44,14 @@ def test_ids_taken_back_are_new_again() -> None:
     assert ids.get("b") == 0
 
 
-def test_nothing_is_forgotten_below_the_limit_and_a_quarter() -> None:
+def test_nothing_is_evicted_below_125_percent_of_the_limit() -> None:
     ids = RecentIds(limit=8, greatest_id="")
     ids.add([str(n) for n in range(10)], 0)
     ids.trim(stored_size=10)
     assert [ids.get(str(n)) for n in range(10)] == list(range(10))
 
 
-def test_the_oldest_beyond_the_limit_are_forgotten_and_become_the_disks_to_tell() -> None:
+def test_the_oldest_ids_beyond_the_limit_are_evicted_and_need_a_lookup() -> None:
     ids = RecentIds(limit=8, greatest_id="")
     names = [f"{n:02}" for n in range(12)]
     ids.add(names, 0)
@@ -62,7 +62,7 @@ def test_the_oldest_beyond_the_limit_are_forgotten_and_become_the_disks_to_tell(
     assert ids.all_new(["12"])
 
 
-def test_what_is_not_on_disk_is_not_forgotten() -> None:
+def test_unstored_ids_are_not_evicted() -> None:
     ids = RecentIds(limit=4, greatest_id="")
     ids.add([f"{n:02}" for n in range(12)], 0)
     ids.trim(stored_size=3)
@@ -70,7 +70,7 @@ def test_what_is_not_on_disk_is_not_forgotten() -> None:
     assert ids.get("03") == 3
 
 
-def test_while_the_disk_is_asked_nothing_is_forgotten_that_its_answer_may_not_know() -> None:
+def test_ids_that_a_pending_lookup_may_miss_are_not_evicted() -> None:
     ids = RecentIds(limit=4, greatest_id="")
     ids.hold(1, stored_size=2)
     ids.hold(2, stored_size=5)
@@ -86,7 +86,7 @@ def test_while_the_disk_is_asked_nothing_is_forgotten_that_its_answer_may_not_kn
     assert ids.get("07") is None
 
 
-def test_the_floor_is_the_greatest_forgotten_id_and_not_the_latest() -> None:
+def test_the_floor_is_the_greatest_evicted_id_not_the_latest() -> None:
     ids = RecentIds(limit=1, greatest_id="")
     ids.add(["z", "b", "c"], 0)
     ids.trim(stored_size=3)
@@ -107,7 +107,7 @@ class PlainLog:
         self.ids = RecentIds(limit=limit, greatest_id="")
 
     def tell(self, message_id: str, known_to_disk: int) -> int | None:
-        """What a post finds for an id: in memory, or else on disk as it was at the time of the look-up."""
+        """Look up an id in memory, or else on disk as it was at the time of the lookup."""
         offset = self.ids.get(message_id)
         if offset is None and self.ids.may_be_older(message_id):
             offset = self.offsets.get(message_id)
@@ -173,7 +173,7 @@ def test_memory_is_bounded_by_the_limit_when_nothing_is_held() -> None:
         assert len(ids._offsets) <= 126
 
 
-def test_a_reserved_id_is_looked_up_on_disk_and_never_sends_other_ids_there() -> None:
+def test_a_reserved_id_is_looked_up_on_disk_and_causes_no_other_lookups() -> None:
     ids = RecentIds(limit=1, greatest_id="0a")
     assert not ids.all_new(["replicad:audit:1"]), "an earlier master may have appended it"
     assert ids.may_be_older("replicad:audit:1")

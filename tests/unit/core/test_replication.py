@@ -21,7 +21,7 @@ def emptied(script: MasterScript) -> list[str]:
     return script.says("n2", Ack(script.machine.log.tip, 1, partial=True))
 
 
-def test_a_partial_worker_completes_no_post_no_read_and_no_majority() -> None:
+def test_a_partial_worker_counts_for_no_post_read_or_majority() -> None:
     script = opened(**AUTOMATIC)
     script.post("a", w=2)
     script.confirm(9)
@@ -51,7 +51,7 @@ def test_the_acknowledgements_of_a_refused_copy_are_forgotten() -> None:
 
 
 @pytest.mark.parametrize("too_little", [Ack(2, 0), Ack(1, 1)], ids=["no probe", "not committed"])
-def test_a_worker_is_whole_when_the_others_have_committed_its_log_and_answered_a_probe(too_little: Ack) -> None:
+def test_a_worker_is_whole_once_others_commit_its_log_and_answer_a_probe(too_little: Ack) -> None:
     script = opened()
     script.post("a", w=3)
     assert emptied(script) + script.says("n3", too_little) == []

@@ -17,7 +17,7 @@ def with_work() -> MasterScript:
     return script
 
 
-def test_timeout_now_is_sent_when_the_target_has_the_whole_log_and_not_before() -> None:
+def test_timeout_now_is_sent_only_when_the_target_has_the_whole_log() -> None:
     script = with_work()
     assert script.switchover(7, "n2") == ["state handing-over"]
     assert script.acks("n2", 2) == []  # it is not on our own disk yet
@@ -25,7 +25,7 @@ def test_timeout_now_is_sent_when_the_target_has_the_whole_log_and_not_before() 
     assert script.acks("n2", 2) == []  # once is enough
 
 
-def test_posts_are_refused_meanwhile_and_what_is_under_way_is_answered() -> None:
+def test_new_posts_are_refused_and_pending_ones_are_answered() -> None:
     script = with_work()
     script.switchover(7, "n2")
     assert script.post("b") == ["answer #2: all UNAVAILABLE applied=no"]
@@ -34,7 +34,7 @@ def test_posts_are_refused_meanwhile_and_what_is_under_way_is_answered() -> None
     assert script.acks("n3", 2) == ["answer #1: [0]@1 new, on 3"]
 
 
-def test_what_is_queued_and_in_no_batch_is_refused_and_not_lost() -> None:
+def test_queued_posts_outside_a_batch_are_refused_not_lost() -> None:
     script = opened(unstored_batches=1)
     script.post("a")
     script.post("b")  # waits for the first batch
@@ -45,7 +45,7 @@ def test_what_is_queued_and_in_no_batch_is_refused_and_not_lost() -> None:
     assert script.machine.log.tip == 2
 
 
-def test_the_higher_epoch_of_the_other_ends_it() -> None:
+def test_a_higher_epoch_of_the_target_ends_the_switchover() -> None:
     script = opened()
     assert script.switchover(7, "n2") == ["state handing-over", "n2 < timeout now in e1"]
     assert script.is_called("n2#1", Prepare(CLUSTER, "n2", 2)) == [
@@ -58,7 +58,7 @@ def test_the_higher_epoch_of_the_other_ends_it() -> None:
     ]
 
 
-def test_a_worker_that_tells_of_the_higher_epoch_ends_it_too() -> None:
+def test_a_higher_epoch_reported_by_a_worker_ends_the_switchover() -> None:
     script = opened()
     script.switchover(7, "n2")
     lines = script.says("n3", Refused("epoch", "epoch 2 is promised to n2", 2, "n2"))
@@ -95,7 +95,7 @@ def test_a_target_that_refuses_ends_the_switchover_at_once() -> None:
     assert script.says("n3", Refused("cluster", "of another", 1, "n1")) == ["hang up n3: cluster"]
 
 
-def test_a_target_that_is_lost_before_it_has_the_whole_log_ends_the_switchover() -> None:
+def test_losing_the_target_before_it_catches_up_ends_the_switchover() -> None:
     script = with_work()
     script.switchover(7, "n2")
     lines = script.down("n2")
@@ -114,7 +114,7 @@ def test_the_deadline_ends_the_switchover() -> None:
     ]
 
 
-def test_a_switchover_continues_on_a_full_disk_and_leaves_the_master_read_only_if_it_fails() -> None:
+def test_a_failed_switchover_on_a_full_disk_leaves_the_master_read_only() -> None:
     script = with_work()
     script.full = True
     script.switchover(7, "n2")
@@ -153,9 +153,7 @@ def test_without_a_name_the_target_is_the_worker_with_the_most_records() -> None
         ({"n3": 100}, Ack(2, 0, unfit=True), "n2"),
     ],
 )
-def test_one_rule_chooses_the_successor_for_a_switchover_a_stop_and_the_status(
-    priorities: dict[str, int], n3: Ack, chosen: str
-) -> None:
+def test_switchover_stop_and_status_choose_the_same_successor(priorities: dict[str, int], n3: Ack, chosen: str) -> None:
     """n2 lacks one record."""
     script = opened(priorities=priorities, automatic_failover=True)
     script.post("a")
@@ -174,7 +172,7 @@ def test_a_worker_with_priority_0_takes_over_only_if_it_is_named() -> None:
     assert script.switchover(8, "n2") == ["state handing-over", "n2 < timeout now in e1"]
 
 
-def test_invalid_targets_of_a_switchover() -> None:
+def test_invalid_switchover_targets_are_refused() -> None:
     script = opened()
     script.down("n2")
     (line,) = script.switchover(7, "n2")
@@ -209,7 +207,7 @@ def test_a_master_answers_a_pre_vote() -> None:
     assert script.is_called("n2#1", PreVote(CLUSTER, "n2")) == ["n2#1 < pre-vote reply of n1: 1 to n1, e1 size=1"]
 
 
-def test_a_master_refuses_one_of_its_own_epoch_or_a_lower_one_and_goes_on() -> None:
+def test_a_master_refuses_another_master_of_the_same_or_a_lower_epoch() -> None:
     script = opened()
     for epoch in (0, 1):
         lines = script.is_called("n2#1", Prepare(CLUSTER, "n2", epoch))
@@ -217,6 +215,6 @@ def test_a_master_refuses_one_of_its_own_epoch_or_a_lower_one_and_goes_on() -> N
     assert script.machine.state is State.OPEN
 
 
-def test_frames_of_a_stream_that_nobody_opened_are_not_heeded() -> None:
+def test_frames_of_an_unknown_stream_are_ignored() -> None:
     script = opened()
     assert script.feed(FrameArrived("n9", Refused("epoch", "text", 99, "n9"))) == []

@@ -46,7 +46,7 @@ def test_the_promise_is_on_disk_before_it_is_sent() -> None:
     assert (state.promised_epoch, state.promised_to) == (3, "n1")
 
 
-def test_the_promise_tells_where_the_log_ends() -> None:
+def test_the_promise_reports_the_end_of_the_log() -> None:
     log = master_log(2, 3)
     script = WorkerScript(store=stored(log, commit_size=4))
     script.prepare("n1#1", 1)
@@ -69,7 +69,7 @@ def test_after_a_restart_the_promise_still_holds() -> None:
     assert again.prepare("n3#1", 7, master="n3") == ["n3#1 < promise e0 size=0 commit=0", "state following"]
 
 
-def test_new_timeouts_hold_at_once() -> None:
+def test_new_timeouts_apply_at_once() -> None:
     script = following()
     script.feed(Reconfigured(replace(script.machine.settings, unhealthy_s=0.75), keyring()))
     assert script.machine.wake_at() == script.now + 0.75
@@ -92,12 +92,12 @@ def test_a_master_of_another_cluster_is_refused() -> None:
 
 
 @pytest.mark.parametrize("stranger", ["n9", "n2", ""])
-def test_a_master_that_is_no_other_node_of_the_config_is_refused(stranger: str) -> None:
+def test_a_master_that_is_not_a_configured_peer_is_refused(stranger: str) -> None:
     script = WorkerScript()
     assert script.prepare("x#1", 1, master=stranger) == ["x#1 < refused unknown, promised 0", "hang up x#1: unknown"]
 
 
-def test_a_master_of_a_lower_epoch_is_refused_and_told_the_promised_one() -> None:
+def test_a_master_of_a_lower_epoch_is_refused_with_the_promised_epoch() -> None:
     script = following(master_log(epoch=5))
     assert script.prepare("n3#1", 4, master="n3") == ["n3#1 < refused epoch, promised 5", "hang up n3#1: epoch"]
     assert script.machine.state is State.FOLLOWING
@@ -110,7 +110,7 @@ def test_another_master_in_the_same_epoch_is_refused() -> None:
     assert "already promised to n1" in refusal(script).text
 
 
-def test_a_refused_master_does_not_disturb_the_one_that_is_followed() -> None:
+def test_a_refused_master_does_not_disturb_the_current_one() -> None:
     log = master_log()
     script = following(log)
     script.prepare("n3#1", 1, master="n3")
@@ -134,7 +134,7 @@ def test_frames_before_a_prepare_or_before_the_promise_are_dropped() -> None:
 # --- streams ----------------------------------------------------------------------------------------------------
 
 
-def test_a_new_stream_replaces_the_old_one_and_the_old_ones_frames_are_dropped() -> None:
+def test_a_new_stream_replaces_the_old_one_whose_frames_are_dropped() -> None:
     log = master_log()
     script = following(log)
     assert script.prepare("n1#2", 1) == [
@@ -149,7 +149,7 @@ def test_a_new_stream_replaces_the_old_one_and_the_old_ones_frames_are_dropped()
     assert script.disk() == ["n1#2 < ack 2 probe=0"]
 
 
-def test_a_master_of_a_higher_epoch_takes_over_and_the_lower_ones_frames_are_dropped_at_once() -> None:
+def test_a_higher_epoch_takes_over_and_frames_of_the_old_master_are_dropped() -> None:
     log = master_log()
     script = following(log)
     assert script.prepare("n3#1", 2, master="n3") == [
@@ -172,7 +172,7 @@ def test_a_second_prepare_before_the_first_promise_is_on_disk_wins() -> None:
     assert script.disk(1) == ["n3#1 < promise e0 size=0 commit=0", "state following"]
 
 
-def test_the_promise_waits_until_what_was_taken_in_before_is_on_disk() -> None:
+def test_the_promise_waits_until_earlier_batches_are_on_disk() -> None:
     log = master_log()
     script = following(log)
     sends(script, log.add(1).batch)
@@ -187,7 +187,7 @@ def test_a_lost_stream_makes_the_worker_wait() -> None:
     assert script.down("n1#1") == []
 
 
-def test_a_master_that_falls_silent_is_hung_up_on() -> None:
+def test_the_stream_of_a_silent_master_is_closed() -> None:
     script = following(master_log())
     assert script.tick(9.9) == []
     assert script.machine.wake_at() == script.machine.last_heard + 10.0
@@ -200,7 +200,7 @@ def test_a_master_that_falls_silent_is_hung_up_on() -> None:
 # --- batches ----------------------------------------------------------------------------------------------------
 
 
-def test_a_batch_is_acknowledged_when_it_is_on_disk_and_not_before() -> None:
+def test_a_batch_is_acknowledged_only_when_it_is_on_disk() -> None:
     script = following()
     log = master_log(3)
     assert sends(script, log.appends[0].batch) == ["disk: store 0..1 e1 commit=0"]
@@ -209,7 +209,7 @@ def test_a_batch_is_acknowledged_when_it_is_on_disk_and_not_before() -> None:
     assert script.disk(1) == ["n1#1 < ack 4 probe=0"]
 
 
-def test_what_is_stored_is_the_masters_batch_verbatim() -> None:
+def test_a_batch_is_stored_verbatim() -> None:
     script = following()
     log = master_log(3)
     for append in log.appends:
@@ -220,7 +220,7 @@ def test_what_is_stored_is_the_masters_batch_verbatim() -> None:
     assert script.store.find_ids(["m-000002"]) == {"m-000002": 2}
 
 
-def test_old_batches_of_other_masters_are_taken_in_from_the_present_one() -> None:
+def test_batches_of_earlier_masters_are_accepted_from_the_current_one() -> None:
     log = master_log(2, node="n3")
     log.add_epoch(4, node="n1")
     script = following()
@@ -231,7 +231,7 @@ def test_old_batches_of_other_masters_are_taken_in_from_the_present_one() -> Non
     assert script.disk()[-1] == "n1#1 < ack 4 probe=0"
 
 
-def test_nothing_is_answered_to_a_master_that_is_gone_when_the_disk_is_done() -> None:
+def test_a_write_that_finishes_after_a_disconnect_is_not_acknowledged() -> None:
     log = master_log()
     script = following(log)
     sends(script, log.add(1).batch)
@@ -270,21 +270,21 @@ def test_a_signature_that_does_not_verify_is_refused() -> None:
     assert_unchanged(script, log)
 
 
-def test_a_batch_of_a_higher_epoch_than_the_sessions_is_refused() -> None:
+def test_a_batch_of_a_higher_epoch_than_the_session_is_refused() -> None:
     log = master_log()
     script = following(log)
     assert sends(script, log.fork(epoch=2).add(1).batch) == refused(script, "epoch")
     assert_unchanged(script, log)
 
 
-def test_a_batch_of_this_epoch_signed_by_another_than_its_master_is_refused() -> None:
+def test_a_batch_of_this_epoch_not_signed_by_its_master_is_refused() -> None:
     log = master_log()
     script = following(log)
     assert sends(script, log.fork("n3", epoch=1).add(1).batch) == refused(script, "signer")
     assert_unchanged(script, log)
 
 
-def test_a_duplicate_that_the_disk_finds_is_refused_and_what_follows_it_is_forgotten() -> None:
+def test_a_duplicate_found_on_disk_is_refused_and_later_batches_are_dropped() -> None:
     log = master_log(2)
     script = following(log)
     twice = log.fork()
@@ -297,7 +297,7 @@ def test_a_duplicate_that_the_disk_finds_is_refused_and_what_follows_it_is_forgo
     assert sends(script, log.add(1).batch, peer="n1#2") == ["disk: store 3..4 e1 commit=0"]
 
 
-def test_a_full_disk_ends_the_stream_and_the_next_one_goes_on_where_the_disk_is() -> None:
+def test_a_full_disk_ends_the_stream_and_the_next_resumes_at_the_stored_size() -> None:
     log = master_log()
     script = following(log)
     script.full = True
@@ -312,7 +312,7 @@ def test_a_full_disk_ends_the_stream_and_the_next_one_goes_on_where_the_disk_is(
     assert script.disk()[-1] == "n1#2 < ack 3 probe=0"
 
 
-def test_what_fails_on_disk_after_a_new_stream_came_is_not_held_against_that_one() -> None:
+def test_a_failed_write_from_an_old_stream_does_not_end_the_new_one() -> None:
     log = master_log()
     script = following(log)
     script.full = True
@@ -321,7 +321,7 @@ def test_what_fails_on_disk_after_a_new_stream_came_is_not_held_against_that_one
     assert script.disk() == ["n1#2 < promise e1 size=1 commit=0", "state following"]
 
 
-# --- what a master asks for -------------------------------------------------------------------------------------
+# --- requests from the master -----------------------------------------------------------------------------------
 
 
 def test_a_root_is_answered_from_the_disk() -> None:
@@ -347,7 +347,7 @@ def test_a_tail_is_supplied_in_whole_batches() -> None:
     assert script.last_sent == Supply(tuple(append.batch for append in log.appends[1:]), 4)
 
 
-def test_no_more_is_read_at_once_than_this_nodes_own_limit() -> None:
+def test_a_read_is_capped_by_the_local_limit() -> None:
     log = master_log(1, 1, 1)
     script = WorkerScript(store=stored(log), adjust=adjusted(read_bytes=1)).following()
     script.says("n1#1", Fetch(0, 1 << 30))
@@ -360,7 +360,7 @@ def test_a_tail_beyond_the_log_is_empty() -> None:
     assert script.disk() == ["n1#1 < supply nothing of 3"]
 
 
-def test_answers_for_a_stream_that_is_gone_are_not_sent() -> None:
+def test_answers_for_a_closed_stream_are_not_sent() -> None:
     log = master_log(2)
     script = following(log)
     script.says("n1#1", RootQuery(1))
@@ -369,7 +369,7 @@ def test_answers_for_a_stream_that_is_gone_are_not_sent() -> None:
     assert script.disk() == []
 
 
-def test_a_heartbeat_is_answered_with_what_is_on_disk_and_the_latest_probe() -> None:
+def test_a_heartbeat_is_answered_with_the_stored_size_and_the_latest_probe() -> None:
     log = master_log()
     script = following(log)
     sends(script, log.add(1).batch)
@@ -388,8 +388,8 @@ def test_a_probe_of_one_session_is_not_echoed_in_the_next() -> None:
     assert script.disk() == ["n1#2 < ack 2 probe=0"]
 
 
-def test_a_worker_reports_a_promise_to_itself_as_one_to_nobody() -> None:
-    """It was the master, or about to be, and has given way. It accepts any higher epoch."""
+def test_a_worker_reports_a_promise_to_itself_without_a_master_name() -> None:
+    """It was the master, or about to be, and has stepped down. It accepts any higher epoch."""
     script = WorkerScript(store=stored(master_log(2), promised=(6, "n2")))
     script.start()
     script.up("n1#1")

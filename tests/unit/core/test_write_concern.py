@@ -33,13 +33,13 @@ def test_a_write_concern_names_a_number_of_nodes(text: str, voters: int, nodes: 
 
 
 @pytest.mark.parametrize("text", ["0", "4", "-1", "1.0", "", " 2", "ALL", "most", "٢", "²", "9" * 5000, "1e0", "+1"])
-def test_a_write_concern_that_is_not_to_be_had_is_refused_with_what_is(text: str) -> None:
+def test_an_impossible_write_concern_is_refused_with_the_valid_values(text: str) -> None:
     with pytest.raises(BadRequest, match="this cluster has 3 voters; use 1 to 3, majority or all") as caught:
         resolve(text, voters=3)
     assert len(str(caught.value)) < 200
 
 
-def test_a_ticket_is_given_out_when_as_many_nodes_as_it_waits_for_have_its_size() -> None:
+def test_a_ticket_is_released_when_enough_nodes_reach_its_size() -> None:
     waiting = Waiting()
     waiting.add(1, nodes=1, size=5, deadline=FOREVER)
     waiting.add(2, nodes=2, size=5, deadline=FOREVER)
@@ -51,7 +51,7 @@ def test_a_ticket_is_given_out_when_as_many_nodes_as_it_waits_for_have_its_size(
     assert len(waiting) == 0
 
 
-def test_a_ticket_is_given_out_once() -> None:
+def test_a_ticket_is_released_once() -> None:
     waiting = Waiting()
     waiting.add(1, nodes=1, size=1, deadline=2.0)
     assert waiting.reached([1]) == [1]
@@ -59,7 +59,7 @@ def test_a_ticket_is_given_out_once() -> None:
     assert waiting.expired(3.0) == []
 
 
-def test_one_waiter_for_all_holds_up_nobody_who_waits_for_fewer() -> None:
+def test_a_ticket_for_all_nodes_does_not_block_tickets_for_fewer() -> None:
     waiting = Waiting()
     waiting.add(1, nodes=3, size=1, deadline=FOREVER)
     for ticket in range(2, 100):
@@ -68,7 +68,7 @@ def test_one_waiter_for_all_holds_up_nobody_who_waits_for_fewer() -> None:
     assert len(waiting) == 1
 
 
-def test_tickets_for_one_number_of_nodes_come_out_in_the_order_of_their_sizes() -> None:
+def test_tickets_with_the_same_node_count_are_released_in_size_order() -> None:
     waiting = Waiting()
     for ticket, size in ((1, 30), (2, 10), (3, 20)):
         waiting.add(ticket, nodes=1, size=size, deadline=FOREVER)
@@ -87,11 +87,11 @@ def test_a_ticket_expires_at_its_deadline_and_not_before() -> None:
     assert waiting.next_deadline() == FOREVER
 
 
-def test_nobody_waiting_means_no_deadline() -> None:
+def test_no_tickets_means_no_deadline() -> None:
     assert Waiting().next_deadline() == FOREVER
 
 
-def test_a_discarded_ticket_neither_is_served_nor_expires() -> None:
+def test_a_discarded_ticket_is_neither_released_nor_expired() -> None:
     waiting = Waiting()
     waiting.add(1, nodes=1, size=1, deadline=1.0)
     waiting.add(2, nodes=1, size=1, deadline=2.0)
@@ -101,7 +101,7 @@ def test_a_discarded_ticket_neither_is_served_nor_expires() -> None:
     assert waiting.expired(5.0) == []
 
 
-def test_clearing_gives_all_that_still_wait() -> None:
+def test_clearing_returns_all_waiting_tickets() -> None:
     waiting = Waiting()
     for ticket in (3, 1, 2):
         waiting.add(ticket, nodes=ticket, size=1, deadline=1.0)
@@ -138,7 +138,7 @@ def test_waiting_agrees_with_a_plain_list_under_random_use() -> None:
         assert waiting.next_deadline() == min((deadline for _, _, deadline in plain.values()), default=FOREVER)
 
 
-def test_memory_follows_who_waits_and_not_who_has_waited() -> None:
+def test_memory_depends_only_on_the_waiting_tickets() -> None:
     """A ticket that waits for a long time at the head of a heap does not keep the closed ones behind it in memory."""
     waiting = Waiting()
     waiting.add(0, nodes=3, size=1, deadline=1e9)

@@ -49,15 +49,15 @@ def faults_of(path: Path, env: Mapping[str, str] | None = None) -> list[str]:
 
 @pytest.fixture
 def config(tmp_path: Path) -> Path:
-    """Of a node all of whose files are missing."""
+    """The config of a node whose files are all missing."""
     line = generate("node-1", tmp_path / "elsewhere.key")
     path = tmp_path / "replicad.yaml"
     path.write_text(CONFIG.format(role="master", line=line))
     return path
 
 
-def told_of_files(config: Path) -> list[str]:
-    """What is said of the missing files, as far as it matters here."""
+def file_errors(config: Path) -> list[str]:
+    """Return the relevant part of the errors about the missing files."""
     folder = config.parent
     return [
         f"key: {folder}/node.key: no such key file",
@@ -68,8 +68,8 @@ def told_of_files(config: Path) -> list[str]:
     ]
 
 
-def test_the_errors_of_all_files_are_reported_together_each_with_the_key_that_names_the_file(config: Path) -> None:
-    assert [fault.partition(";")[0] for fault in faults_of(config)] == told_of_files(config)
+def test_errors_of_all_files_are_reported_together_with_their_config_keys(config: Path) -> None:
+    assert [fault.partition(";")[0] for fault in faults_of(config)] == file_errors(config)
 
 
 def test_the_errors_of_the_config_itself_come_first(config: Path) -> None:
@@ -79,7 +79,7 @@ def test_the_errors_of_the_config_itself_come_first(config: Path) -> None:
     assert colour.startswith("18: colour: no such key")
 
 
-def test_a_key_that_is_not_the_nodes_and_a_faulty_tokens_file_are_told_with_their_keys(config: Path) -> None:
+def test_a_wrong_key_and_an_invalid_tokens_file_are_reported_with_config_keys(config: Path) -> None:
     tokens = config.parent / "tokens.yaml"
     tokens_file.add(tokens, Principal("shop", frozenset({Role.WRITER}), hash_of("t")))
     tokens.write_text(tokens.read_text().replace("writer", "writr"))
@@ -101,8 +101,8 @@ def test_an_error_of_a_key_from_systemd_names_its_file(config: Path, tmp_path: P
 # --- a start that waits -----------------------------------------------------------------------------------------------
 
 
-class Told(Notifier):
-    """A service manager that notes what it is told."""
+class FakeSystemd(Notifier):
+    """A fake service manager that records its notifications."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
@@ -123,7 +123,7 @@ class Lines(Logger):
 
 @pytest.fixture
 def complete(tmp_path: Path) -> Path:
-    """The config of a node whose certificate begins in three minutes and ends after a day."""
+    """The config of a node whose certificate becomes valid in three minutes and expires after a day."""
     line = generate("node-1", tmp_path / "node.key")
     shown = node_of(new_ca(tmp_path / "pki"), "node-1", days=1, at=now() + BACKDATED + timedelta(minutes=3))
     for name, file in (("node-1.crt", shown.certificate), ("tls.key", shown.key), ("ca.crt", shown.ca)):
@@ -143,14 +143,14 @@ def complete(tmp_path: Path) -> Path:
 def test_a_start_waits_while_only_the_dates_of_the_certificate_are_wrong(
     complete: Path, from_s: int, step_s: int, fault: str
 ) -> None:
-    notifier, journal, clock_s = Told(), Lines(), [time.time() + from_s]
+    notifier, journal, clock_s = FakeSystemd(), Lines(), [time.time() + from_s]
 
     def pause(_: float) -> None:
         clock_s[0] += step_s
 
     setup = startup.load_when_valid(complete, notifier=notifier, journal=journal, clock=lambda: clock_s[0], pause=pause)
     assert setup.identity is not None
-    [text] = journal.texts  # once, however often it looks
+    [text] = journal.texts  # once, however often it checks
     assert text.startswith(
         f"waiting_for_certificate: {complete}: tls.certificate: {complete.parent}/node-1.crt: 'CN=node-1' "
     )
@@ -159,7 +159,7 @@ def test_a_start_waits_while_only_the_dates_of_the_certificate_are_wrong(
     assert len(waits) == notifier.lines.count("EXTEND_TIMEOUT_USEC=15000000") > 1
 
 
-def test_a_certificate_that_is_being_replaced_while_a_start_waits_does_not_end_it(complete: Path) -> None:
+def test_replacing_the_certificate_does_not_abort_a_waiting_start(complete: Path) -> None:
     key, steps = complete.parent / "tls.key", iter((0, 1, 2))
     content = key.read_bytes()
 
@@ -168,7 +168,9 @@ def test_a_certificate_that_is_being_replaced_while_a_start_waits_does_not_end_i
 
     clock = iter((time.time(), time.time(), time.time() + 3600))
     journal = Lines()
-    setup = startup.load_when_valid(complete, notifier=Told(), journal=journal, clock=lambda: next(clock), pause=pause)
+    setup = startup.load_when_valid(
+        complete, notifier=FakeSystemd(), journal=journal, clock=lambda: next(clock), pause=pause
+    )
     assert setup.identity is not None
     assert ["is not valid before" in journal.texts[0], "is not a private key" in journal.texts[1]] == [True, True]
 
@@ -176,6 +178,6 @@ def test_a_certificate_that_is_being_replaced_while_a_start_waits_does_not_end_i
 def test_a_start_does_not_wait_when_something_else_is_wrong_too(complete: Path) -> None:
     (complete.parent / "node.key").unlink()
     with pytest.raises(ConfigError) as caught:
-        startup.load_when_valid(complete, notifier=Told(), journal=Lines())
+        startup.load_when_valid(complete, notifier=FakeSystemd(), journal=Lines())
     assert type(caught.value) is not CertificateDateError
     assert len(caught.value.faults) == 2

@@ -1,4 +1,4 @@
-"""A check by root is made with the settings of the unit that runs the config."""
+"""A check by root uses the settings of the unit that runs the config."""
 
 import os
 from pathlib import Path
@@ -17,7 +17,7 @@ ExecStart=
 """
 
 
-def test_all_that_says_what_the_daemon_may_do_is_taken_from_the_unit_and_its_drop_ins() -> None:
+def test_all_daemon_permissions_are_taken_from_the_unit_and_its_drop_ins() -> None:
     settings = unit_check.directives_of(TEMPLATE.read_text() + DROP_IN, instance="log-1")
     assert settings[-1] == "ReadWritePaths=/srv/log      /srv/more"
     assert {
@@ -34,8 +34,8 @@ def test_all_that_says_what_the_daemon_may_do_is_taken_from_the_unit_and_its_dro
     assert not names & {"NotifyAccess", "WatchdogSec", "TimeoutStartSec", "RequiresMountsFor", "Description"}
 
 
-def test_a_config_that_no_unit_runs_is_the_callers_to_check(tmp_path: Path) -> None:
-    """As a draft that a configuration management has checked before it is put in place."""
+def test_a_config_without_a_unit_is_checked_as_the_caller(tmp_path: Path) -> None:
+    """For example, a draft that configuration management validates before installing it."""
     assert unit_check.check(str(tmp_path / "replicad.yaml")) is None
     assert unit_check.check("/etc/replicad.yaml.new") is None
     assert os.path.lexists("/run/systemd/system") or unit_check.check("/etc/replicad.yaml") is None

@@ -1,8 +1,7 @@
-"""A node for tests of how processes are handled: it does at its start and at SIGTERM what its folder's `mode` says.
+"""A fake node for process handling tests. The file `mode` in its directory sets its behavior.
 
-Modes are words: `ready` (the default without a file), `never-ready`, `asks-for-time` (an hour), `dies`,
-`stubborn` (ignores SIGTERM).
-It logs its arguments and the variables of its environment that matter.
+Modes: `ready` (the default), `never-ready`, `asks-for-time` (an hour), `dies`, `stubborn` (ignores SIGTERM). It logs
+its arguments and the relevant environment variables.
 """
 
 import os

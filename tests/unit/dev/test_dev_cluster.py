@@ -1,4 +1,4 @@
-"""Processes of a cluster on one machine; a stand-in for the daemon shows what a good one seldom does."""
+"""The processes of a local cluster. A fake daemon provides the failures that are rare in the real one."""
 
 import os
 import signal
@@ -25,7 +25,7 @@ def cluster(tmp_path: Path) -> Iterator[DevCluster]:
     made.kill()
 
 
-def be(node: DevNode, *modes: str) -> None:
+def set_mode(node: DevNode, *modes: str) -> None:
     (node.folder / "mode").write_text(" ".join(modes))
 
 
@@ -38,7 +38,7 @@ def test_started_nodes_are_ready_and_their_pid_files_name_them(cluster: DevClust
         assert str(node.config_file) in Path(f"/proc/{pid}/cmdline").read_text().split("\0")
 
 
-def test_stop_ends_all_nodes_and_leaves_no_pid_files(cluster: DevCluster) -> None:
+def test_stop_terminates_all_nodes_and_leaves_no_pid_files(cluster: DevCluster) -> None:
     cluster.start()
     pids = cluster.running()
 
@@ -75,7 +75,7 @@ def test_restart_gives_a_new_process(cluster: DevCluster) -> None:
     assert after["node-1"] == before["node-1"]
 
 
-def test_a_node_that_runs_is_not_started_twice(cluster: DevCluster) -> None:
+def test_a_running_node_is_not_started_twice(cluster: DevCluster) -> None:
     cluster.start("node-1")
     with pytest.raises(OperatorError, match=r"node-1 is already running \(pid \d+\)"):
         cluster.start("node-1")
@@ -92,7 +92,7 @@ def test_nodes_that_another_process_started_are_seen_and_stopped(cluster: DevClu
     assert cluster.running() == {}
 
 
-def test_a_pid_that_is_another_process_by_now_is_left_alone(cluster: DevCluster) -> None:
+def test_a_reused_pid_is_left_alone(cluster: DevCluster) -> None:
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as stranger:
         cluster.nodes[0].pid_file.write_text(f"{stranger.pid}\n")
 
@@ -107,40 +107,40 @@ def test_a_pid_that_is_another_process_by_now_is_left_alone(cluster: DevCluster)
 
 
 @pytest.mark.parametrize("content", ["", "no pid", "0", "-1", "9" * 30])
-def test_a_spoilt_pid_file_means_that_the_node_does_not_run(cluster: DevCluster, content: str) -> None:
+def test_a_corrupt_pid_file_means_that_the_node_is_not_running(cluster: DevCluster, content: str) -> None:
     cluster.nodes[0].pid_file.write_text(content)
     assert cluster.pid("node-1") is None
 
 
-def test_a_node_that_ends_before_it_is_ready_is_reported_with_the_end_of_its_log(cluster: DevCluster) -> None:
-    be(cluster.node("node-2"), "dies")
+def test_a_node_that_exits_before_it_is_ready_is_reported_with_its_log_tail(cluster: DevCluster) -> None:
+    set_mode(cluster.node("node-2"), "dies")
     with pytest.raises(OperatorError, match=r"(?s)node-2 ended with status 1 before.*the disk is on fire"):
         cluster.start()
 
 
-def test_the_log_of_an_earlier_run_is_not_taken_for_this_ones(cluster: DevCluster) -> None:
-    be(cluster.node("node-1"), "dies")
+def test_the_log_of_an_earlier_run_is_ignored(cluster: DevCluster) -> None:
+    set_mode(cluster.node("node-1"), "dies")
     cluster.node("node-1").log_file.write_text("an old complaint\n")
     with pytest.raises(OperatorError) as caught:
         cluster.start("node-1")
     assert "an old complaint" not in str(caught.value)
 
 
-def test_a_node_that_is_not_ready_in_time_is_reported_with_its_last_status_and_runs_on(cluster: DevCluster) -> None:
-    be(cluster.node("node-1"), "never-ready")
+def test_a_slow_node_is_reported_with_its_last_status_and_keeps_running(cluster: DevCluster) -> None:
+    set_mode(cluster.node("node-1"), "never-ready")
     with pytest.raises(OperatorError, match=r"is not ready after 0.5 s \(reading the log\)"):
         cluster.start("node-1", timeout_s=0.5)
     assert cluster.pid("node-1") is not None
 
 
-def test_a_node_that_asks_for_more_time_for_ever_does_not_get_it(cluster: DevCluster) -> None:
-    be(cluster.node("node-1"), "never-ready", "asks-for-time")
+def test_a_node_cannot_extend_its_start_timeout_forever(cluster: DevCluster) -> None:
+    set_mode(cluster.node("node-1"), "never-ready", "asks-for-time")
     with pytest.raises(OperatorError, match=r"is not ready after 0.5 s"):
         cluster.start("node-1", timeout_s=0.5)
 
 
 def test_a_start_can_be_interrupted(cluster: DevCluster) -> None:
-    be(cluster.node("node-1"), "never-ready")
+    set_mode(cluster.node("node-1"), "never-ready")
     receiver, sender = os.pipe()
     os.write(sender, b"x")
 
@@ -150,8 +150,8 @@ def test_a_start_can_be_interrupted(cluster: DevCluster) -> None:
     os.close(sender)
 
 
-def test_a_node_that_ignores_sigterm_is_killed_and_that_is_said(cluster: DevCluster) -> None:
-    be(cluster.node("node-3"), "ready", "stubborn")
+def test_a_node_that_ignores_sigterm_is_killed_with_a_message(cluster: DevCluster) -> None:
+    set_mode(cluster.node("node-3"), "ready", "stubborn")
     cluster.start()
     said: list[str] = []
 
@@ -161,7 +161,7 @@ def test_a_node_that_ignores_sigterm_is_killed_and_that_is_said(cluster: DevClus
     assert cluster.running() == {}
 
 
-def test_a_node_that_stands_still_is_stopped_too(cluster: DevCluster) -> None:
+def test_a_paused_node_is_stopped_too(cluster: DevCluster) -> None:
     cluster.start("node-2")
     cluster.send_signal("node-2", signal.SIGSTOP)
 
@@ -172,14 +172,14 @@ def test_a_node_that_stands_still_is_stopped_too(cluster: DevCluster) -> None:
     assert cluster.running() == {}
 
 
-def test_a_port_that_is_taken_is_named_with_the_remedy(cluster: DevCluster) -> None:
+def test_a_port_in_use_is_reported_with_a_remedy(cluster: DevCluster) -> None:
     host, _, port = cluster.node("node-2").address.rpartition(":")
     complaint = rf"node-2 cannot listen on {host}:{port}.*--base-port"
     with socket.create_server((host, int(port))), pytest.raises(OperatorError, match=complaint):
         cluster.start("node-2")
 
 
-def test_a_node_takes_the_clusters_token_and_none_of_our_environments_overrides(
+def test_a_node_gets_the_cluster_token_and_no_environment_overrides(
     cluster: DevCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("AUTH_TOKEN", "ours")
@@ -192,6 +192,6 @@ def test_a_node_takes_the_clusters_token_and_none_of_our_environments_overrides(
     assert log == f"AUTH_TOKEN={cluster.layout.token}\nPORT=None\nMACHINE_ID=None\n"
 
 
-def test_an_unknown_node_is_an_error_that_names_those_there_are(cluster: DevCluster) -> None:
+def test_an_unknown_node_error_lists_the_existing_nodes(cluster: DevCluster) -> None:
     with pytest.raises(OperatorError, match=r"has no node node-4; its nodes are node-1, node-2, node-3"):
         cluster.start("node-4")

@@ -1,4 +1,4 @@
-"""``replicad dev`` as a person meets it, with a stand-in for the daemon."""
+"""The ``replicad dev`` commands, with a fake daemon."""
 
 import os
 import signal
@@ -25,7 +25,7 @@ Dev = subprocess.Popen[str]
 
 @pytest.fixture
 def dev(tmp_path: Path) -> Iterator[Callable[..., Dev]]:
-    """Runs `replicad dev ARGUMENTS --dir DIR`, and kills what the test leaves."""
+    """Run `replicad dev ARGUMENTS --dir DIR`, and kill any processes that the test leaves."""
     with ExitStack() as stack:
 
         def run(*arguments: str) -> Dev:
@@ -49,12 +49,12 @@ def dev(tmp_path: Path) -> Iterator[Callable[..., Dev]]:
 
 
 def new(tmp_path: Path, nodes: int = 3) -> DevCluster:
-    """A cluster made beforehand, on ports that are free."""
+    """An existing cluster on free ports."""
     return DevCluster(create(tmp_path, ports=free_ports(nodes)), command=STAND_IN)
 
 
 def read_until(output: IO[str] | None, text: str) -> str:
-    """The output up to the line that holds ``text``; the test's own time limit ends a wait in vain."""
+    """Return the output up to the line that contains ``text``. Only the test's timeout limits the wait."""
     assert output
     seen = ""
     for line in output:
@@ -65,7 +65,7 @@ def read_until(output: IO[str] | None, text: str) -> str:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_a_stop_signal_stops_all_nodes_and_is_no_error(
+def test_a_stop_signal_stops_all_nodes_without_an_error(
     dev: Callable[..., Dev], tmp_path: Path, number: signal.Signals
 ) -> None:
     cluster = new(tmp_path)
@@ -81,9 +81,7 @@ def test_a_stop_signal_stops_all_nodes_and_is_no_error(
     assert cluster.running() == {}
 
 
-def test_the_first_run_makes_as_many_nodes_as_asked_from_the_base_port_on(
-    dev: Callable[..., Dev], tmp_path: Path
-) -> None:
+def test_the_first_run_creates_the_requested_nodes_from_the_base_port(dev: Callable[..., Dev], tmp_path: Path) -> None:
     base_port = free_base_port(3)
 
     process = dev("--nodes", "1", "--base-port", str(base_port))
@@ -95,7 +93,7 @@ def test_the_first_run_makes_as_many_nodes_as_asked_from_the_base_port_on(
 
 
 @pytest.mark.parametrize(("option", "with_tls"), [([], True), (["--tls"], True), (["--no-tls"], False)])
-def test_a_new_cluster_has_tls_unless_told_otherwise(
+def test_a_new_cluster_has_tls_by_default(
     dev: Callable[..., Dev], tmp_path: Path, option: list[str], with_tls: bool
 ) -> None:
     base_port = free_base_port(3)
@@ -107,7 +105,7 @@ def test_a_new_cluster_has_tls_unless_told_otherwise(
     assert mutual_address == (f"127.0.0.1:{base_port + 1}" if with_tls else "")
 
 
-def test_a_cluster_stays_with_or_without_tls_as_it_was_made(dev: Callable[..., Dev], tmp_path: Path) -> None:
+def test_a_cluster_keeps_its_initial_tls_setting(dev: Callable[..., Dev], tmp_path: Path) -> None:
     new(tmp_path)
     output, _ = dev("--tls").communicate()
     assert "already contains a cluster with other settings; leave out --tls" in output
@@ -116,7 +114,7 @@ def test_a_cluster_stays_with_or_without_tls_as_it_was_made(dev: Callable[..., D
     assert not (tmp_path / "pki").exists()
 
 
-def test_the_env_file_is_there_only_once_the_nodes_are_ready(dev: Callable[..., Dev], tmp_path: Path) -> None:
+def test_the_env_file_appears_only_when_the_nodes_are_ready(dev: Callable[..., Dev], tmp_path: Path) -> None:
     cluster = new(tmp_path)
     (tmp_path / "env").write_text("of an earlier run")
     (tmp_path / "node-2" / "mode").write_text("never-ready")
@@ -130,7 +128,7 @@ def test_the_env_file_is_there_only_once_the_nodes_are_ready(dev: Callable[..., 
     assert cluster.running() == {}
 
 
-def test_a_node_that_does_not_come_up_stops_the_others_and_is_an_error(dev: Callable[..., Dev], tmp_path: Path) -> None:
+def test_a_node_that_fails_to_start_stops_the_others_with_an_error(dev: Callable[..., Dev], tmp_path: Path) -> None:
     cluster = new(tmp_path)
     (tmp_path / "node-3" / "mode").write_text("dies")
 
@@ -143,7 +141,7 @@ def test_a_node_that_does_not_come_up_stops_the_others_and_is_an_error(dev: Call
     assert cluster.running() == {}
 
 
-def test_a_killed_node_is_told_of_and_a_start_from_another_terminal_brings_it_back(
+def test_a_killed_node_is_reported_and_can_be_started_from_another_terminal(
     dev: Callable[..., Dev], tmp_path: Path
 ) -> None:
     cluster = new(tmp_path)
@@ -165,7 +163,7 @@ def test_a_killed_node_is_told_of_and_a_start_from_another_terminal_brings_it_ba
     assert cluster.running() == {}
 
 
-def test_a_second_run_goes_on_with_what_is_there(dev: Callable[..., Dev], tmp_path: Path) -> None:
+def test_a_second_run_reuses_the_existing_cluster(dev: Callable[..., Dev], tmp_path: Path) -> None:
     cluster = new(tmp_path)
     configs = [node.config_file.read_text() for node in cluster.nodes]
     for _ in range(2):
@@ -189,7 +187,7 @@ def test_a_second_run_is_refused_while_the_first_is_up(dev: Callable[..., Dev], 
     assert first.poll() is None
 
 
-def test_a_run_is_refused_while_nodes_of_an_earlier_one_live_on(dev: Callable[..., Dev], tmp_path: Path) -> None:
+def test_a_run_is_refused_while_nodes_of_an_earlier_run_are_alive(dev: Callable[..., Dev], tmp_path: Path) -> None:
     cluster = new(tmp_path)
     cluster.start("node-2")
 
@@ -201,7 +199,7 @@ def test_a_run_is_refused_while_nodes_of_an_earlier_one_live_on(dev: Callable[..
     assert set(cluster.running()) == {"node-2"}
 
 
-def test_another_number_of_nodes_than_there_are_is_refused(dev: Callable[..., Dev], tmp_path: Path) -> None:
+def test_a_changed_node_count_is_refused(dev: Callable[..., Dev], tmp_path: Path) -> None:
     new(tmp_path)
     process = dev("--nodes", "5")
     output, _ = process.communicate()
@@ -226,9 +224,7 @@ def test_wrong_arguments_are_usage_errors(dev: Callable[..., Dev], arguments: li
     assert complaint in output
 
 
-def test_a_start_that_waits_for_other_nodes_says_so_with_the_command_that_helps(
-    dev: Callable[..., Dev], tmp_path: Path
-) -> None:
+def test_a_start_that_waits_for_other_nodes_suggests_a_command(dev: Callable[..., Dev], tmp_path: Path) -> None:
     cluster = new(tmp_path)
     (tmp_path / "node-1" / "mode").write_text("never-ready")
     cluster.start("node-2")
@@ -246,7 +242,7 @@ def test_start_without_a_cluster_says_how_to_make_one(dev: Callable[..., Dev]) -
 
 
 @pytest.mark.parametrize("command", [[], ["start", "node-1"]])
-def test_a_folder_that_can_be_none_is_an_error_in_words(
+def test_an_invalid_directory_gives_an_error_message(
     command: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     too_long = tmp_path / ("a" * 300)

@@ -1,4 +1,4 @@
-"""The folder of a cluster on one machine."""
+"""The directory of a local cluster."""
 
 import os
 import subprocess
@@ -30,13 +30,13 @@ def test_a_new_cluster_has_a_valid_config_for_each_node_and_the_first_is_master(
         assert Path(config.data_dir) == node.data_dir
 
 
-def test_what_was_made_is_found_again(tmp_path: Path) -> None:
+def test_a_created_cluster_can_be_loaded(tmp_path: Path) -> None:
     made = layout.create(tmp_path, ports=[6001, 6002])
 
     assert layout.load(tmp_path) == made
 
 
-def test_an_interrupted_creation_goes_on_with_the_keys_that_are_there(tmp_path: Path) -> None:
+def test_an_interrupted_creation_reuses_the_existing_keys(tmp_path: Path) -> None:
     layout.create(tmp_path, ports=[6001, 6002])
     key = (tmp_path / "node-2" / "key").read_bytes()
     (tmp_path / "node-1" / "replicad.yaml").unlink()  # the file that is written last
@@ -47,7 +47,7 @@ def test_an_interrupted_creation_goes_on_with_the_keys_that_are_there(tmp_path: 
     assert (tmp_path / "node-2" / "key").read_bytes() == key
 
 
-def test_every_cluster_has_a_token_of_its_own_unless_told_otherwise(tmp_path: Path) -> None:
+def test_every_cluster_has_its_own_token_by_default(tmp_path: Path) -> None:
     first = layout.create(tmp_path / "a", ports=[6001])
     second = layout.create(tmp_path / "b", ports=[6001])
 
@@ -57,7 +57,7 @@ def test_every_cluster_has_a_token_of_its_own_unless_told_otherwise(tmp_path: Pa
     assert layout.create(tmp_path / "d", ports=[6001], token="").token == ""
 
 
-def test_secrets_are_for_their_owner_alone(tmp_path: Path) -> None:
+def test_secrets_are_readable_only_by_their_owner(tmp_path: Path) -> None:
     before = os.umask(0)
     try:
         made = layout.create(tmp_path, ports=[6001])
@@ -83,18 +83,18 @@ def test_sourcing_the_env_file_gives_a_shell_what_a_client_needs(tmp_path: Path)
     assert shell.stdout == f"127.0.0.1:6001,127.0.0.1:6002\n{made.token}"
 
 
-def test_settings_stand_in_every_config(tmp_path: Path) -> None:
+def test_settings_appear_in_every_config(tmp_path: Path) -> None:
     made = layout.create(tmp_path, ports=[6001, 6002], settings={"timeouts": {"heartbeat": "100ms"}})
 
     assert [load_config(node.config_file, env={}).timeouts.heartbeat_s for node in made.nodes] == [0.1, 0.1]
 
 
-def test_a_folder_without_a_cluster_is_an_error_that_says_how_to_make_one(tmp_path: Path) -> None:
+def test_a_directory_without_a_cluster_says_how_to_create_one(tmp_path: Path) -> None:
     with pytest.raises(OperatorError, match="contains no cluster; to create one: replicad dev --dir"):
         layout.load(tmp_path)
 
 
-def test_a_config_that_was_spoilt_by_hand_is_named(tmp_path: Path) -> None:
+def test_a_broken_config_is_named_in_the_error(tmp_path: Path) -> None:
     made = layout.create(tmp_path, ports=[6001])
     made.nodes[0].config_file.write_text(made.nodes[0].config_file.read_text().replace("master", "boss"))
 
@@ -102,7 +102,7 @@ def test_a_config_that_was_spoilt_by_hand_is_named(tmp_path: Path) -> None:
         layout.load(tmp_path)
 
 
-def test_with_mutual_ports_each_node_has_a_certificate_and_clients_are_told_the_ca(tmp_path: Path) -> None:
+def test_with_mutual_ports_nodes_get_certificates_and_clients_get_the_ca(tmp_path: Path) -> None:
     made = layout.create(tmp_path, ports=[6001, 6002], mutual_ports=[6003, 6004], settings={"tls": {"poll": "1s"}})
     assert made == layout.load(tmp_path)
     assert made.client_env()["REPLICAD_CA"] == str(tmp_path / "pki" / "ca.crt")
@@ -115,7 +115,7 @@ def test_with_mutual_ports_each_node_has_a_certificate_and_clients_are_told_the_
     assert "REPLICAD_CA" not in layout.create(tmp_path / "without", ports=[6001]).client_env()
 
 
-def test_certificates_of_a_cluster_are_renewed_long_before_they_end(tmp_path: Path) -> None:
+def test_cluster_certificates_are_renewed_long_before_they_expire(tmp_path: Path) -> None:
     layout.create(tmp_path, ports=[6001], mutual_ports=[6002])
     file = tmp_path / "pki" / "node-1.crt"
     before = file.read_bytes()

@@ -34,7 +34,7 @@ TROUBLESHOOTING = "docs/operate/troubleshooting.md"
 
 
 def rows(page: str, first_column: str) -> list[list[str]]:
-    """The body rows of the table in ``page`` whose first column is headed so."""
+    """Return the body rows of the table in ``page`` with this first column heading."""
     lines = iter((ROOT / page).read_text().splitlines())
     for line in lines:
         if line.startswith(f"| {first_column} |"):
@@ -101,7 +101,7 @@ def parse_command(arguments: list[str]) -> None:
     command.parse_args(context, arguments)
 
 
-def test_the_table_of_codes_is_that_of_the_errors() -> None:
+def test_the_table_of_codes_matches_the_errors() -> None:
     table = rows("docs/understand/semantics.md", "code")
     documented = {(row[0], row[1].split()[0], row[2], row[3]) for row in table if row[2] != "OK"}
     assert documented == {
@@ -109,7 +109,7 @@ def test_the_table_of_codes_is_that_of_the_errors() -> None:
     }
 
 
-def test_the_leaf_has_the_length_that_formats_says() -> None:
+def test_the_leaf_length_matches_the_formats_page() -> None:
     sizes = [row[0] for row in rows("docs/understand/formats.md", "bytes")]
     fixed = sizes[: sizes.index("1-128")]
     assert sum(int(size) for size in fixed) == LEAF_HEAD.size
@@ -117,7 +117,7 @@ def test_the_leaf_has_the_length_that_formats_says() -> None:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_links_between_pages_lead_somewhere(page: Path) -> None:
+def test_links_between_pages_resolve(page: Path) -> None:
     broken = []
     prose = re.sub(r"```(js|go).*?```", "", page.read_text(), flags=re.DOTALL)  # object[name](arguments) is no link
     for target, anchor in re.findall(r"\]\((?!https?://)([^)#]*)#?([^)]*)\)", prose):
@@ -154,8 +154,8 @@ def test_every_requirement_is_pinned(file: str) -> None:
         assert Requirement(item).specifier.contains(str(pinned[_name(item)].specifier).removeprefix("=="))
 
 
-def test_what_debian_12_ships_is_within_what_we_ask_for() -> None:
-    """`make test-debian` runs on these; a lower bound that is raised past them would shut its packages out."""
+def test_debian_12_versions_satisfy_the_requirements() -> None:
+    """`make test-debian` uses these versions. A higher lower bound would exclude Debian's packages."""
     asked = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     shut_out = [item for item in map(Requirement, asked) if not item.specifier.contains(DEBIAN_12[_name(item.name)])]
     assert not shut_out

@@ -1,4 +1,4 @@
-"""The man pages: every key, option, command, exit code and event is in, and groff has nothing to say against them."""
+"""The man pages cover every key, option, command, exit code and event, and render without groff warnings."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ groff = pytest.mark.skipif(shutil.which("groff") is None, reason="groff is not i
 
 
 def rendered(page: str, *options: str) -> tuple[str, str]:
-    """What a reader of the page sees, and what groff warns of."""
+    """Return the rendered page and groff's warnings."""
     command = ["groff", "-man", "-Tutf8", "-Kutf8", "-ww", "-P-c", "-P-b", "-P-u", *options]
     ran = subprocess.run(command, input=page, capture_output=True, text=True, check=True)
     return " ".join(ran.stdout.split()), ran.stderr
@@ -40,12 +40,12 @@ def plain(page: str) -> str:
     return re.sub(r"\\f[BIR]|\\&", "", page).replace("\\e", "\\")
 
 
-def test_the_script_writes_every_page_into_a_folder_that_it_makes(tmp_path: Path) -> None:
+def test_the_script_creates_the_directory_and_writes_every_page(tmp_path: Path) -> None:
     subprocess.run([sys.executable, str(SCRIPT), str(tmp_path / "a" / "b")], check=True, cwd=tmp_path)
     assert {path.name: path.read_text() for path in (tmp_path / "a" / "b").iterdir()} == PAGES
 
 
-def test_a_page_is_the_same_each_time_and_has_the_date_that_the_build_says(tmp_path: Path) -> None:
+def test_a_page_is_reproducible_and_uses_the_build_date(tmp_path: Path) -> None:
     env = {"SOURCE_DATE_EPOCH": "1735689600", "PATH": "/usr/bin:/bin"}
     subprocess.run([sys.executable, str(SCRIPT), str(tmp_path)], check=True, env=env)
     assert '"2025-01-01"' in (tmp_path / "replicad.8").read_text()
@@ -55,7 +55,7 @@ def test_a_page_is_the_same_each_time_and_has_the_date_that_the_build_says(tmp_p
 @pytest.mark.parametrize(
     ("path", "key"), list(walk_keys(Config)), ids=lambda value: path_text(value) if isinstance(value, tuple) else ""
 )
-def test_every_key_is_there_with_its_value_default_and_whether_reload_takes_it(path, key) -> None:  # type: ignore[no-untyped-def]
+def test_every_key_is_listed_with_format_default_and_reloadability(path, key) -> None:  # type: ignore[no-untyped-def]
     page = plain(PAGES["replicad.yaml.5"])
     name = path_text(path).replace("[0]", "[]")
     found = re.search(rf"^\.TP\n{re.escape(name)}\n(.*)\n\.br\n(.*)$", page, re.MULTILINE)
@@ -84,7 +84,7 @@ COMMANDS = {
 
 
 @pytest.mark.parametrize("path", COMMANDS)
-def test_every_command_is_there_with_its_options_and_all_that_its_help_says(path: str) -> None:
+def test_every_command_is_listed_with_its_options_and_help(path: str) -> None:
     command, context = COMMANDS[path]
     page = plain(PAGES["replicad-cli.1"])
     if command is not cli:
@@ -107,7 +107,7 @@ def test_there_are_several_commands() -> None:
     assert f"{PROGRAM} keys generate" in COMMANDS
 
 
-def test_every_exit_code_and_event_is_there() -> None:
+def test_every_exit_code_and_event_is_listed() -> None:
     client, daemon = plain(PAGES["replicad-cli.1"]), plain(PAGES["replicad.8"])
     for code, meaning in EXIT_CODES.items():
         assert f".TP\n{int(code)}\n{meaning}\n" in client
@@ -119,7 +119,7 @@ def test_every_exit_code_and_event_is_there() -> None:
         assert option in daemon
 
 
-def test_the_gateways_page_and_its_file_of_settings_have_the_same_variables() -> None:
+def test_the_gateway_page_and_settings_file_have_the_same_variables() -> None:
     settings = (SCRIPT.parents[1] / "packaging/systemd/replicad-gateway.default").read_text()
     variables = set(re.findall(r"REPLICAD_\w+", settings))
     assert "REPLICAD_ADDRESS" in variables
@@ -128,7 +128,7 @@ def test_the_gateways_page_and_its_file_of_settings_have_the_same_variables() ->
 
 @groff
 @pytest.mark.parametrize("name", PAGES)
-def test_groff_has_nothing_to_say_against_a_page(name: str) -> None:
+def test_groff_reports_no_warnings(name: str) -> None:
     seen, warnings = rendered(PAGES[name])
     assert warnings == ""
     assert "NAME" in seen
@@ -136,7 +136,7 @@ def test_groff_has_nothing_to_say_against_a_page(name: str) -> None:
 
 
 @groff
-def test_groff_would_say_so() -> None:
+def test_groff_warns_about_a_broken_page() -> None:
     assert "macro" in rendered(PAGES["replicad.8"] + ".NO_SUCH_MACRO\n")[1]
 
 
@@ -144,7 +144,7 @@ def test_groff_would_say_so() -> None:
 @pytest.mark.parametrize(
     "odd", [".TH of a macro", "'br", "a\\fBc", '"quoted"', "--long-option -x", "~/.zfunc ^a `b`", "a\n.SH b", "\\(aq"]
 )
-def test_whatever_stands_in_a_text_shows_as_it_stands(odd: str) -> None:
+def test_special_characters_are_rendered_literally(odd: str) -> None:
     page = Page("x", 1, date="", source="")
     page.paragraph(text(odd))
     page.literal(odd)

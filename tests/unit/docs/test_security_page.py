@@ -15,15 +15,15 @@ ROWS = [line for line in PAGE.splitlines() if line.startswith("| ") and not line
 
 
 @pytest.mark.parametrize("name", NAMED)
-def test_every_test_that_the_page_names_is_there(name: str) -> None:
+def test_every_cited_test_exists(name: str) -> None:
     file, _, function = name.partition("::")
     tree = ast.parse((ROOT / "tests" / file).read_text())
     functions = [node.name for node in tree.body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
     assert function in functions
 
 
-def test_no_name_of_a_test_is_written_in_another_form() -> None:
-    """It would not be looked for."""
+def test_all_test_citations_use_the_same_form() -> None:
+    """A citation in another form would not be checked."""
     assert len(re.findall(r"\btest_\w+\.py", PAGE)) == len(re.findall(r"`[\w/]+\.py::test_\w+`", PAGE))
     assert len(NAMED) > 50
 
@@ -37,7 +37,7 @@ def test_every_row_has_a_test_or_says_that_it_is_not_defended(row: str) -> None:
         assert re.search(r"\*\*not defended\*\*[^:]*: \S", outcome, re.IGNORECASE), "why, and what to do"
 
 
-def test_the_events_to_watch_are_events() -> None:
+def test_the_events_to_watch_exist() -> None:
     from replicad.process.events import EVENTS  # noqa: PLC0415 - the other tests need no catalogue
 
     [line] = re.findall(r"Watch the log's events (.+?)\.", (ROOT / "SECURITY.md").read_text(), re.DOTALL)

@@ -1,4 +1,4 @@
-"""The options of replicad-gateway, and whom it takes for a request's client."""
+"""The options of replicad-gateway, and how it determines the client of a request."""
 
 import os
 import subprocess
@@ -52,7 +52,7 @@ def test_invalid_options_are_refused(arguments: str, remedy: str, capsys: pytest
     assert remedy in capsys.readouterr().err
 
 
-def test_without_aiohttp_the_package_is_named() -> None:
+def test_a_missing_aiohttp_is_reported_with_its_package_name() -> None:
     program = """
 import sys
 sys.modules["aiohttp"] = None

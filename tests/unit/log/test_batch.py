@@ -60,16 +60,16 @@ def test_the_golden_signature_verifies_with_the_golden_public_key() -> None:
         statement(cluster="", signer_name="testn1"),
     ],
 )
-def test_every_part_of_the_place_is_in_the_statement(other: bytes) -> None:
+def test_the_statement_covers_every_position_field(other: bytes) -> None:
     assert other != GOLDEN_STATEMENT
 
 
-def test_the_statement_begins_with_a_context_that_no_other_use_of_the_key_has() -> None:
+def test_the_statement_begins_with_a_unique_signing_context() -> None:
     assert SIGNED_CONTEXT == b"replicad batch v1\n"
     assert statement().startswith(SIGNED_CONTEXT)
 
 
-def test_names_that_are_not_ascii_count_in_bytes() -> None:
+def test_non_ascii_names_are_measured_in_bytes() -> None:
     assert statement(cluster="é", signer_name="n").endswith(b"\x00\x02\xc3\xa9\x00\x01n")
 
 
@@ -77,6 +77,6 @@ def test_the_end_of_a_batch_is_the_size_of_the_log_after_it() -> None:
     assert replace(GOLDEN_BATCH, first_offset=10).end == 13
 
 
-def test_a_batch_does_not_change() -> None:
+def test_a_batch_is_immutable() -> None:
     with pytest.raises(FrozenInstanceError):
         GOLDEN_BATCH.epoch = 4  # type: ignore[misc]

@@ -60,7 +60,7 @@ def refusal(attempt: Callable[[], object]) -> str:
 # --- accepted ---------------------------------------------------------------------------------------------------
 
 
-def test_the_golden_batch_passes_and_gives_the_append_that_its_sealer_gave() -> None:
+def test_the_golden_batch_passes_and_yields_the_append_of_its_sealer() -> None:
     append, tree = check(GOLDEN_BATCH)
     assert append.batch is GOLDEN_BATCH
     assert append.ids == ["id-1", "id-2", "id-3"]
@@ -82,13 +82,13 @@ def test_a_whole_log_passes_batch_by_batch_with_the_tiles_its_sealer_made() -> N
     assert tree.root() == log.tree.root()
 
 
-def test_a_batch_that_passes_leaves_the_callers_tree_as_it_was() -> None:
+def test_a_valid_batch_leaves_the_tree_of_the_caller_unchanged() -> None:
     tree = Tree()
     check(GOLDEN_BATCH, tree=tree)
     assert (tree.size, tree.root()) == (0, Tree().root())
 
 
-def test_a_later_batch_may_be_of_any_epoch_that_does_not_fall() -> None:
+def test_a_later_batch_may_have_any_equal_or_higher_epoch() -> None:
     log = LogBuilder(epoch=3)
     log.add()
     before = log.tree.copy()
@@ -120,7 +120,7 @@ def test_there_is_no_epoch_zero() -> None:
     assert refusal(lambda: check(LogBuilder(epoch=0).add().batch)) == "epoch"
 
 
-def test_a_batch_signed_by_no_node_of_the_config_is_refused() -> None:
+def test_a_batch_signed_by_an_unknown_node_is_refused() -> None:
     assert refusal(lambda: check(GOLDEN_BATCH, keys=keyring(["n2", "n3"]))) == "signer"
 
 
@@ -129,17 +129,17 @@ def test_a_batch_of_another_cluster_does_not_verify() -> None:
     assert refusal(lambda: check(LogBuilder(cluster="other").add().batch)) == "signature"
 
 
-def test_a_list_of_headers_that_are_all_empty_is_refused_because_one_log_has_one_form() -> None:
+def test_an_all_empty_header_list_is_refused_as_not_canonical() -> None:
     batch = LogBuilder().add(2).batch
     records = decode_records(batch.body)
     assert refusal(lambda: check(signed(batch, replace(records, headers=[b"", b""])))) == "malformed"
 
 
-def test_a_batch_under_another_nodes_name_does_not_verify() -> None:
+def test_a_batch_with_the_name_of_another_node_does_not_verify() -> None:
     assert refusal(lambda: check(replace(GOLDEN_BATCH, signer="n2"))) == "signature"
 
 
-def test_a_batch_under_another_nodes_key_does_not_verify() -> None:
+def test_a_batch_with_the_key_of_another_node_does_not_verify() -> None:
     assert (
         refusal(lambda: check(GOLDEN_BATCH, keys=Keyring({"n1": [NodeKey("n2s", signer("n2").verifier)]})))
         == "signature"
@@ -147,7 +147,7 @@ def test_a_batch_under_another_nodes_key_does_not_verify() -> None:
 
 
 @pytest.mark.parametrize("signature", [b"", b"x", bytes(63), bytes(64), bytes(65), GOLDEN_BATCH.signature + b"\x00"])
-def test_a_signature_that_is_none_is_refused(signature: bytes) -> None:
+def test_a_malformed_signature_is_refused(signature: bytes) -> None:
     assert refusal(lambda: check(replace(GOLDEN_BATCH, signature=signature))) == "signature"
 
 
@@ -161,7 +161,7 @@ def test_a_signature_that_is_none_is_refused(signature: bytes) -> None:
         {"root": bytes(32)},
     ],
 )
-def test_a_place_other_than_the_signed_one_does_not_verify(change: dict[str, int | bytes]) -> None:
+def test_a_changed_position_does_not_verify(change: dict[str, int | bytes]) -> None:
     assert refusal(lambda: check(replace(GOLDEN_BATCH, **change))) == "signature"  # type: ignore[arg-type]
 
 
@@ -180,7 +180,7 @@ def test_a_batch_of_another_history_is_refused_by_its_root() -> None:
     assert refusal(lambda: check(batch, tree=other.tree, last_epoch=1)) == "root"
 
 
-def test_a_root_that_the_records_do_not_give_is_refused_though_it_is_signed() -> None:
+def test_a_signed_root_that_does_not_match_the_records_is_refused() -> None:
     assert signed(GOLDEN_BATCH) == GOLDEN_BATCH
     assert refusal(lambda: check(signed(GOLDEN_BATCH, root=bytes(32)))) == "root"
 
@@ -199,11 +199,11 @@ def replaced(items: object, at: int, item: bytes) -> list[bytes]:
 
 
 @pytest.mark.parametrize("count", [1, 2, 4])
-def test_a_count_other_than_that_of_the_records_is_malformed(count: int) -> None:
+def test_a_wrong_record_count_is_malformed(count: int) -> None:
     assert refusal(lambda: check(signed(replace(GOLDEN_BATCH, count=count)))) == "malformed"
 
 
-def test_a_batch_of_no_records_is_malformed() -> None:
+def test_an_empty_batch_is_malformed() -> None:
     empty = signed(replace(GOLDEN_BATCH, count=0), Records([], b"", [], []))
     assert refusal(lambda: check(empty)) == "malformed"
 
@@ -225,14 +225,14 @@ def test_a_leaf_of_another_version_epoch_offset_or_time_is_refused(at: int, byte
 
 
 @pytest.mark.parametrize("length", [0, 24, 25, LEAF_HEAD.size - 1, LEAF_HEAD.size, LEAF_HEAD.size + 1])
-def test_a_leaf_that_is_too_short_for_what_it_says_is_refused(length: int) -> None:
+def test_a_truncated_leaf_is_refused(length: int) -> None:
     def change(records: Records) -> Records:
         return replace(records, leaves=replaced(records.leaves, 1, records.leaves[1][:length]))
 
     assert refusal(lambda: check(faulty(change))) == "leaf"
 
 
-def test_a_leaf_with_bytes_to_spare_is_refused() -> None:
+def test_a_leaf_with_trailing_bytes_is_refused() -> None:
     def change(records: Records) -> Records:
         return replace(records, leaves=replaced(records.leaves, 2, records.leaves[2] + b"x"))
 
@@ -258,14 +258,14 @@ def test_an_id_that_is_not_ascii_is_refused() -> None:
 
 
 @pytest.mark.parametrize("payload", [b"", b"hell", b"hello\x00", b"hellp"])
-def test_a_payload_other_than_the_one_its_leaf_was_made_of_is_refused(payload: bytes) -> None:
+def test_a_payload_that_does_not_match_its_leaf_is_refused(payload: bytes) -> None:
     def change(records: Records) -> Records:
         return replace(records, payloads=replaced(records.payloads, 0, payload))
 
     assert refusal(lambda: check(faulty(change))) == "payload"
 
 
-def test_a_payload_length_in_the_leaf_that_is_not_the_payloads_is_refused() -> None:
+def test_a_wrong_payload_length_in_the_leaf_is_refused() -> None:
     def change(records: Records) -> Records:
         leaf = bytearray(records.leaves[0])
         leaf[28] ^= 1
@@ -274,7 +274,7 @@ def test_a_payload_length_in_the_leaf_that_is_not_the_payloads_is_refused() -> N
     assert refusal(lambda: check(faulty(change))) == "payload"
 
 
-def test_a_salt_other_than_the_one_its_leaf_was_made_with_is_refused() -> None:
+def test_a_salt_that_does_not_match_its_leaf_is_refused() -> None:
     for at in (0, 15, 16, 47):
 
         def change(records: Records, at: int = at) -> Records:
@@ -285,7 +285,7 @@ def test_a_salt_other_than_the_one_its_leaf_was_made_with_is_refused() -> None:
         assert refusal(lambda change=change: check(faulty(change))) == "payload"  # type: ignore[misc]
 
 
-def test_headers_other_than_the_ones_their_leaf_was_made_of_are_refused() -> None:
+def test_headers_that_do_not_match_their_leaf_are_refused() -> None:
     def change_one(records: Records) -> Records:
         return replace(records, headers=replaced(records.headers, 0, encode_headers({"a": "y"})))
 
@@ -299,7 +299,7 @@ def test_headers_other_than_the_ones_their_leaf_was_made_of_are_refused() -> Non
         assert refusal(lambda change=change: check(faulty(change))) == "headers"  # type: ignore[misc]
 
 
-def test_headers_that_a_batch_without_headers_was_given_are_refused() -> None:
+def test_headers_added_to_a_batch_without_headers_are_refused() -> None:
     batch = LogBuilder(epoch=1).add(2).batch
 
     def change(records: Records) -> Records:
@@ -333,7 +333,7 @@ def test_missing_salts_are_malformed() -> None:
     assert refusal(lambda: check(replace(GOLDEN_BATCH, body=body))) == "malformed"
 
 
-def test_a_refused_batch_leaves_the_callers_tree_as_it_was() -> None:
+def test_a_refused_batch_leaves_the_tree_of_the_caller_unchanged() -> None:
     log = LogBuilder()
     log.add(300)
     tree, root = log.tree.copy(), log.tree.root()
@@ -350,7 +350,7 @@ def test_a_refused_batch_leaves_the_callers_tree_as_it_was() -> None:
         assert (tree.size, tree.root()) == (300, root)
 
 
-def test_check_records_names_the_offset_at_fault() -> None:
+def test_check_records_names_the_invalid_offset() -> None:
     log = LogBuilder()
     log.add(41)
     batch = log.add(3).batch
@@ -360,7 +360,7 @@ def test_check_records_names_the_offset_at_fault() -> None:
         check_records(batch, replace(records, payloads=payloads))
 
 
-def test_check_records_reads_the_salt_of_each_record_at_its_own_place() -> None:
+def test_check_records_uses_the_salt_of_each_record() -> None:
     payload = b"same"
     append = LogBuilder().add_messages(Messages(["a", "b"], [payload, payload], [], 8))
     records = decode_records(append.batch.body)
@@ -372,23 +372,23 @@ def test_check_records_reads_the_salt_of_each_record_at_its_own_place() -> None:
 # --- an epoch's first record ------------------------------------------------------------------------------------
 
 
-def begun(payload: bytes, *, message_id: str = "replicad:epoch:2") -> Batch:
-    """The first batch of a log, of epoch 2, with this first record."""
+def first_batch(payload: bytes, *, message_id: str = "replicad:epoch:2") -> Batch:
+    """Return the first batch of a log, in epoch 2, with this first record."""
     log = LogBuilder("n1", epoch=2)
     return log.add_messages(messages(message_id, payloads=[payload]), author="node:n1").batch
 
 
-def test_what_an_epochs_first_record_says_of_voters_comes_with_the_append() -> None:
+def test_the_append_carries_the_voters_of_an_epoch_record() -> None:
     lists = EpochLists(("n1", "n4"), (("n1", "n2", "n3"),))
-    assert check(begun(lists.encode()))[0].lists == lists
-    assert check(begun(b""))[0].lists is None, "a record of release 0.1 says nothing"
+    assert check(first_batch(lists.encode()))[0].lists == lists
+    assert check(first_batch(b""))[0].lists is None, "a record of release 0.1 says nothing"
 
 
 @pytest.mark.parametrize("payload", [b"{}", b'{"voters":["n2","n1"]}', b'{"voters":["n1"]} ', b"x" * 100_000])
-def test_an_epochs_first_record_that_says_what_is_no_list_is_malformed(payload: bytes) -> None:
-    assert refusal(lambda: check(begun(payload))) == "malformed"
+def test_an_epoch_record_with_an_invalid_voter_list_is_malformed(payload: bytes) -> None:
+    assert refusal(lambda: check(first_batch(payload))) == "malformed"
 
 
-def test_only_the_first_record_of_an_epoch_is_looked_at() -> None:
-    assert check(begun(b"{}", message_id="a message"))[0].lists is None
-    assert check(begun(b"{}"), last_epoch=2)[0].lists is None
+def test_only_the_first_record_of_an_epoch_is_parsed_for_voters() -> None:
+    assert check(first_batch(b"{}", message_id="a message"))[0].lists is None
+    assert check(first_batch(b"{}"), last_epoch=2)[0].lists is None

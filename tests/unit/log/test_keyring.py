@@ -12,7 +12,7 @@ from replicad.log.keyring import Keyring, NodeKey
 
 
 @dataclass
-class Scribe:
+class FakeKey:
     """A fake key: a signature is its name and the statement. It counts the verifications."""
 
     name: str
@@ -31,7 +31,7 @@ OLDEST, OLD, NEW = "oldest", "old", "new"
 
 def keys_with(**untils: int | None) -> dict[str, NodeKey]:
     """Keys by name, newest first."""
-    return {name: NodeKey(name, Scribe(name), until) for name, until in untils.items()}
+    return {name: NodeKey(name, FakeKey(name), until) for name, until in untils.items()}
 
 
 def batch(signer: str = "n1", *, first: int = 0, count: int = 1, by: str) -> Batch:
@@ -44,7 +44,7 @@ def refusal(ring: Keyring, each: Batch) -> PeerError:
     return caught.value
 
 
-def test_a_key_with_until_is_believed_for_batches_that_end_there_and_for_none_that_reaches_beyond() -> None:
+def test_a_key_with_until_is_valid_only_for_batches_that_end_by_then() -> None:
     ring = Keyring({"n1": list(keys_with(new=None, old=100).values())})
     ring.check(batch(first=90, count=10, by=OLD), b"statement")
     for first, count in ((90, 11), (99, 2), (100, 1), (5000, 1)):
@@ -54,19 +54,19 @@ def test_a_key_with_until_is_believed_for_batches_that_end_there_and_for_none_th
         assert "valid only below offset 100" in str(error)
 
 
-def test_until_0_believes_nothing_that_a_key_has_signed() -> None:
+def test_a_key_with_until_0_is_valid_for_no_batch() -> None:
     ring = Keyring({"n1": list(keys_with(new=None, old=0).values())})
     assert refusal(ring, batch(by=OLD)).reason == "revoked"
 
 
-def test_keys_without_until_are_believed_everywhere_at_the_same_time() -> None:
+def test_all_keys_without_until_are_valid_at_every_offset() -> None:
     ring = Keyring({"n1": list(keys_with(new=None, old=None).values())})
     for by in (NEW, OLD, OLD, NEW):
         for first in (0, 1 << 40):
             ring.check(batch(first=first, by=by), b"statement")
 
 
-def test_a_signature_of_no_key_says_how_to_make_a_new_key_known() -> None:
+def test_a_signature_by_an_unknown_key_says_how_to_add_the_key() -> None:
     ring = Keyring({"n1": list(keys_with(new=None, old=5).values())})
     error = refusal(ring, batch(first=7, by="successor"))
     assert error.reason == "signature"
@@ -74,13 +74,13 @@ def test_a_signature_of_no_key_says_how_to_make_a_new_key_known() -> None:
     assert "add its public key to this node's config and reload this node" in str(error)
 
 
-def test_a_node_that_is_not_in_the_config_and_anothers_key_are_refused() -> None:
+def test_an_unknown_node_and_the_key_of_another_node_are_refused() -> None:
     ring = Keyring({"n1": list(keys_with(new=None).values()), "n2": list(keys_with(old=None).values())})
     assert refusal(ring, batch("n9", by=NEW)).reason == "signer"
     assert refusal(ring, batch("n2", by=NEW)).reason == "signature"
 
 
-def test_a_run_of_one_key_costs_one_verification_a_batch_whichever_key_it_is() -> None:
+def test_consecutive_batches_of_one_key_cost_one_verification_each() -> None:
     keys = keys_with(new=None, old=100, oldest=50)
     ring = Keyring({"n1": list(keys.values())})
 

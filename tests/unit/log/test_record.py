@@ -45,7 +45,7 @@ def test_the_golden_leaf_parses_to_its_parts() -> None:
     )
 
 
-def test_a_leafs_head_is_95_bytes_and_begins_with_its_place() -> None:
+def test_a_leaf_head_is_95_bytes_and_begins_with_its_position() -> None:
     assert LEAF_HEAD.size == 95
     assert GOLDEN_LEAF.startswith(LEAF_POSITION.pack(1, 3, 0, 1_700_000_000_000))
 
@@ -57,7 +57,7 @@ def test_the_payload_digest_is_salted() -> None:
 
 
 @pytest.mark.parametrize("length", range(len(GOLDEN_LEAF)))
-def test_a_leaf_that_is_cut_short_does_not_parse(length: int) -> None:
+def test_a_truncated_leaf_does_not_parse(length: int) -> None:
     with pytest.raises(ValueError, match="leaf of"):
         parse_leaf(GOLDEN_LEAF[:length])
 
@@ -92,7 +92,7 @@ def test_the_golden_headers_are_encoded_sorted_with_their_lengths() -> None:
     assert decode_headers(GOLDEN_HEADERS) == {"a": "x", "tag": "münchen"}
 
 
-def test_no_headers_are_no_bytes() -> None:
+def test_empty_headers_encode_to_no_bytes() -> None:
     assert encode_headers({}) == NO_HEADERS == b""
     assert decode_headers(b"") == {}
     assert NO_HEADERS_DIGEST.hex() == "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
@@ -126,12 +126,12 @@ def test_headers_that_are_not_canonical_are_refused(encoded: bytes) -> None:
 
 
 @pytest.mark.parametrize("length", [n for n in range(1, len(GOLDEN_HEADERS)) if n != len(encode_headers({"a": "x"}))])
-def test_headers_that_are_cut_short_are_refused(length: int) -> None:
+def test_truncated_headers_are_refused(length: int) -> None:
     with pytest.raises(ValueError, match="malformed"):
         decode_headers(GOLDEN_HEADERS[:length])
 
 
-def test_headers_at_their_limits_are_taken() -> None:
+def test_headers_at_their_limits_are_accepted() -> None:
     headers = {f"{n:02}": "" for n in range(MAX_HEADERS - 1)}
     headers["k" * MAX_HEADER_KEY_BYTES] = "v" * MAX_HEADER_VALUE_BYTES
     assert decode_headers(encode_headers(headers)) == headers
@@ -160,7 +160,7 @@ def test_headers_beyond_a_limit_are_refused_with_the_reason(headers: dict[str, s
 @pytest.mark.parametrize(
     "message_id", ["a", "~", " ", "018bcfe5-6800-7abc-8def-0123456789ab", "x" * MAX_ID_BYTES, "replicad", "Replicad:x"]
 )
-def test_an_id_of_printable_ascii_is_good(message_id: str) -> None:
+def test_a_printable_ascii_id_is_valid(message_id: str) -> None:
     assert id_fault(message_id) is None
 
 
@@ -178,20 +178,20 @@ def test_an_id_of_printable_ascii_is_good(message_id: str) -> None:
         ("replicad:", "reserved"),
     ],
 )
-def test_an_id_that_is_not_good_is_refused_with_the_reason(message_id: str, fault: str) -> None:
+def test_an_invalid_id_is_refused_with_the_reason(message_id: str, fault: str) -> None:
     assert fault in (id_fault(message_id) or "")
 
 
 # --- records ----------------------------------------------------------------------------------------------------
 
 
-def test_records_are_cut_with_all_their_parts() -> None:
+def test_slicing_records_keeps_all_their_parts() -> None:
     salts = bytes(range(48))
     records = Records([b"l0", b"l1", b"l2"], salts, [b"p0", b"p1", b"p2"], [b"h0", b"h1", b"h2"])
     assert records.cut(1, 3) == Records([b"l1", b"l2"], salts[16:], [b"p1", b"p2"], [b"h1", b"h2"])
     assert len(records.cut(1, 1)) == 0
 
 
-def test_records_without_headers_are_cut_without_headers() -> None:
+def test_slicing_records_without_headers_adds_no_headers() -> None:
     records = Records([b"l0", b"l1"], bytes(32), [b"p0", b"p1"], [])
     assert records.cut(0, 1) == Records([b"l0"], bytes(16), [b"p0"], [])

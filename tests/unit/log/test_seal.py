@@ -38,7 +38,7 @@ def test_a_sealed_batch_is_byte_for_byte_the_golden_one() -> None:
     assert append.ids == ["id-1", "id-2", "id-3"]
 
 
-def test_leaves_hold_the_place_digests_id_and_author_of_each_message() -> None:
+def test_leaves_hold_the_position_digests_id_and_author_of_each_message() -> None:
     log = LogBuilder(epoch=7)
     log.add(3)
     append = log.add_messages(messages("x", "y", payloads=[b"one", b"three"]), author="someone")
@@ -64,7 +64,7 @@ def test_equal_payloads_have_different_leaves_because_salts_differ() -> None:
     assert first.payload_digest != second.payload_digest
 
 
-def test_the_root_is_that_of_the_whole_log_and_the_tree_has_moved_on() -> None:
+def test_the_root_covers_the_whole_log_and_the_tree_advances() -> None:
     log = LogBuilder()
     leaves: list[bytes] = []
     for count in (1, 254, 1, 1, 300):
@@ -74,13 +74,13 @@ def test_the_root_is_that_of_the_whole_log_and_the_tree_has_moved_on() -> None:
         assert append.batch.end == log.tree.size == len(leaves)
 
 
-def test_the_tiles_that_a_batch_fills_go_with_it() -> None:
+def test_a_batch_comes_with_the_tiles_that_it_fills() -> None:
     log = LogBuilder()
     assert list(log.add(255).tiles) == []
     assert [(tile.level, tile.index) for tile in log.add(1).tiles] == [(0, 0), (1, 0)]
 
 
-def test_parts_of_several_authors_stand_in_the_order_they_were_given() -> None:
+def test_parts_of_several_authors_keep_their_order() -> None:
     append = sealer().seal(
         [Part(messages("b", "a"), "zoe"), Part(messages("c"), "adam")], tree=Tree(), epoch=1, time_ms=1
     )
@@ -90,7 +90,7 @@ def test_parts_of_several_authors_stand_in_the_order_they_were_given() -> None:
     assert (append.batch.first_offset, append.batch.count, append.batch.end) == (0, 3, 3)
 
 
-def test_where_one_part_has_headers_every_record_of_the_batch_has_an_entry() -> None:
+def test_if_one_part_has_headers_every_record_has_a_header_entry() -> None:
     with_headers = messages("b", headers=[{"k": "v"}])
     append = LogBuilder().add_messages(messages("a"), with_headers, Messages(["c"], [b"p"], [], 1))
     records = decode_records(append.batch.body)

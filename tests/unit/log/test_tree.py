@@ -100,7 +100,7 @@ def test_roots_are_those_of_the_certificate_transparency_vectors(size: int) -> N
     assert naive_tree.mth(CT_LEAVES[:size]) == CT_ROOTS[size]
 
 
-def test_the_empty_tree_has_the_hash_of_nothing() -> None:
+def test_the_empty_tree_has_the_hash_of_the_empty_string() -> None:
     assert Tree().root() == EMPTY_ROOT == sha256(b"").digest()
 
 
@@ -144,7 +144,7 @@ def test_a_tree_of_three_tile_levels_has_the_naive_root_at_random_sizes() -> Non
 # --- copies, restoring, tiles -----------------------------------------------------------------------------------
 
 
-def test_a_copy_grows_without_its_original() -> None:
+def test_growing_a_copy_leaves_the_original_unchanged() -> None:
     for size in (0, 1, 255, 256, 511, 600):
         tree = grown(LEAVES[:size])
         before, twin = tree.root(), tree.copy()
@@ -189,7 +189,7 @@ class Tiles:
         return tile_node(tile, level, index)
 
 
-def test_tiles_handed_out_are_enough_to_restore_the_tree_at_any_size() -> None:
+def test_emitted_tiles_restore_the_tree_at_any_size() -> None:
     rng = random.Random(2)
     kept = Tiles()
     while kept.tree.size < BEYOND_A_TILE_OF_TILES:
@@ -200,7 +200,7 @@ def test_tiles_handed_out_are_enough_to_restore_the_tree_at_any_size() -> None:
         assert restored.append([leaf_hash(b"next")]) == kept.tree.copy().append([leaf_hash(b"next")])
 
 
-def test_a_restored_tree_grows_on_as_the_one_it_was_made_from() -> None:
+def test_a_restored_tree_grows_like_the_original() -> None:
     for size in (0, 1, 2, 255, 256, 257, 511, 512, 600):
         kept = Tiles()
         kept.grow(LEAVES[:size])
@@ -217,7 +217,7 @@ def test_restoring_from_an_edge_of_another_size_is_refused() -> None:
         Tree.restore(301, kept.edge())
 
 
-def test_a_tile_is_handed_out_when_it_is_full_and_upper_ones_whenever_they_change() -> None:
+def test_a_tile_is_emitted_when_full_and_upper_tiles_on_every_change() -> None:
     kept = Tiles()
     assert kept.grow(LEAVES[:255]) == []  # not full, and level 0 is made from leaves again
     first = Tile(0, 0, b"".join(leaf_hashes(LEAVES[:256])))
@@ -257,16 +257,14 @@ def test_subtree_root_is_the_naive_root_of_a_power_of_two() -> None:
         assert subtree_root(leaf_hashes(LEAVES[:count])) == naive_tree.mth(LEAVES[:count])
 
 
-def test_root_at_gives_every_root_of_the_past() -> None:
+def test_root_at_returns_every_earlier_root() -> None:
     hashes = node_hashes(LEAVES)
     for size in [*range(70), 255, 256, 257, 511, 512, 600]:
         assert root_at(hashes, size) == naive_tree.mth(LEAVES[:size])
 
 
 @pytest.mark.parametrize(("old", "new"), CT_CONSISTENCY)
-def test_the_roots_verify_with_the_consistency_proofs_of_the_certificate_transparency_vectors(
-    old: int, new: int
-) -> None:
+def test_the_roots_verify_with_the_certificate_transparency_consistency_proofs(old: int, new: int) -> None:
     proof = [bytes.fromhex(each) for each in CT_CONSISTENCY[old, new]]
     old_root, new_root = grown(CT_LEAVES[:old]).root(), grown(CT_LEAVES[:new]).root()
     assert naive_tree.verify_consistency(old=old, old_root=old_root, new=new, new_root=new_root, proof=proof)

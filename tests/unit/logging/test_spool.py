@@ -31,7 +31,7 @@ def test_an_entry_is_one_line_and_each_changed_byte_is_noticed() -> None:
     assert decode_entry(b"00000000 \n") is None
 
 
-def test_a_file_that_ends_at_any_byte_gives_its_whole_entries(tmp_path: Path) -> None:
+def test_a_file_truncated_at_any_byte_yields_its_complete_entries(tmp_path: Path) -> None:
     path = tmp_path / "left.spool"
     for size in range(2 * len(ENTRY) + 1):
         path.write_bytes((2 * ENTRY)[:size])
@@ -85,7 +85,7 @@ def test_a_full_file_shrinks_while_it_is_sent(spool: Spool) -> None:
     assert sizes() == []
 
 
-def test_a_full_disk_leaves_no_part_of_an_entry_and_does_not_stop_the_sending(spool: Spool) -> None:
+def test_a_full_disk_leaves_no_partial_entry_and_does_not_stop_sending(spool: Spool) -> None:
     for _ in range(4):
         spool.append(MESSAGE)
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)

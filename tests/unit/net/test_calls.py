@@ -1,4 +1,4 @@
-"""A task that is cancelled ends as one, whatever a gRPC call that it waits for makes of that."""
+"""A cancelled task ends as cancelled, however the gRPC call that it awaits reacts."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ENDS = pytest.mark.parametrize("end", [well, broken])
 
 
 @ENDS
-async def test_who_reads_a_call_that_ends_while_it_is_cancelled_is_cancelled(end: Callable[[], Exception]) -> None:
+async def test_a_reader_cancelled_while_its_call_ends_is_cancelled(end: Callable[[], Exception]) -> None:
     call = EndingCall(end)
     task = asyncio.create_task(next_message(call))
     await soon(call.waited_for.wait())
@@ -26,13 +26,13 @@ async def test_who_reads_a_call_that_ends_while_it_is_cancelled_is_cancelled(end
 
 
 @ENDS
-async def test_a_time_limit_on_a_read_is_told_as_one(end: Callable[[], Exception]) -> None:
+async def test_a_read_timeout_is_raised_as_a_timeout(end: Callable[[], Exception]) -> None:
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.01):
             await next_message(EndingCall(end))
 
 
-async def test_the_end_of_a_call_is_told_to_who_goes_on() -> None:
+async def test_the_end_of_a_call_is_reported_to_an_uncancelled_reader() -> None:
     class Broken:
         async def read(self) -> bytes:
             raise broken()

@@ -1,4 +1,4 @@
-"""How a name becomes a connected channel: by the system's resolver, and one address after the other."""
+"""Connecting to a name: the system resolver, then one address after another."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def server() -> AsyncIterator[ScriptedServer]:
 
 @pytest.fixture
 def names(monkeypatch: pytest.MonkeyPatch) -> Resolved:
-    """What the system's resolver says of each name; it may change."""
+    """The answers of the system resolver for each name. A test may change them."""
     said: Resolved = {}
 
     def getaddrinfo(host: bytes, port: int, **_: Any) -> list[Any]:
@@ -45,11 +45,11 @@ async def test_a_name_is_resolved_by_the_system_and_its_addresses_stay_in_order(
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1:1", "[::1]:1"])
-async def test_an_ip_address_stays_what_it_is(address: str) -> None:
+async def test_an_ip_address_is_not_resolved(address: str) -> None:
     assert await soon(resolve(address)) == [address]
 
 
-async def test_a_name_that_cannot_be_resolved_is_told_with_what_to_check(names: Resolved) -> None:
+async def test_an_unresolvable_name_is_reported_with_a_remedy(names: Resolved) -> None:
     names["log-1"] = socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
     dial = Dial("log-1:50052")
     with pytest.raises(ConnectionError) as caught:
@@ -61,7 +61,7 @@ async def test_a_name_that_cannot_be_resolved_is_told_with_what_to_check(names: 
     )
 
 
-async def test_a_resolver_that_hangs_holds_up_neither_the_caller_nor_the_loop_and_is_named(
+async def test_a_hung_resolver_is_reported_and_blocks_neither_caller_nor_loop(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     asked, answer = Event(), Event()
@@ -85,8 +85,8 @@ async def test_a_resolver_that_hangs_holds_up_neither_the_caller_nor_the_loop_an
     assert attempt.cancelled()
 
 
-async def test_an_address_that_does_not_answer_is_passed_over(names: Resolved, server: ScriptedServer) -> None:
-    """As where a name has an IPv6 address, and no packet comes through to it."""
+async def test_a_silent_address_is_skipped(names: Resolved, server: ScriptedServer) -> None:
+    """For example, a name with an IPv6 address that drops all packets."""
     port = int(server.address.rpartition(":")[2])
     with silent_port("127.0.0.2", port):
         names["log-1"] = ["127.0.0.2", "127.0.0.1"]
@@ -94,7 +94,7 @@ async def test_an_address_that_does_not_answer_is_passed_over(names: Resolved, s
             assert channel.get_state() is grpc.ChannelConnectivity.READY
 
 
-async def test_the_reason_of_a_refused_connection_is_told() -> None:
+async def test_a_refused_connection_reports_its_reason() -> None:
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))  # and nobody listens
         address = f"127.0.0.1:{silent.getsockname()[1]}"
@@ -102,7 +102,7 @@ async def test_the_reason_of_a_refused_connection_is_told() -> None:
             await soon(Dial(address).connect())
 
 
-async def test_where_no_packet_comes_through_that_is_told_to_who_gives_up() -> None:
+async def test_dropped_packets_are_reported_when_the_caller_gives_up() -> None:
     with silent_port() as address:
         dial = Dial(address)
         with pytest.raises(TimeoutError):
@@ -118,7 +118,7 @@ async def test_where_no_packet_comes_through_that_is_told_to_who_gives_up() -> N
         "UNAVAILABLE: ipv4:127.0.0.1:1",
     ],
 )
-def test_what_grpc_tells_of_its_inner_life_is_left_out(code: str) -> None:
+def test_grpc_internals_are_omitted_from_errors(code: str) -> None:
     told = f"failed to connect to all addresses; last error: {code}: Connection refused"
     assert plain(told) == "cannot be reached: Connection refused"
 
@@ -157,7 +157,7 @@ class Attempts:
         (["hangs", "hangs-2", "good"], "good", ["hangs", "hangs-2", "good"]),
     ],
 )
-async def test_the_first_attempt_that_succeeds_counts_and_the_others_end(
+async def test_the_first_successful_attempt_wins_and_the_others_are_cancelled(
     names: list[str], first: str, begun: list[str]
 ) -> None:
     attempt = Attempts()
@@ -167,14 +167,14 @@ async def test_the_first_attempt_that_succeeds_counts_and_the_others_end(
     assert attempt.cancelled == [name for name in begun if name.startswith("hangs")]
 
 
-async def test_when_all_attempts_fail_the_first_ones_error_is_raised() -> None:
+async def test_the_first_error_is_raised_if_all_attempts_fail() -> None:
     attempt = Attempts()
     with pytest.raises(ConnectionError, match="bad-1"):
         await soon(first_success([attempt("bad-1"), attempt("bad-2")]))
     assert attempt.begun == ["bad-1", "bad-2"]
 
 
-async def test_who_is_cancelled_takes_all_attempts_along() -> None:
+async def test_cancelling_the_caller_cancels_all_attempts() -> None:
     attempt = Attempts()
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(first_success([attempt("hangs")]), 0.05)

@@ -1,4 +1,4 @@
-"""What our programs put into the environment that gRPC's C core reads."""
+"""The environment variables that replicad sets for gRPC's C core."""
 
 import os
 import subprocess
@@ -11,21 +11,21 @@ from replicad.net.grpc_tuning import FORK_SUPPORT, WITHOUT_EVENT_ENGINE, tune
 COMMANDS = ["replicad.__main__", "replicad.cli.main", "replicad.gateway.command"]
 
 
-def test_what_somebody_has_set_stays() -> None:
+def test_existing_environment_values_are_kept() -> None:
     env = {"GRPC_EXPERIMENTS": "theirs", "GRPC_VERBOSITY": "DEBUG", FORK_SUPPORT: "1"}
     tune(env)
     assert env == {"GRPC_EXPERIMENTS": "theirs", "GRPC_VERBOSITY": "DEBUG", FORK_SUPPORT: "1"}
 
 
 @pytest.mark.parametrize("module", COMMANDS)
-def test_a_command_can_set_it_before_anything_imports_grpc(module: str) -> None:
-    """gRPC reads the environment while it is imported: what is set later has no effect, and nobody is told."""
+def test_tuning_can_be_set_before_grpc_is_imported(module: str) -> None:
+    """gRPC reads the environment at import and silently ignores later changes."""
     program = f"import sys, {module}; sys.exit('grpc' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
 
 
 @pytest.mark.parametrize("module", COMMANDS)
-def test_a_command_runs_with_it(module: str) -> None:
+def test_a_command_runs_with_the_tuning(module: str) -> None:
     program = (
         f"import os, sys; sys.argv[1:] = ['--help']\n"
         f"import {module} as command\n"

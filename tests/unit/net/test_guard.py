@@ -1,4 +1,4 @@
-"""Failed authentications: how long each waits, what is remembered, and whom it never holds up."""
+"""Failed authentications: delays, bounded state, and callers that are never delayed."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ def guard(*, free: int = 2, longest_s: float = 1.0, clock: Clock | None = None) 
     return Guard(free=free, waiting=WAITING, longest_s=longest_s, log=get_logger("test"), clock=clock or Clock())
 
 
-def test_after_the_free_ones_each_wait_is_twice_the_last_up_to_the_longest() -> None:
+def test_the_delay_doubles_after_the_free_failures_up_to_a_maximum() -> None:
     made = guard()
     assert [made._delay_s("x") for _ in range(8)] == [0, 0, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0]
     assert made._delay_s("y") == 0
 
 
-def test_a_minute_without_a_failure_begins_anew() -> None:
+def test_a_minute_without_a_failure_resets_the_delay() -> None:
     clock = Clock()
     made = guard(free=0, clock=clock)
     made._delay_s("x")
@@ -41,7 +41,7 @@ def test_a_minute_without_a_failure_begins_anew() -> None:
     assert made._delay_s("x") == 0.1
 
 
-async def test_beyond_a_number_that_wait_new_connections_are_told_to_come_later_but_not_known_good_ones() -> None:
+async def test_too_many_waiters_turn_away_new_connections_but_not_authenticated_ones() -> None:
     made = guard(free=0, longest_s=30.0)
     for _ in range(10):
         made._delay_s("1.2.3.4")
@@ -59,14 +59,14 @@ async def test_beyond_a_number_that_wait_new_connections_are_told_to_come_later_
     made.check("ipv4:1.2.3.4:9999")
 
 
-async def test_a_connection_that_fails_is_not_known_good_any_more() -> None:
+async def test_a_failed_authentication_removes_the_trust_in_a_connection() -> None:
     made = guard()
     made.succeeded("ipv4:1.2.3.4:1")
     await made.failed("ipv4:1.2.3.4:1", REFUSED)
     assert not made._trusted
 
 
-def test_what_is_remembered_is_bounded() -> None:
+def test_memory_is_bounded() -> None:
     made = guard()
     for number in range(ADDRESSES + 10):
         made._delay_s(str(number))
@@ -86,5 +86,5 @@ def test_what_is_remembered_is_bounded() -> None:
         ("", ""),
     ],
 )
-def test_the_host_of_a_peer(peer: str, address: str) -> None:
+def test_the_host_is_parsed_from_a_peer_address(peer: str, address: str) -> None:
     assert host_of(peer) == address

@@ -1,4 +1,4 @@
-"""The node's own ports: when one counts as given up, and how much room connections leave for the node's own files."""
+"""The node's ports: detecting a stuck port, and reserving file descriptors for the node's files."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from replicad.process.logger import get_logger
         ([1] * (STUCK_CHECKS - 1) + [0], False),  # suspended until just now
     ],
 )
-def test_a_port_is_given_up_when_connections_wait_and_none_is_accepted(samples: Sequence[int], expected: bool) -> None:
+def test_a_port_is_stuck_when_connections_wait_and_none_is_accepted(samples: Sequence[int], expected: bool) -> None:
     assert is_stuck(samples) is expected
 
 
@@ -40,7 +40,7 @@ def test_a_port_is_given_up_when_connections_wait_and_none_is_accepted(samples: 
         ),
     ],
 )
-async def test_a_port_where_nobody_accepts_ends_the_watch(
+async def test_a_stuck_port_ends_the_watch(
     family: socket.AddressFamily, host: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(listening, "CHECK_INTERVAL_S", 0)
@@ -62,7 +62,7 @@ async def test_a_port_where_nobody_accepts_ends_the_watch(
         (256, 64),
     ],
 )
-def test_connections_of_both_ports_leave_max_connections_the_nodes_own_files(
+def test_max_connections_reserves_file_descriptors_for_the_node(
     files: int, expected: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (files, files))

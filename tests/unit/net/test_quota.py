@@ -1,4 +1,4 @@
-"""Who waits for room, and for how long."""
+"""Which calls wait for quota, and for how long."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ async def asks(share: Share, size_bytes: int) -> asyncio.Task[None]:
 
 
 async def settled() -> None:
-    """Return when every task has gone as far as it can."""
+    """Return when every task is finished or blocked."""
     for _ in range(10):
         await asyncio.sleep(0)
 
 
-async def test_a_principal_waits_for_its_own_calls_and_for_nobody_elses() -> None:
+async def test_a_principal_waits_only_for_its_own_calls() -> None:
     room = Quota(10)
     with closing(room.share("a")) as first, closing(room.share("a")) as second, closing(room.share("b")) as other:
         assert (await asks(first, 6)).done()
@@ -35,7 +35,7 @@ async def test_a_principal_waits_for_its_own_calls_and_for_nobody_elses() -> Non
         assert (first.held_bytes, second.held_bytes) == (4, 6)
 
 
-async def test_room_is_given_in_the_order_in_which_it_was_asked_for() -> None:
+async def test_quota_is_granted_in_request_order() -> None:
     room = Quota(10)
     shares = [room.share("a") for _ in range(4)]
     asked = [await asks(share, size_bytes) for share, size_bytes in zip(shares, (8, 9, 1, 1), strict=True)]
@@ -48,7 +48,7 @@ async def test_room_is_given_in_the_order_in_which_it_was_asked_for() -> None:
     await asyncio.gather(*asked, return_exceptions=True)
 
 
-async def test_what_is_larger_than_the_room_goes_alone_and_what_turns_out_larger_counts() -> None:
+async def test_an_oversized_request_runs_alone_and_later_growth_counts() -> None:
     room = Quota(10)
     with closing(room.share("a")) as large, closing(room.share("a")) as small:
         assert (await asks(large, 50)).done()
@@ -60,7 +60,7 @@ async def test_what_is_larger_than_the_room_goes_alone_and_what_turns_out_larger
         assert (large.held_bytes, small.held_bytes) == (11, 1)
 
 
-async def test_who_leaves_waits_no_more_and_leaves_nothing_behind() -> None:
+async def test_a_cancelled_waiter_leaves_no_state_behind() -> None:
     room = Quota(10)
     with closing(room.share("a")) as first, closing(room.share("a")) as third:
         assert (await asks(first, 10)).done()

@@ -1,4 +1,4 @@
-"""What gRPC's C core says of a failed handshake, in the words of its releases 1.51 and 1.85, and what we make of it."""
+"""How the handshake errors of gRPC's C core (releases 1.51 and 1.85) are explained."""
 
 from __future__ import annotations
 
@@ -29,23 +29,23 @@ CLOSED = "failed to connect to all addresses; last error: UNAVAILABLE: ipv4:127.
          "does not use TLS"),
     ],
 )  # fmt: skip
-def test_what_is_wrong_with_the_other_side_is_said(details: str, meaning: str) -> None:
+def test_a_tls_error_of_the_peer_is_explained(details: str, meaning: str) -> None:
     assert meaning in explain(details, secure=True, certificate=False)
 
 
-def test_a_connection_that_is_cut_off_is_explained_by_what_we_came_with() -> None:
+def test_a_closed_connection_is_explained_by_the_client_credentials() -> None:
     assert "may require TLS" in explain(CLOSED, secure=False, certificate=False)
     assert "requires a client certificate" in explain(CLOSED, secure=True, certificate=False)
     assert "refuses our certificate" in explain(CLOSED, secure=True, certificate=True)
 
 
 @pytest.mark.parametrize("details", ["", "Socket closed", f"{FAILED}Failed to connect to remote host: refused"])
-def test_what_has_nothing_to_do_with_tls_is_left_as_it_is(details: str) -> None:
+def test_non_tls_errors_are_unchanged(details: str) -> None:
     assert explain(details, secure=True, certificate=True) == ""
 
 
 @pytest.mark.parametrize("came_with", [(False, False), (True, False), (True, True)])
-def test_each_meaning_has_its_remedy(came_with: tuple[bool, bool]) -> None:
+def test_each_tls_error_has_a_remedy(came_with: tuple[bool, bool]) -> None:
     secure, certificate = came_with
     said = [CLOSED, *(f"{FAILED}{sign}" for signs, _ in _MEANINGS for sign in signs)]
     for details in said:

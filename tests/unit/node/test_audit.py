@@ -1,4 +1,4 @@
-"""What becomes an audit record, and how it waits."""
+"""Which events become audit records, and how they are queued."""
 
 from __future__ import annotations
 
@@ -159,7 +159,7 @@ async def test_without_the_section_nothing_is_recorded_or_written(config: Config
     assert not (tmp_path / FILE_NAME).exists()
 
 
-async def test_a_failed_write_of_the_queue_is_repeated(host: Host, tmp_path: Path) -> None:
+async def test_a_failed_queue_write_is_retried(host: Host, tmp_path: Path) -> None:
     (tmp_path / FILE_NAME).mkdir()  # no file can replace it
     host.queue.add("promote", {})
     await host.queue.save()

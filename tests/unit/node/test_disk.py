@@ -1,4 +1,4 @@
-"""The disk's thread: the order of what is asked of it, and that a close loses none of it."""
+"""The disk thread: requests run in order, and closing loses none."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.waiting import eventually
 
 
 class Recording(MemoryStore):
-    """A store that notes what it is told to write, an append by the end of its last batch."""
+    """A store that records its writes. An append is recorded as the end of its last batch."""
 
     def __init__(self) -> None:
         super().__init__(decode_records)
@@ -45,7 +45,7 @@ def disk_of(store: Recording) -> tuple[Disk, list[tuple[int, int]], list[BaseExc
     return disk, stored, faults
 
 
-async def test_writes_happen_in_the_order_in_which_they_were_asked_for() -> None:
+async def test_writes_happen_in_request_order() -> None:
     store, log = Recording(), LogBuilder()
     for _ in range(2):
         log.add()
@@ -60,7 +60,7 @@ async def test_writes_happen_in_the_order_in_which_they_were_asked_for() -> None
     disk.close()
 
 
-async def test_a_close_performs_what_was_asked_before() -> None:
+async def test_close_performs_the_pending_writes() -> None:
     store, log = Recording(), LogBuilder()
     log.add()
     disk, _, faults = disk_of(store)
@@ -70,8 +70,8 @@ async def test_a_close_performs_what_was_asked_before() -> None:
     assert (store.written, faults) == ([[1], "promise"], [])
 
 
-async def test_a_close_ends_also_when_the_last_writes_fail(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They are taken together with the word that it is time to stop."""
+async def test_close_returns_even_if_the_last_writes_fail(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They are dequeued together with the stop request."""
     store, log = Recording(), LogBuilder()
     log.add()
     disk, stored, faults = disk_of(store)
@@ -88,13 +88,13 @@ async def test_a_close_ends_also_when_the_last_writes_fail(monkeypatch: pytest.M
     disk.write(until_all_is_asked, lambda _: None)
     disk.append(log.appends[0], commit_size=0)
     await asyncio.wait_for(asyncio.get_running_loop().run_in_executor(None, disk.close), 5)
-    await asyncio.sleep(0)  # what the thread has said is heard
+    await asyncio.sleep(0)  # deliver the thread's callbacks
     assert (stored, faults) == ([], [failure])
 
 
 @pytest.mark.parametrize("gets_on", [True, False])
-async def test_a_long_write_counts_as_stalled_only_while_it_does_not_get_on(gets_on: bool) -> None:
-    """The watchdog must not kill a node for a long tail that it puts aside: it would begin anew at the next start."""
+async def test_a_long_write_counts_as_stalled_only_without_progress(gets_on: bool) -> None:
+    """The watchdog must not kill a node that quarantines a long tail: the next start would repeat the work."""
     disk, _, faults = disk_of(Recording())
     end = threading.Event()
 
@@ -118,7 +118,7 @@ async def test_a_long_write_counts_as_stalled_only_while_it_does_not_get_on(gets
     assert (disk.stalled_s(), faults) == (0.0, [])
 
 
-async def test_an_append_that_is_long_under_way_counts_as_stalled(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_long_running_append_counts_as_stalled(monkeypatch: pytest.MonkeyPatch) -> None:
     store, log, end = Recording(), LogBuilder(), threading.Event()
     log.add()
     disk, _, _ = disk_of(store)

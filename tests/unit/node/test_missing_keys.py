@@ -1,4 +1,4 @@
-"""What is said of keys that signed a node's log and are missing in its config."""
+"""Errors about keys that signed a node's log but are missing from its config."""
 
 from __future__ import annotations
 
@@ -64,13 +64,13 @@ NOW = {"name": "n1", "address": "127.0.0.1:5000", "public_key": line("n1", 2)}
 
 
 def with_next_key(folder: Path, **more: Any) -> Config:
-    """n1 has its next key."""
+    """Return the config in which n1 has its next key."""
     nodes = [{**NOW, **more}, *mapping(folder, "n2", "n3")["nodes"]]
     nodes[1]["address"], nodes[2]["address"] = "127.0.0.1:5001", "127.0.0.1:5002"
     return config(folder, nodes=nodes)
 
 
-def test_the_lines_to_add_for_a_node_that_has_left_make_the_log_verify(folder: Path) -> None:
+def test_the_suggested_lines_for_a_former_node_make_the_log_verify(folder: Path) -> None:
     record_and_check_keys(with_next_key(folder, former_keys=FORMER))  # the node has run with this
     (missing,) = missing_keys(config(folder, "n2", "n3"))
     assert "signed records below offset 9" in missing.fault
@@ -84,7 +84,7 @@ def test_the_lines_to_add_for_a_node_that_has_left_make_the_log_verify(folder: P
     assert verify_folder(folder, cluster=CLUSTER, keyring=keyring_of(cured)).ok
 
 
-def test_the_line_to_add_for_a_node_with_a_new_key_makes_the_log_verify(folder: Path) -> None:
+def test_the_suggested_line_for_a_rotated_key_makes_the_log_verify(folder: Path) -> None:
     record_and_check_keys(config(folder, "n1", "n2", "n3"))
     (missing,) = missing_keys(with_next_key(folder))
     assert "under `former_keys` of n1 in every node's config" in missing.remedy
@@ -95,7 +95,7 @@ def test_the_line_to_add_for_a_node_with_a_new_key_makes_the_log_verify(folder: 
     assert verify_folder(folder, cluster=CLUSTER, keyring=keyring_of(cured)).ok
 
 
-def test_a_line_that_the_node_never_had_is_told_as_one_to_look_for(folder: Path) -> None:
+def test_a_key_that_the_node_never_knew_must_be_looked_up_elsewhere(folder: Path) -> None:
     (missing,) = missing_keys(config(folder, "n2", "n3"))
     assert "- {name: n1, keys: [{public_key: PUBLIC-LINE, until: 9}]}" in missing.remedy
     assert "PUBLIC-LINE: the former public_key of n1" in missing.remedy
@@ -105,7 +105,7 @@ def test_a_key_that_the_config_has_withdrawn_is_not_missing(folder: Path) -> Non
     assert missing_keys(with_next_key(folder, former_keys=[{"public_key": line("n1"), "until": 0}])) == []
 
 
-def test_what_is_no_key_in_the_file_of_known_ones_does_no_harm(folder: Path) -> None:
+def test_invalid_entries_in_the_known_keys_file_are_ignored(folder: Path) -> None:
     (folder / FILE_NAME).write_bytes(b"\xff\n")
     assert len(record_and_check_keys(config(folder, "n2", "n3"))) == 1
     assert (folder / FILE_NAME).read_text().splitlines() == [line("n2"), line("n3")]
@@ -126,9 +126,7 @@ def test_check_config_reports_a_key_that_signed_the_log_of_this_host(
     assert "under `former_keys` of n2" in faults[1]
 
 
-def test_the_commands_do_not_call_a_log_damaged_whose_key_is_missing(
-    folder: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_commands_do_not_report_a_missing_key_as_damage(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     record_and_check_keys(config(folder, "n1", "n2", "n3"))
     file, copy = folder.parent / "replicad.yaml", folder.parent / "copy"
     file.write_text(yaml.safe_dump(mapping(folder, "n2", "n3")))
@@ -142,7 +140,7 @@ def test_the_commands_do_not_call_a_log_damaged_whose_key_is_missing(
     assert not copy.exists()
 
 
-def test_damage_is_told_although_a_key_is_missing_too(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_damage_is_reported_even_if_a_key_is_missing_too(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = folder.parent / "replicad.yaml"
     file.write_text(yaml.safe_dump(mapping(folder, "n1", "n2")))
     with closing(sqlite3.connect(folder / "log.db")) as database, database:

@@ -1,4 +1,4 @@
-"""Token buckets: a frame whole or not at all, what is owed, and when to come again."""
+"""Token buckets: all-or-nothing admission of frames, debt, and retry delays."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ def admit(made: Limited, messages: int, now: float, name: str = "a", size_bytes:
     return made.admit(name, messages=messages, size_bytes=size_bytes, now=now)[0]
 
 
-def test_without_a_rate_everything_goes_through() -> None:
+def test_without_a_rate_everything_is_admitted() -> None:
     made = rates(Rate())
     assert all(admit(made, 1 << 20, 0.0, size_bytes=1 << 30) == 0 for _ in range(10))
 
 
-def test_a_burst_goes_through_and_then_the_rate_holds() -> None:
+def test_a_burst_is_admitted_and_then_the_rate_applies() -> None:
     made = rates(Rate(messages=10), burst_s=2.0)
     assert [admit(made, 10, 0.0) for _ in range(2)] == [0, 0]
     assert admit(made, 1, 0.0) == pytest.approx(0.1)
@@ -51,7 +51,7 @@ def test_a_burst_goes_through_and_then_the_rate_holds() -> None:
     assert admit(made, 1, 0.1) == 0
 
 
-def test_a_frame_larger_than_the_bucket_goes_through_when_it_is_full_and_is_owed() -> None:
+def test_an_oversized_frame_is_admitted_by_a_full_bucket_and_leaves_a_debt() -> None:
     made = rates(Rate(messages=10))
     assert admit(made, 50, 0.0) == 0
     assert admit(made, 1, 0.0) == pytest.approx(4.1)
@@ -59,7 +59,7 @@ def test_a_frame_larger_than_the_bucket_goes_through_when_it_is_full_and_is_owed
     assert admit(made, 50, 5.0) == 0
 
 
-def test_what_is_told_to_wait_is_let_in_when_it_comes_back_then() -> None:
+def test_a_frame_is_admitted_after_the_reported_delay() -> None:
     made = rates(Rate(messages=7), burst_s=0.5)
     admit(made, 100, 0.0)
     wait_s = admit(made, 3, 0.0)
@@ -67,23 +67,23 @@ def test_what_is_told_to_wait_is_let_in_when_it_comes_back_then() -> None:
     assert admit(made, 3, wait_s + 1e-9) == 0
 
 
-def test_a_frame_that_one_bucket_refuses_is_taken_from_none() -> None:
+def test_a_frame_refused_by_one_bucket_is_charged_to_none() -> None:
     made = rates(Rate(messages=10), Rate(messages=15))
     assert admit(made, 10, 0.0, "a") == 0
     wait_s, limit = made.admit("b", messages=10, size_bytes=0, now=0.0)
     assert wait_s == pytest.approx(5 / 15)
     assert limit == "messages per second of all principals together"
-    assert admit(made, 5, 0.0, "b") == 0  # nothing of b's own was taken by what was refused
+    assert admit(made, 5, 0.0, "b") == 0  # the refused frame was not charged to b
     assert made.admit("a", messages=1, size_bytes=0, now=0.0)[1].startswith("messages per second of ")
 
 
-def test_bytes_count_as_messages_do() -> None:
+def test_bytes_are_limited_like_messages() -> None:
     made = rates(Rate(size_bytes=1000))
     assert admit(made, 1, 0.0, size_bytes=1000) == 0
     assert made.admit("a", messages=1, size_bytes=500, now=0.0) == (0.5, "bytes per second of a")
 
 
-def test_a_clock_that_goes_back_gives_nothing() -> None:
+def test_a_clock_that_steps_back_adds_no_tokens() -> None:
     made = rates(Rate(messages=10))
     admit(made, 10, 100.0)
     assert admit(made, 1, 50.0) > 0
@@ -96,7 +96,7 @@ def test_a_changed_rate_begins_with_a_full_bucket() -> None:
     assert admit(made, 20, 0.0) == 0
 
 
-def test_what_is_remembered_of_principals_is_bounded() -> None:
+def test_memory_for_principals_is_bounded() -> None:
     made = rates(Rate(messages=1))
     for number in range(MAX_BUCKETS + 10):
         admit(made, 1, 0.0, f"p{number}")

@@ -1,4 +1,4 @@
-"""What a rebuilt log is made of: the old file where it is whole, and other nodes, for which a function stands here."""
+"""A rebuilt log comes from the intact parts of the old file and from other nodes, which a function fakes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ MEMBERSHIP = Membership(7, partial=True)
 
 
 class Old:
-    """A log of which the first COMMON records are committed, with a tail of its own behind them."""
+    """A log with COMMON committed records, followed by an uncommitted tail."""
 
     def __init__(self, data_dir: Path) -> None:
         self.log, self.data_dir = LogMaker(), data_dir
@@ -55,7 +55,7 @@ class Old:
 
 
 class Others:
-    """What the other nodes have committed; None: they are not reached."""
+    """The records that the other nodes have committed; None if they are unreachable."""
 
     def __init__(self, appends: Sequence[Append] | None, *, leads: bool = True) -> None:
         self._appends, self._leads = appends, leads
@@ -89,17 +89,17 @@ def old(tmp_path: Path) -> Old:
     return Old(tmp_path / "data")
 
 
-def gone_on(old: Old, *counts: int, epoch: int = 2) -> list[Append]:
-    """The log of a cluster that went on without this node's tail."""
+def diverged_log(old: Old, *counts: int, epoch: int = 2) -> list[Append]:
+    """Return the log of a cluster that continued without this node's tail."""
     other = LogMaker(seed=9, signer=OTHER, prefix="other")
     other.rewind(old.fork_at)
     other.epoch = epoch
     return [*old.common, *other.appends(*counts)]
 
 
-async def test_a_tail_that_the_cluster_went_on_without_is_left_out(old: Old) -> None:
-    """Though it is whole. Batches of the others begin and end where they like."""
-    theirs = gone_on(old, 7, 100, 3)
+async def test_a_divergent_tail_is_left_out(old: Old) -> None:
+    """This holds even if the tail is intact. The other nodes may have different batch boundaries."""
+    theirs = diverged_log(old, 7, 100, 3)
     made = await old.rebuilt(Others(theirs))
     assert (made.size, made.own, made.fetched, made.root) == (COMMON + 110, COMMON, 110, theirs[-1].batch.root)
     with closing(old.open()) as store:
@@ -108,7 +108,7 @@ async def test_a_tail_that_the_cluster_went_on_without_is_left_out(old: Old) -> 
 
 
 @pytest.mark.parametrize("others", [Others(None), Others([])], ids=["not reached", "have nothing"])
-async def test_a_tail_that_nobody_else_has_is_kept(old: Old, others: Others) -> None:
+async def test_an_unreplicated_tail_is_kept(old: Old, others: Others) -> None:
     made = await old.rebuilt(others)
     assert (made.size, made.own, made.fetched) == (COMMON + TAIL, COMMON + TAIL, 0)
     assert made.root == old.tail[-1].batch.root
@@ -116,7 +116,7 @@ async def test_a_tail_that_nobody_else_has_is_kept(old: Old, others: Others) -> 
         assert (store.load().promised_epoch, store.load().promised_to) == (1, NODE)
 
 
-async def test_a_tail_that_is_damaged_and_that_nobody_else_has_ends_it(old: Old) -> None:
+async def test_a_damaged_unreplicated_tail_fails_the_rebuild(old: Old) -> None:
     old.damage(COMMON)
     before = (old.data_dir / "log.db").read_bytes()
     with pytest.raises(DamagedError, match=f"offsets {COMMON} to {COMMON + TAIL - 1} are damaged here, .* not reached"):
@@ -124,8 +124,8 @@ async def test_a_tail_that_is_damaged_and_that_nobody_else_has_ends_it(old: Old)
     assert (old.data_dir / "log.db").read_bytes() == before
 
 
-def forget_the_end(old: Old) -> None:
-    """As a file that was cut off: neither the last batch nor the number of ids can be read."""
+def damage_log_end(old: Old) -> None:
+    """Simulate a truncated file: neither the last batch nor the number of ids can be read."""
     for table in ("batches", "ids"):
         with closing(sqlite3.connect(old.data_dir / "log.db")) as database:
             (root_page,) = database.execute("SELECT rootpage FROM sqlite_schema WHERE name = ?", (table,)).fetchone()
@@ -134,17 +134,17 @@ def forget_the_end(old: Old) -> None:
             file.write(bytes(100))
 
 
-async def test_where_the_end_is_not_known_the_master_is_asked(old: Old) -> None:
-    forget_the_end(old)
-    theirs = gone_on(old, 30)
+async def test_the_master_is_asked_if_the_end_of_the_log_is_unknown(old: Old) -> None:
+    damage_log_end(old)
+    theirs = diverged_log(old, 30)
     with pytest.raises(DamagedError, match=r"the end of the log cannot be read here .* promote one of them"):
         await old.rebuilt(Others(theirs, leads=False))
     made = await old.rebuilt(Others(theirs))
     assert (made.size, made.own, made.fetched) == (COMMON + 30, 0, COMMON + 30)
 
 
-async def test_what_the_others_have_less_than_this_node_knew_of_a_majority_is_not_enough(old: Old) -> None:
-    forget_the_end(old)
+async def test_a_rebuild_fails_if_the_others_have_less_than_the_local_commit_size(old: Old) -> None:
+    damage_log_end(old)
     with pytest.raises(DamagedError, match=f"offsets {COMMON // 2} to {COMMON - 1} are damaged here"):
         await old.rebuilt(Others(old.common[:1]))
 
@@ -163,9 +163,9 @@ async def followed(old: Old, others: Others) -> FollowResult:
 
 
 @pytest.mark.parametrize("common", [0, COMMON, COMMON + TAIL])
-async def test_following_quarantines_the_records_that_differ_and_leaves_a_new_member(old: Old, common: int) -> None:
+async def test_follow_quarantines_divergent_records_and_leaves_a_new_member(old: Old, common: int) -> None:
     own = [*old.common, *old.tail]
-    theirs = {0: LogMaker(seed=9).appends(500), COMMON: gone_on(old, 20, 7, 100), COMMON + TAIL: own}[common]
+    theirs = {0: LogMaker(seed=9).appends(500), COMMON: diverged_log(old, 20, 7, 100), COMMON + TAIL: own}[common]
     (old.data_dir / ANOTHER_INSTANCE_NAME).touch()
     made = await followed(old, Others(theirs))
     assert (made.common, made.quarantined) == (common, COMMON + TAIL - common)
@@ -181,7 +181,7 @@ async def test_following_quarantines_the_records_that_differ_and_leaves_a_new_me
 
 
 @pytest.mark.parametrize("fault", ["not reached", "no records", "damaged", "no quarantine"])
-async def test_following_that_fails_leaves_the_log_and_the_node_stopped(old: Old, fault: str) -> None:
+async def test_a_failed_follow_keeps_the_log_and_leaves_the_node_stopped(old: Old, fault: str) -> None:
     others = {"not reached": Others(None), "no records": Others([])}.get(fault, Others(old.common))
     if fault == "damaged":
         old.damage(old.tail[-1].batch.first_offset)
@@ -196,7 +196,7 @@ async def test_following_that_fails_leaves_the_log_and_the_node_stopped(old: Old
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
-async def test_following_as_root_leaves_all_files_to_the_daemons_user() -> None:
+async def test_follow_as_root_gives_all_files_to_the_daemon_user() -> None:
     with TemporaryDirectory() as name:  # other users cannot enter pytest's directories
         old = Old(Path(name))
         for path in (old.data_dir, *old.data_dir.iterdir()):

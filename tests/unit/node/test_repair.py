@@ -1,4 +1,4 @@
-"""A log whose end is damaged is mended before a start, or whoever starts it is told what does."""
+"""A log with a damaged end is repaired before the start, or the error gives the remedy."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from tests.storage_log import CLUSTER, NODE, LogMaker
 CONFIG = cast(Config, SimpleNamespace(cluster=CLUSTER, node=NODE, nodes=[SimpleNamespace(name=n) for n in (NODE, "b")]))
 
 
-async def mended(data_dir: Path, statement: str) -> StoreState:
-    """The state that a node starts from whose last batch of three, at offset 6, was changed so."""
+async def repaired(data_dir: Path, statement: str) -> StoreState:
+    """Return the start state of a node after this change to the last of its three batches, at offset 6."""
     log = LogMaker()
     appends = log.appends(3, 3, 3)
     with closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store:
@@ -47,12 +47,12 @@ async def mended(data_dir: Path, statement: str) -> StoreState:
         )
 
 
-async def test_an_end_of_another_epoch_is_mended_by_another_nodes_copy(tmp_path: Path) -> None:
-    state = await mended(tmp_path / "data", "epoch = 7")
+async def test_a_last_batch_with_a_wrong_epoch_is_repaired_from_another_node(tmp_path: Path) -> None:
+    state = await repaired(tmp_path / "data", "epoch = 7")
     assert (state.size, state.last_epoch) == (9, 1)
 
 
 @pytest.mark.parametrize("count", [9, 10])
-async def test_where_no_copy_fits_a_rebuild_is_the_remedy(tmp_path: Path, count: int) -> None:
+async def test_a_rebuild_is_the_remedy_if_no_copy_fits(tmp_path: Path, count: int) -> None:
     with pytest.raises(DamagedError, match=r"can supply a copy now: .*; run `replicad-cli rebuild`"):
-        await mended(tmp_path / "data", f"count = {count}")
+        await repaired(tmp_path / "data", f"count = {count}")

@@ -29,7 +29,7 @@ def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Link:
-    """A stream, with what was sent on it."""
+    """A stream that records the frames sent on it."""
 
     def __init__(self) -> None:
         self.sent: list[MasterFrame | WorkerFrame] = []
@@ -43,14 +43,14 @@ class Link:
 
 
 class Node:
-    """A worker at work."""
+    """A running worker."""
 
     def __init__(self, store: MemoryStore) -> None:
         self.faults: list[BaseException] = []
         self.runtime = worker_runtime(store, fatal=self.faults.append)
 
     def calls(self, peer: str, frame: MasterFrame) -> Link:
-        """A master's first frame, on a stream of its own."""
+        """Deliver a master's first frame on a new stream."""
         link = self.runtime.links[peer] = Link()
         self.runtime.feed(PeerUp(peer))
         self.runtime.feed(FrameArrived(peer, frame))
@@ -86,7 +86,7 @@ def failing(function: Callable[..., object], fails: Callable[..., Exception | No
     return call
 
 
-async def test_a_promise_that_waits_for_room_is_dropped_once_a_higher_one_was_made(
+async def test_a_promise_waiting_for_disk_space_is_dropped_after_a_higher_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     store = MemoryStore(decode_records)
@@ -102,7 +102,7 @@ async def test_a_promise_that_waits_for_room_is_dropped_once_a_higher_one_was_ma
         await until(lambda: tries == [5], "the promise is tried")
         second = node.calls("n3#1", Prepare(CLUSTER, "n3", 6))
         await until(lambda: bool(second.sent), "the higher one is made")
-        await asyncio.sleep(3 * RETRY_S)  # the time of what must not happen
+        await asyncio.sleep(3 * RETRY_S)  # long enough for the unwanted event to occur
         assert (tries, first.sent) == ([5, 6], [])
         assert (store.load().promised_epoch, store.load().promised_to) == (6, "n3")
 
@@ -126,7 +126,7 @@ async def test_promises_of_a_lower_epoch_do_not_count_for_a_higher_one() -> None
 
 
 def damaged_log(monkeypatch: pytest.MonkeyPatch, method: str, broken: list[bool]) -> tuple[MemoryStore, LogBuilder]:
-    """Three batches; what reads by ``method`` meets damage while ``broken`` is not empty."""
+    """Return a log of three batches. Reads by ``method`` report damage while ``broken`` is not empty."""
     log = LogBuilder()
     for _ in range(3):
         log.add()
@@ -144,7 +144,7 @@ async def greeted(node: Node, peer: str, epoch: int) -> Link:
     return link
 
 
-async def test_a_root_that_could_not_be_read_for_a_stream_that_ended_holds_up_no_later_one(
+async def test_a_failed_root_read_for_a_closed_stream_blocks_no_later_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     broken = [True]
@@ -162,7 +162,7 @@ async def test_a_root_that_could_not_be_read_for_a_stream_that_ended_holds_up_no
 
 
 @pytest.mark.parametrize(("method", "question"), [("read", Fetch(0, 1 << 20)), ("root_at", RootQuery(2))])
-async def test_who_wants_to_be_the_master_is_not_kept_waiting_for_what_is_damaged_here(
+async def test_local_damage_does_not_keep_a_campaigning_node_waiting(
     monkeypatch: pytest.MonkeyPatch, method: str, question: Fetch | RootQuery
 ) -> None:
     store, _ = damaged_log(monkeypatch, method, [True])
@@ -172,8 +172,8 @@ async def test_who_wants_to_be_the_master_is_not_kept_waiting_for_what_is_damage
         await until(lambda: link.ended == "damaged", "another node is left to be asked")
 
 
-async def test_a_timer_asks_the_machine_only_when_something_is_due(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every post moves what is due on; the timer stays where it was, and comes too early."""
+async def test_the_timer_calls_the_machine_only_when_something_is_due(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every post postpones the deadline. The timer is not rescheduled, so it fires early."""
     async with running(MemoryStore(decode_records)) as node:
         await greeted(node, "n1#1", 1)
         machine, events = node.runtime.machine, list[object]()
@@ -194,8 +194,8 @@ async def test_a_timer_asks_the_machine_only_when_something_is_due(monkeypatch: 
         assert events == [Tick()]
 
 
-async def test_a_bug_met_by_the_timer_stops_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node whose timer has gone would only seem to live."""
+async def test_a_bug_in_the_timer_stops_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without its timer, a node would look alive but do nothing."""
     async with running(MemoryStore(decode_records)) as node:
         bug = AssertionError("a bug")
 

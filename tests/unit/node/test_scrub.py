@@ -1,4 +1,4 @@
-"""When a scrub looks and repairs: one damage that it can do nothing about keeps it from no other work."""
+"""When a scrub checks and repairs. Damage that it cannot repair does not block its other work."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ STRUCTURE, GONE = 10, 99  # offsets: in a page that is malformed, and of what wa
 
 
 class Store:
-    """A log; what lies at STRUCTURE can't even be looked for."""
+    """A fake log in which even checking the offset STRUCTURE fails."""
 
     def __init__(self, looked: Callable[[], None] = lambda: None) -> None:
         self._looked = looked
@@ -77,7 +77,7 @@ def scrubbing_of(
     )
 
 
-async def test_what_a_reader_meets_is_repaired_while_a_scrub_of_days_is_under_way(
+async def test_damage_found_by_a_reader_is_repaired_during_a_long_scrub(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     damage = Damage(log=get_logger("test"), changed=lambda: None)
@@ -97,7 +97,7 @@ async def test_what_a_reader_meets_is_repaired_while_a_scrub_of_days_is_under_wa
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_what_is_met_while_a_scrub_is_under_way_is_not_whole_because_the_scrub_has_passed(
+async def test_finishing_a_scrub_does_not_clear_damage_found_meanwhile(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     damage = Damage(log=get_logger("test"), changed=lambda: None)
@@ -116,7 +116,7 @@ async def test_what_is_met_while_a_scrub_is_under_way_is_not_whole_because_the_s
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_a_structure_that_is_damaged_keeps_the_scrub_from_no_other_work(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_damaged_structure_does_not_block_other_scrub_work(monkeypatch: pytest.MonkeyPatch) -> None:
     damage = Damage(log=get_logger("test"), changed=lambda: None)
     scrub = scrubbing_of(damage, monkeypatch, records=0)
     task = asyncio.get_running_loop().create_task(scrub.run())

@@ -1,4 +1,4 @@
-"""What the lab of test hosts says of a host that does not come; no host is started."""
+"""The errors of the test host lab for a host that does not start. No real host is started."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
     return Host("n1", "rl1-n1", "198.18.1.11", tmp_path, [])
 
 
-def test_a_host_whose_boot_waits_for_a_service_says_for_which(host: Host) -> None:
+def test_a_host_stuck_in_boot_names_the_service_that_it_waits_for(host: Host) -> None:
     with pytest.raises(Failed, match=r"rl1-n1 to have booted: not within 0\.3 s.*\n.*replicad\.service start running"):
         host.wait()
 
 
-def test_a_command_that_does_not_end_is_told(host: Host) -> None:
+def test_a_hung_command_is_reported(host: Host) -> None:
     with pytest.raises(Failed, match=r"^rl1-n1: no end within 2 s of: sleep 30$"):
         host.ssh("sleep 30")
 
@@ -48,9 +48,7 @@ def test_a_command_that_does_not_end_is_told(host: Host) -> None:
     ("name", "told"),
     [("n1", "rl1-n1 has no root in .*: .*create the lab again"), ("n9", "no host n9 in .*; it has n1")],
 )
-def test_of_a_host_that_is_not_there_labctl_says_so(
-    name: str, told: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_labctl_reports_a_missing_host(name: str, told: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = {"n1": {"address": "198.18.1.11", "release": "13"}}
     (tmp_path / labctl.SPECIFICATION).write_text(json.dumps({"number": 1, "hosts": hosts}))
     monkeypatch.setattr("os.geteuid", lambda: 0)
@@ -58,7 +56,7 @@ def test_of_a_host_that_is_not_there_labctl_says_so(
         labctl.main(["boot", str(tmp_path), name])
 
 
-def test_a_command_of_this_machine_that_does_not_end_is_told(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_hung_local_command_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     def hangs(*_: object) -> None:
         raise subprocess.TimeoutExpired(["umount", "/x"], 180.0)
 

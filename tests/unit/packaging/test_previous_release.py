@@ -1,4 +1,4 @@
-"""packaging/previous-release.sh, in small histories of git's own making."""
+"""packaging/previous-release.sh, in small git repositories."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def entries(*versions: str) -> str:
 
 
 def commit(repository: Path, **files: str) -> str:
-    """Commit files, `changelog` among them; which commit that is."""
+    """Commit files, including `changelog`, and return the commit id."""
     for name, text in files.items():
         path = repository / (LOG if name == "changelog" else name)
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -44,7 +44,7 @@ def history(tmp_path: Path) -> Path:
     return repository
 
 
-def test_the_previous_release_ends_where_the_newest_entry_came_in(history: Path) -> None:
+def test_the_previous_release_ends_before_the_newest_changelog_entry(history: Path) -> None:
     last = commit(history, program="as it was released")
     commit(history, changelog=entries("0.2.0", "0.1.0"))
     commit(history, changelog=entries("0.2.0", "0.1.0").replace("Text", "Better text"), program="newer")
@@ -52,7 +52,7 @@ def test_the_previous_release_ends_where_the_newest_entry_came_in(history: Path)
     assert previous(history).stdout == f"{last}\n"
 
 
-def test_what_was_merged_beside_the_newest_entry_is_not_of_the_previous_release(history: Path) -> None:
+def test_commits_merged_beside_the_newest_entry_are_not_in_the_previous_release(history: Path) -> None:
     last = git(history, "rev-parse", "HEAD")
     git(history, "branch", "release")
     commit(history, program="of the new release, on another branch")
@@ -73,7 +73,7 @@ def test_a_shallow_clone_fetches_what_it_lacks(history: Path, tmp_path: Path) ->
         assert previous(clone).stdout == f"{last}\n"
 
 
-def test_a_shallow_clone_without_its_remote_is_told_to_get_the_history(history: Path, tmp_path: Path) -> None:
+def test_a_shallow_clone_without_a_remote_asks_for_the_history(history: Path, tmp_path: Path) -> None:
     commit(history, changelog=entries("0.2.0", "0.1.0"))
     clone = tmp_path / "clone"
     git(tmp_path, "clone", "--quiet", "--depth", "1", f"file://{history}", str(clone))

@@ -1,4 +1,4 @@
-"""The journal: what it is known by, the fields that a record has there, and the lines where there are no fields."""
+"""The journal: detection, record fields, and the fallback to plain lines."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ def record(level: int = logging.INFO, event: str | None = "peer_lost", **fields:
     return made
 
 
-# --- is it the journal? -----------------------------------------------------------------------------------------
+# --- detection --------------------------------------------------------------------------------------------------
 
 
-def test_the_journal_is_known_by_the_device_and_inode_of_the_very_stream(tmp_path: Path) -> None:
+def test_the_journal_is_detected_by_device_and_inode_of_the_stream(tmp_path: Path) -> None:
     with (tmp_path / "stderr").open("w") as stream, (tmp_path / "other").open("w") as other:
         status = os.fstat(stream.fileno())
         env = {"JOURNAL_STREAM": f"{status.st_dev}:{status.st_ino}"}
@@ -50,7 +50,7 @@ def test_the_journal_is_known_by_the_device_and_inode_of_the_very_stream(tmp_pat
 # --- fields -----------------------------------------------------------------------------------------------------
 
 
-def test_a_record_has_its_fields_in_capitals_and_its_events_id() -> None:
+def test_a_record_has_uppercase_fields_and_its_event_id() -> None:
     fields = journal_fields(
         record(peer="node-2", epoch=3, size=10), "event=peer_lost ...", {"peer": "node-2", "epoch": 3}
     )
@@ -77,19 +77,19 @@ def test_a_record_has_its_fields_in_capitals_and_its_events_id() -> None:
         (logging.ERROR, "fatal", 2),
     ],
 )
-def test_priorities_are_syslogs(level: int, event: str | None, priority: int) -> None:
+def test_priorities_follow_syslog(level: int, event: str | None, priority: int) -> None:
     assert f"PRIORITY={priority}" in journal_fields(record(level, event), "", {})
 
 
-def test_none_is_left_out_and_a_flag_is_true_or_false() -> None:
+def test_none_is_omitted_and_a_flag_is_true_or_false() -> None:
     assert journal_fields(record(), "text", {"none": None, "up": True})[6:] == ["UP=true"]
     assert "SYSLOG_IDENTIFIER=replicad-gateway" in journal_fields(record(), "text", {}, "replicad-gateway")
 
 
-def test_the_journals_own_protocol_is_used_where_the_library_is(
+def test_the_native_journal_protocol_is_used_if_the_library_is_installed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In place of python3-systemd, which the journal's socket belongs to, stands a list."""
+    """A list replaces python3-systemd, which would write to the journal's socket."""
     sent: list[tuple[str, ...]] = []
     monkeypatch.setattr("replicad.process.logger.native_send", lambda: lambda *fields: sent.append(fields))
     root = logging.getLogger()
@@ -179,7 +179,7 @@ def test_every_warning_and_error_is_in_the_table_of_the_troubleshooting_page() -
     assert (problems | COMPUTED | {State.READ_ONLY.value, State.DEPOSED.value}) - explained == set()
 
 
-def test_every_event_that_is_logged_has_an_id_of_its_own() -> None:
+def test_every_logged_event_has_a_unique_id() -> None:
     states = {
         state.value for state in (State.OPEN, State.READ_ONLY, State.DEPOSED, State.HANDING_OVER)
     }  # a Note's event is the state

@@ -1,4 +1,4 @@
-"""The log's lines: one an event whatever is in it, in both formats, the same for libraries."""
+"""Log lines: one per event for any content, in both formats, also for libraries."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _restored_logging() -> Iterator[None]:
 
 
 def lines(action: Callable[[], object], *, level: str = "info", format: str = "text") -> list[str]:
-    """What is logged while ``action`` runs; split as strictly as any reader does."""
+    """Return the lines logged while ``action`` runs, split at every kind of line break."""
     stream = io.StringIO()
     root = logging.getLogger()
     others, root.handlers = root.handlers, []  # pytest's own, which raise what a log must swallow
@@ -102,7 +102,7 @@ def test_the_time_is_utc_to_the_millisecond() -> None:
         ("a\u2028b\x85c", '"a\\u2028b\\u0085c"'),
         ("\u202eevil", '"\\u202eevil"'),
         ("\ud800", '"\\ud800"'),
-        ("d'or", '"d\'or"'),  # whoever takes the line apart by the shell's rules gets it, too
+        ("d'or", '"d\'or"'),  # shell-style splitting recovers it too
         ("\U000e0001", '"\\udb40\\udc01"'),
         ("caf\u00e9", '"caf\\u00e9"'),
         (True, "true"),
@@ -122,7 +122,7 @@ def test_a_value_is_quoted_only_when_it_must_be(value: Any, shown: str) -> None:
 
 
 @given(st.text(), st.text(), st.sampled_from(["text", "json"]))
-def test_whatever_is_logged_is_one_line_and_json_gives_it_back(text: str, value: str, form: str) -> None:
+def test_any_value_is_logged_on_one_line_and_round_trips_through_json(text: str, value: str, form: str) -> None:
     line = one_line(lambda: get_logger("replicad.x").info("e", text, v=value), format=form)
     assert line.isprintable()
     if form == "json":
@@ -132,11 +132,11 @@ def test_whatever_is_logged_is_one_line_and_json_gives_it_back(text: str, value:
         assert all("=" in pair for pair in shlex.split(line))
 
 
-def test_a_percent_sign_in_a_text_is_only_a_percent_sign() -> None:
+def test_a_percent_sign_in_a_text_is_literal() -> None:
     assert one_line(lambda: get_logger("replicad.x").info("e", "100 %s %d")).endswith('msg="100 %s %d"')
 
 
-def test_a_very_long_value_is_cut_and_says_so() -> None:
+def test_a_very_long_value_is_truncated_and_marked() -> None:
     line = one_line(lambda: get_logger("replicad.x").info("e", "m" * 100_000, v="v" * 100_000))
     assert len(line) < 10_000
     assert "...(100000 characters)" in line
@@ -159,7 +159,7 @@ def test_levels_below_the_set_one_are_silent() -> None:
     }
 
 
-def test_a_librarys_log_comes_out_in_the_same_form() -> None:
+def test_library_logs_use_the_same_format() -> None:
     library = logging.getLogger("grpc._server")
     line = one_line(lambda: library.error("Exception calling %s:\n%s", "application", "boom"))
     assert line.endswith('level=error event=library logger=grpc._server msg="Exception calling application:\\nboom"')
@@ -174,7 +174,7 @@ def test_libraries_log_info_only_at_level_debug_and_never_debug() -> None:
     assert [line.partition("msg=")[2] for line in lines(action, level="debug")] == ["info"]
 
 
-def test_a_warning_of_python_is_a_line_too() -> None:
+def test_a_python_warning_is_logged_as_a_line() -> None:
     def action() -> None:
         with warnings.catch_warnings():
             warnings.simplefilter("always")
@@ -185,7 +185,7 @@ def test_a_warning_of_python_is_a_line_too() -> None:
 
 
 @pytest.mark.parametrize("form", ["text", "json"])
-def test_an_exceptions_traceback_stays_on_its_events_line(form: str) -> None:
+def test_a_traceback_stays_on_the_line_of_its_event(form: str) -> None:
     def action() -> None:
         try:
             raise ValueError("line one\nline two")
@@ -206,7 +206,7 @@ def test_a_second_setup_replaces_the_first() -> None:
     assert json.loads(second.getvalue())["event"] == "e"
 
 
-def test_a_stream_that_is_gone_stops_nobody() -> None:
+def test_a_closed_stream_raises_no_error() -> None:
     stream = io.StringIO()
     set_up_logging(stream=stream)
     stream.close()

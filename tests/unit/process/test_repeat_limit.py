@@ -9,7 +9,7 @@ from replicad.process.logger import BURST, CAUSES, REFILL_S, RepeatLimit
 
 
 class Log:
-    """A log with a limit and a clock of its own."""
+    """A log with a repeat limit and a fake clock."""
 
     def __init__(self) -> None:
         self.now = 1000.0
@@ -28,7 +28,7 @@ class Log:
         return logged
 
 
-def test_a_burst_is_logged_and_then_one_line_every_ten_minutes_with_the_number_left_out() -> None:
+def test_a_burst_is_logged_and_then_one_line_with_a_count_every_ten_minutes() -> None:
     log = Log()
     hours, seconds = 24, 3600
     for _ in range(hours * seconds):

@@ -15,7 +15,7 @@ from replicad.process.systemd import STATUS_CHARS, Notifier, watchdog_interval_s
 
 @pytest.fixture
 def systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
-    """What the service manager listens on."""
+    """The socket of the service manager."""
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(path)
@@ -24,7 +24,7 @@ def systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.
         yield listener
 
 
-def test_each_word_arrives_as_systemd_spells_it(systemd: socket.socket) -> None:
+def test_notifications_use_the_systemd_syntax(systemd: socket.socket) -> None:
     notifier = Notifier()
     notifier.status("master, epoch 3, size 10")
     notifier.ready()
@@ -41,7 +41,7 @@ def test_each_word_arrives_as_systemd_spells_it(systemd: socket.socket) -> None:
 
 
 def test_a_reload_begins_with_both_its_lines_in_one_message(systemd: socket.socket) -> None:
-    """Apart, systemd 253 and later would not take the second one for the first one's time."""
+    """If they were sent separately, systemd 253 and later would not associate the timestamp with the reload."""
     before = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
     Notifier().reloading()
     after = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
@@ -51,7 +51,7 @@ def test_a_reload_begins_with_both_its_lines_in_one_message(systemd: socket.sock
     assert before <= int(microseconds) <= after
 
 
-def test_a_status_is_one_line_of_utf_8_and_can_not_smuggle_in_other_words(systemd: socket.socket) -> None:
+def test_a_status_is_one_utf8_line_and_cannot_inject_other_fields(systemd: socket.socket) -> None:
     notifier = Notifier()
     notifier.status("caf\u00e9 \u65e5\nREADY=1")
     assert systemd.recv(4096) == "STATUS=caf\u00e9 \u65e5 READY=1".encode()
@@ -72,7 +72,7 @@ def test_an_abstract_socket_is_reached_too(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.parametrize("address", [None, "", "/nonexistent/notify"])
-def test_without_a_service_manager_all_is_silent(address: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_is_sent_without_a_service_manager(address: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     if address is not None:
         monkeypatch.setenv("NOTIFY_SOCKET", address)
@@ -83,7 +83,7 @@ def test_without_a_service_manager_all_is_silent(address: str | None, monkeypatc
     notifier.stopping()
 
 
-def test_a_service_manager_that_goes_away_is_not_missed(systemd: socket.socket) -> None:
+def test_a_vanished_service_manager_is_ignored(systemd: socket.socket) -> None:
     notifier = Notifier()
     notifier.ready()
     assert systemd.recv(100) == b"READY=1"
@@ -103,7 +103,7 @@ def test_a_service_manager_that_goes_away_is_not_missed(systemd: socket.socket) 
         ({"WATCHDOG_USEC": "0"}, None),
     ],
 )
-def test_the_watchdog_is_fed_at_half_its_time_where_it_is_meant_for_us(
+def test_the_watchdog_of_this_process_is_fed_at_half_its_interval(
     env: dict[str, str], interval_s: float | None
 ) -> None:
     assert watchdog_interval_s(env) == interval_s

@@ -1,4 +1,4 @@
-"""Certificates from files: what fits together is taken, and each thing that does not is told with its remedy."""
+"""Loading certificates: matching files are accepted, and each mismatch is reported with a remedy."""
 
 from __future__ import annotations
 
@@ -55,20 +55,20 @@ def test_an_empty_key_file_is_an_error_for_nodes_and_clients(shown: Shown) -> No
         certificates.load_client(str(shown.ca), str(shown.certificate), str(shown.key), now_s=time.time())
 
 
-def test_what_fits_together_is_taken_with_its_end(shown: Shown) -> None:
+def test_matching_files_are_loaded_with_their_expiry(shown: Shown) -> None:
     identity = certificates.load(files(shown), name="node-1", now_s=time.time())
     assert abs(identity.expires_s - (time.time() + 30 * 86_400)) < 5
     assert "PRIVATE" not in repr(identity)
 
 
-def test_the_end_is_that_of_the_first_in_the_chain_to_end(tmp_path: Path) -> None:
+def test_the_expiry_is_the_earliest_in_the_chain(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki", days=10)
     shown = node_of(ca, "node-1", days=300)
     identity = certificates.load(files(shown), name="node-1", now_s=time.time())
     assert identity.expires_s <= time.time() + 10 * 86_400
 
 
-def test_all_faults_are_told_at_once_each_with_its_key(shown: Shown, tmp_path: Path) -> None:
+def test_all_errors_are_reported_at_once_with_their_config_keys(shown: Shown, tmp_path: Path) -> None:
     certificate, key, ca = paths(shown)
     certificate.write_text("nothing of the kind")
     key.unlink()
@@ -95,10 +95,8 @@ def test_all_faults_are_told_at_once_each_with_its_key(shown: Shown, tmp_path: P
         pytest.param(2, "0603551d13", "0603551d11", id="the CA's has an extension of other content"),
     ],
 )
-def test_a_certificate_that_nobody_can_make_sense_of_is_a_fault_like_others(
-    shown: Shown, which: int, there: str, instead: str
-) -> None:
-    """Else a file that somebody puts there would end every node that looks at it."""
+def test_an_unparsable_certificate_is_a_normal_error(shown: Shown, which: int, there: str, instead: str) -> None:
+    """Otherwise such a file would crash every node that reads it."""
     path = paths(shown)[which]
     der = x509.load_pem_x509_certificate(path.read_bytes()).public_bytes(Encoding.DER)
     assert bytes.fromhex(there) in der
@@ -107,14 +105,14 @@ def test_a_certificate_that_nobody_can_make_sense_of_is_a_fault_like_others(
 
 
 @pytest.mark.parametrize("which", [0, 1, 2])
-def test_a_folder_in_place_of_a_file_is_told_of(shown: Shown, which: int) -> None:
+def test_a_directory_in_place_of_a_file_is_reported(shown: Shown, which: int) -> None:
     path = paths(shown)[which]
     path.unlink()
     path.mkdir(mode=0o700)
     assert "is not a regular file" in faults(shown)[0]
 
 
-def test_an_intermediate_that_leads_nowhere_hides_none_that_leads_to_a_ca(tmp_path: Path) -> None:
+def test_a_dead_end_intermediate_does_not_hide_a_valid_chain(tmp_path: Path) -> None:
     """Two CAs have certified one intermediate, and the bundle has only the second."""
     key, intermediate = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     roots = [(ca_name(name), ec.generate_private_key(ec.SECP256R1())) for name in ("gone", "here")]
@@ -128,7 +126,7 @@ def test_an_intermediate_that_leads_nowhere_hides_none_that_leads_to_a_ca(tmp_pa
     "rsa_padding" not in signature(x509.CertificateBuilder.sign).parameters,
     reason="this release of cryptography makes no such signature, nor reads one",
 )
-def test_a_ca_that_signs_with_rsassa_pss_is_one() -> None:
+def test_a_ca_that_signs_with_rsassa_pss_is_accepted() -> None:
     """TLS takes it, so a node must not refuse to start with it."""
     ca, key = rsa.generate_private_key(65537, 2048), ec.generate_private_key(ec.SECP256R1())
     builder = x509.CertificateBuilder().issuer_name(ca_name("ca")).not_valid_before(NOW)
@@ -157,7 +155,7 @@ def certificate(
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o666])
-def test_a_key_that_others_may_read_is_refused_but_not_among_credentials(shown: Shown, mode: int) -> None:
+def test_a_key_readable_by_others_is_refused_unless_it_is_a_credential(shown: Shown, mode: int) -> None:
     key = paths(shown)[1]
     key.chmod(mode)
     (fault,) = faults(shown)
@@ -167,7 +165,7 @@ def test_a_key_that_others_may_read_is_refused_but_not_among_credentials(shown: 
         certificates.load(files(shown), name="node-1", now_s=time.time(), env=env)
 
 
-def test_a_key_of_another_certificate_an_encrypted_one_and_none_at_all_are_told_apart(shown: Shown) -> None:
+def test_mismatched_encrypted_and_invalid_keys_have_distinct_errors(shown: Shown) -> None:
     key = paths(shown)[1]
     private = ec.generate_private_key(ec.SECP256R1())
     key.write_bytes(private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
@@ -178,14 +176,14 @@ def test_a_key_of_another_certificate_an_encrypted_one_and_none_at_all_are_told_
     assert "is not a private key in PEM" in faults(shown)[0]
 
 
-def test_a_certificate_is_of_the_node_only_by_a_dns_name(shown: Shown) -> None:
+def test_a_certificate_identifies_a_node_only_by_dns_name(shown: Shown) -> None:
     (fault,) = faults(shown, "node-2")
     assert "is not for node-2: its DNS names are localhost, node-1" in fault
     (fault,) = faults(shown, "127.0.0.1")  # that is an IP address among the names
     assert "is not for 127.0.0.1" in fault
 
 
-def test_a_certificate_without_alternative_names_is_of_no_node(shown: Shown) -> None:
+def test_a_certificate_without_alternative_names_identifies_no_node(shown: Shown) -> None:
     key = ec.generate_private_key(ec.SECP256R1())
     bare = certificate(ca_name("node-1"), key, ca_name("node-1"), key.public_key(), ca=False)
     paths(shown)[0].write_bytes(bare.public_bytes(Encoding.PEM))
@@ -194,7 +192,7 @@ def test_a_certificate_without_alternative_names_is_of_no_node(shown: Shown) -> 
     assert certificates.alternative_names(bare) == []
 
 
-def test_before_and_after_its_days_a_certificate_is_refused(tmp_path: Path) -> None:
+def test_a_certificate_is_refused_outside_its_validity_period(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki", at=now() - timedelta(days=50))
     (fault,) = faults(node_of(ca, "node-1", days=1, at=now() - timedelta(days=2)))
     assert "'CN=node-1' expired on " in fault
@@ -202,13 +200,13 @@ def test_before_and_after_its_days_a_certificate_is_refused(tmp_path: Path) -> N
     assert "is not valid before" in fault
 
 
-def test_an_expired_ca_is_told_of(tmp_path: Path) -> None:
+def test_an_expired_ca_is_reported(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki", days=5, at=now() - timedelta(days=10))
     told = faults(node_of(ca, "node-1", days=300, at=now() - timedelta(days=9)))
     assert any("'CN=test CA" in fault and "expired on" in fault for fault in told)
 
 
-def test_a_bundle_of_two_cas_lets_in_what_either_issued_and_one_of_them_does_not(tmp_path: Path) -> None:
+def test_a_bundle_of_two_cas_accepts_both_issuers_and_a_single_ca_does_not(tmp_path: Path) -> None:
     first, second = new_ca(tmp_path / "a"), new_ca(tmp_path / "b")
     mine, other = node_of(first, "node-1"), node_of(second, "node-2")
     pem = paths(other)[0].read_bytes()
@@ -224,7 +222,7 @@ def test_a_bundle_of_two_cas_lets_in_what_either_issued_and_one_of_them_does_not
 
 
 def test_another_ca_of_the_same_name_is_not_the_issuer(tmp_path: Path) -> None:
-    """By name alone anybody could be."""
+    """Anyone could create a CA with the same name."""
     shown = node_of(new_ca(tmp_path / "a"), "node-1")
     leaf = certificates.parse_certificates(paths(shown)[0].read_bytes())[0]
     key = ec.generate_private_key(ec.SECP256R1())
@@ -233,7 +231,7 @@ def test_another_ca_of_the_same_name_is_not_the_issuer(tmp_path: Path) -> None:
     assert "no CA in the bundle verifies it" in fault
 
 
-def test_a_leaf_is_no_ca_though_it_signed(tmp_path: Path) -> None:
+def test_a_leaf_is_not_accepted_as_a_ca(tmp_path: Path) -> None:
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "leaf")])
     leaf = ca_certificate(name, name, key.public_key(), key, ca=False)
@@ -242,7 +240,7 @@ def test_a_leaf_is_no_ca_though_it_signed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", ["rsa", "ec", "ed25519"])
-def test_a_chain_over_an_intermediate_of_any_usual_key_is_found(kind: str) -> None:
+def test_a_chain_through_an_intermediate_works_with_all_common_key_types(kind: str) -> None:
     def new_key() -> rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey:
         if kind == "rsa":
             return rsa.generate_private_key(65537, 2048)
@@ -257,7 +255,7 @@ def test_a_chain_over_an_intermediate_of_any_usual_key_is_found(kind: str) -> No
     assert certificates.path_of([leaf], [root]) == []
 
 
-def test_names_are_taken_by_type_and_of_servers_only_where_asked(tmp_path: Path) -> None:
+def test_names_are_selected_by_type_and_optionally_only_for_servers(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki")
     node, client = (paths(each)[0].read_bytes() for each in (node_of(ca, "node-1"), client_of(ca, "billing")))
     assert certificates.names_in(node) == {"node-1", "localhost"}
@@ -267,7 +265,7 @@ def test_names_are_taken_by_type_and_of_servers_only_where_asked(tmp_path: Path)
     assert certificates.names_in(b"junk") == certificates.names_in(node[:80]) == frozenset()
 
 
-def test_a_clients_files_are_checked_too(tmp_path: Path) -> None:
+def test_client_files_are_checked_too(tmp_path: Path) -> None:
     ca = new_ca(tmp_path / "pki")
     certificate, key, bundle = paths(client_of(ca, "billing"))
     loaded = certificates.load_client(str(bundle), str(certificate), str(key), now_s=time.time())
@@ -299,8 +297,8 @@ def ca_certificate(
     return builder.sign(signing_key, digest)  # type: ignore[arg-type]
 
 
-def test_a_flaw_of_a_public_ca_adds_no_word_to_what_a_program_says(tmp_path: Path) -> None:
-    """Some have no positive serial number, of which cryptography warns. In a process: pytest minds warnings itself."""
+def test_a_flawed_public_ca_causes_no_warning_output(tmp_path: Path) -> None:
+    """cryptography warns about serial numbers that are not positive. Uses a subprocess, as pytest captures warnings."""
     der = bytearray(new_ca(tmp_path / "pki").bundle[0].public_bytes(Encoding.DER))
     version_and_integer = b"\xa0\x03\x02\x01\x02\x02"
     der[der.index(version_and_integer) + len(version_and_integer) + 1] = 0x80  # behind the length: now it is negative
@@ -310,5 +308,5 @@ def test_a_flaw_of_a_public_ca_adds_no_word_to_what_a_program_says(tmp_path: Pat
     assert cli.fails(7, "post", "x", "--timeout", "100ms", "--address", "127.0.0.1:1")["name"] == "UNAVAILABLE"
 
 
-def test_files_of_finds_what_was_issued(shown: Shown) -> None:
+def test_files_of_finds_the_issued_files(shown: Shown) -> None:
     assert shown == files_of(new_ca(shown.ca.parent), "node-1")

@@ -1,4 +1,4 @@
-"""Fernet key files and variables: what is taken, and that a refusal names the place and the remedy, never the key."""
+"""Fernet key files and variables. An error names the location and the remedy, never the key."""
 
 from __future__ import annotations
 
@@ -29,19 +29,19 @@ def refusal(path: Path) -> str:
     return str(caught.value)
 
 
-def test_a_key_file_has_a_key_a_line_with_comments_and_blank_lines(tmp_path: Path) -> None:
+def test_a_key_file_has_one_key_per_line_with_comments_and_blank_lines(tmp_path: Path) -> None:
     path = key_file(tmp_path, f"# the team's\n{NEW}  # since May\n\n  {OLD}\r\n{NEW}\n")
     assert fernet_keys.from_file(path) == (NEW, OLD)
 
 
-def test_what_generate_makes_is_a_key_for_cryptography_and_for_us(tmp_path: Path) -> None:
+def test_a_generated_key_is_a_valid_fernet_key(tmp_path: Path) -> None:
     key = fernet_keys.generate()
     Fernet(key)
     fernet_keys.write_new_file(tmp_path / "new.key", key)
     assert fernet_keys.from_file(tmp_path / "new.key") == (key,)
 
 
-def test_a_malformed_key_is_told_by_its_line_with_the_command_that_makes_one_and_not_shown(tmp_path: Path) -> None:
+def test_a_malformed_key_is_reported_by_line_with_a_remedy_and_not_shown(tmp_path: Path) -> None:
     text = refusal(key_file(tmp_path, f"# one\n{NEW}\n{BAD}\n"))
     assert "fernet.key: line 3 is not a Fernet key" in text
     assert "replicad-cli keys generate-fernet" in text
@@ -50,13 +50,13 @@ def test_a_malformed_key_is_told_by_its_line_with_the_command_that_makes_one_and
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o601])
-def test_a_file_that_others_have_rights_to_is_refused(tmp_path: Path, mode: int) -> None:
+def test_a_file_accessible_to_others_is_refused(tmp_path: Path, mode: int) -> None:
     text = refusal(key_file(tmp_path, NEW, mode=mode))
     assert f"mode {mode:04o}" in text
     assert f"chmod 600 {tmp_path / 'fernet.key'}" in text
 
 
-def test_what_is_no_key_file_is_refused_with_the_remedy(tmp_path: Path) -> None:
+def test_an_invalid_key_file_is_refused_with_a_remedy(tmp_path: Path) -> None:
     assert f"generate-fernet --out {tmp_path / 'none'}" in refusal(tmp_path / "none")
     assert "not a regular file" in refusal(tmp_path)
     assert "contains no key" in refusal(key_file(tmp_path, "# nothing\n\n"))
@@ -84,7 +84,7 @@ def test_the_variable_may_hold_several_keys(tmp_path: Path) -> None:
         (NEW.rstrip("="), "FERNET_KEY is not"),
     ],
 )
-def test_a_malformed_variable_is_told_by_the_keys_place_and_not_shown(value: str, words: str) -> None:
+def test_a_malformed_variable_is_reported_by_key_position_and_not_shown(value: str, words: str) -> None:
     with pytest.raises(KeyFileError, match=words) as caught:
         fernet_keys.from_environment({"FERNET_KEY": value})
     assert "generate-fernet" in str(caught.value)

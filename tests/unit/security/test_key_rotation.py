@@ -1,4 +1,4 @@
-"""The key files of a rotation: a step does its work once however often it is asked, wherever an earlier one ended."""
+"""The key files of a rotation: each step is idempotent and resumes after an interruption."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def names(files: KeyFiles) -> list[str]:
     return sorted(path.name for path in files.path.parent.iterdir())
 
 
-def test_prepare_makes_a_key_once_for_its_owner_alone_and_touches_nothing_else(files: KeyFiles) -> None:
+def test_prepare_creates_one_private_key_and_changes_nothing_else(files: KeyFiles) -> None:
     before = files.path.read_bytes()
     first, second = files.prepare(), files.prepare()
     assert first.verifier == second.verifier != files.current().verifier
@@ -50,10 +50,10 @@ def test_activate_puts_the_next_key_in_place_and_keeps_the_old_one_under_its_id(
 
 
 @pytest.mark.parametrize("call", ["link", "replace", "sync"])
-def test_an_activation_that_ends_half_way_leaves_a_key_to_sign_with_and_is_done_by_the_next(
+def test_an_interrupted_activation_leaves_a_usable_key_and_can_be_resumed(
     files: KeyFiles, call: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As a kill or a power loss at that call would have it."""
+    """Simulate a kill or a power loss at that call."""
     old, new = files.current(), files.prepare()
 
     class Killed(BaseException):
@@ -81,7 +81,7 @@ def test_an_activation_that_ends_half_way_leaves_a_key_to_sign_with_and_is_done_
     assert files.following() is None
 
 
-def test_a_file_under_the_old_keys_name_that_is_another_key_is_not_overwritten(files: KeyFiles) -> None:
+def test_another_key_at_the_archive_path_is_not_overwritten(files: KeyFiles) -> None:
     files.prepare()
     other = files.path.with_name(f"node.key.old-{files.current().key_id}")
     generate("node-1", other)
@@ -90,9 +90,7 @@ def test_a_file_under_the_old_keys_name_that_is_another_key_is_not_overwritten(f
     assert files.following() is not None
 
 
-def test_a_key_that_another_run_makes_at_the_same_moment_is_the_one_that_counts(
-    files: KeyFiles, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_key_created_by_a_concurrent_run_wins(files: KeyFiles, monkeypatch: pytest.MonkeyPatch) -> None:
     def beaten(name: str, path: Path, **_: object) -> str:
         generate(name, path)
         raise KeyFileError(f"{path} exists")
@@ -102,20 +100,20 @@ def test_a_key_that_another_run_makes_at_the_same_moment_is_the_one_that_counts(
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
-def test_a_key_that_root_prepares_belongs_to_the_owner_of_the_one_in_use(files: KeyFiles) -> None:
+def test_a_key_prepared_by_root_gets_the_owner_of_the_current_key(files: KeyFiles) -> None:
     os.chown(files.path, 1234, 4321)
     files.prepare()
     status = files.next_path.stat()
     assert (status.st_uid, status.st_gid) == (1234, 4321)
 
 
-def test_a_key_that_is_missing_is_told_before_anything_is_made(tmp_path: Path) -> None:
+def test_a_missing_key_is_reported_before_anything_is_created(tmp_path: Path) -> None:
     with pytest.raises(KeyFileError, match="keys generate"):
         KeyFiles("node-1", tmp_path / "node.key").prepare()
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_reload_takes_a_key_that_may_sign_and_goes_on_with_its_own_otherwise(files: KeyFiles) -> None:
+def test_a_reload_takes_a_valid_signing_key_or_keeps_the_current_one(files: KeyFiles) -> None:
     old, new = files.current(), files.prepare()
     lines = [new.verifier.line, old.verifier.line]
     files.activate()

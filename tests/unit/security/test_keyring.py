@@ -1,4 +1,4 @@
-"""The keyring that a config makes: of its nodes, and of those that have left."""
+"""The keyring built from a config's current and former nodes."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from tests.unit.config.test_model import former_node, sample
 
 
 def batch(signer: str, end: int) -> Batch:
-    """A batch that ends there, signed with the node's key over b"statement"."""
+    """Return a batch with this end, signed with the node's key over b"statement"."""
     key = Ed25519PrivateKey.from_private_bytes(hashlib.sha256(signer.encode()).digest())
     return Batch(1, end - 1, 1, 0, b"", signer, Signer(signer, key).sign(b"statement"), b"")
 
 
-def test_what_a_node_signed_that_has_left_is_believed_up_to_its_until_and_no_further() -> None:
+def test_signatures_of_a_former_node_are_valid_only_up_to_until() -> None:
     ring = keyring_of(parse(sample(former_nodes=[former_node("node-0", until=7)]), env={}))
     ring.check(batch("node-0", 7), b"statement")
     ring.check(batch("node-1", 8), b"statement")
@@ -30,7 +30,7 @@ def test_what_a_node_signed_that_has_left_is_believed_up_to_its_until_and_no_fur
     assert caught.value.reason == "revoked"
 
 
-def test_a_node_that_has_left_and_is_not_told_of_has_signed_nothing() -> None:
+def test_signatures_of_an_unlisted_former_node_are_invalid() -> None:
     with pytest.raises(PeerError) as caught:
         keyring_of(parse(sample(), env={})).check(batch("node-0", 7), b"statement")
     assert caught.value.reason == "signer"

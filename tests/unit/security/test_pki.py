@@ -1,4 +1,4 @@
-"""The private CA: what its certificates say, that nothing is lost or overwritten, and that each step repeats."""
+"""The private CA: certificate contents, no lost or overwritten files, and idempotent steps."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def value(certificate: x509.Certificate, kind: type[x509.ExtensionType]) -> tupl
     return extension.value, extension.critical
 
 
-def test_a_ca_may_issue_leaves_and_nothing_else(ca: Authority) -> None:
+def test_a_ca_may_issue_only_leaves(ca: Authority) -> None:
     (certificate,) = ca.bundle
     assert value(certificate, x509.BasicConstraints) == (x509.BasicConstraints(ca=True, path_length=0), True)
     usage, critical = value(certificate, x509.KeyUsage)
@@ -60,7 +60,7 @@ def test_a_ca_may_issue_leaves_and_nothing_else(ca: Authority) -> None:
         (CLIENT, [ExtendedKeyUsageOID.CLIENT_AUTH]),
     ],
 )
-def test_a_leaf_says_what_it_is_for_and_points_to_its_ca(
+def test_a_leaf_states_its_usage_and_refers_to_its_ca(
     ca: Authority, kind: str, usages: list[x509.ObjectIdentifier]
 ) -> None:
     certificate = issue(ca, kind=kind).certificate
@@ -72,7 +72,7 @@ def test_a_leaf_says_what_it_is_for_and_points_to_its_ca(
     assert certificates.path_of([certificate], ca.bundle) == [certificate, ca.bundle[0]]
 
 
-def test_hosts_become_names_of_their_type_and_the_nodes_name_is_the_first(ca: Authority) -> None:
+def test_hosts_become_typed_alternative_names_after_the_node_name(ca: Authority) -> None:
     entry = issue(ca, hosts=("Log-1.example.org", "192.0.2.1", "[2001:db8::1]", "node-1", "192.0.2.1"))
     san, _ = value(entry.certificate, x509.SubjectAlternativeName)
     assert list(san) == [  # type: ignore[call-overload]
@@ -84,18 +84,18 @@ def test_hosts_become_names_of_their_type_and_the_nodes_name_is_the_first(ca: Au
 
 
 @pytest.mark.parametrize("host", ["", "a b", "host:50052", "https://host", "-x", "a..b", "ö.example"])
-def test_what_is_no_host_is_refused(ca: Authority, host: str) -> None:
+def test_an_invalid_host_is_refused(ca: Authority, host: str) -> None:
     with pytest.raises(OperatorError, match="neither a host name nor an IP address"):
         issue(ca, hosts=(host,))
 
 
 @pytest.mark.parametrize("name", ["", "ca", "Node", "../x", "a" * 65])
-def test_what_is_no_name_is_refused(ca: Authority, name: str) -> None:
+def test_an_invalid_name_is_refused(ca: Authority, name: str) -> None:
     with pytest.raises(OperatorError, match="is not a valid name"):
         issue(ca, name)
 
 
-def test_keys_are_for_their_owner_alone(ca: Authority, folder: Path) -> None:
+def test_keys_are_readable_only_by_their_owner(ca: Authority, folder: Path) -> None:
     issue(ca)
     modes = {path.name: stat.S_IMODE(path.stat().st_mode) for path in folder.iterdir()}
     assert modes == {".lock": 0o600, "ca.key": 0o600, "ca.crt": 0o644, "node-1.key": 0o600, "node-1.crt": 0o644}
@@ -107,7 +107,7 @@ def test_a_leaf_never_outlives_its_ca(ca: Authority) -> None:
     assert entry.expires_s == certificates.not_after_s(ca.bundle[0])
 
 
-def test_every_step_repeated_changes_nothing(ca: Authority, folder: Path) -> None:
+def test_every_step_is_idempotent(ca: Authority, folder: Path) -> None:
     issue(ca)
     before = contents(folder)
     again, made = Authority.create(folder, name="another name", days=1, now=now())
@@ -116,10 +116,8 @@ def test_every_step_repeated_changes_nothing(ca: Authority, folder: Path) -> Non
     assert contents(folder) == before
 
 
-def test_of_two_that_make_a_ca_at_once_the_second_finds_the_firsts(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Both wrote their files, else: the key of one, and the bundle of the other."""
+def test_concurrent_creation_yields_one_ca(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise both would write their files, leaving the key of one and the bundle of the other."""
     new_ca, made = pki._new_ca, list[bool]()
 
     def create() -> None:
@@ -128,7 +126,7 @@ def test_of_two_that_make_a_ca_at_once_the_second_finds_the_firsts(
     def new_ca_while_another_comes(*arguments: Any, **named: Any) -> Any:
         monkeypatch.setattr(pki, "_new_ca", new_ca)
         other.start()
-        other.join(0.5)  # the time of what must not happen
+        other.join(0.5)  # long enough for the unwanted event to occur
         assert made == []
         return new_ca(*arguments, **named)
 
@@ -136,11 +134,11 @@ def test_of_two_that_make_a_ca_at_once_the_second_finds_the_firsts(
     monkeypatch.setattr(pki, "_new_ca", new_ca_while_another_comes)
     create()
     other.join()
-    assert sorted(made) == [False, True]  # the second may be the first to tell
+    assert sorted(made) == [False, True]  # the second may report first
     assert len(Authority.open(folder).bundle) == 1
 
 
-def test_a_ca_is_opened_for_a_change_when_nobody_else_changes_it(ca: Authority, folder: Path) -> None:
+def test_opening_a_ca_for_a_change_waits_for_other_writers(ca: Authority, folder: Path) -> None:
     done: list[str] = []
 
     def renew() -> None:
@@ -151,7 +149,7 @@ def test_a_ca_is_opened_for_a_change_when_nobody_else_changes_it(ca: Authority, 
     other = Thread(target=renew)
     with Authority.changing(folder) as authority:
         other.start()
-        other.join(0.5)  # the time of what must not happen
+        other.join(0.5)  # long enough for the unwanted event to occur
         assert done == []
         issue(authority)
     other.join()
@@ -161,7 +159,7 @@ def test_a_ca_is_opened_for_a_change_when_nobody_else_changes_it(ca: Authority, 
     assert not entry.current
 
 
-def test_what_says_something_else_is_only_replaced_by_force(ca: Authority, folder: Path) -> None:
+def test_a_differing_certificate_is_replaced_only_with_force(ca: Authority, folder: Path) -> None:
     issue(ca)
     before = contents(folder)
     for kind, hosts in ((NODE, ("other",)), (CLIENT, ())):
@@ -174,7 +172,7 @@ def test_what_says_something_else_is_only_replaced_by_force(ca: Authority, folde
     assert (folder / "node-1.key").read_bytes() != before["node-1.key"]
 
 
-def test_an_issue_that_was_cut_short_goes_on_with_its_key(ca: Authority, folder: Path) -> None:
+def test_an_interrupted_issue_resumes_with_its_key(ca: Authority, folder: Path) -> None:
     issue(ca)
     key = (folder / "node-1.key").read_bytes()
     (folder / "node-1.crt").unlink()
@@ -183,7 +181,7 @@ def test_an_issue_that_was_cut_short_goes_on_with_its_key(ca: Authority, folder:
     assert entry.certificate == certificates.parse_certificates((folder / "node-1.crt").read_bytes())[0]
 
 
-def test_a_nodes_signing_key_is_never_taken_nor_overwritten(ca: Authority, folder: Path) -> None:
+def test_a_node_signing_key_is_never_reused_or_overwritten(ca: Authority, folder: Path) -> None:
     generate("node-1", folder / "node-1.key")
     before = contents(folder)
     with pytest.raises(OperatorError, match=r"node-1\.key exists and is not a key of this CA's directory"):
@@ -204,7 +202,7 @@ def test_a_renewal_has_the_same_names_with_a_new_key_or_the_old_one(ca: Authorit
         assert each.certificate.serial_number != entry.certificate.serial_number
 
 
-def test_a_new_ca_stands_beside_the_old_until_nothing_here_is_of_it(ca: Authority, folder: Path) -> None:
+def test_the_old_ca_is_kept_until_no_local_certificate_depends_on_it(ca: Authority, folder: Path) -> None:
     entry = issue(ca)
     ca.add_ca(days=100, now=now(), force=False)
     ca = Authority.open(folder)
@@ -226,7 +224,7 @@ def test_a_new_ca_stands_beside_the_old_until_nothing_here_is_of_it(ca: Authorit
     assert Authority.open(folder).drop_old_cas(force=False) == 0
 
 
-def test_a_new_ca_that_was_cut_short_between_its_files_is_completed(ca: Authority, folder: Path) -> None:
+def test_an_interrupted_ca_renewal_is_completed(ca: Authority, folder: Path) -> None:
     bundle = (folder / "ca.crt").read_bytes()
     ca.add_ca(days=100, now=now(), force=False)
     both = (folder / "ca.crt").read_bytes()
@@ -235,7 +233,7 @@ def test_a_new_ca_that_was_cut_short_between_its_files_is_completed(ca: Authorit
     assert (folder / "ca.crt").read_bytes() == both
 
 
-def test_a_damaged_or_missing_ca_is_told_and_never_made_anew(folder: Path, ca: Authority) -> None:
+def test_a_damaged_or_missing_ca_is_reported_and_never_recreated(folder: Path, ca: Authority) -> None:
     key = (folder / "ca.key").read_bytes()
     (folder / "ca.key").write_bytes(key[:100])
     with pytest.raises(OperatorError, match="is damaged"):
@@ -253,7 +251,7 @@ def test_an_expired_ca_issues_nothing(folder: Path) -> None:
         issue(ca)
 
 
-def test_usages_are_told_in_words(ca: Authority) -> None:
+def test_usages_have_readable_names(ca: Authority) -> None:
     said = [pki.usages(each.certificate) for each in (issue(ca), issue(ca, "c", kind=CLIENT), *ca.entries()[:1])]
     assert said == [["server", "client"], ["client"], ["issue"]]
 
@@ -265,7 +263,7 @@ def test_a_folder_without_a_ca_gets_no_lock_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
-def test_a_lock_that_root_makes_is_the_folders_owners(tmp_path: Path) -> None:
+def test_a_lock_created_by_root_gets_the_directory_owner(tmp_path: Path) -> None:
     os.chown(tmp_path, 65534, 65534)
     os.close(take_lock(tmp_path / ".lock"))
     found = (tmp_path / ".lock").stat()

@@ -1,4 +1,4 @@
-"""Who may do what: the tokens file's rules, tokens and certificates, and who is refused and how."""
+"""Authorization: the rules of the tokens file, tokens and certificates, and refusals."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def faults(*entries: object) -> list[str]:
     return caught.value.faults
 
 
-def test_a_good_entry_is_read_with_all_that_it_says() -> None:
+def test_a_valid_entry_is_parsed_with_all_fields() -> None:
     text = {"expires": "2027-01-31T12:00:00Z", "rate": 10, "rate_bytes": "1MiB"}
     [found] = parse_tokens({"principals": [entry(**text)]})
     assert found == Principal("shop", frozenset({Role.WRITER}), HASHES[0], "", 1801396800.0, 10, 1 << 20)
@@ -75,7 +75,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize("name", FAULTS)
-def test_what_is_wrong_with_an_entry_is_told_with_its_remedy(name: str) -> None:
+def test_an_invalid_entry_is_reported_with_a_remedy(name: str) -> None:
     wrong, part = FAULTS[name]
     [line] = faults(wrong)
     assert part in line
@@ -83,18 +83,18 @@ def test_what_is_wrong_with_an_entry_is_told_with_its_remedy(name: str) -> None:
     assert "secret" not in line
 
 
-def test_every_fault_is_told_at_once() -> None:
+def test_all_errors_are_reported_at_once() -> None:
     assert len(faults(entry(roles=["boss"], hash="x"), 5, entry(name="A", hash=HASHES[1]))) == 4
 
 
-def test_a_token_stands_once_and_a_name_has_one_rate() -> None:
+def test_tokens_are_unique_and_a_name_has_one_rate() -> None:
     assert "is the same as principals[0].hash" in faults(entry(), entry(name="other"))[0]
     assert "set the same rate for both" in faults(entry(rate=1), entry(rate=2, hash=HASHES[1]))[0]
     same = [entry(rate=1), entry(rate=1, hash=HASHES[1], roles=["reader"])]
     assert len(parse_tokens({"principals": same})) == 2
 
 
-def test_a_token_has_a_prefix_and_256_bits_and_never_comes_twice() -> None:
+def test_a_token_has_a_prefix_and_256_bits_and_is_unique() -> None:
     tokens = {new_token() for _ in range(100)}
     assert len(tokens) == 100
     assert all(re.fullmatch(r"rpcd_[A-Za-z0-9_-]{43}", token) for token in tokens)
@@ -108,7 +108,7 @@ SHOP = Principal("shop", frozenset({Role.WRITER}), hash=hash_of("t"), expires_at
 CERTIFIED = Principal("billing", frozenset({Role.READER}), certificate="billing.example")
 
 
-def test_a_token_is_found_whole_and_nothing_that_is_near_it() -> None:
+def test_only_an_exact_token_matches() -> None:
     found = index_of(SHOP)
     assert found.by_token("t") == SHOP
     assert [found.by_token(token) for token in ("", "T", "t ", "tt", SHOP.hash)] == [None] * 5
@@ -122,7 +122,7 @@ def test_the_shared_token_has_all_roles_unless_the_file_says_otherwise() -> None
     assert index_of(narrow, shared_token="s" * 20).by_token("s" * 20) == narrow
 
 
-def test_a_certificate_that_names_a_node_is_that_node_before_all_else() -> None:
+def test_a_node_certificate_takes_precedence_over_other_credentials() -> None:
     found = index_of(CERTIFIED).by_certificate(["billing.example", "node-1"])
     assert found is not None
     assert (found.name, found.roles) == ("node-1", frozenset({Role.NODE}))
@@ -130,7 +130,7 @@ def test_a_certificate_that_names_a_node_is_that_node_before_all_else() -> None:
     assert index_of(CERTIFIED).by_certificate(["other.example"]) is None
 
 
-def test_an_expired_one_and_a_missing_one_get_the_very_same_refusal() -> None:
+def test_expired_and_missing_credentials_get_the_same_refusal() -> None:
     with pytest.raises(Refused) as caught:
         authorize(SHOP, (Role.WRITER,), now_s=1000.0, secure=False)
     assert (caught.value.message, caught.value.reason, caught.value.principal) == (REFUSAL, "expired", "shop")
@@ -158,17 +158,17 @@ def methods_of(role: Role) -> set[str]:
     return may - {"Check", "Watch", "ServerReflectionInfo"}
 
 
-def test_a_monitor_may_see_how_the_nodes_are_and_nothing_else() -> None:
+def test_a_monitor_may_only_read_status() -> None:
     assert methods_of(Role.MONITOR) == {"Status"}
 
 
-def test_an_admin_may_see_how_the_nodes_are_and_read_no_record() -> None:
+def test_an_admin_may_read_status_but_no_records() -> None:
     assert methods_of(Role.ADMIN) == {"Promote", "Switchover", "Status"}
     with pytest.raises(Forbidden, match="shop lacks the role reader or admin, which"):
         authorize(SHOP, (Role.READER, Role.ADMIN), now_s=0.0, secure=False)
 
 
-def test_who_was_let_in_is_judged_again_by_the_book_as_it_is_now() -> None:
+def test_an_admitted_caller_is_rechecked_against_the_current_principals() -> None:
     index_of(SHOP).recheck(SHOP, (Role.WRITER,), now_s=0.0, secure=False)
     with pytest.raises(Refused) as caught:
         index_of().recheck(SHOP, (Role.WRITER,), now_s=0.0, secure=False)
@@ -182,7 +182,7 @@ def test_who_was_let_in_is_judged_again_by_the_book_as_it_is_now() -> None:
         index_of().recheck(ANONYMOUS, (Role.WRITER,), now_s=0.0, secure=False)
 
 
-def test_without_principals_a_book_is_open_only_where_it_is_said() -> None:
+def test_access_without_principals_is_open_only_if_configured() -> None:
     assert not index_of().is_open
     assert index_of(is_open=True).is_open
     assert not index_of(is_open=True, shared_token="s" * 20).is_open

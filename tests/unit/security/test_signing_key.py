@@ -1,4 +1,4 @@
-"""Key files and vkey lines: the published example, who may read a key file, and every refusal with its remedy."""
+"""Key files and vkey lines: the published example, file permissions, and errors with their remedies."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from replicad.errors import KeyFileError
 from replicad.log.public_key import make_verifier, parse_vkey
 from replicad.security.signing_key import Signer, check_matches, generate, load_signer
 
-# The example in the documentation of golang.org/x/mod/sumdb/note, which C2SP's signed-note is the specification of.
+# The example from the documentation of golang.org/x/mod/sumdb/note, which implements C2SP's signed-note.
 NOTE_VKEY = "PeterNeumann+c74f20a3+ARpc2QcUPDhMQegwxbzhKqiBfsVkmqq/LDE4izWy10TW"
 NOTE_SEED = base64.b64decode("AYEKFALVFGyNhPJEMzD1QIDr+Y7hfZx09iUvxdXHKDFz")[1:]
 NOTE_TEXT = b"If you think cryptography is the answer to your problem,\nthen you don't know what your problem is.\n"
@@ -57,7 +57,9 @@ def test_the_published_private_key_gives_the_published_line_and_signature() -> N
 
 
 @given(st.integers(0, 63), st.integers(1, 255), st.integers(0, len(NOTE_TEXT) - 1))
-def test_no_changed_byte_of_signature_or_statement_verifies(in_signature: int, change: int, in_text: int) -> None:
+def test_any_changed_byte_of_signature_or_statement_fails_verification(
+    in_signature: int, change: int, in_text: int
+) -> None:
     verifier = parse_vkey(NOTE_VKEY)
     signature, text = bytearray(NOTE_SIGNATURE[4:]), bytearray(NOTE_TEXT)
     signature[in_signature] ^= change
@@ -72,7 +74,7 @@ def test_a_signature_of_another_length_does_not_verify_and_does_not_raise(length
 
 
 @given(st.integers(0, len(NOTE_VKEY) - 1), st.characters(codec="utf-8"))
-def test_no_changed_character_of_a_line_is_taken(at: int, character: str) -> None:
+def test_any_changed_character_of_a_line_is_refused(at: int, character: str) -> None:
     changed = NOTE_VKEY[:at] + character + NOTE_VKEY[at + 1 :]
     try:
         line = parse_vkey(changed).line
@@ -98,7 +100,7 @@ def test_no_changed_character_of_a_line_is_taken(at: int, character: str) -> Non
         ("PRIVATE+KEY+PeterNeumann+c74f20a3+AYEK", "this is a private key"),
     ],
 )
-def test_a_line_that_is_not_a_key_is_refused_and_not_repeated(line: str, words: str) -> None:
+def test_an_invalid_key_line_is_refused_and_not_echoed(line: str, words: str) -> None:
     text = refusal(lambda: parse_vkey(line))
     assert words in text
     assert "AYEK" not in text
@@ -121,7 +123,7 @@ def test_a_generated_key_signs_what_its_line_verifies(tmp_path: Path) -> None:
     check_matches(signer, [f"{line}\n"])
 
 
-def test_a_generated_file_is_standard_pem_for_its_owner_alone_whatever_the_umask(tmp_path: Path) -> None:
+def test_a_generated_file_is_private_standard_pem_under_any_umask(tmp_path: Path) -> None:
     path = tmp_path / "node.key"
     before = os.umask(0)
     try:
@@ -138,7 +140,7 @@ def test_two_generated_keys_differ(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("what", ["file", "dangling link", "folder"])
-def test_nothing_that_exists_is_overwritten(what: str, tmp_path: Path) -> None:
+def test_existing_files_are_never_overwritten(what: str, tmp_path: Path) -> None:
     path = tmp_path / "node.key"
     if what == "file":
         path.write_text("precious")
@@ -151,18 +153,18 @@ def test_nothing_that_exists_is_overwritten(what: str, tmp_path: Path) -> None:
     assert what != "file" or path.read_text() == "precious"
 
 
-def test_a_folder_that_is_missing_is_told_with_the_command_that_makes_it(tmp_path: Path) -> None:
+def test_a_missing_directory_is_reported_with_the_command_to_create_it(tmp_path: Path) -> None:
     text = refusal(lambda: generate("node-1", tmp_path / "no" / "node.key"))
     assert text.endswith(f"its directory does not exist; create it: mkdir -p {tmp_path}/no")
 
 
-def test_a_path_that_can_not_be_written_is_told(tmp_path: Path) -> None:
+def test_an_unwritable_path_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     assert "cannot be written (Not a directory)" in refusal(lambda: generate("node-1", tmp_path / "file" / "node.key"))
 
 
 @pytest.mark.parametrize("name", ["", "Node", "a+b", "../x", "a" * 65])
-def test_a_key_is_made_for_a_nodes_name_only(name: str, tmp_path: Path) -> None:
+def test_a_key_is_generated_only_for_a_valid_node_name(name: str, tmp_path: Path) -> None:
     assert "is not a node name; use 1 to 64" in refusal(lambda: generate(name, tmp_path / "node.key"))
     assert not list(tmp_path.iterdir())
 
@@ -181,13 +183,13 @@ def pem_of(key: ed25519.Ed25519PrivateKey | ec.EllipticCurvePrivateKey, passphra
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, encryption)
 
 
-def test_a_missing_key_is_told_with_the_command_that_makes_one(tmp_path: Path) -> None:
+def test_a_missing_key_is_reported_with_the_command_to_create_it(tmp_path: Path) -> None:
     text = refusal(lambda: load_signer(tmp_path / "node.key", "node-1", env={}))
     assert "no such key file; create one: replicad-cli keys generate node-1" in text
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o660, 0o644, 0o620, 0o601, 0o440])
-def test_a_key_that_others_have_rights_to_is_refused(mode: int, tmp_path: Path) -> None:
+def test_a_key_accessible_to_others_is_refused(mode: int, tmp_path: Path) -> None:
     path = tmp_path / "node.key"
     generate("node-1", path)
     path.chmod(mode)
@@ -196,7 +198,7 @@ def test_a_key_that_others_have_rights_to_is_refused(mode: int, tmp_path: Path) 
 
 
 @pytest.mark.parametrize("mode", [0o600, 0o400, 0o700])
-def test_a_key_for_its_owner_alone_is_taken(mode: int, tmp_path: Path) -> None:
+def test_an_owner_only_key_is_accepted(mode: int, tmp_path: Path) -> None:
     path = tmp_path / "node.key"
     line = generate("node-1", path)
     path.chmod(mode)
@@ -214,7 +216,7 @@ def test_a_systemd_credential_may_be_group_readable_but_no_more(tmp_path: Path) 
         assert "group or others have permissions" in refusal(lambda: load_signer(path, "node-1", env=env))
 
 
-def test_a_file_beside_the_credentials_is_not_one(tmp_path: Path) -> None:
+def test_a_file_beside_the_credentials_directory_is_not_a_credential(tmp_path: Path) -> None:
     (tmp_path / "credentials").mkdir()
     path = tmp_path / "node.key"
     generate("node-1", path)
@@ -225,7 +227,7 @@ def test_a_file_beside_the_credentials_is_not_one(tmp_path: Path) -> None:
         assert "group or others have permissions" in refusal(lambda way=way: load_signer(way, "node-1", env=env))  # type: ignore[misc]
 
 
-def test_what_is_not_an_ed25519_key_in_the_clear_is_refused_with_a_remedy(tmp_path: Path) -> None:
+def test_anything_but_an_unencrypted_ed25519_key_is_refused_with_a_remedy(tmp_path: Path) -> None:
     good = pem_of(ed25519.Ed25519PrivateKey.from_private_bytes(NOTE_SEED))
     for content, words in {
         b"": "is not a private key in PEM",
@@ -249,13 +251,13 @@ def test_a_folder_or_a_fifo_is_refused_at_once(tmp_path: Path) -> None:
         assert "is not a regular file" in refusal(lambda name=name: load_signer(tmp_path / name, "node-1", env={}))  # type: ignore[misc]
 
 
-def test_a_path_through_a_file_can_not_be_read(tmp_path: Path) -> None:
+def test_a_path_through_a_file_is_unreadable(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     text = refusal(lambda: load_signer(tmp_path / "file" / "node.key", "node-1", env={}))
     assert "cannot be read (Not a directory); check the path" in text
 
 
-def test_a_key_file_that_is_not_the_configs_is_told_with_both_lines(tmp_path: Path) -> None:
+def test_a_key_that_differs_from_the_config_is_reported_with_both_lines(tmp_path: Path) -> None:
     line = generate("node-1", tmp_path / "a")
     other = generate("node-1", tmp_path / "b")
     signer = load_signer(tmp_path / "a", "node-1", env={})
@@ -265,7 +267,7 @@ def test_a_key_file_that_is_not_the_configs_is_told_with_both_lines(tmp_path: Pa
     assert "into the config of every node, or restore the right key file" in text
 
 
-def test_a_signer_does_not_give_its_key_away(tmp_path: Path) -> None:
+def test_a_signer_does_not_leak_its_key(tmp_path: Path) -> None:
     generate("node-1", tmp_path / "node.key")
     signer = load_signer(tmp_path / "node.key", "node-1", env={})
     assert repr(signer) == f"Signer({signer.verifier.line})"

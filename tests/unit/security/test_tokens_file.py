@@ -1,4 +1,4 @@
-"""The tokens file: its rights, and edits that keep what people wrote."""
+"""The tokens file: permissions, and edits that preserve manual changes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def principal(name: str, number: int = 0, **more: object) -> Principal:
     return Principal(name, frozenset({Role.WRITER, Role.READER}), hash=hash_of(f"{name}{number}"), **more)  # type: ignore[arg-type]
 
 
-def test_what_is_added_is_what_is_loaded(tmp_path: Path) -> None:
+def test_added_tokens_are_loaded(tmp_path: Path) -> None:
     path = tmp_path / "tokens.yaml"
     entries = [principal("a", expires_at=2_000_000_000.0), principal("b", rate=5, rate_bytes=1000), principal("a", 1)]
     for each in entries:
@@ -31,7 +31,7 @@ def test_what_is_added_is_what_is_loaded(tmp_path: Path) -> None:
     assert stat.S_IMODE(path.stat().st_mode) == 0o640
 
 
-def test_comments_order_and_mode_stay_through_adding_and_removing(tmp_path: Path) -> None:
+def test_adding_and_removing_preserve_comments_order_and_mode(tmp_path: Path) -> None:
     path = tmp_path / "tokens.yaml"
     text = "# ours\nprincipals:\n- name: old  # the first\n  roles: [writer]\n  hash: %s\n# below\n" % hash_of("o")  # noqa: UP031
     path.write_text(text)
@@ -47,7 +47,7 @@ def test_comments_order_and_mode_stay_through_adding_and_removing(tmp_path: Path
     assert [each.name for each in tokens_file.load(path)] == ["again"]
 
 
-def test_a_link_stays_one_and_what_it_points_to_is_changed(tmp_path: Path) -> None:
+def test_a_symlink_is_kept_and_its_target_is_edited(tmp_path: Path) -> None:
     (tmp_path / "shared").mkdir()
     path, target = tmp_path / "tokens.yaml", tmp_path / "shared" / "tokens.yaml"
     tokens_file.add(target, principal("a"))
@@ -57,7 +57,7 @@ def test_a_link_stays_one_and_what_it_points_to_is_changed(tmp_path: Path) -> No
     assert [each.name for each in tokens_file.load(target)] == ["a", "b"]
 
 
-def test_comments_stay_whatever_the_locale(tmp_path: Path) -> None:
+def test_comments_are_preserved_in_any_locale(tmp_path: Path) -> None:
     path = tmp_path / "tokens.yaml"
     path.write_text("# für alle\nprincipals: []\n", encoding="utf-8")
     path.chmod(0o600)
@@ -70,7 +70,7 @@ def test_comments_stay_whatever_the_locale(tmp_path: Path) -> None:
     assert path.read_text(encoding="utf-8").startswith("# für alle\nprincipals: []\n")
 
 
-def test_a_file_in_another_form_is_written_anew(tmp_path: Path) -> None:
+def test_a_file_in_another_layout_is_rewritten(tmp_path: Path) -> None:
     path = tmp_path / "tokens.yaml"
     path.write_text(f'principals: [{{name: a, roles: [node], hash: "{hash_of("a")}"}}]\n')
     path.chmod(0o600)
@@ -105,7 +105,7 @@ def test_a_file_of_another_user_is_refused(tmp_path: Path) -> None:
         tokens_file.load(path)
 
 
-def test_a_fault_has_its_line(tmp_path: Path) -> None:
+def test_an_error_names_its_line(tmp_path: Path) -> None:
     path = tmp_path / "tokens.yaml"
     path.write_text("principals:\n  - name: a\n    roles: [boss]\n    hash: x\n")
     path.chmod(0o600)
@@ -115,7 +115,7 @@ def test_a_fault_has_its_line(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("what", ["missing", "folder", "fifo"])
-def test_what_is_no_file_is_told_with_the_remedy(tmp_path: Path, what: str) -> None:
+def test_a_path_that_is_not_a_file_is_reported_with_a_remedy(tmp_path: Path, what: str) -> None:
     path = tmp_path / "tokens.yaml"
     if what == "folder":
         path.mkdir()
@@ -125,7 +125,7 @@ def test_what_is_no_file_is_told_with_the_remedy(tmp_path: Path, what: str) -> N
         tokens_file.load(path)
 
 
-def test_a_missing_folder_is_told_with_the_remedy(tmp_path: Path) -> None:
+def test_a_missing_directory_is_reported_with_a_remedy(tmp_path: Path) -> None:
     path = tmp_path / "missing" / "tokens.yaml"
     with pytest.raises(
         OperatorError, match=f"^{path}: its directory does not exist; create it: mkdir -p {path.parent}$"
@@ -133,7 +133,7 @@ def test_a_missing_folder_is_told_with_the_remedy(tmp_path: Path) -> None:
         tokens_file.add(path, Principal("shop", frozenset({Role.WRITER}), hash=hash_of("x")))
 
 
-def test_two_who_change_it_at_once_lose_nothing(tmp_path: Path) -> None:
+def test_concurrent_edits_lose_nothing(tmp_path: Path) -> None:
     path = tmp_path / "tokens.yaml"
 
     def add(name: str) -> None:
@@ -148,7 +148,7 @@ def test_two_who_change_it_at_once_lose_nothing(tmp_path: Path) -> None:
     assert len(tokens_file.load(path)) == 30
 
 
-def test_the_example_is_good_and_shows_every_key(tmp_path: Path) -> None:
+def test_the_example_is_valid_and_shows_every_key(tmp_path: Path) -> None:
     text = (Path(__file__).parents[3] / "packaging" / "examples" / "tokens.yaml").read_text()
     path = tmp_path / "tokens.yaml"
     path.write_text(text)

@@ -1,4 +1,4 @@
-"""Backups of real logs, beside a writer that has them open, and what becomes of them: whole files, or none."""
+"""Backup and restore of real logs that a writer has open. The result is a complete file or none."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ COMMITTED = 40
 
 
 class Node:
-    """A node's folder, its log and its writer, as a daemon has them."""
+    """A node's data directory, log and writer, as in a daemon."""
 
     def __init__(self, folder: Path) -> None:
         self.data_dir = folder / "data"
@@ -56,7 +56,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
 
 @pytest.fixture
 def outside(tmp_path: Path) -> Path:
-    """Where backups go."""
+    """The target directory for backups."""
     folder = tmp_path / "backups"
     folder.mkdir()
     return folder
@@ -75,11 +75,11 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "--lazy", str(disk)], check=True)
 
 
-def made_of(node: Node, target: Path, *, cluster: str = CLUSTER) -> Backup:
+def backup_of(node: Node, target: Path, *, cluster: str = CLUSTER) -> Backup:
     return back_up(node.data_dir, target, cluster=cluster, keyring=keyring())
 
 
-def proof(path: Path) -> Report:
+def verify_report(path: Path) -> Report:
     return verify_folder(path, cluster=CLUSTER, keyring=keyring())
 
 
@@ -99,22 +99,22 @@ def names(folder: Path) -> list[str]:
     return sorted(each.name for each in folder.iterdir())
 
 
-def test_a_backup_beside_a_writer_is_the_whole_log_in_one_private_file(node: Node, outside: Path) -> None:
-    made = made_of(node, outside / "one")
+def test_a_live_backup_holds_the_whole_log_in_one_private_file(node: Node, outside: Path) -> None:
+    made = backup_of(node, outside / "one")
     assert (made.size, made.commit_size, made.last_epoch) == (node.log.size, COMMITTED, 3)
     assert (made.root, made.node, made.cluster) == (node.log.tree.root(), "n2", CLUSTER)
     assert names(outside) == ["one"]
     assert (outside / "one").stat().st_mode & 0o777 == 0o600
     assert (outside / "one").stat().st_size == made.file_bytes
-    report = proof(outside / "one")
+    report = verify_report(outside / "one")
     assert (report.ok, report.root, report.commit_size, report.node) == (True, made.root, COMMITTED, "n2")
     node.store.append([node.log.add()], commit_size=COMMITTED)  # the node goes on
 
 
-def test_what_is_committed_to_the_log_during_a_backup_is_not_waited_for_nor_in_it(
+def test_a_backup_neither_waits_for_nor_includes_later_commits(
     node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Every step sees a log that has grown, which SQLite's own backup would begin anew for."""
+    """The log grows at every step, which would restart SQLite's own backup."""
     size, root = node.log.size, node.log.tree.root()
     monkeypatch.setattr(backup, "STEP_BYTES", 1)
     real = LogReader.read
@@ -124,13 +124,13 @@ def test_what_is_committed_to_the_log_during_a_backup_is_not_waited_for_nor_in_i
         return real(*args, **named)  # type: ignore[arg-type]
 
     monkeypatch.setattr(LogReader, "read", read)
-    made = made_of(node, outside / "one")
+    made = backup_of(node, outside / "one")
     assert (made.size, made.root, made.commit_size) == (size, root, size)
     assert node.log.size > size + 50
-    assert proof(outside / "one").ok
+    assert verify_report(outside / "one").ok
 
 
-def test_a_log_that_is_cut_back_meanwhile_gives_no_backup(
+def test_truncation_during_a_backup_fails_the_backup(
     node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(backup, "STEP_BYTES", 1)
@@ -143,14 +143,14 @@ def test_a_log_that_is_cut_back_meanwhile_gives_no_backup(
 
     monkeypatch.setattr(LogReader, "read", read)
     with pytest.raises(DamagedError, match="truncated meanwhile"):
-        made_of(node, outside / "one")
+        backup_of(node, outside / "one")
     assert names(outside) == []
 
 
-def test_a_log_that_is_cut_back_and_goes_on_meanwhile_is_not_said_to_be_damaged(
+def test_truncation_and_appends_during_a_backup_are_not_reported_as_damage(
     node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As of a master that was left behind, and follows the one that took its place."""
+    """This happens when a former master follows its successor."""
     monkeypatch.setattr(backup, "STEP_BYTES", 1)
     real, other = LogReader.read, LogBuilder("n1")
     other.add_epoch(1)
@@ -167,51 +167,53 @@ def test_a_log_that_is_cut_back_and_goes_on_meanwhile_is_not_said_to_be_damaged(
 
     monkeypatch.setattr(LogReader, "read", read)
     with pytest.raises(DamagedError, match="truncated meanwhile, as happens when a former master rejoins: try again"):
-        made_of(node, outside / "one")
+        backup_of(node, outside / "one")
     assert names(outside) == []
 
 
 def test_a_backup_overwrites_nothing(node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (outside / "one").write_text("precious")
     with pytest.raises(DataFolderError, match="exists and is not overwritten"):
-        made_of(node, outside / "one")
-    monkeypatch.setattr(os.path, "lexists", lambda _: False)  # it appears after the look
+        backup_of(node, outside / "one")
+    monkeypatch.setattr(os.path, "lexists", lambda _: False)  # it appears after the check
     with pytest.raises(DataFolderError, match="was created meanwhile"):
-        made_of(node, outside / "one")
+        backup_of(node, outside / "one")
     assert names(outside) == ["one"]
     assert (outside / "one").read_text() == "precious"
 
 
-def test_what_a_killed_run_has_left_is_removed_by_the_next(
+def test_leftovers_of_a_killed_backup_are_removed_by_the_next(
     node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     left = outside / f".replicad-backup-{CLUSTER}-n2.unfinished"
     left.mkdir()
     (left / "log.db").write_bytes(b"half")
-    made_of(node, outside / "one")
+    backup_of(node, outside / "one")
     assert names(outside) == ["one"]
-    assert proof(outside / "one").ok
+    assert verify_report(outside / "one").ok
 
 
 @pytest.mark.parametrize("kind", ["link", "file"])
-def test_what_no_run_has_left_is_not_emptied(node: Node, outside: Path, tmp_path: Path, kind: str) -> None:
-    """Into a folder that others may write to, such as /tmp, root's backup must remove nothing elsewhere."""
+def test_a_foreign_path_at_the_temporary_name_is_not_emptied(
+    node: Node, outside: Path, tmp_path: Path, kind: str
+) -> None:
+    """A backup by root into a shared directory such as /tmp must not remove files elsewhere."""
     elsewhere, way = tmp_path / "elsewhere", outside / f".replicad-backup-{CLUSTER}-n2.unfinished"
     elsewhere.mkdir()
     (elsewhere / "one").write_text("precious")
     way.symlink_to(elsewhere) if kind == "link" else way.write_text("precious")
     with pytest.raises(DataFolderError, match=r"unfinished exists and is not a directory of this user: remove it"):
-        made_of(node, outside / "one")
+        backup_of(node, outside / "one")
     assert names(elsewhere) == ["one"]
     assert names(outside) == [way.name]
 
 
-def test_two_backups_of_a_node_into_one_folder_at_a_time_are_one_too_many(node: Node, outside: Path) -> None:
+def test_concurrent_backups_into_one_directory_are_refused(node: Node, outside: Path) -> None:
     running = outside / f".replicad-backup-{CLUSTER}-n2.unfinished"
     running.mkdir()
     lock = FolderLock(running)
     with pytest.raises(DataFolderError, match="in use by process"):
-        made_of(node, outside / "one")
+        backup_of(node, outside / "one")
     lock.close()
     assert names(outside) == [running.name]
 
@@ -221,58 +223,56 @@ def test_a_damaged_log_gives_no_backup(node: Node, outside: Path) -> None:
     with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
         database.execute("UPDATE batches SET signature = zeroblob(64) WHERE first_offset = 101")
     with pytest.raises(DamagedError, match=r"is not valid at offset 101 \(the batch at offset 101 is damaged"):
-        made_of(node, outside / "one")
+        backup_of(node, outside / "one")
     assert names(outside) == []
 
 
-def test_another_clusters_log_and_no_log_are_told(node: Node, outside: Path, tmp_path: Path) -> None:
+def test_a_foreign_or_missing_log_is_reported(node: Node, outside: Path, tmp_path: Path) -> None:
     with pytest.raises(DataFolderError, match="belongs to cluster 'test', not 'other'"):
-        made_of(node, outside / "one", cluster="other")
+        backup_of(node, outside / "one", cluster="other")
     shutil.rmtree(node.data_dir)
     with pytest.raises(DataFolderError, match="has no log"):
-        made_of(node, outside / "one")
+        backup_of(node, outside / "one")
     assert names(outside) == []
 
 
-def test_a_folder_that_is_missing_is_told(node: Node, tmp_path: Path) -> None:
+def test_a_missing_directory_is_reported(node: Node, tmp_path: Path) -> None:
     with pytest.raises(DataFolderError, match=r"nowhere does not exist"):
-        made_of(node, tmp_path / "nowhere" / "one")
+        backup_of(node, tmp_path / "nowhere" / "one")
 
 
-def test_a_disk_without_room_is_told_before_and_one_that_fills_leaves_nothing(
+def test_a_full_disk_is_reported_early_or_leaves_no_partial_backup(
     node: Node, small_disk: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (small_disk / "ballast").write_bytes(bytes(47 << 20))
     with pytest.raises(DiskFullError, match="has 1 MiB free, but 3"):
-        made_of(node, small_disk / "one")
+        backup_of(node, small_disk / "one")
     assert names(small_disk) == ["ballast"]
     monkeypatch.setattr(backup, "check_free_space", lambda *_, **__: None)  # others fill it meanwhile
     with (small_disk / "more").open("wb", buffering=0) as file, suppress(OSError):  # ENOSPC
         while True:
             file.write(bytes(4096))
     with pytest.raises(DiskFullError):
-        made_of(node, small_disk / "one")
+        backup_of(node, small_disk / "one")
     assert names(small_disk) == ["ballast", "more"]
 
 
-def test_a_restored_node_has_the_log_under_its_own_name_and_takes_no_epoch_near(
-    node: Node, outside: Path, tmp_path: Path
-) -> None:
-    made = made_of(node, outside / "one")
+def test_a_restored_node_owns_the_log_and_skips_far_ahead_in_epochs(node: Node, outside: Path, tmp_path: Path) -> None:
+    made = backup_of(node, outside / "one")
     report = restored(outside / "one", tmp_path / "new")
     assert (report.ok, report.records, report.root) == (True, made.size, made.root)
     assert names(tmp_path / "new") == ["lock", "log.db"]
     assert (tmp_path / "new" / "log.db").stat().st_mode & 0o777 == 0o600
     assert (tmp_path / "new").stat().st_mode & 0o777 == 0o700
-    assert proof(tmp_path / "new").ok
+    assert verify_report(tmp_path / "new").ok
     with closing(open_store(tmp_path / "new", "n3")) as store:
         state = store.load()
     assert (state.size, state.commit_size) == (made.size, COMMITTED)
     assert (state.promised_epoch, state.promised_to) == (4 + EPOCHS_SKIPPED, "")
 
 
-def test_an_empty_folder_is_taken_and_one_with_anything_in_it_is_not(node: Node, outside: Path, tmp_path: Path) -> None:
-    made_of(node, outside / "one")
+def test_restore_accepts_only_an_empty_directory(node: Node, outside: Path, tmp_path: Path) -> None:
+    backup_of(node, outside / "one")
     folder = tmp_path / "new"
     folder.mkdir(mode=0o700)
     FolderLock(folder).close()  # as a daemon leaves it
@@ -286,10 +286,10 @@ def test_an_empty_folder_is_taken_and_one_with_anything_in_it_is_not(node: Node,
     assert names(folder) == ["lock", "log.db", "lost+found"]
 
 
-def test_what_a_restore_that_was_killed_has_left_is_removed_by_the_next(
+def test_leftovers_of_a_killed_restore_are_removed_by_the_next(
     node: Node, outside: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made_of(node, outside / "one")
+    backup_of(node, outside / "one")
     folder = tmp_path / "new"
     child = os.fork()
     if not child:
@@ -304,15 +304,15 @@ def test_what_a_restore_that_was_killed_has_left_is_removed_by_the_next(
 
 
 def test_a_folder_that_a_daemon_holds_is_refused(node: Node, outside: Path, tmp_path: Path) -> None:
-    made_of(node, outside / "one")
+    backup_of(node, outside / "one")
     with pytest.raises(DataFolderError, match="in use by process"):
         restored(outside / "one", node.data_dir)
 
 
 @pytest.mark.parametrize("spoil", ["garbage", "cut", "flipped", "folder", "missing"])
-def test_what_is_no_good_backup_restores_nothing(node: Node, outside: Path, tmp_path: Path, spoil: str) -> None:
+def test_an_invalid_backup_restores_nothing(node: Node, outside: Path, tmp_path: Path, spoil: str) -> None:
     file = outside / "one"
-    made_of(node, file)
+    backup_of(node, file)
     whole = file.read_bytes()
     match spoil:
         case "garbage":
@@ -331,7 +331,7 @@ def test_what_is_no_good_backup_restores_nothing(node: Node, outside: Path, tmp_
 
 
 @pytest.mark.parametrize("content", [b"", b"\x89PNG" + bytes(5000), b"SQLite format 3\0", None])
-def test_what_does_not_begin_as_a_backup_is_said_to_be_none(
+def test_a_file_with_a_wrong_header_is_reported_as_not_a_backup(
     outside: Path, tmp_path: Path, content: bytes | None
 ) -> None:
     file = outside / "one"
@@ -340,17 +340,17 @@ def test_what_does_not_begin_as_a_backup_is_said_to_be_none(
             other.execute("CREATE TABLE meta (key TEXT, value TEXT)")
     else:
         file.write_bytes(content)
-    for attempt in (proof, lambda file: restored(file, tmp_path / "new")):
+    for attempt in (verify_report, lambda file: restored(file, tmp_path / "new")):
         with pytest.raises(DataFolderError, match="is not a backup of replicad"):
             attempt(file)
 
 
 @pytest.mark.parametrize("kept", [100, 5_000, 50_000])
-def test_a_backup_that_was_cut_off_is_said_to_be_damaged(node: Node, outside: Path, tmp_path: Path, kept: int) -> None:
+def test_a_truncated_backup_is_reported_as_damaged(node: Node, outside: Path, tmp_path: Path, kept: int) -> None:
     file = outside / "one"
-    made_of(node, file)
+    backup_of(node, file)
     os.truncate(file, kept)
-    for attempt in (proof, lambda file: restored(file, tmp_path / "new")):
+    for attempt in (verify_report, lambda file: restored(file, tmp_path / "new")):
         with pytest.raises(DamagedError):
             attempt(file)
 
@@ -362,22 +362,22 @@ def is_restored(file: Path, data_dir: Path) -> bool:
         return False
 
 
-def test_another_clusters_backup_is_refused(node: Node, outside: Path, tmp_path: Path) -> None:
-    made_of(node, outside / "one")
+def test_a_backup_of_another_cluster_is_refused(node: Node, outside: Path, tmp_path: Path) -> None:
+    backup_of(node, outside / "one")
     with pytest.raises(DataFolderError, match="belongs to cluster 'test', not 'other'"):
         restored(outside / "one", tmp_path / "new", cluster="other")
     assert not (tmp_path / "new").exists()
 
 
-def test_a_live_database_is_not_taken_for_a_backup(node: Node, tmp_path: Path) -> None:
-    """Its newest records are in the file beside it."""
+def test_a_live_database_is_not_accepted_as_a_backup(node: Node, tmp_path: Path) -> None:
+    """Its newest records are in the WAL file."""
     with pytest.raises(DataFolderError, match="is part of a data directory"):
         restored(node.data_dir / "log.db", tmp_path / "new")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_what_root_restores_is_the_owner_of_the_folders(node: Node, outside: Path, tmp_path: Path) -> None:
-    made_of(node, outside / "one")
+def test_files_restored_by_root_get_the_directory_owner(node: Node, outside: Path, tmp_path: Path) -> None:
+    backup_of(node, outside / "one")
     for there in (True, False):
         parent = tmp_path / f"parent-{there}"
         parent.mkdir()
@@ -389,10 +389,10 @@ def test_what_root_restores_is_the_owner_of_the_folders(node: Node, outside: Pat
             assert (path.stat().st_uid, path.stat().st_gid) == (4321, 1234), path
 
 
-def test_a_disk_that_fills_during_a_restore_leaves_the_folder_as_it_was(
+def test_a_full_disk_during_a_restore_leaves_the_directory_unchanged(
     node: Node, outside: Path, small_disk: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made_of(node, outside / "one")
+    backup_of(node, outside / "one")
     (small_disk / "ballast").write_bytes(bytes((48 << 20) - 65536))
     with pytest.raises(DiskFullError, match="may be needed: free some space"):
         restored(outside / "one", small_disk / "new")
@@ -404,7 +404,7 @@ def test_a_disk_that_fills_during_a_restore_leaves_the_folder_as_it_was(
 
 def test_a_restore_refuses_the_log_id_of_the_original_cluster(node: Node, outside: Path) -> None:
     node.store.set_promise(4, "n1", Membership(log_id=7))
-    made_of(node, outside / "one")
+    backup_of(node, outside / "one")
     with pytest.raises(DataFolderError, match="log id of the backup itself"):
         restored(outside / "one", outside / "data")
     assert names(outside) == ["one"]

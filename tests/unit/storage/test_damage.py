@@ -1,4 +1,4 @@
-"""Bytes that the disk changed: found when they are read, and what is whole is read all the same."""
+"""Disk corruption is detected on read, and intact data stays readable."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def damage(data_dir: Path, statement: str, *values: object) -> None:
 
 
 def without_checksums(data_dir: Path) -> None:
-    """Make the file as release 0.3 has it if release 0.1 wrote its batches: the column was added later."""
+    """Convert the file to that of release 0.3 with batches from release 0.1, which had no checksum column."""
     with closing(sqlite3.connect(data_dir / "log.db")) as database, database:
         database.execute("ALTER TABLE batches DROP COLUMN checksum")
         database.execute("ALTER TABLE batches ADD COLUMN checksum INTEGER")
@@ -69,7 +69,7 @@ def without_checksums(data_dir: Path) -> None:
         "UPDATE state SET checksum = checksum + 1",
     ],
 )
-def test_a_promise_that_is_not_what_was_written_is_not_gone_by(data_dir: Path, statement: str) -> None:
+def test_a_corrupt_promise_is_not_used(data_dir: Path, statement: str) -> None:
     log = filled(data_dir, commit_size=BAD)
     with closing(opened(data_dir)) as store:
         store.set_commit_size(BAD + RECORDS)
@@ -100,7 +100,7 @@ def test_a_promise_that_is_not_what_was_written_is_not_gone_by(data_dir: Path, s
         "UPDATE batches SET signer = 'n0de-1' WHERE first_offset = ?",
         "UPDATE batches SET signer = CAST(x'ee6f64652d31' AS TEXT) WHERE first_offset = ?",  # no UTF-8
         "UPDATE batches SET signature = zeroblob(64) WHERE first_offset = ?",
-        "UPDATE batches SET signature = zeroblob(70000) WHERE first_offset = ?",  # a length that has no room
+        "UPDATE batches SET signature = zeroblob(70000) WHERE first_offset = ?",  # a length beyond the data
         "UPDATE batches SET root = zeroblob(32) WHERE first_offset = ?",
         "UPDATE batches SET checksum = checksum + 1 WHERE first_offset = ?",
         "UPDATE batches SET first_offset = first_offset + 1 WHERE first_offset = ?",
@@ -122,14 +122,14 @@ def test_a_promise_that_is_not_what_was_written_is_not_gone_by(data_dir: Path, s
     ],
 )
 def damaged(request: pytest.FixtureRequest, data_dir: Path) -> Iterator[SqliteStore]:
-    """A store in which one batch of six is not what was written."""
+    """A store in which one of six batches is corrupt."""
     filled(data_dir)
     damage(data_dir, request.param, BAD)
     with closing(opened(data_dir)) as store:
         yield store
 
 
-def test_a_batch_that_is_not_what_was_written_is_never_given_out(damaged: SqliteStore) -> None:
+def test_a_corrupt_batch_is_never_returned(damaged: SqliteStore) -> None:
     with pytest.raises(DamagedError) as caught:
         damaged.read(BAD, max_bytes=EVERYTHING)
     assert caught.value.offset == BAD
@@ -138,7 +138,7 @@ def test_a_batch_that_is_not_what_was_written_is_never_given_out(damaged: Sqlite
     assert caught.value.offset in (BAD, BAD + 7)
 
 
-def test_what_is_whole_before_and_after_it_is_read(damaged: SqliteStore, data_dir: Path) -> None:
+def test_intact_batches_around_the_damage_are_readable(damaged: SqliteStore, data_dir: Path) -> None:
     before = damaged.read(0, max_bytes=EVERYTHING)
     assert [batch.first_offset for batch in before] == [0, RECORDS]
     after = damaged.read(BAD + RECORDS, max_bytes=EVERYTHING)
@@ -149,7 +149,7 @@ def test_what_is_whole_before_and_after_it_is_read(damaged: SqliteStore, data_di
     assert [batch.first_offset for batch in early] == [0, RECORDS]
 
 
-def test_verify_names_it(damaged: SqliteStore, data_dir: Path) -> None:
+def test_verify_names_the_damaged_batch(damaged: SqliteStore, data_dir: Path) -> None:
     damaged.close()
     report = verify_folder(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
     assert report.fault is not None
@@ -158,8 +158,8 @@ def test_verify_names_it(damaged: SqliteStore, data_dir: Path) -> None:
 
 
 @pytest.mark.parametrize("at", range(0, 4096, 256))
-def test_a_flipped_bit_in_a_payload_is_found_whichever_it_is(data_dir: Path, at: int) -> None:
-    """In the file, as a disk does it: not by SQLite."""
+def test_any_flipped_payload_bit_is_detected(data_dir: Path, at: int) -> None:
+    """The bit is flipped directly in the file, not through SQLite."""
     log = filled(data_dir)
     (body,) = [batch.body for batch in log_batches(data_dir) if batch.first_offset == BAD]
     path = data_dir / "log.db"
@@ -215,19 +215,19 @@ def test_another_schema_version_is_refused_with_the_remedy(data_dir: Path, versi
     assert (data_dir / "log.db").read_bytes() == before
 
 
-# --- a scrub's looks, and repair ----------------------------------------------------------------------------------
+# --- scrub and repair ---------------------------------------------------------------------------------------------
 
 
-def look_over(store: SqliteStore, *, step: int = 2000) -> ScrubStep:
-    """A whole scrub, in steps, up to the first fault."""
+def scrub_all(store: SqliteStore, *, step: int = 2000) -> ScrubStep:
+    """Run a full scrub in steps, up to the first fault."""
     look = ScrubStep(Tree(), 0, None)
     while look.fault is None and look.tree.size < BATCHES * RECORDS:
         look = store.scrub_step(look.tree, until=BATCHES * RECORDS, max_bytes=step)
     return look
 
 
-def proven(log: LogMaker, store: SqliteStore, gap: Gap) -> list[Append]:
-    """What another node would send for the gap, checked as it comes in."""
+def verified_batches(log: LogMaker, store: SqliteStore, gap: Gap) -> list[Append]:
+    """Return the verified batches that another node would send for the gap."""
     tree, epoch, appends = store.tree_at(gap.start), gap.last_epoch, []
     for append in LogMaker().appends(*[RECORDS] * BATCHES):
         if gap.start <= append.batch.first_offset < gap.end:
@@ -243,22 +243,22 @@ def proven(log: LogMaker, store: SqliteStore, gap: Gap) -> list[Append]:
     return appends
 
 
-def test_a_scrub_of_a_whole_log_finds_nothing(data_dir: Path) -> None:
+def test_a_scrub_of_an_intact_log_finds_nothing(data_dir: Path) -> None:
     log = filled(data_dir)
     with closing(opened(data_dir)) as store:
-        look = look_over(store)
+        look = scrub_all(store)
     assert (look.fault, look.tree.root()) == (None, log.tree.root())
 
 
-def test_a_scrub_finds_it_and_what_another_node_has_repairs_it(damaged: SqliteStore, data_dir: Path) -> None:
-    look = look_over(damaged)
+def test_a_scrub_finds_damage_and_a_copy_from_another_node_repairs_it(damaged: SqliteStore, data_dir: Path) -> None:
+    look = scrub_all(damaged)
     assert look.fault is not None
     assert (look.fault.offset, look.fault.append, look.tree.size) == (BAD, None, BAD)
     gap = damaged.gap_at(look.fault.offset)
     assert (gap.start, gap.end) == (BAD, BAD + RECORDS)
     log = LogMaker()
-    damaged.replace(gap, proven(log, damaged, gap))
-    assert look_over(damaged).fault is None
+    damaged.replace(gap, verified_batches(log, damaged, gap))
+    assert scrub_all(damaged).fault is None
     damaged.close()
     report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert (report.fault, report.records) == (None, BATCHES * RECORDS)
@@ -274,22 +274,22 @@ def test_a_scrub_finds_it_and_what_another_node_has_repairs_it(damaged: SqliteSt
     ],
     ids=["place", "gone", "name", "tile"],
 )
-def test_what_is_kept_beside_the_log_is_made_again_of_the_log(data_dir: Path, statement: str) -> None:
+def test_derived_data_is_rebuilt_from_the_log(data_dir: Path, statement: str) -> None:
     log = filled(data_dir)
     damage(data_dir, statement, BAD + 5)
     with closing(opened(data_dir)) as store:
-        fault = look_over(store).fault
+        fault = scrub_all(store).fault
         assert fault is not None
         assert fault.append is not None
         batch = fault.append.batch
         store.replace(Gap(batch.first_offset, batch.end, 1, None), [fault.append])
-        assert look_over(store).fault is None
+        assert scrub_all(store).fault is None
     report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert report.fault is None
 
 
-def leave_out_of_time(data_dir: Path, offset: int) -> None:
-    """Take the batch out of the index on time, and of nothing else."""
+def drop_from_time_index(data_dir: Path, offset: int) -> None:
+    """Remove the batch from the time index only."""
     sql = "UPDATE sqlite_schema SET sql = {} WHERE name = 'batches_by_time'"
     with closing(sqlite3.connect(data_dir / "log.db", isolation_level=None)) as database:
         row = database.execute("SELECT * FROM batches WHERE first_offset = ?", (offset,)).fetchone()
@@ -302,16 +302,16 @@ def leave_out_of_time(data_dir: Path, offset: int) -> None:
         database.execute(sql.format("replace(sql, ' WHERE first_offset < 0', '')"))
 
 
-def test_a_batch_that_reads_by_time_would_miss_is_found_and_indexed_again(data_dir: Path) -> None:
+def test_a_batch_missing_from_the_time_index_is_found_and_reindexed(data_dir: Path) -> None:
     log = filled(data_dir)
-    leave_out_of_time(data_dir, BAD)
+    drop_from_time_index(data_dir, BAD)
     with closing(opened(data_dir)) as store:
-        fault = look_over(store).fault
+        fault = scrub_all(store).fault
         assert fault is not None
         assert (fault.offset, fault.reason) == (BAD, "the batch is missing in the index by time")
         assert fault.append is not None
         store.replace(Gap(BAD, BAD + RECORDS, 1, None), [fault.append])
-        assert look_over(store).fault is None
+        assert scrub_all(store).fault is None
         batch = fault.append.batch
         read = store.read(
             0, since_ms=batch.time_ms, until_ms=batch.time_ms + 1, max_bytes=1, until_offset=log.tree.size
@@ -320,12 +320,12 @@ def test_a_batch_that_reads_by_time_would_miss_is_found_and_indexed_again(data_d
 
 
 @pytest.mark.parametrize("column", ["time_ms", "epoch"])
-def test_impossible_numbers_without_a_checksum_are_a_fault_as_any_other(data_dir: Path, column: str) -> None:
+def test_impossible_numbers_without_a_checksum_count_as_damage(data_dir: Path, column: str) -> None:
     filled(data_dir)
     without_checksums(data_dir)
     damage(data_dir, f"UPDATE batches SET {column} = -1 WHERE first_offset = ?", BAD)  # noqa: S608
     with closing(opened(data_dir)) as store:
-        fault = look_over(store).fault
+        fault = scrub_all(store).fault
         assert fault is not None
         assert (fault.offset, fault.append) == (BAD, None)
     with rebuilding(data_dir, cluster=CLUSTER, node=NODE) as (old, store):
@@ -333,8 +333,8 @@ def test_impossible_numbers_without_a_checksum_are_a_fault_as_any_other(data_dir
         store.append(LogMaker().appends(*[RECORDS] * BATCHES), commit_size=0)
 
 
-def test_what_an_epoch_began_with_is_found_without_the_index_of_ids(data_dir: Path) -> None:
-    """A node that forgets of which voters the log knows would open without asking them."""
+def test_an_epoch_record_is_found_without_the_id_index(data_dir: Path) -> None:
+    """A node that lost the voters named in its log would open without their quorum."""
     log = LogMaker()
     appends = log.appends(RECORDS, 1)
     log.epoch = 3
@@ -354,7 +354,7 @@ def test_what_an_epoch_began_with_is_found_without_the_index_of_ids(data_dir: Pa
 
 
 @pytest.mark.parametrize("count", [-(1 << 40), -1, 0, 1 << 40])
-def test_a_damaged_count_does_not_lead_the_search_for_an_epochs_beginning_astray(data_dir: Path, count: int) -> None:
+def test_a_damaged_count_does_not_mislead_the_search_for_an_epoch_start(data_dir: Path, count: int) -> None:
     log = LogMaker()
     appends = log.appends(*[10] * 8)
     log.epoch = 3
@@ -373,10 +373,8 @@ def test_a_damaged_count_does_not_lead_the_search_for_an_epochs_beginning_astray
 
 
 @pytest.mark.parametrize("epoch", [1, 7])
-def test_an_epoch_that_a_disk_has_changed_is_not_what_the_log_ends_with_before_or_after_its_repair(
-    data_dir: Path, epoch: int
-) -> None:
-    """Who has a later epoch at its end passes for ahead: to be believed in that, it must be what was signed."""
+def test_a_corrupt_epoch_is_never_reported_as_the_last_epoch(data_dir: Path, epoch: int) -> None:
+    """A later last epoch makes a log count as more recent, so the epoch must be the signed one."""
     log = LogMaker()
     appends = log.appends(RECORDS)
     log.epoch = 3
@@ -397,7 +395,7 @@ def test_an_epoch_that_a_disk_has_changed_is_not_what_the_log_ends_with_before_o
     assert state.epoch_record.offset == RECORDS
 
 
-def test_several_damaged_batches_side_by_side_are_one_gap(data_dir: Path) -> None:
+def test_adjacent_damaged_batches_form_one_gap(data_dir: Path) -> None:
     filled(data_dir)
     damage(data_dir, "UPDATE batches SET count = count + 9 WHERE first_offset IN (?, 150, 200)", BAD)
     with closing(opened(data_dir)) as store:
@@ -408,7 +406,7 @@ def test_several_damaged_batches_side_by_side_are_one_gap(data_dir: Path) -> Non
             assert gap.after.first_offset == 250
 
 
-def test_a_damage_at_either_end_of_the_log(data_dir: Path) -> None:
+def test_gaps_are_found_at_both_ends_of_the_log(data_dir: Path) -> None:
     filled(data_dir)
     damage(data_dir, "UPDATE batches SET time_ms = 1 WHERE first_offset IN (0, ?)", (BATCHES - 1) * RECORDS)
     with closing(opened(data_dir)) as store:
@@ -418,7 +416,7 @@ def test_a_damage_at_either_end_of_the_log(data_dir: Path) -> None:
 
 
 @pytest.mark.slow
-def test_the_tree_at_any_batch_is_had_from_the_tiles(data_dir: Path) -> None:
+def test_the_tree_at_any_batch_is_restored_from_tiles(data_dir: Path) -> None:
     log = LogMaker()
     with closing(opened(data_dir)) as store:
         roots = {0: log.tree.root()}
@@ -431,8 +429,8 @@ def test_the_tree_at_any_batch_is_had_from_the_tiles(data_dir: Path) -> None:
             assert (look.fault, look.tree.root()) == (None, log.tree.root())
 
 
-def test_the_tree_behind_a_missing_batch_is_had_from_the_tiles(data_dir: Path) -> None:
-    """A scrub goes on behind a gap that no node can fill."""
+def test_the_tree_after_a_missing_batch_is_restored_from_tiles(data_dir: Path) -> None:
+    """A scrub continues after a gap that no node can fill."""
     filled(data_dir)
     with closing(opened(data_dir)) as store:
         root = store.tree_at(BAD + RECORDS).root()
@@ -441,17 +439,17 @@ def test_the_tree_behind_a_missing_batch_is_had_from_the_tiles(data_dir: Path) -
         assert store.tree_at(BAD + RECORDS).root() == root
 
 
-def test_tiles_that_are_damaged_give_no_tree(data_dir: Path) -> None:
+def test_damaged_tiles_yield_no_tree(data_dir: Path) -> None:
     filled(data_dir)
     damage(data_dir, "UPDATE tiles SET hashes = zeroblob(8192) WHERE level = 0 AND ? > 0", BAD)
     with closing(opened(data_dir)) as store, pytest.raises(DamagedError, match="do not match the root"):
         store.tree_at(BAD)
 
 
-def test_only_what_fits_is_put_in_its_place(data_dir: Path) -> None:
+def test_a_repair_accepts_only_matching_batches(data_dir: Path) -> None:
     filled(data_dir)
     with closing(opened(data_dir)) as store:
-        appends = proven(LogMaker(), store, Gap(BAD, BAD + RECORDS, 1, None))
+        appends = verified_batches(LogMaker(), store, Gap(BAD, BAD + RECORDS, 1, None))
         with pytest.raises(InvariantError, match="do not fill"):
             store.replace(Gap(BAD, BAD + 2 * RECORDS, 1, None), appends)
 
@@ -464,22 +462,22 @@ def test_only_what_fits_is_put_in_its_place(data_dir: Path) -> None:
     ],
     ids=["root", "signature"],
 )
-def test_what_is_not_known_to_be_committed_is_replaced_by_itself_alone(data_dir: Path, statement: str) -> None:
-    """Another node may rightly have other records there."""
+def test_an_uncommitted_batch_is_replaced_only_by_an_identical_one(data_dir: Path, statement: str) -> None:
+    """Another node may legitimately have other records at these offsets."""
     filled(data_dir, commit_size=BAD)
     damage(data_dir, statement, BAD)
     with closing(opened(data_dir)) as store:
         gap = store.gap_at(BAD)
-        store.replace(gap, proven(LogMaker(), store, gap))
-        assert look_over(store).fault is None
+        store.replace(gap, verified_batches(LogMaker(), store, gap))
+        assert scrub_all(store).fault is None
     damage(data_dir, "UPDATE batches SET root = zeroblob(32), signature = zeroblob(64) WHERE first_offset = ?", BAD)
     with closing(opened(data_dir)) as store:
         gap = store.gap_at(BAD)
         with pytest.raises(DamagedError, match="may not have been committed"):
-            store.replace(gap, proven(LogMaker(), store, gap))
+            store.replace(gap, verified_batches(LogMaker(), store, gap))
 
 
-def test_a_name_that_is_no_text_any_more_is_a_damage_and_not_another_programs_file(data_dir: Path) -> None:
+def test_an_undecodable_name_counts_as_damage_not_as_a_foreign_file(data_dir: Path) -> None:
     log = filled(data_dir)
     damage(data_dir, "UPDATE meta SET value = CAST(x'f4657374' AS TEXT) WHERE key = 'cluster'")
     with pytest.raises(DamagedError, match="UTF-8"):
@@ -501,7 +499,7 @@ WAL_HEADER, FRAME = 32, 24 + 4096
 
 @pytest.fixture
 def killed(data_dir: Path, tmp_path: Path) -> tuple[Path, LogMaker, int]:
-    """The folder of a daemon that was killed, with all of its log in the WAL, and how many frames that has."""
+    """Return the directory of a killed daemon whose whole log is in the WAL, and the number of WAL frames."""
     log, copy = LogMaker(), tmp_path / "killed"
     with closing(opened(data_dir)) as store:
         store.set_promise(7, "node-2")
@@ -520,7 +518,7 @@ def flip_in_wal(data_dir: Path, place: int) -> None:
         file.write(bytes([byte ^ 4]))
 
 
-def test_a_wal_that_is_whole_is_gone_by(killed: tuple[Path, LogMaker, int]) -> None:
+def test_an_intact_wal_is_used(killed: tuple[Path, LogMaker, int]) -> None:
     data_dir, log, _ = killed
     with closing(opened(data_dir)) as store:
         assert (store.load().size, store.load().promised_epoch) == (log.tree.size, 7)
@@ -528,10 +526,10 @@ def test_a_wal_that_is_whole_is_gone_by(killed: tuple[Path, LogMaker, int]) -> N
 
 @pytest.mark.parametrize("share", [0.0, 0.3, 0.7, 0.95])
 @pytest.mark.parametrize("within", [4, 9, 20, 1000])
-def test_a_flipped_bit_in_the_wal_takes_back_nothing_without_a_word(
+def test_a_flipped_bit_in_the_wal_never_drops_commits_silently(
     killed: tuple[Path, LogMaker, int], share: float, within: int
 ) -> None:
-    """In a frame's head or its page: SQLite ends its reading there, as if nothing had come after."""
+    """SQLite stops reading at a corrupt frame header or page and ignores the later frames."""
     data_dir, log, frames = killed
     flip_in_wal(data_dir, WAL_HEADER + int(frames * share) * FRAME + within)
     before = (data_dir / "log.db-wal").read_bytes()
@@ -548,7 +546,7 @@ def test_a_flipped_bit_in_the_wal_takes_back_nothing_without_a_word(
 
 
 @pytest.mark.parametrize("place", [1, 9, 17, 25])
-def test_a_flipped_bit_in_the_wals_header_takes_back_nothing_without_a_word(
+def test_a_flipped_bit_in_the_wal_header_never_drops_commits_silently(
     killed: tuple[Path, LogMaker, int], place: int
 ) -> None:
     data_dir, _, _ = killed
@@ -557,10 +555,10 @@ def test_a_flipped_bit_in_the_wals_header_takes_back_nothing_without_a_word(
         opened(data_dir)
 
 
-def test_a_last_commit_that_is_torn_was_never_answered_and_the_log_goes_on(
+def test_a_torn_last_commit_is_dropped_and_the_log_continues(
     killed: tuple[Path, LogMaker, int],
 ) -> None:
-    """As a loss of power leaves it: its last frame is on the disk, one before it is not."""
+    """As after a power loss: the commit's last frame is on disk, but an earlier one is not."""
     data_dir, log, frames = killed
     flip_in_wal(data_dir, WAL_HEADER + (frames - 1) * FRAME - 100)
     for _ in range(3):  # and again, before anything was written over it
@@ -569,16 +567,14 @@ def test_a_last_commit_that_is_torn_was_never_answered_and_the_log_goes_on(
 
 
 @pytest.mark.parametrize("whole", [0, 1, 20, 39.5])
-def test_a_wal_that_ends_in_the_midst_is_read_as_far_as_it_goes(
-    killed: tuple[Path, LogMaker, int], whole: float
-) -> None:
+def test_a_truncated_wal_is_read_up_to_its_end(killed: tuple[Path, LogMaker, int], whole: float) -> None:
     data_dir, log, frames = killed
     os.truncate(data_dir / "log.db-wal", WAL_HEADER + int(frames * whole / COMMITS * FRAME) + 7)
     with closing(opened(data_dir)) as store:
         assert store.load().size <= log.tree.size - 10
 
 
-def test_an_empty_database_is_not_taken_for_a_new_one(killed: tuple[Path, LogMaker, int]) -> None:
+def test_an_empty_database_is_not_treated_as_a_new_one(killed: tuple[Path, LogMaker, int]) -> None:
     data_dir, _, _ = killed
     os.truncate(data_dir / "log.db", 0)
     with pytest.raises(PromiseLostError, match=r"log\.db is empty"):
@@ -590,11 +586,11 @@ def test_an_empty_database_is_not_taken_for_a_new_one(killed: tuple[Path, LogMak
         pass
 
 
-# --- what a rebuild begins with -----------------------------------------------------------------------------------
+# --- the start of a rebuild ---------------------------------------------------------------------------------------
 
 
 def salvaged_size(data_dir: Path) -> int | None:
-    """Where the old log is taken to have ended; nothing is put into the new one, so it does not take its place."""
+    """Return the size that a rebuild assumes for the old log. The new log stays empty and does not replace it."""
     sizes: list[int | None] = []
     with (
         pytest.raises(DamagedError, match=r"^only 0 of [0-9]+ records could be recovered"),
@@ -613,7 +609,7 @@ def salvaged_size(data_dir: Path) -> int | None:
     ],
     ids=["batches", "count", "ids"],
 )
-def test_a_rebuild_wants_all_that_any_part_of_the_old_file_knows_of(data_dir: Path, statement: str) -> None:
+def test_a_rebuild_requires_the_largest_size_found_in_the_old_file(data_dir: Path, statement: str) -> None:
     filled(data_dir)
     damage(data_dir, statement, BAD)
     before = (data_dir / "log.db").read_bytes()
@@ -623,7 +619,7 @@ def test_a_rebuild_wants_all_that_any_part_of_the_old_file_knows_of(data_dir: Pa
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_what_root_rebuilds_is_the_owners_the_lock_included(data_dir: Path) -> None:
+def test_a_rebuild_by_root_keeps_the_owner_of_all_files_and_the_lock(data_dir: Path) -> None:
     filled(data_dir)
     (data_dir / "lock").unlink()  # it is a copy
     for path in (data_dir, data_dir / "log.db"):
@@ -633,8 +629,8 @@ def test_what_root_rebuilds_is_the_owners_the_lock_included(data_dir: Path) -> N
     assert {path.stat().st_uid for path in (data_dir / "lock", data_dir / "log.db")} == {65534}
 
 
-def test_records_of_a_later_epoch_raise_the_promise_with_them(data_dir: Path) -> None:
-    """What a node had above its commit size is damaged; what others have committed there is of their epoch."""
+def test_records_of_a_later_epoch_raise_the_promise(data_dir: Path) -> None:
+    """The node's uncommitted records are damaged, and the others committed records of a later epoch there."""
     filled(data_dir, commit_size=BAD)
     other = LogMaker(signer="node-2")
     appends = other.appends(*[RECORDS] * 2)

@@ -33,7 +33,7 @@ def test_a_second_mark_keeps_the_log_id(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("master", "records"), [(NODE, 5), ("node-2", 0)])
-def test_a_node_of_a_cluster_that_has_begun_is_not_marked(tmp_path: Path, master: str, records: int) -> None:
+def test_a_node_of_a_started_cluster_is_not_marked(tmp_path: Path, master: str, records: int) -> None:
     with opened(tmp_path) as store:
         store.set_promise(1, master)
         if records:
@@ -44,7 +44,7 @@ def test_a_node_of_a_cluster_that_has_begun_is_not_marked(tmp_path: Path, master
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
-def test_the_files_of_a_mark_by_root_belong_to_the_owner_of_the_directory(tmp_path: Path) -> None:
+def test_a_mark_by_root_gives_its_files_to_the_directory_owner(tmp_path: Path) -> None:
     os.chown(tmp_path, 1234, 5678)
     mark_new_cluster(tmp_path / "data", cluster=CLUSTER, node=NODE)
     assert {(each.stat().st_uid, each.stat().st_gid) for each in tmp_path.rglob("*")} == {(1234, 5678)}

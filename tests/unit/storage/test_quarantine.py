@@ -1,4 +1,4 @@
-"""The quarantine: what is dropped from a log is on disk first, whole, and comes back as it was."""
+"""The quarantine: truncated records are first stored in full, and can be read back unchanged."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_records_in_quarantine_are_counted_until_their_manifest_is_gone(tmp_path
     assert quarantined_records(tmp_path) == 2
 
 
-def test_what_is_put_in_comes_out_and_the_manifest_tells_what_it_is(tmp_path: Path, batches: list[Batch]) -> None:
+def test_quarantined_records_round_trip_and_the_manifest_describes_them(tmp_path: Path, batches: list[Batch]) -> None:
     manifest = put(tmp_path, batches)
     assert manifest is not None
     path = tmp_path / DIRECTORY_NAME / "3-7-310-0.batches"
@@ -99,7 +99,7 @@ def test_what_is_put_in_comes_out_and_the_manifest_tells_what_it_is(tmp_path: Pa
     assert list(read_quarantine(tmp_path, manifest, decode=decode)) == batches
 
 
-def test_it_holds_two_files_that_only_the_daemon_can_read(tmp_path: Path, batches: list[Batch]) -> None:
+def test_an_entry_has_two_files_that_only_the_daemon_can_read(tmp_path: Path, batches: list[Batch]) -> None:
     put(tmp_path, batches)
     folder = tmp_path / DIRECTORY_NAME
     assert stat.S_IMODE(folder.stat().st_mode) == 0o700
@@ -110,7 +110,7 @@ def test_it_holds_two_files_that_only_the_daemon_can_read(tmp_path: Path, batche
     assert json.loads((folder / "3-7-310-0.json").read_text())["reason"] == "fork at 7"
 
 
-def test_the_same_range_again_never_replaces_what_is_there(tmp_path: Path, batches: list[Batch]) -> None:
+def test_a_repeated_range_never_overwrites_an_entry(tmp_path: Path, batches: list[Batch]) -> None:
     for number in range(3):
         manifest = put(tmp_path, batches)
         assert manifest is not None
@@ -118,7 +118,7 @@ def test_the_same_range_again_never_replaces_what_is_there(tmp_path: Path, batch
     assert [entry.name for entry in found(tmp_path)] == ["3-7-310-0", "3-7-310-1", "3-7-310-2"]
 
 
-def test_nothing_to_drop_leaves_nothing(tmp_path: Path) -> None:
+def test_an_empty_range_creates_no_entry(tmp_path: Path) -> None:
     assert put(tmp_path, []) is None
     assert list(tmp_path.iterdir()) == []
     assert found(tmp_path) == []
@@ -140,7 +140,7 @@ def test_a_failing_encoder_leaves_nothing(tmp_path: Path, batches: list[Batch]) 
 
 
 @pytest.mark.parametrize("at", [0, 30, 1000, -1])
-def test_a_changed_byte_is_found_before_anything_is_given_out(tmp_path: Path, batches: list[Batch], at: int) -> None:
+def test_a_changed_byte_is_detected_before_anything_is_returned(tmp_path: Path, batches: list[Batch], at: int) -> None:
     manifest = put(tmp_path, batches)
     assert manifest is not None
     path = tmp_path / DIRECTORY_NAME / manifest.file
@@ -179,7 +179,7 @@ def test_a_node_that_never_dropped_anything_has_no_entries(tmp_path: Path) -> No
         ("signature", "not base64"),
     ],
 )
-def test_a_manifest_that_somebody_changed_does_not_prove(
+def test_a_modified_manifest_fails_verification(
     tmp_path: Path, batches: list[Batch], field: str, value: str | int
 ) -> None:
     put(tmp_path, batches)
@@ -188,7 +188,7 @@ def test_a_manifest_that_somebody_changed_does_not_prove(
     assert [entry.state for entry in found(tmp_path)] == ["damaged"]
 
 
-def test_a_manifest_of_a_key_that_is_not_the_nodes_does_not_prove(tmp_path: Path, batches: list[Batch]) -> None:
+def test_a_manifest_signed_by_a_foreign_key_fails_verification(tmp_path: Path, batches: list[Batch]) -> None:
     put(tmp_path, batches)
     (entry,) = entries(tmp_path, cluster=CLUSTER, keys={NODE: [NodeKey("0", KeyPair(2))], "n2": KEYS[NODE]})
     assert entry.state == "damaged"
@@ -207,7 +207,7 @@ def test_a_manifest_without_a_signature_is_damaged_but_readable(tmp_path: Path, 
     assert list(read_quarantine(tmp_path, entry.manifest, decode=decode)) == batches
 
 
-def test_a_file_that_is_missing_or_changed_is_told_of_and_the_others_are_listed(
+def test_a_missing_or_changed_file_is_reported_and_other_entries_are_listed(
     tmp_path: Path, batches: list[Batch]
 ) -> None:
     for _ in range(3):
@@ -223,20 +223,20 @@ def test_a_file_that_is_missing_or_changed_is_told_of_and_the_others_are_listed(
     ]
 
 
-def test_what_a_crash_left_is_said_to_be_that(tmp_path: Path, batches: list[Batch]) -> None:
+def test_leftovers_of_a_crash_are_reported_as_such(tmp_path: Path, batches: list[Batch]) -> None:
     put(tmp_path, batches)
     (tmp_path / DIRECTORY_NAME / "3-7-310-0.json").unlink()
     (entry,) = found(tmp_path)
     assert (entry.name, entry.state, entry.manifest) == ("3-7-310-0", "unfinished", None)
 
 
-def test_who_may_not_read_it_is_told_who_may(tmp_path: Path, batches: list[Batch]) -> None:
+def test_a_permission_error_names_the_user_with_access(tmp_path: Path, batches: list[Batch]) -> None:
     put(tmp_path, batches)
     (tmp_path / DIRECTORY_NAME).chmod(0)
     was = os.geteuid()
     try:
         if was == 0:
-            os.seteuid(65534)  # to root every folder is open
+            os.seteuid(65534)  # root can open every directory
         with pytest.raises(DataFolderError, match="as root or as the daemon's user"):
             found(tmp_path)
     finally:
@@ -244,11 +244,11 @@ def test_who_may_not_read_it_is_told_who_may(tmp_path: Path, batches: list[Batch
         (tmp_path / DIRECTORY_NAME).chmod(0o700)
 
 
-def test_a_folder_that_can_not_be_read_is_not_taken_for_an_empty_one(tmp_path: Path, batches: list[Batch]) -> None:
+def test_an_unreadable_directory_is_not_treated_as_empty(tmp_path: Path, batches: list[Batch]) -> None:
     put(tmp_path, batches)
     folder = tmp_path / DIRECTORY_NAME
     moved = folder.rename(tmp_path / "moved")
-    folder.symlink_to(folder)  # a loop: what even root can't read
+    folder.symlink_to(folder)  # a link loop, which even root cannot read
     with pytest.raises(StorageError):
         found(tmp_path)
     assert moved.exists()

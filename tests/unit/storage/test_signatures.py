@@ -1,4 +1,4 @@
-"""Where the last batch of each key ends, in a real folder, beside a writer that has it open."""
+"""Finding the end of each key's last batch, in a real data directory that a writer has open."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def folder(tmp_path: Path) -> Iterator[Path]:
     store.close()
 
 
-def test_each_key_ends_where_its_last_batch_does_though_it_signed_others_before(folder: Path) -> None:
+def test_each_key_ends_at_its_last_batch_even_if_keys_alternate(folder: Path) -> None:
     keys = [node_key("n1", generation) for generation in (1, 2, 3)]
     assert last_signed(folder, cluster=CLUSTER, node="n1", keys=keys) == {FIRST: 11, SECOND: 12, THIRD: 0}
     assert last_signed(folder, cluster=CLUSTER, node="n1", keys=keys[:1]) == {FIRST: 11}
@@ -54,7 +54,7 @@ def test_each_key_ends_where_its_last_batch_does_though_it_signed_others_before(
     assert last_signed(folder, cluster="other", node="n1", keys=keys) == {FIRST: 0, SECOND: 0, THIRD: 0}
 
 
-def test_a_folder_without_a_log_is_told(tmp_path: Path) -> None:
+def test_a_directory_without_a_log_is_reported(tmp_path: Path) -> None:
     with pytest.raises(DataFolderError, match="has no log"):
         last_signed(tmp_path, cluster=CLUSTER, node="n1", keys=[])
 
@@ -76,7 +76,7 @@ def test_a_folder_without_a_log_is_told(tmp_path: Path) -> None:
         (0, 0, "revoked"),
     ],
 )
-def test_an_audit_names_the_first_batch_of_a_key_that_is_not_believed_there(
+def test_an_audit_names_the_first_batch_signed_by_an_invalid_key(
     tmp_path: Path, until: int | None, offset: int | None, reason: str
 ) -> None:
     write(tmp_path).close()
@@ -90,7 +90,7 @@ def test_an_audit_names_the_first_batch_of_a_key_that_is_not_believed_there(
         assert report.fault.reason.startswith(reason)
 
 
-def test_a_row_of_other_types_is_told_as_damage(folder: Path) -> None:
+def test_a_row_with_wrong_types_is_reported_as_damage(folder: Path) -> None:
     for statement in (
         "UPDATE sqlite_schema SET sql = replace(sql, ') STRICT', ') ') WHERE name = 'batches'",
         "UPDATE batches SET root = 7 WHERE first_offset = 11",
@@ -103,7 +103,7 @@ def test_a_row_of_other_types_is_told_as_damage(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("column", ["epoch", "count", "time_ms"])
-def test_a_row_of_numbers_that_no_batch_has_is_told_as_damage(folder: Path, column: str) -> None:
+def test_a_row_with_impossible_numbers_is_reported_as_damage(folder: Path, column: str) -> None:
     with closing(sqlite3.connect(database_path(folder))) as connection, connection:
         connection.execute(f"UPDATE batches SET {column} = -1 WHERE first_offset = 11")  # noqa: S608
     with pytest.raises(DamagedError, match="the batch at offset 11 has invalid numbers"):

@@ -1,4 +1,4 @@
-"""What only the SQLite store has: files, processes, the schema, the WAL."""
+"""Behavior specific to the SQLite store: files, processes, the schema and the WAL."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def start_writer(data_dir: Path, seed: int) -> subprocess.Popen[str]:
 # --- the folder -------------------------------------------------------------------------------------------------
 
 
-def test_the_folder_is_made_for_the_daemon_alone(store: SqliteStore, data_dir: Path) -> None:
+def test_the_directory_is_created_private_to_the_daemon(store: SqliteStore, data_dir: Path) -> None:
     store.append([LogMaker().append()], commit_size=0)
     assert stat.S_IMODE(data_dir.stat().st_mode) == 0o700
     for path in data_dir.iterdir():
@@ -88,7 +88,7 @@ def test_a_folder_whose_parent_is_missing_is_refused_by_name(tmp_path: Path) -> 
 def test_a_folder_of_another_user_is_refused_with_the_command(
     exists: bool, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Root may write to any: so it is played here."""
+    """Root can write to any directory, so the test simulates another user."""
     if exists:
         data_dir.mkdir(mode=0o700)
     monkeypatch.setattr("os.access", lambda *_, **__: False)
@@ -97,20 +97,20 @@ def test_a_folder_of_another_user_is_refused_with_the_command(
         open_store(data_dir)
 
 
-def test_a_file_in_the_folders_place_is_refused(data_dir: Path) -> None:
+def test_a_file_in_place_of_the_directory_is_refused(data_dir: Path) -> None:
     data_dir.write_text("not a folder")
     with pytest.raises(DataFolderError, match="not a directory"):
         open_store(data_dir)
 
 
-def test_a_second_daemon_is_refused_and_told_who_holds_the_folder(store: SqliteStore, data_dir: Path) -> None:
+def test_a_second_daemon_is_refused_with_the_name_of_the_lock_holder(store: SqliteStore, data_dir: Path) -> None:
     with pytest.raises(DataFolderError, match=f"{data_dir} is in use by process {os.getpid()}"):
         open_store(data_dir)
     store.append([LogMaker().append()], commit_size=0)
     assert store.load().size == 1
 
 
-def test_a_daemon_in_another_process_is_named_by_its_pid_and_leaves_the_folder_when_killed(data_dir: Path) -> None:
+def test_the_lock_names_the_daemon_pid_and_is_released_when_it_is_killed(data_dir: Path) -> None:
     writer = start_writer(data_dir, seed=1)
     try:
         assert writer.stdout is not None
@@ -123,7 +123,7 @@ def test_a_daemon_in_another_process_is_named_by_its_pid_and_leaves_the_folder_w
     open_store(data_dir).close()
 
 
-def test_a_verify_keeps_a_daemon_out_and_is_not_mistaken_for_the_last_one(data_dir: Path) -> None:
+def test_verify_locks_out_a_daemon_and_is_not_reported_as_the_last_daemon(data_dir: Path) -> None:
     open_store(data_dir).close()
     (data_dir / "lock").write_text("4194305\n")  # beyond the largest pid of Linux: of a daemon that is gone
     reader = FolderLock(data_dir, shared=True)
@@ -134,7 +134,7 @@ def test_a_verify_keeps_a_daemon_out_and_is_not_mistaken_for_the_last_one(data_d
     open_store(data_dir).close()
 
 
-def test_a_refused_open_leaves_the_folder_free(data_dir: Path) -> None:
+def test_a_refused_open_releases_the_lock(data_dir: Path) -> None:
     open_store(data_dir).close()
     with pytest.raises(DataFolderError):
         open_store(data_dir, node="node-9")
@@ -170,7 +170,7 @@ def test_the_folder_of_another_cluster_or_node_is_refused_with_the_remedy(
         open_store(data_dir, cluster=cluster, node=node)
 
 
-def test_another_programs_database_is_refused(data_dir: Path) -> None:
+def test_a_database_of_another_program_is_refused(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o700)
     change(data_dir, "CREATE TABLE theirs (a)")
     with pytest.raises(DataFolderError, match="not a log of replicad"):
@@ -178,10 +178,10 @@ def test_another_programs_database_is_refused(data_dir: Path) -> None:
 
 
 @pytest.mark.parametrize("there", [True, False])
-def test_a_link_in_the_logs_place_is_refused_with_the_remedy_and_left(
+def test_a_link_in_place_of_the_log_is_refused_with_a_remedy_and_kept(
     data_dir: Path, tmp_path: Path, there: bool
 ) -> None:
-    """Where the disk that it leads to is not mounted, no empty log takes its place."""
+    """If the link's target disk is not mounted, an empty log must not replace it."""
     open_store(data_dir).close()
     (data_dir / "log.db").rename(tmp_path / "elsewhere")
     (data_dir / "log.db").symlink_to(tmp_path / ("elsewhere" if there else "missing"))
@@ -190,14 +190,14 @@ def test_a_link_in_the_logs_place_is_refused_with_the_remedy_and_left(
     assert (data_dir / "log.db").is_symlink()
 
 
-def test_what_is_no_database_at_all_is_called_damaged(data_dir: Path) -> None:
+def test_a_file_that_is_not_a_database_is_reported_as_damaged(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o700)
     (data_dir / "log.db").write_bytes(b"no database" * 1000)
     with pytest.raises(DamagedError):
         open_store(data_dir)
 
 
-def test_a_folder_whose_making_was_cut_short_is_made_whole(data_dir: Path) -> None:
+def test_an_interrupted_creation_is_completed(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o700)
     (data_dir / "log.db.unfinished").write_bytes(b"SQLite")
     store = open_store(data_dir)
@@ -254,7 +254,7 @@ def test_a_damaged_end_of_the_log_is_found_at_the_start(data_dir: Path, statemen
 # --- kill -9 ----------------------------------------------------------------------------------------------------
 
 
-def test_what_a_killed_writer_had_answered_is_there_and_the_log_goes_on(data_dir: Path) -> None:
+def test_acknowledged_writes_survive_a_kill_and_the_log_continues(data_dir: Path) -> None:
     answered = 0
     for seed in range(5):
         writer = start_writer(data_dir, seed)
@@ -280,7 +280,7 @@ def test_what_a_killed_writer_had_answered_is_there_and_the_log_goes_on(data_dir
 
 
 def test_every_commit_is_synced_before_it_is_answered(store: SqliteStore) -> None:
-    """Only a power loss could show it: so the settings that SQLite documents for it are what is tested."""
+    """Only a power loss could show this, so the test checks the settings that SQLite documents for it."""
     assert store._writer.execute("PRAGMA journal_mode").fetchone() == ("wal",)
     assert store._writer.execute("PRAGMA synchronous").fetchone() == (2,)  # FULL
 
@@ -296,7 +296,7 @@ def wal_bytes(data_dir: Path) -> int:
     return (data_dir / "log.db-wal").stat().st_size
 
 
-def test_the_wal_is_moved_into_the_database_before_it_grows_large(data_dir: Path) -> None:
+def test_the_wal_is_checkpointed_before_it_grows_large(data_dir: Path) -> None:
     log = LogMaker()
     store = open_store(data_dir)
     written = 0
@@ -310,7 +310,7 @@ def test_the_wal_is_moved_into_the_database_before_it_grows_large(data_dir: Path
     store.close()
 
 
-def test_the_frames_that_are_counted_are_the_ones_that_sqlite_counts(store: SqliteStore) -> None:
+def test_the_wal_frame_count_matches_that_of_sqlite(store: SqliteStore) -> None:
     log = LogMaker()
     for count in (1, 300, 5):
         store.append([log.append(count)], commit_size=0)
@@ -319,7 +319,7 @@ def test_the_frames_that_are_counted_are_the_ones_that_sqlite_counts(store: Sqli
         assert store._writer.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone() == (0, frames, frames)
 
 
-def test_a_reader_that_holds_the_wal_back_for_a_while_does_no_harm(data_dir: Path) -> None:
+def test_a_reader_that_delays_checkpoints_does_no_harm(data_dir: Path) -> None:
     log = LogMaker()
     store = open_store(data_dir)
     store.append([log.append()], commit_size=0)
@@ -341,9 +341,7 @@ def test_a_reader_that_holds_the_wal_back_for_a_while_does_no_harm(data_dir: Pat
     store.close()
 
 
-def test_a_wal_that_another_program_held_shrinks_when_that_ends_though_nothing_is_written(
-    store: SqliteStore, data_dir: Path
-) -> None:
+def test_a_wal_held_by_another_program_shrinks_on_release_without_writes(store: SqliteStore, data_dir: Path) -> None:
     log = LogMaker()
     store.append([log.append()], commit_size=0)
     with other_program_reading(data_dir) as pid:
@@ -357,7 +355,7 @@ def test_a_wal_that_another_program_held_shrinks_when_that_ends_though_nothing_i
     assert store.load().tree.root() == log.tree.root()
 
 
-def test_the_log_is_read_and_written_also_when_no_file_descriptor_is_free(store: SqliteStore) -> None:
+def test_reads_and_writes_work_without_free_file_descriptors(store: SqliteStore) -> None:
     log = LogMaker()
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     lowest_free = os.open(os.devnull, os.O_RDONLY)
@@ -371,9 +369,9 @@ def test_the_log_is_read_and_written_also_when_no_file_descriptor_is_free(store:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_an_append_is_one_statement_so_that_the_interpreter_is_given_up_once(store: SqliteStore) -> None:
+def test_an_append_is_one_statement_and_releases_the_gil_once(store: SqliteStore) -> None:
     log = LogMaker()
-    statements: set[str] = set()  # a set: SQLite tells of each trigger under the text of the statement that fires it
+    statements: set[str] = set()  # a set: SQLite traces each trigger as the statement that fires it
     store._writer.set_trace_callback(statements.add)
     store.append([log.append(300)], commit_size=0)
     store.append(log.appends(1, 2, 3), commit_size=0)
@@ -381,7 +379,7 @@ def test_an_append_is_one_statement_so_that_the_interpreter_is_given_up_once(sto
     assert all(text.startswith("INSERT INTO append VALUES") for text in statements)
 
 
-def test_reads_go_on_while_a_write_is_under_way(store: SqliteStore, data_dir: Path) -> None:
+def test_reads_continue_during_a_write(store: SqliteStore, data_dir: Path) -> None:
     log = LogMaker()
     store.append([log.append(3)], commit_size=0)
     store._writer.execute("BEGIN IMMEDIATE")
@@ -419,7 +417,7 @@ def test_a_log_copied_while_stopped_opens_under_another_path(data_dir: Path, tmp
 # --- the WAL's size -----------------------------------------------------------------------------------------------
 
 
-def test_commits_overwrite_a_wal_that_had_its_size_from_the_start(store: SqliteStore, data_dir: Path) -> None:
+def test_commits_overwrite_a_preallocated_wal(store: SqliteStore, data_dir: Path) -> None:
     wal = data_dir / f"{schema.DATABASE_NAME}-wal"
     at_start = wal.stat().st_size
     assert at_start >= schema.WAL_BYTES * 9 // 10
@@ -429,7 +427,7 @@ def test_commits_overwrite_a_wal_that_had_its_size_from_the_start(store: SqliteS
     assert tables == []
 
 
-def test_a_start_after_a_kill_keeps_what_the_wal_holds_while_it_grows_it(store: SqliteStore, data_dir: Path) -> None:
+def test_growing_the_wal_after_a_kill_keeps_its_content(store: SqliteStore, data_dir: Path) -> None:
     log = LogMaker()
     store.append(log.appends(*[3] * 50), commit_size=10)
     copy = data_dir.parent / "copy"  # what a killed daemon leaves: a WAL with commits in it, here cut to those
@@ -441,7 +439,7 @@ def test_a_start_after_a_kill_keeps_what_the_wal_holds_while_it_grows_it(store: 
     again.close()
 
 
-def test_a_nearly_full_disk_does_not_take_the_blocks_in_which_promises_are_stored(data_dir: Path) -> None:
+def test_a_nearly_full_disk_keeps_the_space_reserved_for_promises(data_dir: Path) -> None:
     everything = shutil.disk_usage(data_dir.parent).total
     store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, reserve_bytes=everything)
     with pytest.raises(DiskFullError):
@@ -451,7 +449,7 @@ def test_a_nearly_full_disk_does_not_take_the_blocks_in_which_promises_are_store
     store.close()
 
 
-def test_a_wal_that_was_shrunk_on_a_nearly_full_disk_is_not_shrunk_again_and_again(
+def test_the_wal_is_not_shrunk_repeatedly_on_a_nearly_full_disk(
     data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     everything = shutil.disk_usage(data_dir.parent).total

@@ -1,4 +1,4 @@
-"""Disks that are full or fail: what is answered, what is left, and that it goes on. Real ones, where there is a way."""
+"""Full and failing disks: errors, remaining data and recovery. Uses real file systems if possible."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def repeated(call: Callable[[], None], times: int) -> None:
         call()
 
 
-def proves(data_dir: Path, log: LogMaker) -> bool:
+def verifies(data_dir: Path, log: LogMaker) -> bool:
     report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert report.fault is None
     return report.root == log.tree.root()
@@ -75,9 +75,7 @@ def free_bytes(disk: Path) -> int:
 
 
 @pytest.mark.parametrize("step_bytes", [100, 5000, 60_000])
-def test_a_full_disk_refuses_appends_serves_reads_and_goes_on_when_there_is_room(
-    small_disk: Path, step_bytes: int
-) -> None:
+def test_a_full_disk_refuses_appends_serves_reads_and_recovers(small_disk: Path, step_bytes: int) -> None:
     data_dir = small_disk / "data"
     store, log = open_store(data_dir), LogMaker()
     ballast = small_disk / "ballast"
@@ -105,11 +103,11 @@ def test_a_full_disk_refuses_appends_serves_reads_and_goes_on_when_there_is_room
     for _ in range(5):
         store.append([log.append(5, payload_bytes=step_bytes // 5)], commit_size=0)
     store.close()
-    assert proves(data_dir, log)
+    assert verifies(data_dir, log)
 
 
-def test_what_is_refused_since_the_wals_index_finds_no_room_is_not_there_after_a_kill(tmp_path: Path) -> None:
-    """The WAL has its blocks from before, its index is made anew by each start: so that is what finds no room."""
+def test_a_write_refused_for_lack_of_wal_index_space_is_absent_after_a_kill(tmp_path: Path) -> None:
+    """The WAL is preallocated, but each start recreates its index, so the index runs out of space."""
     log = LogMaker()
     store = open_store(tmp_path / "before")
     for _ in range(18):
@@ -136,11 +134,11 @@ def test_what_is_refused_since_the_wals_index_finds_no_room_is_not_there_after_a
         ballast.unlink()
         store.append([log.append(1)], commit_size=log.size)
         store.close()
-        assert proves(data_dir, log)
+        assert verifies(data_dir, log)
 
 
-def test_records_leave_room_to_move_the_wal_that_another_program_holds(tmp_path: Path) -> None:
-    """Else it could never shrink again, and neither the program's end nor a restart would bring the room back."""
+def test_appends_leave_space_to_checkpoint_a_wal_held_by_another_program(tmp_path: Path) -> None:
+    """Otherwise the WAL could never shrink, not even after the program exits or the node restarts."""
     reserve_bytes = 16 << 20
     with mounted(tmp_path, "160m") as disk:
         data_dir, log = disk / "data", LogMaker()
@@ -162,7 +160,7 @@ def test_records_leave_room_to_move_the_wal_that_another_program_holds(tmp_path:
             store.shrink_wal()
             assert free_bytes(disk) > 3 * reserve_bytes
             one_more()
-        assert proves(data_dir, log)
+        assert verifies(data_dir, log)
 
 
 def test_a_start_on_a_full_disk_serves_reads(small_disk: Path) -> None:
@@ -195,11 +193,11 @@ def test_a_database_at_its_page_limit_refuses_an_append_and_changes_nothing(tmp_
     store._writer.execute("PRAGMA max_page_count = 1000000")
     store.append([log.append(2000)], commit_size=303)
     store.close()
-    assert proves(tmp_path / "data", log)
+    assert verifies(tmp_path / "data", log)
 
 
 def test_a_disk_that_fails_a_write_stops_all_writing_until_the_next_start(tmp_path: Path) -> None:
-    """A file may not grow beyond a limit: the kernel answers EFBIG, to SQLite a failure of the disk."""
+    """With a file size limit the kernel returns EFBIG, which SQLite treats as a disk failure."""
     data_dir = tmp_path / "data"
     writer = subprocess.Popen(
         ["prlimit", "--fsize=300000:", sys.executable, "-m", "tests.storage_writer", str(data_dir), "1"],
@@ -222,11 +220,11 @@ def test_a_disk_that_fails_a_write_stops_all_writing_until_the_next_start(tmp_pa
     assert report.fault is None
 
 
-def test_after_a_failure_of_the_disk_every_write_is_refused_and_reads_go_on(tmp_path: Path) -> None:
+def test_after_a_disk_failure_writes_are_refused_and_reads_continue(tmp_path: Path) -> None:
     store, log = open_store(tmp_path / "data"), LogMaker()
     store.append([log.append(3)], commit_size=0)
     other = sqlite3.connect(tmp_path / "data" / "log.db", isolation_level=None)
-    other.execute("BEGIN IMMEDIATE")  # a program that holds the database is the failure that can be had at will
+    other.execute("BEGIN IMMEDIATE")  # a locked database is the easiest failure to cause
     store._writer.execute("PRAGMA busy_timeout = 0")
     with pytest.raises(DiskFailedError, match="another program"):
         store.set_commit_size(1)
@@ -251,7 +249,7 @@ def open_and_close(data_dir: Path) -> int:
         return store.load().size
 
 
-def test_a_damaged_page_is_called_damage(tmp_path: Path) -> None:
+def test_a_damaged_page_is_reported_as_damage(tmp_path: Path) -> None:
     data_dir = tmp_path / "data"
     store, log = open_store(data_dir), LogMaker()
     for _ in range(5):
@@ -265,7 +263,7 @@ def test_a_damaged_page_is_called_damage(tmp_path: Path) -> None:
         open_and_close(data_dir)
 
 
-def test_quarantine_on_a_full_disk_says_so_and_leaves_nothing_behind(small_disk: Path) -> None:
+def test_quarantine_on_a_full_disk_reports_it_and_leaves_no_files(small_disk: Path) -> None:
     data_dir = small_disk / "data"
     data_dir.mkdir()
     log = LogMaker()
@@ -310,7 +308,7 @@ def test_quarantine_on_a_full_disk_says_so_and_leaves_nothing_behind(small_disk:
         (None, "Cannot operate on a closed database.", InvariantError),
     ],
 )
-def test_every_answer_of_sqlite_has_one_meaning(code: int | None, text: str, expected: type[Exception]) -> None:
+def test_every_sqlite_error_maps_to_one_storage_error(code: int | None, text: str, expected: type[Exception]) -> None:
     exc = sqlite3.OperationalError(text)
     if code is not None:
         exc.sqlite_errorcode = code
@@ -321,5 +319,5 @@ def test_every_answer_of_sqlite_has_one_meaning(code: int | None, text: str, exp
     ("number", "expected"),
     [(errno.ENOSPC, DiskFullError), (errno.EDQUOT, DiskFullError), (errno.EIO, DiskFailedError)],
 )
-def test_every_answer_of_the_kernel_has_one_meaning(number: int, expected: type[Exception]) -> None:
+def test_every_os_error_maps_to_one_storage_error(number: int, expected: type[Exception]) -> None:
     assert type(from_os(OSError(number, os.strerror(number)), "sync")) is expected

@@ -1,4 +1,4 @@
-"""The contract of replicad.storage.store, kept by both stores."""
+"""The contract of replicad.storage.store, tested on both stores."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ EVERYTHING = 1 << 62
 
 
 class Opened:
-    """A store, and how to have it after a restart."""
+    """A store, and a way to reopen it."""
 
     def __init__(self, start: Callable[[Store | None], Store]) -> None:
         self._start = start
@@ -84,7 +84,7 @@ def test_a_new_store_is_empty(store: Store) -> None:
     assert tile_in(store, 0, 0) is None
 
 
-def test_what_is_appended_is_read_back_byte_for_byte_also_after_a_restart(opened: Opened, log: LogMaker) -> None:
+def test_appended_data_is_read_back_exactly_also_after_a_restart(opened: Opened, log: LogMaker) -> None:
     appends = [log.append(1), log.append(3, with_headers=True), log.append(2, payload_bytes=0)]
     opened.store.append(appends[:1], commit_size=0)
     opened.store.append(appends[1:], commit_size=0)
@@ -112,7 +112,7 @@ def test_a_restart_restores_the_tree_from_many_small_batches(opened: Opened, log
     assert opened.restart().load().tree.root() == log.tree.root()
 
 
-def test_the_tree_given_out_is_the_callers_own(store: Store, log: LogMaker) -> None:
+def test_the_returned_tree_is_a_copy(store: Store, log: LogMaker) -> None:
     store.append([log.append(3)], commit_size=0)
     store.load().tree.append([b"x" * 32])
     assert store.load().tree.root() == log.tree.root()
@@ -129,7 +129,7 @@ def test_the_state_after_a_restart_is_what_was_stored_last(opened: Opened, log: 
     assert (state.promised_epoch, state.promised_to) == (4, "node-3")
 
 
-def test_more_batches_than_one_statement_takes_are_one_append(opened: Opened, log: LogMaker) -> None:
+def test_batches_beyond_the_statement_limit_form_one_append(opened: Opened, log: LogMaker) -> None:
     appends = [log.append(1 + number % 3) for number in range(250)]
     opened.store.append(appends, commit_size=7)
     store = opened.restart()
@@ -139,13 +139,13 @@ def test_more_batches_than_one_statement_takes_are_one_append(opened: Opened, lo
     assert tile_in(store, 0, 0) is not None
 
 
-def test_an_append_of_nothing_stores_the_commit_size(opened: Opened, log: LogMaker) -> None:
+def test_an_empty_append_stores_the_commit_size(opened: Opened, log: LogMaker) -> None:
     opened.store.append([log.append(2)], commit_size=0)
     opened.store.append([], commit_size=2)
     assert opened.restart().load().commit_size == 2
 
 
-# --- what a caller may not do -----------------------------------------------------------------------------------
+# --- invalid calls ----------------------------------------------------------------------------------------------
 
 
 def unchanged(store: Store, log: LogMaker, appends: list[Append]) -> bool:
@@ -160,7 +160,7 @@ def unchanged(store: Store, log: LogMaker, appends: list[Append]) -> bool:
 
 
 @pytest.mark.parametrize("gap", [-1, 1])
-def test_a_batch_that_does_not_follow_is_refused_and_changes_nothing(store: Store, log: LogMaker, gap: int) -> None:
+def test_a_non_contiguous_batch_is_refused_and_changes_nothing(store: Store, log: LogMaker, gap: int) -> None:
     appends = log.appends(3)
     store.append(appends, commit_size=0)
     kept = log.tree.copy()
@@ -187,7 +187,7 @@ def test_an_id_that_is_in_the_log_is_refused_and_changes_nothing(store: Store, l
 
 
 @pytest.mark.parametrize("batches", [(["a", "b", "a"],), (["a"], ["b", "a"])])
-def test_an_id_that_stands_twice_in_an_append_is_refused(
+def test_a_duplicate_id_within_an_append_is_refused(
     store: Store, log: LogMaker, batches: tuple[list[str], ...]
 ) -> None:
     with pytest.raises(DuplicateIdError):
@@ -196,7 +196,7 @@ def test_an_id_that_stands_twice_in_an_append_is_refused(
     assert store.find_ids(["a", "b"]) == {}
 
 
-def test_an_append_goes_on_after_one_that_was_refused(store: Store, log: LogMaker) -> None:
+def test_an_append_succeeds_after_a_refused_one(store: Store, log: LogMaker) -> None:
     kept = log.tree.copy()
     with pytest.raises(DuplicateIdError):
         store.append([log.append(ids=["a", "a"])], commit_size=0)
@@ -206,7 +206,7 @@ def test_an_append_goes_on_after_one_that_was_refused(store: Store, log: LogMake
     assert unchanged(store, log, appends)
 
 
-def test_ids_and_count_must_fit(store: Store, log: LogMaker) -> None:
+def test_ids_and_count_must_match(store: Store, log: LogMaker) -> None:
     append = log.append(2)
     with pytest.raises(InvariantError):
         store.append([replace(append, ids=["only one"])], commit_size=0)
@@ -223,7 +223,7 @@ def test_a_commit_size_beyond_the_log_is_refused(store: Store, log: LogMaker) ->
     assert store.load().commit_size == 0
 
 
-def test_the_commit_size_never_falls(opened: Opened, log: LogMaker) -> None:
+def test_the_commit_size_never_decreases(opened: Opened, log: LogMaker) -> None:
     opened.store.append([log.append(5)], commit_size=4)
     opened.store.set_commit_size(2)
     opened.store.append([log.append(5)], commit_size=3)
@@ -231,7 +231,7 @@ def test_the_commit_size_never_falls(opened: Opened, log: LogMaker) -> None:
     assert opened.restart().load().commit_size == 4
 
 
-def test_a_promise_never_falls_and_an_epoch_has_one_master(opened: Opened) -> None:
+def test_a_promise_never_decreases_and_an_epoch_has_one_master(opened: Opened) -> None:
     opened.store.set_promise(3, "node-1")
     opened.store.set_promise(3, "node-1")
     with pytest.raises(InvariantError):
@@ -252,7 +252,7 @@ def test_the_membership_changes_only_with_a_promise_that_names_one(opened: Opene
     assert opened.store.load().membership == opened.restart().load().membership == whole
 
 
-def test_a_closed_store_answers_nothing(store: Store, log: LogMaker) -> None:
+def test_a_closed_store_refuses_calls(store: Store, log: LogMaker) -> None:
     store.close()
     store.close()
     with pytest.raises(InvariantError):
@@ -275,7 +275,7 @@ def test_a_read_begins_with_the_batch_that_holds_the_offset(store: Store, log: L
     assert store.read(10, max_bytes=EVERYTHING) == []
 
 
-def test_a_read_takes_the_batches_that_begin_below_its_end(store: Store, log: LogMaker) -> None:
+def test_a_read_returns_the_batches_that_begin_before_its_end(store: Store, log: LogMaker) -> None:
     batches = batches_of(appends := log.appends(3, 3, 3))
     store.append(appends, commit_size=0)
     assert store.read(0, max_bytes=EVERYTHING, until_offset=0) == []
@@ -284,7 +284,7 @@ def test_a_read_takes_the_batches_that_begin_below_its_end(store: Store, log: Lo
     assert store.read(4, max_bytes=EVERYTHING, until_offset=9) == batches[1:]
 
 
-def test_a_read_ends_when_it_has_its_bytes_and_always_gets_one_batch(store: Store, log: LogMaker) -> None:
+def test_a_read_stops_at_its_byte_limit_but_returns_at_least_one_batch(store: Store, log: LogMaker) -> None:
     batches = batches_of(appends := log.appends(2, 2, 2, 2))
     store.append(appends, commit_size=0)
     first, second = (len(batch.body) for batch in batches[:2])
@@ -328,7 +328,7 @@ def test_a_read_by_time_finds_all_when_the_clock_has_stepped_back(store: Store, 
     assert found == [batches[1], batches[3], batches[5], batches[7]]
 
 
-def test_a_read_by_time_ends_when_it_has_its_bytes(store: Store, log: LogMaker) -> None:
+def test_a_read_by_time_stops_at_its_byte_limit(store: Store, log: LogMaker) -> None:
     batches = batches_of(appends := log.appends(*[2] * 10))
     store.append(appends, commit_size=0)
     found = store.read(0, since_ms=batches[4].time_ms, until_ms=EVERYTHING, max_bytes=1, until_offset=100)
@@ -346,7 +346,7 @@ def test_ids_are_found_with_their_offsets_and_others_are_left_out(opened: Opened
     assert opened.store.find_ids([]) == {}
 
 
-def test_the_greatest_id_is_in_string_order_and_not_the_logs_own(opened: Opened, log: LogMaker) -> None:
+def test_the_greatest_id_uses_string_order_and_ignores_reserved_ids(opened: Opened, log: LogMaker) -> None:
     opened.store.append([log.append(ids=["replicad:epoch:1"])], commit_size=0)
     assert opened.store.load().greatest_id == ""
     opened.store.append([log.append(ids=["a", "Z", "9"])], commit_size=0)
@@ -357,7 +357,7 @@ def test_the_greatest_id_is_in_string_order_and_not_the_logs_own(opened: Opened,
     assert opened.restart().load().greatest_id == "replicad;"
 
 
-def test_tiles_are_kept_as_they_were_given(store: Store, log: LogMaker) -> None:
+def test_tiles_are_stored_unchanged(store: Store, log: LogMaker) -> None:
     appends = log.appends(255, 2, 600, 1, 300)
     store.append(appends[:2], commit_size=0)
     for append in appends[2:]:
@@ -371,7 +371,7 @@ def test_tiles_are_kept_as_they_were_given(store: Store, log: LogMaker) -> None:
     assert tile_in(store, 2, 0) is None
 
 
-def test_the_root_at_every_size_is_the_one_the_log_had_then(store: Store, log: LogMaker) -> None:
+def test_the_root_at_every_size_matches_the_historical_root(store: Store, log: LogMaker) -> None:
     roots = {0: EMPTY_ROOT}
     for count in (1, 1, 253, 1, 1, 255, 100, 300, 1):
         append = log.append(count)
@@ -410,7 +410,7 @@ def test_threads_read_while_one_writes_and_see_whole_batches_only(store: Store, 
     assert store.load().tree.root() == log.tree.root()
 
 
-def test_the_first_record_of_the_last_epoch_is_known_with_what_it_says_also_after_a_truncation(opened: Opened) -> None:
+def test_the_last_epoch_record_is_known_also_after_a_truncation(opened: Opened) -> None:
     log = LogBuilder("n1")
     log.add_epoch(1)
     log.add(300)
@@ -427,7 +427,7 @@ def test_the_first_record_of_the_last_epoch_is_known_with_what_it_says_also_afte
     assert opened.store.load().epoch_record is None
 
 
-def test_a_log_whose_last_epoch_has_no_first_record_says_so(store: Store) -> None:
+def test_a_last_epoch_without_an_epoch_record_is_reported(store: Store) -> None:
     log = LogBuilder("n1")
     log.add_epoch(1)
     log.epoch = 2
@@ -447,7 +447,7 @@ def test_a_log_whose_last_epoch_has_no_first_record_says_so(store: Store) -> Non
         for dropped in [(1,), (255, 1, 1), (300, 66000)]
     ],
 )
-def test_a_truncated_log_is_as_if_the_rest_had_never_been(
+def test_truncation_leaves_no_trace_of_the_removed_records(
     opened: Opened, counts: tuple[int, ...], dropped: tuple[int, ...]
 ) -> None:
     log, twin = LogMaker(), LogMaker()
@@ -472,7 +472,7 @@ def test_a_truncated_log_is_as_if_the_rest_had_never_been(
 
 
 def _same_from_here(opened: Opened, twin: LogMaker) -> None:
-    """The log takes other records under the ids that were dropped, tiles come out right, and it restarts."""
+    """Check that the dropped ids can be reused, the tiles are correct, and the store restarts."""
     first = twin.size
     twin.epoch = 2
     again = twin.appends(1, 300, 5)
@@ -518,7 +518,7 @@ def _leaf_hashes(source: Append | Batch) -> list[bytes]:
     return leaf_hashes(decode_records(batch.body).leaves)
 
 
-def test_what_either_store_reads_back_tells_an_encrypted_retry_from_a_conflict(opened: Opened) -> None:
+def test_stored_records_distinguish_an_encrypted_retry_from_a_conflict(opened: Opened) -> None:
     log = LogBuilder(NODE, cluster=CLUSTER)
     ids = ("a", "b", "c")
     tags = [{"replicad:encrypted": "fernet:" + letter * 43} for letter in ids]

@@ -1,4 +1,4 @@
-"""The offline verification: it passes what is good, and names the first bad offset of what is not."""
+"""Offline verification: a valid log passes, and an invalid one is reported with its first bad offset."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ BEGINS = (0, 1, 4, 254, 264, 564, 565)
 
 
 def make_log(data_dir: Path, change: Callable[[list[Append]], list[Append]] = lambda appends: appends) -> LogMaker:
-    """A log over epochs 1 and 2; ``change`` is what a master without scruples does to it before it is stored."""
+    """Create a log over epochs 1 and 2. ``change`` modifies it before it is stored, as a malicious master would."""
     log = LogMaker()
     store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE)
     appends = []
@@ -64,7 +64,7 @@ def change(data_dir: Path, statement: str, *values: object) -> None:
     connection.close()
 
 
-def test_a_good_log_proves_and_is_counted(folder: Path) -> None:
+def test_a_valid_log_verifies_and_is_counted(folder: Path) -> None:
     report = verify(folder)
     assert report.ok
     assert report == Report(
@@ -83,13 +83,13 @@ def test_a_good_log_proves_and_is_counted(folder: Path) -> None:
     store.close()
 
 
-def test_an_empty_log_proves(tmp_path: Path) -> None:
+def test_an_empty_log_verifies(tmp_path: Path) -> None:
     SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE).close()
     report = verify(tmp_path / "data")
     assert (report.ok, report.records, report.epochs) == (True, 0, 0)
 
 
-def test_a_log_with_tiles_on_three_levels_proves(tmp_path: Path) -> None:
+def test_a_log_with_three_tile_levels_verifies(tmp_path: Path) -> None:
     log = LogMaker()
     store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)
     store.set_promise(1, NODE)
@@ -181,7 +181,7 @@ def test_the_first_of_several_faults_is_named(folder: Path) -> None:
     assert fault.offset == 0
 
 
-def test_the_counts_are_of_what_proves(folder: Path) -> None:
+def test_the_counts_cover_only_the_verified_part(folder: Path) -> None:
     change(folder, "UPDATE batches SET signature = zeroblob(64) WHERE first_offset = 564")
     report = verify(folder)
     assert (report.records, report.batches, report.epochs, report.last_epoch) == (564, 5, 2, 2)
@@ -189,7 +189,7 @@ def test_the_counts_are_of_what_proves(folder: Path) -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_any_flipped_bit_in_any_value_is_found(folder: Path, seed: int) -> None:
-    """Of every column of every table in turn: one bit of one row's value, any."""
+    """For each column of each table, flip a random bit in one row."""
     rng = random.Random(seed)
     connection = sqlite3.connect(folder / "log.db", isolation_level=None)
     tables = [name for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")]
@@ -204,7 +204,7 @@ def test_any_flipped_bit_in_any_value_is_found(folder: Path, seed: int) -> None:
         names = [row[1] for row in connection.execute(f"PRAGMA table_info({table})")]
         row = dict(zip(names, rng.choice(rows), strict=True))
         if (column, row.get("key")) == ("value", "node"):
-            continue  # what the node was called is no one's to prove
+            continue  # the node's name is not verifiable
         flipped = _flip(row[column], rng)
         where = " AND ".join(f'"{name}" IS ?' for name in names)
         try:
@@ -214,7 +214,7 @@ def test_any_flipped_bit_in_any_value_is_found(folder: Path, seed: int) -> None:
             )
         except sqlite3.IntegrityError:
             continue  # a key that is taken: SQLite itself would not hold it
-        assert not _proves(folder), (table, column, row[column], flipped)
+        assert not _verifies(folder), (table, column, row[column], flipped)
         row_now = {**row, column: flipped}
         connection.execute(
             f'UPDATE "{table}" SET "{column}" = ? WHERE {where}',  # noqa: S608
@@ -235,7 +235,7 @@ def _flip(value: object, rng: random.Random) -> object:
     return value[:at] + chr(ord(value[at]) ^ (1 << rng.randrange(4))) + value[at + 1 :]
 
 
-def _proves(data_dir: Path) -> bool:
+def _verifies(data_dir: Path) -> bool:
     try:
         return verify(data_dir).ok
     except ReplicadError:
@@ -248,14 +248,14 @@ def test_any_damaged_page_of_the_file_is_found(folder: Path, tmp_path: Path) -> 
         damaged = bytearray(content)
         damaged[page * 4096 : (page + 1) * 4096] = random.Random(page).randbytes(4096)
         (folder / "log.db").write_bytes(damaged)
-        assert not _proves(folder), page
+        assert not _verifies(folder), page
 
 
-# --- a master without scruples: everything is signed, and yet --------------------------------------------------
+# --- a malicious master: invalid data with valid signatures ----------------------------------------------------
 
 
 def resign(append: Append, **changed: object) -> Append:
-    """The append with another batch in it, signed by the master's own key."""
+    """Return the append with another batch, signed with the master's key."""
     batch = replace(append.batch, **changed)  # type: ignore[arg-type]
     statement = signed_bytes(batch, cluster=CLUSTER)
     return replace(append, batch=replace(batch, signature=KeyPair().sign(statement)))
@@ -287,7 +287,7 @@ def replaced(items: Sequence[bytes], index: int, item: bytes) -> list[bytes]:
         (lambda r: replace(r, leaves=replaced(r.leaves, 7, b"")), "leaf"),
     ],
 )
-def test_a_record_that_does_not_fit_its_leaf_is_named_though_the_batch_is_signed(
+def test_a_signed_record_that_does_not_match_its_leaf_is_named(
     tmp_path: Path, spoil: Callable[[Records], Records], reason: str
 ) -> None:
     make_log(tmp_path / "data", with_records(spoil, 3))
@@ -297,7 +297,7 @@ def test_a_record_that_does_not_fit_its_leaf_is_named_though_the_batch_is_signed
     assert fault.reason.startswith(reason)
 
 
-def test_a_leaf_that_fits_its_record_but_not_the_signed_root_is_found(tmp_path: Path) -> None:
+def test_a_leaf_that_matches_its_record_but_not_the_signed_root_is_found(tmp_path: Path) -> None:
     def swap_author(records: Records) -> Records:
         leaf = records.leaves[7]
         return replace(records, leaves=replaced(records.leaves, 7, leaf[: -len("anonymous")] + b"Anonymous"))
@@ -309,7 +309,7 @@ def test_a_leaf_that_fits_its_record_but_not_the_signed_root_is_found(tmp_path: 
     assert fault.reason.startswith("root")
 
 
-def test_an_epoch_that_falls_is_found_though_it_is_signed(tmp_path: Path) -> None:
+def test_a_decreasing_epoch_is_found_even_if_signed(tmp_path: Path) -> None:
     log = LogMaker()
     store = SqliteStore(tmp_path / "data", cluster=CLUSTER, node=NODE)
     store.set_promise(9, NODE)
@@ -338,24 +338,22 @@ def test_a_fork_of_the_log_is_found_though_each_half_is_signed(tmp_path: Path) -
     assert (fault.offset, fault.reason.split(":")[0]) == (10, "root")
 
 
-def test_signatures_by_another_key_do_not_prove(folder: Path) -> None:
+def test_signatures_by_another_key_fail_verification(folder: Path) -> None:
     report = verify(folder, key=KeyPair(2))
     assert report.fault is not None
     assert (report.fault.offset, report.records) == (0, 0)
     assert report.fault.reason.startswith("signature")
 
 
-# --- the folder -------------------------------------------------------------------------------------------------
+# --- the data directory -----------------------------------------------------------------------------------------
 
 
 def test_a_payload_digest_is_salted() -> None:
-    """What the tests above rely on: the same payload under another salt does not fit."""
+    """The tests above rely on this: the same payload with another salt does not match."""
     assert payload_digest(bytes(16), b"x") != payload_digest(b"\x01" * 16, b"x")
 
 
-def test_another_cluster_a_missing_folder_and_a_running_daemon_are_the_callers_to_mend(
-    folder: Path, tmp_path: Path
-) -> None:
+def test_a_wrong_cluster_missing_directory_or_running_daemon_is_not_damage(folder: Path, tmp_path: Path) -> None:
     with pytest.raises(DataFolderError, match="cluster 'test', not 'other'"):
         verify(folder, cluster="other")
     with pytest.raises(DataFolderError, match="has no log"):
@@ -366,13 +364,13 @@ def test_another_cluster_a_missing_folder_and_a_running_daemon_are_the_callers_t
     store.close()
 
 
-def test_what_is_no_database_is_called_damaged(folder: Path) -> None:
+def test_a_file_that_is_not_a_database_is_reported_as_damaged(folder: Path) -> None:
     (folder / "log.db").write_bytes(b"x" * 10_000)
     with pytest.raises(DamagedError):
         verify(folder)
 
 
-def test_another_schema_is_refused_and_a_changed_one_of_this_version_does_not_prove(folder: Path) -> None:
+def test_another_schema_version_is_refused_and_an_altered_schema_fails(folder: Path) -> None:
     change(folder, "UPDATE meta SET value = value || '.1' WHERE key = 'node'")
     assert verify(folder).node == f"{NODE}.1"
     connection = sqlite3.connect(folder / "log.db")
@@ -388,7 +386,7 @@ def test_another_schema_is_refused_and_a_changed_one_of_this_version_does_not_pr
 
 @pytest.fixture
 def killed(tmp_path: Path) -> tuple[Path, int]:
-    """A folder after kill -9, its newest batches in the WAL, and the size last answered."""
+    """A data directory after kill -9, with its newest batches in the WAL, and the last acknowledged size."""
     data_dir = tmp_path / "killed"
     writer = subprocess.Popen(
         [sys.executable, "-m", "tests.storage_writer", str(data_dir), "1"],
@@ -410,7 +408,7 @@ def contents(data_dir: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in data_dir.iterdir() if not path.name.endswith("-shm")}
 
 
-def test_a_folder_after_kill_9_is_verified_with_its_wal_and_left_as_it_was(killed: tuple[Path, int]) -> None:
+def test_a_directory_after_kill_9_is_verified_with_its_wal_and_not_modified(killed: tuple[Path, int]) -> None:
     data_dir, size = killed
     before = contents(data_dir)
     assert len(before["log.db-wal"]) > 0
@@ -423,14 +421,14 @@ def test_a_folder_after_kill_9_is_verified_with_its_wal_and_left_as_it_was(kille
     assert contents(data_dir) == before
 
 
-def test_what_a_link_leads_to_is_verified_with_its_wal(killed: tuple[Path, int], tmp_path: Path) -> None:
+def test_a_link_target_is_verified_with_its_wal(killed: tuple[Path, int], tmp_path: Path) -> None:
     data_dir, size = killed
     link = tmp_path / "link"
     link.symlink_to(data_dir / "log.db")
     assert verify(link).records >= size
 
 
-def test_a_folder_that_was_closed_is_verified_without_touching_anything(folder: Path) -> None:
+def test_a_cleanly_closed_directory_is_verified_without_changes(folder: Path) -> None:
     before = contents(folder)
     assert verify(folder).ok
     assert {path.name for path in folder.iterdir()} == set(before)
@@ -451,7 +449,7 @@ def read_only() -> Callable[[Path], None]:
     return lambda path: path.chmod(0o500)
 
 
-def test_a_read_only_folder_is_verified_where_sqlite_can_and_explained_where_not(
+def test_a_read_only_directory_is_verified_or_the_error_is_explained(
     folder: Path, killed: tuple[Path, int], read_only: Callable[[Path], None]
 ) -> None:
     data_dir, size = killed

@@ -1,4 +1,4 @@
-"""Where a node listens, and what it says if it can't: a service manager may try again."""
+"""The addresses that a node listens on, and its errors if it cannot. A service manager may retry."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def _two_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("_two_addresses")
-async def test_a_node_listens_on_every_address_of_its_name_that_it_can_have() -> None:
+async def test_a_node_listens_on_every_usable_address_of_its_name() -> None:
     asked = []
 
     def add(address: str) -> int:
@@ -36,7 +36,7 @@ async def test_a_node_listens_on_every_address_of_its_name_that_it_can_have() ->
 
 
 @pytest.mark.usefixtures("_two_addresses")
-async def test_an_error_says_that_the_name_of_the_address_cannot_be_resolved() -> None:
+async def test_an_unresolvable_listen_address_is_reported() -> None:
     with pytest.raises(BusyError, match=r"cannot resolve log-9: Name or .*; or set listen to an IP address"):
         await _listen(lambda _: 1, "log-9:1", "listen")
 
@@ -44,7 +44,7 @@ async def test_an_error_says_that_the_name_of_the_address_cannot_be_resolved() -
 @pytest.mark.parametrize("address", ["127.0.0.1:50052", "[2001:db8::1]:50052"])
 async def test_an_error_names_both_reasons_why_an_address_cannot_be_used(address: str) -> None:
     with pytest.raises(BusyError) as caught:
-        await _listen(lambda _: 0, address, "listen")  # what gRPC gives where it can't
+        await _listen(lambda _: 0, address, "listen")  # gRPC's result if it cannot bind
     why = "another program uses the port, or this host does not have the address"
     assert str(caught.value) == f"cannot listen on {address}: {why}; change listen"
     assert caught.value.exit_code is ExitCode.TRY_AGAIN

@@ -1,4 +1,4 @@
-"""A dialer against connections of the test's own: how it ends. What it is for, the integration tests see."""
+"""How a dialer stops, with fake connections. The integration tests cover its normal work."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.scripted_server import soon
 
 
 class Channel:
-    """A connection that is there at once, with one call."""
+    """A fake channel that connects at once and has one call."""
 
     def __init__(self, call: EndingCall) -> None:
         self._call = call
@@ -38,7 +38,7 @@ class Channel:
 
 
 class Peers:
-    """What a dialer tells the runtime."""
+    """Records the dialer's calls to the runtime."""
 
     def __init__(self) -> None:
         self.told: list[str] = []
@@ -60,11 +60,13 @@ def dialer_to_n2(runtime: Any) -> Dialer:
 
 
 @pytest.mark.parametrize("end", [well, broken])
-async def test_a_dialer_that_is_stopped_while_its_stream_ends_dials_no_more(
+async def test_a_dialer_stopped_while_its_stream_ends_does_not_redial(
     monkeypatch: pytest.MonkeyPatch, end: Callable[[], Exception]
 ) -> None:
-    """As when the other node ends the stream of one that follows instead of leading: it would be a bug of ours, for
-    which the node stops, or a worker that goes on dialling."""
+    """For example, the peer ends the stream while this node steps down.
+
+    Otherwise the node would stop with an internal error, or keep dialling as a worker.
+    """
     call, peers = EndingCall(end), Peers()
     runtime: Any = peers
     monkeypatch.setattr("replicad.transport.peers.connected", lambda *_, **__: Channel(call))

@@ -1,4 +1,4 @@
-"""What gRPC's own log says of a server, and what of it a node leaves out."""
+"""Which of gRPC's own server log messages a node filters out."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _filtered() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("_filtered")
-async def test_a_call_that_the_stop_of_a_server_ends_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_call_ended_by_server_shutdown_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     stopped, ended = asyncio.Event(), asyncio.Event()
 
     async def late(_: bytes, context: grpc.aio.ServicerContext[Any, Any]) -> None:

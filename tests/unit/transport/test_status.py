@@ -1,4 +1,4 @@
-"""What a node tells of an id while a new master has it drop, or replace, the record that it stands at."""
+"""Looking up an id while a new master truncates or replaces its record."""
 
 from __future__ import annotations
 
@@ -19,8 +19,10 @@ from tests.support.worker_runtime import worker_runtime
 
 
 class Node:
-    """A worker with one record that is committed, and another, ``asked``, that is not. ``meanwhile`` happens to its log
-    as soon as the id is found."""
+    """A worker with one committed record and an uncommitted one, ``asked``.
+
+    ``meanwhile`` changes its log as soon as the id is found.
+    """
 
     def __init__(self, meanwhile: Callable[[MemoryStore, LogBuilder], None]) -> None:
         before = master_log()
@@ -49,7 +51,7 @@ class Node:
             await self.runtime.close()
 
 
-async def test_an_id_that_is_there_is_told_with_whether_it_is_committed() -> None:
+async def test_a_found_id_is_reported_with_its_commit_state() -> None:
     found = await Node(lambda store, before: None).outcome()
     assert (found.offset, found.epoch, found.committed) == (1, 1, False)
 
@@ -65,7 +67,7 @@ def replaces(store: MemoryStore, before: LogBuilder) -> None:
 
 
 @pytest.mark.parametrize("meanwhile", [drops, replaces])
-async def test_what_stands_there_now_is_not_told_of_an_id_that_was_dropped(
+async def test_a_dropped_id_is_not_reported_with_the_record_that_replaced_it(
     meanwhile: Callable[[MemoryStore, LogBuilder], None],
 ) -> None:
     node = Node(meanwhile)

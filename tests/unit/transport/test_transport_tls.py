@@ -1,4 +1,4 @@
-"""A node's TLS while it runs, without a network: what is taken of files that change, and when their end is told of."""
+"""A running node's TLS, without a network: reloading changed files, and expiry warnings."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ from tests.unit.config.test_model import with_tls
 END = Tls(certificate="", key_file="", ca="", mutual_listen="", notice_days=30, warn_days=7)
 
 
-class Told:
-    """A log that keeps its events."""
+class RecordingLog:
+    """A log that records its events."""
 
     def __init__(self) -> None:
         self.events: list[tuple[str, str]] = []
@@ -47,7 +47,7 @@ class Told:
 
 
 class Call:
-    """What is looked at of a call's context."""
+    """The parts of a call's context that are used."""
 
     def __init__(self, shown: Shown | None) -> None:
         self._pem = shown.certificate.read_bytes() if shown and shown.certificate else b""
@@ -57,13 +57,13 @@ class Call:
 
 
 class Stage:
-    """A node's files, its TLS and a clock of ours."""
+    """A node's files, its TLS state and a fake clock."""
 
     def __init__(self, folder: Path) -> None:
         self.ca = new_ca(folder / "pki")
         self.shown = node_of(self.ca, "node-1", days=40)
         self.now_s = time.time()
-        self.log = Told()
+        self.log = RecordingLog()
         self.removed = 0
         self.live = LiveConfig(self.config())
         self.tls = NodeTls(self.live, self._load(), log=self.log, clock=lambda: self.now_s)  # type: ignore[arg-type]
@@ -115,11 +115,11 @@ def stage(tmp_path: Path) -> Stage:
         (-3, ("error", EXPIRED_EVERY_S)),
     ],
 )
-def test_the_nearer_the_end_the_louder_it_is_told(left_days: float, notice: tuple[str, float] | None) -> None:
+def test_the_log_level_rises_as_the_expiry_nears(left_days: float, notice: tuple[str, float] | None) -> None:
     assert expiry_notice(left_days * DAY_S, END) == notice
 
 
-def test_no_more_is_told_of_the_end_than_its_interval_allows(stage: Stage) -> None:
+def test_expiry_warnings_respect_their_interval(stage: Stage) -> None:
     stage.now_s += 20 * DAY_S  # as many are left
     for hour in range(3 * 24):
         stage.tls._log_expiry()
@@ -132,7 +132,7 @@ def test_no_more_is_told_of_the_end_than_its_interval_allows(stage: Stage) -> No
     assert "expired on " in stage.log.events[-1][1]
 
 
-async def test_files_that_have_not_changed_are_not_told_of(stage: Stage) -> None:
+async def test_unchanged_files_are_not_logged(stage: Stage) -> None:
     before = stage.tls.identity
     await stage.tls._check_files()
     await stage.reload(stage.config())
@@ -140,7 +140,7 @@ async def test_files_that_have_not_changed_are_not_told_of(stage: Stage) -> None
     assert stage.tls.identity is before
 
 
-async def test_a_whole_renewal_is_taken_once(stage: Stage) -> None:
+async def test_a_complete_renewal_is_loaded_once(stage: Stage) -> None:
     with stage.running():
         before = stage.tls.identity
         node_of(stage.ca, "node-1", days=60)
@@ -150,7 +150,7 @@ async def test_a_whole_renewal_is_taken_once(stage: Stage) -> None:
     assert stage.removed == 0
 
 
-async def test_what_does_not_fit_is_told_only_when_it_has_come_to_stay_and_the_old_goes_on(stage: Stage) -> None:
+async def test_mismatched_files_are_logged_only_if_they_persist_and_are_not_loaded(stage: Stage) -> None:
     before = stage.tls.identity.key_pem
     assert stage.shown.key
     key = stage.shown.key.read_bytes()
@@ -168,17 +168,17 @@ async def test_what_does_not_fit_is_told_only_when_it_has_come_to_stay_and_the_o
     assert stage.tls.identity.key_pem == key
 
 
-async def test_a_change_between_two_files_is_told_at_a_reload_at_once(stage: Stage) -> None:
+async def test_a_reload_reports_a_half_finished_change_at_once(stage: Stage) -> None:
     assert stage.shown.key
     stage.shown.key.write_bytes(b"half a k")
     await stage.reload(stage.config())
     assert stage.log.count("error certificate_refused") == 1
 
 
-async def test_a_look_at_the_files_that_began_before_a_reload_does_not_undo_it(
+async def test_a_file_check_that_began_before_a_reload_does_not_undo_it(
     stage: Stage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The disk is slow: the look has read the files from before when the reload asks for others."""
+    """The disk is slow: the periodic check has read the old files when the reload selects others."""
     began, go_on = threading.Event(), threading.Event()
     read = NodeTls._read
 
@@ -212,7 +212,7 @@ async def test_a_reload_takes_other_paths_and_a_config_without_tls_changes_nothi
     assert stage.log.events[-1][0] == "info certificate_reloaded"
 
 
-async def test_a_call_whose_ca_has_gone_is_refused(stage: Stage, tmp_path: Path) -> None:
+async def test_a_call_whose_ca_was_removed_is_refused(stage: Stage, tmp_path: Path) -> None:
     strange = new_ca(tmp_path / "strange")
     mine, theirs = client_of(stage.ca, "mine"), client_of(strange, "theirs")
     bundle = stage.shown.ca.read_bytes()
@@ -230,7 +230,7 @@ async def test_a_call_whose_ca_has_gone_is_refused(stage: Stage, tmp_path: Path)
     stage.tls.admit(Call(mine))
 
 
-def test_a_call_with_a_certificate_that_has_expired_since_its_connection_was_made_is_refused(stage: Stage) -> None:
+def test_a_call_is_refused_if_its_certificate_expired_after_connecting(stage: Stage) -> None:
     shown = client_of(stage.ca, "mine", days=1)
     stage.tls.admit(Call(shown))
     stage.now_s += 2 * DAY_S
@@ -238,7 +238,7 @@ def test_a_call_with_a_certificate_that_has_expired_since_its_connection_was_mad
         stage.tls.admit(Call(shown))
 
 
-def test_a_caller_is_told_the_address_of_the_kind_of_port_that_it_called(stage: Stage) -> None:
+def test_a_caller_gets_the_address_for_the_kind_of_port_that_it_called(stage: Stage) -> None:
     config = stage.config()
     with contextlib.ExitStack() as stack:
         stack.callback(by_mutual_port.set, False)
@@ -249,8 +249,8 @@ def test_a_caller_is_told_the_address_of_the_kind_of_port_that_it_called(stage: 
         assert address_of(config, "nobody") == ""
 
 
-async def test_a_renewed_ca_of_the_same_folder_is_seen(stage: Stage) -> None:
-    """The way of `pki renew ca`: the bundle grows, then shrinks."""
+async def test_a_renewed_ca_in_the_same_directory_is_loaded(stage: Stage) -> None:
+    """As with `pki renew ca`: the bundle grows, then shrinks."""
     ca = Authority.open(stage.ca.folder)
     ca.add_ca(days=100, now=now(), force=False)
     await stage.reload(stage.config())

@@ -1,4 +1,4 @@
-"""Errors over the wire: the same class on the other side, and never a word lost about whether it was applied."""
+"""Errors keep their class and their applied state on the wire."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def facts(error: ServiceError) -> tuple[object, ...]:
 
 
 @pytest.mark.parametrize("kind", SERVICE_ERRORS.values())
-def test_every_error_survives_the_detail_and_the_trailer_whole(kind: type[ServiceError]) -> None:
+def test_every_error_round_trips_through_the_detail_and_the_trailer(kind: type[ServiceError]) -> None:
     error = kind("why", offset=0, nodes=2, master="b", master_address="127.0.0.1:5", retry_after_s=1.5)
     assert facts(error_from_detail(error_to_detail(error))) == facts(error)
     received = error_from_trailer(failure(error).trailer)
@@ -51,7 +51,7 @@ def test_the_trailer_of_release_0_3_is_read() -> None:
     assert facts(received) == (Unavailable, "why", Applied.NO, *fields.values(), 1.5)
 
 
-def test_an_offset_that_is_not_known_is_not_offset_0() -> None:
+def test_an_unknown_offset_is_not_offset_0() -> None:
     assert error_from_detail(error_to_detail(Unavailable())).offset is None
 
 
@@ -63,7 +63,7 @@ def test_the_trailer_is_a_google_rpc_status() -> None:
     assert public.ErrorDetail.FromString(detail.value).code == 429
 
 
-def test_an_error_of_a_later_release_keeps_what_it_says_about_the_message() -> None:
+def test_an_unknown_error_code_keeps_its_applied_state() -> None:
     error = error_from_detail(
         public.ErrorDetail(code=451, name="SEALED", applied=public.APPLIED_NO, message="the log is sealed")
     )
@@ -72,18 +72,18 @@ def test_an_error_of_a_later_release_keeps_what_it_says_about_the_message() -> N
     assert "451 SEALED: the log is sealed" in str(error)
 
 
-def test_what_a_known_error_says_about_the_message_is_the_senders_word() -> None:
+def test_the_applied_state_of_a_known_error_comes_from_the_sender() -> None:
     assert error_from_detail(log_pb2.ErrorDetail(name="UNAVAILABLE", applied="unknown")).applied is Applied.UNKNOWN
     assert error_from_detail(log_pb2.ErrorDetail(name="UNAVAILABLE", applied="maybe")).applied is Applied.UNKNOWN
     assert Unavailable.applied is Applied.NO
 
 
-def test_a_retry_after_is_rounded_up_and_stays_within_its_field() -> None:
+def test_retry_after_is_rounded_up_and_fits_its_field() -> None:
     assert error_to_detail(RateLimited(retry_after_s=0.0001)).retry_after_ms == 1
     assert error_to_detail(RateLimited(retry_after_s=1e9)).retry_after_ms == 2**32 - 1
 
 
-def test_a_message_that_utf8_cannot_hold_still_gets_through() -> None:
+def test_a_message_that_is_not_encodable_as_utf8_is_still_sent() -> None:
     error = error_from_trailer(failure(InternalError("file \udcff")).trailer)
     assert error is not None
     assert error.message == "file \\udcff"
@@ -100,12 +100,12 @@ def test_a_message_that_utf8_cannot_hold_still_gets_through() -> None:
         ).SerializeToString(),
     ],
 )
-def test_a_trailer_that_is_not_ours_gives_no_error(trailer: bytes) -> None:
+def test_a_foreign_trailer_yields_no_error(trailer: bytes) -> None:
     assert error_from_trailer(trailer) is None
 
 
 @pytest.mark.parametrize("letter", ["x", "\u00e9", "\U0001f600", "\udcff"])
-def test_a_long_message_is_cut_so_that_grpc_takes_the_trailers(letter: str) -> None:
+def test_a_long_message_is_truncated_to_fit_the_grpc_trailers(letter: str) -> None:
     error = BadRequest(letter * 100_000, master="node-1")
     received = error_from_trailer(failure(error).trailer)
     assert isinstance(received, BadRequest)

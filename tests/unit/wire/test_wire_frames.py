@@ -1,4 +1,4 @@
-"""Frames between nodes: round trips, and what is malformed."""
+"""Frames between nodes: round trips and malformed input."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ BATCH = Batch(3, 100, 2, 1_700_000_000_000, ROOT, "node-1", b"s" * 64, b"body")
         Fetch(7, 1 << 20),
     ],
 )
-def test_a_masters_frame_comes_back_as_it_was_encoded(frame: MasterFrame) -> None:
+def test_a_master_frame_round_trips(frame: MasterFrame) -> None:
     assert decode_master_frame(encode_master_frame(frame)) == frame
 
 
@@ -78,11 +78,11 @@ def test_a_masters_frame_comes_back_as_it_was_encoded(frame: MasterFrame) -> Non
         Refused("epoch", "promised 4", 4),
     ],
 )
-def test_a_workers_frame_comes_back_as_it_was_encoded(frame: WorkerFrame) -> None:
+def test_a_worker_frame_round_trips(frame: WorkerFrame) -> None:
     assert decode_worker_frame(encode_worker_frame(frame)) == frame
 
 
-def test_an_append_joined_around_its_body_is_the_same_bytes_as_protobuf_makes() -> None:
+def test_a_hand_assembled_append_equals_the_protobuf_encoding() -> None:
     message = pb.MasterFrame()
     append = message.append
     append.commit_size = 99
@@ -121,7 +121,7 @@ def _append(**changes: object) -> bytes:
         encode_master_frame(AppendBatch(BATCH, 99))[:-1],
     ],
 )
-def test_a_malformed_masters_frame_is_refused(data: bytes) -> None:
+def test_a_malformed_master_frame_is_refused(data: bytes) -> None:
     with pytest.raises(PeerError) as caught:
         decode_master_frame(data)
     assert caught.value.reason == "malformed"
@@ -138,7 +138,7 @@ def test_a_malformed_masters_frame_is_refused(data: bytes) -> None:
         pb.WorkerFrame(supply=pb.Supply(batches=[pb.Batch(root=ROOT)])).SerializeToString(),
     ],
 )
-def test_a_malformed_workers_frame_is_refused(data: bytes) -> None:
+def test_a_malformed_worker_frame_is_refused(data: bytes) -> None:
     with pytest.raises(PeerError) as caught:
         decode_worker_frame(data)
     assert caught.value.reason == "malformed"

@@ -1,4 +1,4 @@
-"""The gate for posts: what a frame must be, and that a refusal names the message at fault and the remedy."""
+"""Validation of posts. A refusal names the invalid message and the remedy."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ def refusal(data: bytes) -> FrameError:
     return caught.value
 
 
-def test_a_frame_comes_back_as_it_was_encoded() -> None:
+def test_a_frame_round_trips() -> None:
     assert decode(frame(["a", "b"], [b"", b"xy"], [b"", LABELS])) == PostFrame(
         9, Messages(["a", "b"], [b"", b"xy"], [b"", LABELS], 2 + len(LABELS)), "majority", 1500
     )
 
 
-def test_headers_that_are_all_empty_are_no_headers() -> None:
+def test_all_empty_headers_decode_as_no_headers() -> None:
     assert decode(frame(["a", "b"], None, [b"", b""])).messages.headers == []
 
 
@@ -68,13 +68,13 @@ def test_headers_that_are_all_empty_are_no_headers() -> None:
         (frame(["a"], None, [encode_headers({"replicad:encrypted": "yes"})]), "has an invalid value"),
     ],
 )
-def test_a_bad_frame_is_refused_with_its_sequence_and_the_message_at_fault(data: bytes, words: str) -> None:
+def test_an_invalid_frame_is_refused_with_its_sequence_and_message_index(data: bytes, words: str) -> None:
     error = refusal(data).error
     assert isinstance(error, BadRequest)
     assert words in str(error)
 
 
-def test_the_header_that_says_encrypted_is_taken_with_a_content_tag_and_the_prefix_elsewhere_is_no_fault() -> None:
+def test_the_encryption_header_and_a_reserved_prefix_elsewhere_are_accepted() -> None:
     good = [
         encode_headers({"replicad:encrypted": "fernet:" + "-aZ_9" * 8 + "abc"}),
         encode_headers({"my-replicad:": ""}),
@@ -82,13 +82,13 @@ def test_the_header_that_says_encrypted_is_taken_with_a_content_tag_and_the_pref
     assert decode(frame(["a", "b"], None, good)).messages.headers == good
 
 
-def test_a_single_post_is_refused_a_reserved_header_with_the_remedy() -> None:
+def test_a_reserved_header_in_a_single_post_is_refused_with_a_remedy() -> None:
     request = PostRequest(id="a", headers={"replicad:mine": "1"}).SerializeToString()
     with pytest.raises(BadRequest, match=r"'replicad:mine' begins with 'replicad:', .*; rename it"):
         decode_post(request, payload_bytes=10, frame_bytes=1 << 20)
 
 
-def test_the_reserved_prefix_inside_or_across_ids_is_no_fault() -> None:
+def test_the_reserved_prefix_inside_or_across_ids_is_accepted() -> None:
     assert decode(frame(["my-replicad:1", "repli", "cad:2"])).messages.ids == ["my-replicad:1", "repli", "cad:2"]
 
 
@@ -107,7 +107,7 @@ def test_a_payload_over_the_limit_is_refused_by_index_with_the_limit_named() -> 
         (frame(["a"], None, [LABELS[:-1]]), "headers are malformed"),
     ],
 )
-def test_who_posts_one_message_is_told_no_number(data: bytes, told: str) -> None:
+def test_the_error_for_a_single_message_has_no_index(data: bytes, told: str) -> None:
     assert str(refusal(data).error).startswith(told)
 
 
@@ -119,7 +119,7 @@ def test_a_frame_may_hold_its_limit_and_one_largest_payload_but_no_more() -> Non
 
 
 @pytest.mark.parametrize("garbage", [b"\xff\xff\xff", frame(["a"])[:-1], b"\x12\x01\xff"])
-def test_bytes_that_are_no_frame_are_a_bad_request(garbage: bytes) -> None:
+def test_an_undecodable_frame_is_a_bad_request(garbage: bytes) -> None:
     with pytest.raises(BadRequest):
         decode(garbage)
 
@@ -145,14 +145,14 @@ def test_a_bad_single_post_is_a_bad_request(request_message: PostRequest) -> Non
         decode_post(request_message.SerializeToString(), payload_bytes=2, frame_bytes=1 << 20)
 
 
-def test_a_single_post_that_is_too_large_or_no_message_is_refused() -> None:
+def test_an_oversized_or_undecodable_single_post_is_refused() -> None:
     with pytest.raises(TooLarge):
         decode_post(PostRequest(id="a", payload=b"xyz").SerializeToString(), payload_bytes=2, frame_bytes=1 << 20)
     with pytest.raises(BadRequest):
         decode_post(b"\xff", payload_bytes=2, frame_bytes=1 << 20)
 
 
-def test_results_come_back_as_they_were_encoded() -> None:
+def test_results_round_trip() -> None:
     results = [
         FrameResult(1, runs=(Run(0, 3, 70, False), Run(4, 1, 8, True)), nodes=2),
         FrameResult(2, runs=(Run(0, 1, 9, False),), errors=((1, IdConflict("taken", offset=5)),)),
@@ -167,7 +167,7 @@ def test_results_come_back_as_they_were_encoded() -> None:
     assert decoded[2].error.master_address == "127.0.0.1:2"
 
 
-def test_a_result_with_an_error_for_all_and_runs_beside_it_is_malformed() -> None:
+def test_a_result_with_both_a_frame_error_and_runs_is_malformed() -> None:
     message = log_pb2.PostFrameResults()
     result = message.results.add(sequence=1)
     result.runs.add(count=1)

@@ -40,7 +40,7 @@ def test_the_status_says_whether_a_post_was_applied_also_after_forwarding(kind: 
         ([4 * MIB], 0, [], 1),  # the filter has skipped offset 0
     ],
 )
-def test_only_a_record_alone_exceeds_the_default_limit(
+def test_only_a_single_record_may_exceed_the_default_limit(
     sizes: list[int], start: int, offsets: list[int], next_offset: int
 ) -> None:
     records = [Record(n, 1, 0, f"id-{n}", "shop", {}, bytes(size), True) for n, size in enumerate(sizes, 1)]

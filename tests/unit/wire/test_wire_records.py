@@ -1,4 +1,4 @@
-"""Bodies and list responses: made once, taken apart whole lists at a time, refused when their lists do not fit."""
+"""Bodies and list responses: encoding, bulk decoding, and refusal of inconsistent lists."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def body(leaves: Sequence[bytes], headers: Sequence[bytes] = ()) -> bytes:
     return encode_records(records(leaves, headers))
 
 
-def test_a_body_comes_back_as_it_was_encoded() -> None:
+def test_a_body_round_trips() -> None:
     original = records([leaf(7, "a"), leaf(8, "b")], [b"", encode_headers({"k": "v"})])
     assert decode_records(encode_records(original)) == original
 
@@ -56,13 +56,13 @@ def test_a_body_comes_back_as_it_was_encoded() -> None:
         body_pb2.Records(leaves=[], salts=b"", payloads=[b"p"]),
     ],
 )
-def test_a_body_whose_lists_do_not_fit_each_other_is_malformed(wrong: body_pb2.Records) -> None:
+def test_a_body_with_inconsistent_lists_is_malformed(wrong: body_pb2.Records) -> None:
     with pytest.raises(PeerError) as caught:
         decode_records(wrong.SerializeToString())
     assert caught.value.reason == "malformed"
 
 
-def test_a_list_response_is_the_same_bytes_as_protobuf_makes() -> None:
+def test_a_list_response_equals_the_protobuf_encoding() -> None:
     bodies = [body([leaf(0, "a")]), body([leaf(1, "b" * 100), leaf(2, "c")])]
     by_protobuf = log_pb2.ListResponse(
         commit_size=300, records=[body_pb2.Records.FromString(each) for each in bodies]
@@ -71,7 +71,7 @@ def test_a_list_response_is_the_same_bytes_as_protobuf_makes() -> None:
 
 
 def test_records_of_one_client_and_of_many_decode_alike() -> None:
-    """20 leaves of one length take the way by columns; with one odd id among them they take the other."""
+    """20 leaves of equal length are decoded by columns. One id of another length selects the general path."""
     even = [leaf(offset, f"id-{offset:04}") for offset in range(20)]
     odd = [*even, leaf(20, "x", author="mallory é")]
     _, [by_columns] = decode_list_response(encode_list_response(0, [body(even)]))
@@ -81,7 +81,7 @@ def test_records_of_one_client_and_of_many_decode_alike() -> None:
     assert (one_by_one[20].id, one_by_one[20].author) == ("x", "mallory é")
 
 
-def test_leaves_of_one_length_but_different_makeup_keep_their_own_ids_and_authors() -> None:
+def test_equal_length_leaves_with_different_layouts_keep_their_ids_and_authors() -> None:
     leaves = [leaf(i, "abc", author="de") if i % 2 else leaf(i, "ab", author="cde") for i in range(16)]
     _, [decoded] = decode_list_response(encode_list_response(0, [body(leaves)]))
     assert {(record.id, record.author) for record in decoded} == {("abc", "de"), ("ab", "cde")}
@@ -104,7 +104,7 @@ def test_records_below_the_commit_size_are_committed(commit_size: int, committed
     assert [record.committed for record in decoded] == [True] * committed + [False] * (10 - committed)
 
 
-def test_headers_come_back_as_mappings_and_cannot_be_changed() -> None:
+def test_headers_are_decoded_as_immutable_mappings() -> None:
     data = encode_list_response(0, [body([leaf(0, "a"), leaf(1, "b")], [encode_headers({"k": "v"}), b""])])
     _, [[with_headers, without]] = decode_list_response(data)
     assert (with_headers.headers, without.headers) == ({"k": "v"}, {})
@@ -112,7 +112,7 @@ def test_headers_come_back_as_mappings_and_cannot_be_changed() -> None:
         with_headers.headers["k"] = "w"  # type: ignore[index]
 
 
-def test_a_record_comes_whole_to_another_process() -> None:
+def test_a_record_survives_pickling() -> None:
     encoded = encode_headers({"kind": "greeting"})
     _, [[record]] = decode_list_response(encode_list_response(1, [body([leaf(0, "a")], [encoded])]))
     for there in (pickle.loads(pickle.dumps(record)), copy.deepcopy(record)):  # noqa: S301 - our own
@@ -141,17 +141,17 @@ def test_a_gap_inside_a_body_is_refused(count: int) -> None:
         [leaf(i, f"{i}") + b"x" for i in range(10)],
     ],
 )
-def test_leaves_that_are_not_leaves_are_malformed(leaves: list[bytes]) -> None:
+def test_invalid_leaves_are_malformed(leaves: list[bytes]) -> None:
     with pytest.raises(PeerError) as caught:
         decode_list_response(encode_list_response(0, [body(leaves)]))
     assert caught.value.reason == "malformed"
 
 
-def test_a_response_with_no_records_is_a_sign_of_life() -> None:
+def test_a_response_without_records_is_a_keepalive() -> None:
     assert decode_list_response(encode_list_response(12, [])) == (12, [])
 
 
-def test_a_record_knows_its_text_and_whether_the_log_wrote_it() -> None:
+def test_a_record_exposes_its_text_and_whether_it_is_internal() -> None:
     message = body_pb2.Records(
         leaves=[leaf(0, "replicad:epoch:1"), leaf(1, "b")], salts=SALT * 2, payloads=[b"", b"\xff"]
     )

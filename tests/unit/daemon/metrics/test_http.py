@@ -80,7 +80,7 @@ def test_get_and_head_are_answered_and_nothing_is_logged(serve: Serve, capfd: py
     assert capfd.readouterr() == ("", "")
 
 
-def test_it_listens_on_ipv6(serve: Serve) -> None:
+def test_the_server_listens_on_ipv6(serve: Serve) -> None:
     try:
         socket.create_server(("::1", 0), family=socket.AF_INET6).close()
     except OSError:
@@ -101,7 +101,7 @@ def test_connections_are_limited_in_total_and_for_each_address(serve: Serve) -> 
     eventually_true(lambda: ask(address, source="127.0.1.1"), what="the closed connections no longer count")
 
 
-def test_a_handshake_that_hangs_holds_up_nobody(serve: Serve, tls: ssl.SSLContext, tmp_path: Path) -> None:
+def test_a_hung_handshake_blocks_no_other_connection(serve: Serve, tls: ssl.SSLContext, tmp_path: Path) -> None:
     address = serve(tls=tls)
     with connect(address):
         assert get(join_address(*address), "/", tls=ssl.create_default_context(cafile=tmp_path / "ca.crt"))[0] == 200
@@ -120,7 +120,7 @@ def test_a_slow_caller_is_cut_off(
                 connection.sendall(begin)
             except ConnectionError:
                 return True
-            begin = b"a"  # each byte comes in time, and all are too few for the limit of the size
+            begin = b"a"  # each byte is in time, and the total is below the size limit
             return False
 
         assert eventually_true(is_cut_off, what="the server closes the connection")

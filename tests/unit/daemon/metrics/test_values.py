@@ -22,7 +22,7 @@ def test_the_table_of_metrics_is_current() -> None:
     assert PAGE.read_text() == with_current_table(PAGE.read_text()), "run scripts/generate_metrics_table.py"
 
 
-def test_a_bucket_counts_all_durations_up_to_its_bound_and_an_absent_value_has_no_sample() -> None:
+def test_buckets_are_cumulative_and_an_absent_value_has_no_sample() -> None:
     syncs = Histogram()
     for duration_s, count in ((0.5, 3), (0.75, 2), (60.0, 1)):
         syncs.observe(duration_s, count)
@@ -49,7 +49,7 @@ def test_each_message_of_a_frame_counts_once_by_its_code() -> None:
     assert (sum(counts.durations["all"].counts), counts.durations["all"].sum_s) == (16, 8.0)
 
 
-def test_the_counter_of_each_answer_to_a_post_exists_from_the_start() -> None:
+def test_every_post_result_counter_exists_from_the_start() -> None:
     of_posts = {error.code for error in SERVICE_ERRORS.values() if error.applied is not Applied.NOT_A_POST}
     assert set(CODES) == {200} | of_posts - {401, 403}  # these are refused before a message is read
 
@@ -70,7 +70,7 @@ def test_old_ages_stay_nearly_exact_in_bounded_memory() -> None:
         assert log.age_s(offset, end) == pytest.approx(end - offset, rel=3 * growth.PRECISION)
 
 
-def test_the_time_of_a_backup_replaces_a_link_and_belongs_to_the_owner_of_the_directory(tmp_path: Path) -> None:
+def test_the_backup_time_file_replaces_a_link_and_gets_the_directory_owner(tmp_path: Path) -> None:
     data_dir, other = tmp_path / "data", tmp_path / "other"
     data_dir.mkdir()
     if os.geteuid() == 0:
