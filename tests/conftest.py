@@ -1,4 +1,4 @@
-"""What all tests share: their order, how they are spread over processes, and how much Hypothesis tries."""
+"""Settings for all tests: their order, their distribution over processes, and the Hypothesis profiles."""
 
 import os
 import signal

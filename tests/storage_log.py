@@ -31,7 +31,7 @@ class KeyPair:
 
     @property
     def keyring(self) -> Keyring:
-        """With this key as NODE's."""
+        """Return a keyring with this key for NODE."""
         return Keyring({NODE: [NodeKey("0c0ffee0", self)]})
 
     @property

@@ -21,7 +21,7 @@ QUEUE_BYTES = 8 << 20
 
 
 class Cable:
-    """1. Frames in transit are lost when the cable is closed."""
+    """A cable between two interfaces. Frames in transit are lost when the cable is closed."""
 
     def __init__(self, ends: tuple[str, str], *, delay_s: float, jitter_s: float, twice: float) -> None:
         """Forward frames between the interfaces ``ends`` with a delay of ``delay_s`` and up to ``jitter_s`` more.

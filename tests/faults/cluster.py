@@ -42,7 +42,7 @@ SETTINGS: dict[str, dict[str, object]] = {
 
 
 class FaultCluster:
-    """1. A node that was killed or has ended is not restarted automatically."""
+    """A cluster of daemons for fault injection. A node that was killed or has ended is not restarted automatically."""
 
     def __init__(self, folder: Path, *, nodes: int, number: int, previous: Path | None = None) -> None:
         """``previous`` is a directory with the package of the previous release, which nodes run until they are

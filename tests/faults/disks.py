@@ -33,7 +33,7 @@ class Disk:
         """Unmount the disk. No process may have a file open there."""
         run("umount", str(self._folder))
 
-    def take_power(self) -> None:
+    def cut_power(self) -> None:
         """Simulate a power failure: keep only the data that is on the device now. No process may use the disk."""
         self._lives += 1
         survivor = self._image.with_name(f"{self._image.name}.{self._lives}")

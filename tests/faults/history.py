@@ -9,7 +9,7 @@ from itertools import pairwise, zip_longest
 
 from replicad.errors import Applied, ServiceError
 
-RSS_MIB = 400  # what a node may take, whoever is slow, away or behind: several times what it needs
+RSS_MIB = 400  # the memory limit of a node under any fault: several times what it needs
 Logs = Mapping[str, Sequence[str]]  # each node's ids, in the order of their offsets
 
 
@@ -19,7 +19,10 @@ class Violation(AssertionError):
 
 @dataclass
 class History:
-    """1. An id is in one of ``safe``, ``weak``, ``unknown`` and ``refused`` unless its post is pending."""
+    """The answers that clients got.
+
+    An id is in one of ``safe``, ``weak``, ``unknown`` and ``refused`` unless its post is pending.
+    """
 
     safe: dict[str, int] = field(default_factory=dict)  # acknowledged at a majority or more: never lost
     weak: set[str] = field(default_factory=set)  # acknowledged by less: may be lost with a node

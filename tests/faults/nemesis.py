@@ -30,7 +30,7 @@ CUT_TO = (0.4, 0.95)  # of a file: what a node has promised is near its beginnin
 
 
 class Nemesis:
-    """What the faults share."""
+    """The cluster and the helpers that all faults use."""
 
     def __init__(self, cluster: FaultCluster, workload: Workload, client: AsyncClient, *, seed: int) -> None:
         self.cluster, self.workload, self.client, self.rng = cluster, workload, client, random.Random(seed)
@@ -193,7 +193,7 @@ async def late(nemesis: Nemesis) -> str:
 async def power_loss(nemesis: Nemesis) -> str:
     name = nemesis.master_or_any()
     await nemesis.call(nemesis.cluster.kill, name)
-    await nemesis.call(nemesis.cluster.disks[name].take_power)
+    await nemesis.call(nemesis.cluster.disks[name].cut_power)
     nemesis.cluster.start(name)
     return name
 
@@ -201,7 +201,7 @@ async def power_loss(nemesis: Nemesis) -> str:
 async def power_loss_of_all(nemesis: Nemesis) -> str:
     await nemesis.call(nemesis.cluster.kill_all)
     for name in nemesis.cluster.names:
-        await nemesis.call(nemesis.cluster.disks[name].take_power)
+        await nemesis.call(nemesis.cluster.disks[name].cut_power)
     for name in nemesis.rng.sample(nemesis.cluster.names, len(nemesis.cluster.names)):
         nemesis.cluster.start(name)
     return "all"

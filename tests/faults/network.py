@@ -20,7 +20,7 @@ def run(*command: str) -> str:
 
 
 class Network:
-    """1. Clients use this machine's address on the bridge, ``client_ip``."""
+    """The namespaces and their bridge. Clients use this machine's address on the bridge, ``client_ip``."""
 
     def __init__(self, names: Sequence[str], *, number: int) -> None:
         """``number``, 0 to 255, distinguishes networks that exist at the same time."""

@@ -36,7 +36,7 @@ root_only = pytest.mark.skipif(
 # --- the judge --------------------------------------------------------------------------------------------------
 
 
-def told() -> History:
+def sample_history() -> History:
     """Return a history with each kind of answer: two safe messages, one weak, one unknown, one refused."""
     history = History()
     history.acknowledged("a", 1, by_majority=True, now=1.0)
@@ -53,7 +53,7 @@ GOOD = ["replicad:epoch:1", "a", "b"]
 
 @pytest.mark.parametrize("more", [[], ["weak"], ["unknown"], ["unknown", "weak"]])
 def test_history_accepts_a_log_with_or_without_uncertain_posts(more: list[str]) -> None:
-    told().judge({"n1": [*GOOD, *more], "n2": [*GOOD, *more]})
+    sample_history().judge({"n1": [*GOOD, *more], "n2": [*GOOD, *more]})
 
 
 @pytest.mark.parametrize(
@@ -68,13 +68,13 @@ def test_history_accepts_a_log_with_or_without_uncertain_posts(more: list[str]) 
 )
 def test_history_rejects_a_log_that_contradicts_the_answers(log: list[str], text: str) -> None:
     with pytest.raises(Violation, match=text):
-        told().judge({"n1": log, "n2": log})
+        sample_history().judge({"n1": log, "n2": log})
 
 
 def test_history_detects_diverged_logs_and_undone_reads() -> None:
     with pytest.raises(Violation, match="n1 and n2 differ at offset 3"):
-        told().judge({"n1": [*GOOD, "weak"], "n2": [*GOOD, "unknown"]})
-    history = told()
+        sample_history().judge({"n1": [*GOOD, "weak"], "n2": [*GOOD, "unknown"]})
+    history = sample_history()
     with pytest.raises(Violation, match="offset 1 was read as a, and then as b"):
         history.read(1, "b")
     history.read(3, "weak")
@@ -83,7 +83,7 @@ def test_history_detects_diverged_logs_and_undone_reads() -> None:
 
 
 def test_history_detects_two_masters_in_an_epoch_and_a_falling_commit_size() -> None:
-    history = told()
+    history = sample_history()
     history.status("n1", epoch=4, commit_size=10, is_open=True)
     history.status("n2", epoch=4, commit_size=9, is_open=False)
     with pytest.raises(Violation, match="both open in epoch 4"):
@@ -94,8 +94,8 @@ def test_history_detects_two_masters_in_an_epoch_and_a_falling_commit_size() -> 
 
 
 def test_a_post_counts_as_lost_if_one_log_lacks_it() -> None:
-    assert told().lost({"n1": GOOD, "n2": GOOD}) == []
-    assert told().lost({"n1": GOOD, "n2": GOOD[:-1]}) == ["b"]
+    assert sample_history().lost({"n1": GOOD, "n2": GOOD}) == []
+    assert sample_history().lost({"n1": GOOD, "n2": GOOD[:-1]}) == ["b"]
 
 
 def test_only_concurrent_posts_may_overtake_each_other() -> None:
@@ -112,7 +112,7 @@ def test_only_concurrent_posts_may_overtake_each_other() -> None:
 
 
 def test_a_linearizable_read_must_include_earlier_acknowledgements_and_reads() -> None:
-    history = told()
+    history = sample_history()
     with pytest.raises(Violation, match="read on n1 lacks offset 2"):
         history.read_linearizably("n1", {1: "a"}, committed=history.committed)
     concurrent = history.committed
@@ -123,7 +123,7 @@ def test_a_linearizable_read_must_include_earlier_acknowledgements_and_reads() -
 
 
 def test_only_a_not_applied_error_rules_a_post_out() -> None:
-    history = told()
+    history = sample_history()
     assert (history.refused, history.unknown) == ({"refused"}, {"unknown"})
     assert StorageFull.applied is Applied.NO
 
@@ -151,7 +151,7 @@ def test_a_power_loss_drops_only_unsynced_data(tmp_path: Path) -> None:
                     file.flush()
                     os.fsync(file.fileno())
                     sync_folder(folder)
-        disk.take_power()
+        disk.cut_power()
         assert (folder / "synced").read_bytes() == bytes(100_000)
         canary = folder / "canary"
         assert not canary.exists() or canary.stat().st_size == 0, "the stand-in for a power loss loses nothing"

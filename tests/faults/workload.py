@@ -18,7 +18,7 @@ from tests.faults.history import History, Violation
 
 POSTERS: tuple[str | int, ...] = (
     ("majority",) * 8 + (1,) * 2 + ("all",) * 2
-)  # who waits for all waits for whoever is away
+)  # a post at w=all waits for any node that is down
 POST_S = 20.0  # longer than most faults: the library's own patience is part of what is tried
 PACE_S, BURST_PACE_S = 8.0, 0.02  # the mean time between two posts of one poster
 STEADY_S = 0.2  # between the posts of one more poster: the resolution of the time without a post

@@ -1,4 +1,4 @@
-"""The long run of ``make fuzz``: every target, or those that are named, for some seconds in all; or one input again."""
+"""``make fuzz``: run all or the named targets for a given time, or replay one input."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ FOUND = ROOT / "build" / "fuzz"  # inputs that found something; `make clean` tak
 MAX_KEPT = 16  # inputs of a target that the repository holds beside those that found something: a corpus, not a dump
 
 _RSS_MIB = 1024
-_INPUT_S = 5  # libFuzzer's own alarm, for what hangs; what is merely slow, the target tells itself
+_INPUT_S = 5  # libFuzzer's timeout, for hangs; the target itself reports slow inputs
 _LEAVE_S = 60  # for imports, what is made once, and the last input
 _RUNS = re.compile(r"stat::number_of_executed_units:\s*(\d+)")
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster
 from tests.fuzz.port import PortFuzz
-from tests.support.nodes import TOKEN, all_level, raw_logs, running_cluster, same_records, verified
+from tests.support.nodes import TOKEN, raw_logs, running_cluster, same_records, verified, wait_in_sync
 from tests.support.rawlog import new_id
 
 SETTINGS = {"limits": {"payload": "64KiB"}, "constants": {"transport.posting.FRAME_BYTES": 128 << 10}}
@@ -25,7 +25,7 @@ PAUSE_S = 0.01
 def attacked_cluster(
     folder: Path, *, seed: int, attacks: int = 1 << 62, seconds: float = 1e9, nodes: int = 3
 ) -> Counter[str]:
-    """What came of the attacks, counted. Raises AssertionError (FindingError) with what is not as it must be."""
+    """Attack a cluster and count the outcomes. Raises AssertionError (FindingError) if a check fails."""
     with running_cluster(folder, nodes=nodes, settings=SETTINGS) as cluster:
         pids = {node.name: cluster.pid(node.name) for node in cluster.nodes}
         told = asyncio.run(_attack(cluster, seed, attacks, seconds))
@@ -51,7 +51,7 @@ async def _attack(cluster: DevCluster, seed: int, attacks: int, seconds: float) 
                 honest.cancel()
             with suppress(asyncio.CancelledError):
                 await honest  # a post that failed is raised here
-        await all_level(logs)
+        await wait_in_sync(logs)
         for name, log in logs.items():
             growth = (await log.status()).rss_bytes - before[name]
             assert growth < GROWTH_BYTES, f"seed {seed}: {name} has grown by {growth >> 20} MiB"

@@ -197,8 +197,7 @@ class PortFuzz:
         return await _send(address, b"".join(parts))
 
     async def _compressed(self, address: str, rng: random.Random) -> str:
-        """A message that says it is compressed: as told in the headers or not, whole or not, or far larger than it
-        looks."""
+        """Build a message flagged as compressed: with or without the header, maybe truncated or a gzip bomb."""
         plain = rng.choice((b"", self._body(rng)[5:], bytes(1 << 20), bytes(32 << 20)))
         data = rng.choice((gzip.compress(plain), zlib.compress(plain), plain[:1000]))
         if rng.random() < 0.5:

@@ -13,14 +13,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-SECONDS = 1.0  # for one input, of a few KiB at the most: beyond, a stranger could hold a node up
+SECONDS = 1.0  # for one input of a few KiB; with more, an attacker could stall a node
 GROWTH_KIB = 128 << 10  # of the process's peak memory by one input
 
 CORPUS = Path(__file__).parent / "corpus"
 
 
 class FindingError(AssertionError):
-    """An input did what it must not: raise something undocumented, warn, take too long or too much memory."""
+    """An input caused an undocumented error or a warning, or took too much time or memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,14 +62,14 @@ class Target:
 
     @property
     def corpus(self) -> Path:
-        """The folder of inputs that are kept: those that found something, and those that reach what seeds do not."""
+        """The directory of saved inputs: those that found a bug, and those that cover more than the seeds."""
         return CORPUS / self.name
 
     def kept(self) -> list[Path]:
         return sorted(path for path in self.corpus.glob("*") if path.is_file())
 
     def inputs(self) -> list[bytes]:
-        """All good beginnings: the seeds, then what is kept."""
+        """Return the starting inputs: the seeds, then the corpus."""
         return [*self.seeds(), *(path.read_bytes() for path in self.kept())]
 
 

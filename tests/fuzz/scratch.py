@@ -1,4 +1,4 @@
-"""A folder of this process's own, for the parsers that read files; gone when the process ends."""
+"""A temporary directory of this process, for parsers that read files."""
 
 from __future__ import annotations
 

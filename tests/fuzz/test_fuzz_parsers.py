@@ -1,4 +1,4 @@
-"""The bounded part of the fuzzing: what is kept, some seconds of Hypothesis, of our own mutations and of atheris."""
+"""The bounded part of the fuzzing: the corpus, and some seconds of Hypothesis, our own mutations and atheris."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def test_a_second_of_atheris_finds_nothing(name: str) -> None:
 
 
 def _with_a_bug(data: bytes) -> None:
-    """Raises what it does not document, for one input in some thousands that are not guided."""
+    """Raise an undocumented error for one in some thousands of unguided inputs."""
     fields = read_fields(data) or []
     if any(number == 3 and content == b"\x80\x01" for number, _, content in fields):
         raise KeyError("a bug")

@@ -1,6 +1,6 @@
-"""The cluster of a test: three real processes over loopback, shared with all tests that want the same settings.
+"""The cluster of a test: three real processes over loopback, shared by all tests with the same settings.
 
-What a test may do to it, and what is put in order before the next one, is in tests/support/shared_clusters.py.
+tests/support/shared_clusters.py describes what a test may do to it, and how it is reset for the next one.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def tls() -> bool:
 
 @pytest.fixture
 def cluster(clusters: SharedClusters, settings: Mapping[str, object], tls: bool) -> DevCluster:
-    """Three nodes, node-1 the master, all level. Earlier tests have left records in their log."""
+    """Three nodes in sync, with node-1 as the master. Earlier tests have left records in their log."""
     return clusters.take(settings=settings, tls=tls)
 
 

@@ -1,4 +1,4 @@
-"""Who may do what, against real servers: every method of every service, by everyone there is; and who is shut out."""
+"""Access control on real servers: every method of every service for every kind of caller, lockouts and quotas."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def entries() -> list[Principal]:
 
 
 class OneNode:
-    """A master alone with a tokens file, and what it has logged since the test began."""
+    """A single node with a tokens file, and its log lines since the test began."""
 
     def __init__(self, cluster: DevCluster, tokens: Path) -> None:
         self.tokens, self.address, self.config_file = tokens, cluster.master.address, cluster.master.config_file
@@ -101,7 +101,7 @@ def one_node(clusters: SharedClusters, tmp_path: Path) -> Iterator[Make]:
 
 @pytest.fixture
 def fresh_node(tmp_path: Path) -> Iterator[Make]:
-    """The same with a node that has met nobody who failed."""
+    """Like one_node, but the node has seen no failed login."""
     with ExitStack() as stack:
 
         def make(**settings: Any) -> OneNode:
@@ -116,7 +116,7 @@ def fresh_node(tmp_path: Path) -> Iterator[Make]:
 
 
 async def outcome(address: str, path: str, token: str) -> tuple[grpc.StatusCode, Any]:
-    """How a call that sends one empty message ends, and its error's own word; OK as soon as anything comes."""
+    """Send one empty message; return the status and the error code. Any response counts as OK."""
     metadata = (("authorization", f"Bearer {token}"),) if token else ()
     async with aio.insecure_channel(address, options=OPTIONS) as channel:
         # On the wire a lone request is a stream of one; as a stream, grpc.aio may lose the status (grpc#36066).
@@ -183,7 +183,7 @@ async def test_the_answer_does_not_reveal_why_a_token_is_invalid(table: DevClust
 
 
 async def test_an_unauthenticated_request_is_refused_unread(table: DevCluster) -> None:
-    """It is refused at its headers: before it has sent what it could fill memory with."""
+    """The call is refused at its headers, before its body can fill memory."""
     for path, rule in RULES.items():
         if rule is None:
             continue
@@ -323,7 +323,7 @@ async def test_an_invalid_tokens_file_fails_check_config_and_the_start(tmp_path:
 
 
 async def test_guessing_is_slowed_and_logged_and_a_valid_token_is_not_delayed(fresh_node: Make) -> None:
-    """How the wait grows: unit/net/test_guard.py."""
+    """unit/net/test_guard.py tests how the delay grows."""
     node = fresh_node(constants={"transport.gate.AUTH_FAILURES": 3})
     address = node.address
     for least_s in (0, 0, 0, 0.1, 0.2, 0.4, 0.8):
@@ -486,7 +486,7 @@ def memory_of(node: OneNode) -> int:
 
 
 async def code_at_end(call: Any) -> grpc.StatusCode:
-    """How a stream ends, once all of it is read."""
+    """Read the stream to its end and return its status."""
     with suppress(aio.AioRpcError):
         async with asyncio.timeout(CALL_S):
             await read_all(call)

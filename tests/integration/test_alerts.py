@@ -23,7 +23,7 @@ from tests.support.commandline import CommandLine
 from tests.support.nodes import TOKEN, edit, running_cluster
 from tests.support.ports import free_ports
 from tests.support.prometheus import DASHBOARD, RANGE, Prometheus, running_prometheus
-from tests.support.shared_clusters import put_in_order
+from tests.support.shared_clusters import reset_cluster
 from tests.support.small_disk import fill, make_room, small_disk
 from tests.support.waiting import PATIENCE_S
 
@@ -77,7 +77,7 @@ def running(three: DevCluster, one: DevCluster, tmp_path_factory: pytest.TempPat
 def prometheus(running: Prometheus, three: DevCluster, configs: dict[str, str]) -> Iterator[Prometheus]:
     """After the test, all three nodes run with their first configuration, and every alert must end."""
     yield running
-    put_in_order(three, configs, {})
+    reset_cluster(three, configs, {})
     running.wait_for_alerts()
 
 

@@ -24,7 +24,7 @@ TOO_LARGE = "x" * (2 << 20)
 
 
 class Handler(AuditHandler):
-    """Keeps what handleError gets."""
+    """Records the errors that handleError gets."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         self.errors: list[tuple[type[BaseException] | None, str]] = []

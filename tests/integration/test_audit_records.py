@@ -1,4 +1,4 @@
-"""The log says who did what, once for each event, whatever happens to the nodes."""
+"""The log has exactly one audit record for each event, also if nodes fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backups of a cluster that works, and the cluster back from one of them: real nodes, the real command line."""
+"""Back up a running cluster and restore it, with real nodes and the real command line."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ POSTED_BEFORE = 5_000  # what it takes for a backup not to be over at once
 
 
 class Load:
-    """One who posts at w=all, as fast as it is answered, and keeps what was acknowledged, with the offsets."""
+    """A client that posts at w=all without pause, and records the acknowledged posts with their offsets."""
 
     def __init__(self, cluster: DevCluster) -> None:
         self.acknowledged: dict[str, int] = {}
@@ -124,7 +124,7 @@ def test_a_backup_under_load_restores_all_earlier_acknowledged_posts(
 def test_a_node_with_records_newer_than_the_backup_is_excluded_and_reported(
     own: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:
-    """The left-out node's own log is not overwritten, and the others go on."""
+    """The excluded node's log is not overwritten, and the others keep running."""
     file = str(tmp_path / "one")
     cli.good("backup", "--config", str(own.nodes[0].config_file), "--out", file)
     tool = CommandLine.of(own)

@@ -1,4 +1,4 @@
-"""`python -m benchmarks`, in small: every workload gives its line, and nothing is left behind."""
+"""A small run of `python -m benchmarks`: every workload prints its result, and nothing is left behind."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A worker that was away for long comes level while posts go on, and nobody waits for it."""
+"""A worker catches up after a long outage, without delaying posts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from replicad.client import AsyncClient
 from replicad.core.settings import CoreSettings
 from replicad.dev import DevCluster
-from tests.support.nodes import TOKEN, all_level, edit, reload, running_cluster, verified
+from tests.support.nodes import TOKEN, edit, reload, running_cluster, verified, wait_in_sync
 from tests.support.rawlog import RawLog
 from tests.support.results import all_posted_async
 from tests.support.waiting import PATIENCE_S, eventually
@@ -24,22 +24,22 @@ RESIDENT_MIB = 150  # what a node may take, whatever the log's length
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
-    """Of this module alone: its log gets long."""
+    """A cluster for this module only, because its log gets long."""
     with running_cluster(tmp_path_factory.mktemp("cluster"), settings={"failover": "manual"}) as made:
         yield made
 
 
 async def test_an_emptied_worker_gets_the_whole_log_and_it_verifies(cluster: DevCluster, logs: Logs) -> None:
-    """The disk of a worker was lost: it starts anew, and ends with what verifies by public keys alone."""
+    """A worker lost its disk. Its new log verifies with only the public keys."""
     await logs["node-1"].post(b"before", w="all")
-    size = (await all_level(logs)).size
+    size = (await wait_in_sync(logs)).size
     node = cluster.node("node-2")
     await asyncio.to_thread(cluster.stop, node.name)
     for path in node.data_dir.iterdir():
         path.unlink()
 
     await asyncio.to_thread(cluster.start, node.name)
-    level = await all_level(logs, size=size)
+    level = await wait_in_sync(logs, size=size)
     await asyncio.to_thread(cluster.stop)
     for each in cluster.nodes:
         report = await asyncio.to_thread(verified, cluster, each)
@@ -61,7 +61,7 @@ async def test_a_worker_catches_up_after_a_long_outage_while_posts_continue(clus
 
         await eventually(has_them, what="the worker has all it was away for")
 
-    await all_level(logs, size=missing)
+    await wait_in_sync(logs, size=missing)
     resident = {name: (await log.status()).rss_bytes >> 20 for name, log in logs.items()}
     print(f"resident MiB: {resident}")
     assert max(resident.values()) < RESIDENT_MIB
@@ -78,7 +78,7 @@ FROM_DISK_BYTES = LAG_BYTES - CoreSettings("", "", ()).cache_bytes
 
 
 async def test_a_lagging_worker_catches_up_at_the_configured_rate(cluster: DevCluster, logs: Logs) -> None:
-    """And posts go on as if it were not there; by a reload the rest comes as fast as it can."""
+    """Posts are not delayed. After a reload removes the limit, the rest arrives at full speed."""
     edit(cluster.master, limits={"catch_up_rate": RATE_BYTES})
     await reload(cluster, "node-1")
     await asyncio.to_thread(cluster.kill, "node-3")
@@ -99,4 +99,4 @@ async def test_a_lagging_worker_catches_up_at_the_configured_rate(cluster: DevCl
 
         edit(cluster.master, limits={"catch_up_rate": 0})
         await reload(cluster, "node-1")
-        await all_level(logs, size=size)
+        await wait_in_sync(logs, size=size)

@@ -1,4 +1,4 @@
-"""Certificates, and then the CA, are replaced while posts go on: none fails, and in the end only the new ones count."""
+"""Certificates and then the CA are replaced under load: no post fails, and finally only the new ones are valid."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ CALLERS = 2
 
 @dataclass
 class Load:
-    """Posts that never pause. ``failed`` holds what any of them met."""
+    """Continuous posts. ``failed`` has their errors."""
 
     posted: int = 0
     failed: list[ReplicadError] = field(default_factory=list)
@@ -73,14 +73,14 @@ async def under_load(cluster: DevCluster, certificate: Shown) -> AsyncIterator[L
             await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def told(node: DevNode, event: str, *, peer: str = "") -> list[str]:
-    """The lines of an event, of one peer's alone where it is named."""
+def event_lines(node: DevNode, event: str, *, peer: str = "") -> list[str]:
+    """Return the log lines of an event, optionally only those about ``peer``."""
     lines = [line for line in log_lines(node) if f" event={event} " in line]
     return [line for line in lines if not peer or f" peer={peer} " in line]
 
 
 async def all_have(cluster: DevCluster, entries: list[Entry]) -> None:
-    """Wait until each node shows its new certificate to who connects."""
+    """Wait until each node presents its new certificate."""
     wanted = {entry.name: entry.certificate for entry in entries}
 
     async def shown() -> bool:
@@ -132,7 +132,8 @@ async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_
             assert await refusal(mutual, Shown(client.ca, old.certificate, old.key), token=TOKEN) == "OK", "an overlap"
 
             links = {
-                node.name: len(told(cluster.master, "worker_replicating", peer=node.name)) for node in cluster.nodes[1:]
+                node.name: len(event_lines(cluster.master, "worker_replicating", peer=node.name))
+                for node in cluster.nodes[1:]
             }
             ca.drop_old_cas(force=False)
             await all_have_cas(cluster, 1)
@@ -140,12 +141,12 @@ async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_
 
             async def redialled() -> bool:
                 return all(
-                    len(told(cluster.master, "worker_replicating", peer=name)) > before
+                    len(event_lines(cluster.master, "worker_replicating", peer=name)) > before
                     for name, before in links.items()
                 )
 
             await eventually(redialled, what="both links were made anew")
-            assert any("was removed; " in line for line in told(cluster.master, "peer_lost"))
+            assert any("was removed; " in line for line in event_lines(cluster.master, "peer_lost"))
             await load.goes_on()
         assert not load.failed, load.failed[:3]
         said = await refusal(mutual, Shown(client.ca, old.certificate, old.key), token=TOKEN)
@@ -172,7 +173,7 @@ async def test_the_old_certificate_stays_in_use_while_the_new_files_are_incomple
         assert new.certificate
         assert new.key
         async with under_load(cluster, client) as load:
-            assert not told(node, "certificate_refused")
+            assert not event_lines(node, "certificate_refused")
             steps: list[tuple[Path, bytes, str]] = [
                 (files.key, new.key.read_bytes(), "tls.key: .* does not belong to the certificate"),
                 (files.certificate, new.certificate.read_bytes()[:300], "tls.certificate: .* damaged or incomplete"),
@@ -182,7 +183,7 @@ async def test_the_old_certificate_stays_in_use_while_the_new_files_are_incomple
                 path.write_bytes(content)
 
                 async def refused(fault: str = fault) -> bool:
-                    return any(re.search(fault, line) for line in told(node, "certificate_refused"))
+                    return any(re.search(fault, line) for line in event_lines(node, "certificate_refused"))
 
                 await eventually(refused, what=fault)
                 assert await certificate_at(node.address) == before
@@ -223,7 +224,7 @@ async def test_a_reload_reads_the_files_at_once_and_accepts_new_paths(tmp_path: 
 
 
 async def test_a_client_uses_a_renewed_certificate_on_its_next_connection(tmp_path: Path) -> None:
-    """What it has is of a CA that no node has, until its files are replaced: without a new client it gets in."""
+    """No node trusts the client's first certificate. After its files are replaced, the same client connects."""
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True) as cluster:
         ca, mine = Authority.open(cluster.layout.pki), tmp_path / "mine"
         mine.mkdir()

@@ -1,4 +1,4 @@
-"""Who a caller over TLS is: by certificate, by token, by both, by neither; over real handshakes."""
+"""Identify a caller over TLS by certificate, token, both or neither, with real handshakes."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ async def test_a_token_without_a_certificate_admits_clients_but_not_nodes() -> N
 
 
 async def test_a_node_is_admitted_despite_failed_logins_from_its_address(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else whoever shares the master's address could keep it from its workers."""
+    """Otherwise a caller at the master's address could lock the master out of its workers."""
     long_s = 3600.0  # every failed call waits until the end of the test
     monkeypatch.setattr(guard, "FIRST_DELAY_S", long_s)
     ca = TestCa()

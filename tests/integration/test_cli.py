@@ -1,4 +1,4 @@
-"""Every command of replicad-cli against real nodes, in text and in json, and every exit code that can be had."""
+"""Every command of replicad-cli against real nodes, with text and JSON output, and every reachable exit code."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def cli(cluster: DevCluster) -> CommandLine:
 
 @pytest.fixture
 def dead(cli: CommandLine) -> CommandLine:
-    """For addresses where nobody listens."""
+    """The command line for addresses without a listener."""
     first, second = free_ports(2)
     return cli.but(REPLICAD_ADDRESS=f"127.0.0.1:{first},127.0.0.1:{second}")
 
@@ -224,7 +224,7 @@ def test_tail_ends_silently_when_its_pipe_is_closed(cli: CommandLine) -> None:
 
 
 def readable(process: subprocess.Popen[bytes]) -> bool:
-    """Whether the process has written something that nobody has read."""
+    """Return whether the process has unread output."""
     assert process.stdout
     return bool(select.select([process.stdout], [], [], 0)[0])
 

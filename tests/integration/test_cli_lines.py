@@ -1,4 +1,4 @@
-"""`replicad-cli post --lines` against real nodes: fast, prompt, and exact about how far it got."""
+"""`replicad-cli post --lines` against real nodes: throughput, latency, and exact reports of its progress."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`replicad-cli verify` on real folders: good ones, tampered ones, and those that are none."""
+"""`replicad-cli verify` on valid and tampered data directories, and on other paths."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The daemon as an operator meets it: configs, exit codes, environment, logs, and how it leaves."""
+"""The daemon as an operator sees it: configs, exit codes, environment, logs and shutdown."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from replicad.errors import Applied, OutcomeUnknown, ServiceError, Unauthorized,
 from tests.support.commandline import ROOT
 from tests.support.daemon import Daemon, run
 from tests.support.ledger import Ledger
-from tests.support.nodes import PATIENT, TOKEN, all_level, log_lines, raw_logs, running_cluster
+from tests.support.nodes import PATIENT, TOKEN, log_lines, raw_logs, running_cluster, wait_in_sync
 from tests.support.ports import free_ports
 from tests.support.rawlog import RawLog, new_id
 from tests.support.shared_clusters import SharedClusters
@@ -61,7 +61,7 @@ def edited(of: DevNode, **changes: object) -> Path:
 
 
 def in_shell(arguments: str) -> tuple[int, str]:
-    """How `replicad ARGUMENTS` ends, redirections and all: exit status, and what is on standard error."""
+    """Run `replicad ARGUMENTS` in a shell, with redirections. Return the exit status and standard error."""
     done = subprocess.run(
         ["sh", "-c", f"exec {shlex.join(node_command())} {arguments}"],
         cwd=ROOT,
@@ -181,7 +181,7 @@ def test_the_version_is_printed() -> None:
 
 @pytest.mark.parametrize("check", [["--check-config"], []])
 def test_an_invalid_key_is_reported_with_a_remedy(worker: DevNode, check: list[str]) -> None:
-    """All that can be wrong with it: unit/security/test_signing_key.py and unit/daemon/test_startup.py."""
+    """All key errors are tested in unit/security/test_signing_key.py and unit/daemon/test_startup.py."""
     (worker.folder / "key").chmod(0o644)
     status, out, err = run("--config", str(worker.config_file), *check)
     assert (status, out) == (EXIT_CONFIG, "")
@@ -191,7 +191,7 @@ def test_an_invalid_key_is_reported_with_a_remedy(worker: DevNode, check: list[s
 
 
 def test_the_key_defaults_to_the_systemd_credential(worker: DevNode, tmp_path: Path) -> None:
-    """As LoadCredential=node.key:... shows it to the service: readable by its group, which is none but its user."""
+    """The file has the mode that LoadCredential=node.key:... gives it: readable by the service's own group."""
     credentials = tmp_path / "credentials"
     credentials.mkdir()
     key = credentials / "node.key"
@@ -271,7 +271,7 @@ def test_a_data_directory_writable_by_others_is_refused(worker: DevNode) -> None
 
 
 async def test_port_machine_id_and_token_come_from_the_environment(idle: DevCluster, worker: DevNode) -> None:
-    """One config file for all: the node's name, its port and the token are the environment's."""
+    """All nodes can share one config file: the name, the port and the token come from the environment."""
     port = free_ports(1)[0]
     shared = edited(worker, node="node-3")
     with Daemon(shared, env={"PORT": str(port), "MACHINE_ID": "node-2", "AUTH_TOKEN": TOKEN}) as daemon:
@@ -294,7 +294,7 @@ async def test_without_a_token_all_callers_are_admitted_as_anonymous(tmp_path: P
 
 
 def test_invalid_environment_variables_are_reported(worker: DevNode) -> None:
-    """All that can be wrong with them: unit/config/test_model.py."""
+    """All errors of variables are tested in unit/config/test_model.py."""
     wrong = {"PORT": "0", "MACHINE_ID": "node-9", "AUTH_TOKEN": ""}
     status, _, err = run("--config", str(worker.config_file), env=wrong)
     assert status == EXIT_CONFIG
@@ -310,7 +310,7 @@ async def test_posts_and_reads_leave_no_line_in_any_log(clusters: SharedClusters
         cluster = clusters.take(settings={**PATIENT, "limits": {"scrub_rate": 0}, "log": {"level": level}})
         async with raw_logs(cluster) as logs:
             await logs["node-1"].post(b"all workers follow", w=3)
-            await all_level(logs)
+            await wait_in_sync(logs)
             before = {node.name: log_lines(node) for node in cluster.nodes}
             for _ in range(50):
                 await logs["node-1"].post(secret.encode(), headers={"secret": secret}, w=3)
@@ -352,7 +352,7 @@ def test_a_node_that_is_not_ready_exits_with_0_on_a_signal(idle: DevCluster) -> 
 
 
 class PostingUntilTheEnd:
-    """Clients that post, call by call, until the node takes no more; what they were told is in the ledger."""
+    """Clients that post without retries until the node refuses. The ledger has their answers."""
 
     def __init__(self, address: str, ledger: Ledger) -> None:
         self._address, self._ledger = address, ledger
@@ -397,7 +397,7 @@ async def test_sigterm_under_load_answers_pending_posts_and_loses_nothing(
             task.cancel()
         await asyncio.gather(*posting)
 
-    await all_level(logs)
+    await wait_in_sync(logs)
     ledger.judge({name: (await log.list()).records for name, log in logs.items()})
 
 
@@ -434,7 +434,7 @@ async def test_sigterm_ends_posts_that_wait_for_a_dead_node_as_unknown(
 
 
 async def test_a_stopping_node_refuses_new_posts(clusters: SharedClusters) -> None:
-    """It takes none, though it is still there to answer for those under way."""
+    """It still runs, to answer the pending posts."""
     cluster = clusters.take(settings={"failover": "manual"})
     await asyncio.to_thread(cluster.kill, "node-3")
     async with RawLog(cluster.master.address, token=TOKEN) as log, log.post_stream() as stream:

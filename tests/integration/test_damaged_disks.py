@@ -1,4 +1,4 @@
-"""A disk changes what was written: no reader gets that, the node says so, and another node's copy takes its place."""
+"""Data is corrupted on disk: no reader gets it, the node reports it, and another node's copy repairs it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from replicad.errors import ExitCode, OperatorError, OutcomeUnknown, Unavailable
 from replicad.log.tree import TILE_WIDTH
 from tests.support.commandline import CommandLine
 from tests.support.daemon import run as daemon
-from tests.support.nodes import TOKEN, all_level, edit, events, raw_logs, reload
+from tests.support.nodes import TOKEN, edit, events, raw_logs, reload, wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
@@ -51,7 +51,7 @@ class Scene:
         async with client_of(self.cluster) as client:
             posted = await self.post(client, "all", records)
         async with raw_logs(self.cluster) as logs:
-            await all_level(logs)
+            await wait_in_sync(logs)
         return {number: each.offset for number, each in enumerate(posted)}
 
     async def post(self, client: AsyncClient, w: int | str, records: int = RECORDS) -> list[Posted]:
@@ -75,7 +75,7 @@ class Scene:
         await asyncio.to_thread(lambda: self.cluster.start(node.name, wait=wait))
 
     def logged(self, node: DevNode, event: str) -> int:
-        """How often the node has logged it since the test began."""
+        """Count how often the node has logged the event since the test began."""
         return events(node)[self._before[node.name] :].count(event)
 
     def repaired(self, node: DevNode) -> bool:
@@ -179,7 +179,7 @@ async def test_a_lagging_worker_catches_up_past_damage_on_the_master(cluster: De
     await scene.flip(cluster.master, 700)
     await asyncio.to_thread(cluster.start, "node-3")
     async with raw_logs(cluster) as logs:
-        await all_level(logs)
+        await wait_in_sync(logs)
     assert scene.repaired(cluster.master)
     assert not scene.logged(cluster.master, "fatal")
 
@@ -194,7 +194,7 @@ async def test_a_retry_of_a_damaged_record_is_answered_after_the_repair(cluster:
 
 
 def leaf_place(scene: Scene, node: DevNode, content: bytes) -> int:
-    """Where in the file a leaf of the log's last batch lies, in the digest of its payload."""
+    """Return the file position of the payload digest in a leaf of the last batch."""
     with closing(sqlite3.connect(f"file:{node.data_dir / 'log.db'}?mode=ro", uri=True)) as database:
         (body,) = database.execute("SELECT body FROM batches ORDER BY first_offset DESC LIMIT 1").fetchone()
     for number in range(BATCH):  # so many has the test posted
@@ -207,7 +207,7 @@ def leaf_place(scene: Scene, node: DevNode, content: bytes) -> int:
 async def test_a_node_with_a_damaged_last_tile_asks_its_peers_before_it_starts(
     cluster: DevCluster, scene: Scene
 ) -> None:
-    """What it starts from is made of the leaves in the last tile; a damaged payload among them would not matter."""
+    """A node starts from the leaves of the last tile; a damaged payload among them would not matter."""
     node = cluster.node("node-2")
     async with client_of(cluster) as client:
         while (await client.status()).size % TILE_WIDTH >= TILE_WIDTH - BATCH:
@@ -261,7 +261,7 @@ def break_structure(node: DevNode) -> None:
 
 
 def is_broken(path: Path) -> bool:
-    """Whether the rows of the batches can't be gone through, though the rest of the file can."""
+    """Return whether the rows of the batches are unreadable while the rest of the file is readable."""
     with closing(sqlite3.connect(f"file:{path}?mode=ro&immutable=1", uri=True)) as database:
         try:
             database.execute("SELECT count(*) FROM ids").fetchone()
@@ -301,14 +301,14 @@ async def test_a_structurally_damaged_file_is_rebuilt_offline(cluster: DevCluste
     await asyncio.to_thread(cluster.start, "node-2")
     assert await payload_on(node, offsets[RECORDS // 2]) == scene.payload(RECORDS // 2)
     async with raw_logs(cluster) as logs:
-        await all_level(logs)
+        await wait_in_sync(logs)
 
 
 @pytest.mark.parametrize(("share", "tls"), [pytest.param(0.5, False, marks=pytest.mark.slow), (0.9, True)])
 async def test_a_truncated_file_is_rebuilt_up_to_the_masters_size(
     cluster: DevCluster, scene: Scene, share: float
 ) -> None:
-    """The newest pages are gone, and with them where the log ended."""
+    """The newest pages are lost, so the node does not know where its log ended."""
     await scene.fill()
     node, cli = cluster.node("node-2"), CommandLine.of(cluster)
     rebuild = ("rebuild", "--config", str(node.config_file))
@@ -333,7 +333,7 @@ async def test_a_truncated_file_is_rebuilt_up_to_the_masters_size(
     assert (made["size"], made["fetched"] > 0) == (size, True)
     await asyncio.to_thread(cluster.start, "node-2")
     async with raw_logs(cluster) as logs:
-        await all_level(logs)
+        await wait_in_sync(logs)
 
 
 async def test_a_reload_can_start_a_scrub(cluster: DevCluster, scene: Scene) -> None:

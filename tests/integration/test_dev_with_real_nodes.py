@@ -1,4 +1,4 @@
-"""`replicad dev` with the real daemon: ready means ready, and data outlive every way of stopping."""
+"""`replicad dev` with the real daemon: it is usable when it reports ready, and its data survives every kind of stop."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The same id twice: a retry gets the original offset, other content gets a conflict, whatever happened in between."""
+"""The same id twice: a retry gets the original offset and other content a conflict, also after failures."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, IdConflict
 from replicad.v1.log_pb2 import PostResponse
-from tests.support.nodes import TOKEN, all_level
+from tests.support.nodes import TOKEN, wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 from tests.support.waiting import PATIENCE_S
 
@@ -87,7 +87,7 @@ async def test_a_reserved_id_is_refused(logs: Logs) -> None:
 async def test_every_node_reports_the_outcome_of_an_id(logs: Logs) -> None:
     message_id = new_id()
     posted = await logs["node-1"].post(b"ask for it", id=message_id, w=3)
-    await all_level(logs, size=posted.offset + 1)
+    await wait_in_sync(logs, size=posted.offset + 1)
 
     for log in logs.values():
         outcome = await log.outcome(message_id)

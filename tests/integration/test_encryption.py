@@ -1,4 +1,4 @@
-"""End-to-end encryption against real nodes: what is on disk and on the wire, who can read it, and what a retry is."""
+"""End-to-end encryption against real nodes: data on disk and on the wire, decryption, and retries."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from replicad.errors import Applied, BadRequest, TooLarge
 from replicad.log.record import decode_headers
 from replicad.security import fernet_keys
 from tests.support.commandline import ROOT, CommandLine, lines_from
-from tests.support.nodes import TOKEN, all_level
+from tests.support.nodes import TOKEN, wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 from tests.support.results import all_posted, all_posted_async
 from tests.support.waiting import PATIENCE_S
@@ -98,7 +98,7 @@ async def test_neither_the_wire_nor_any_disk_holds_the_plaintext(cluster: DevClu
         async with client_of(cluster, None, address) as client:
             await client.post(CLEAR, write_concern=3)
     assert (opened.payload, opened.headers, opened.decrypted) == (SECRET, {"kind": "cargo"}, True)
-    await all_level(logs)
+    await wait_in_sync(logs)
     assert CLEAR in seen
     assert SECRET not in seen
     key = base64.urlsafe_b64decode(NEW_KEY)

@@ -20,7 +20,7 @@ from replicad.security import tokens_file
 from replicad.security.roles import hash_of
 from tests.support.commandline import CommandLine, Ran
 from tests.support.forwarder import coming_from
-from tests.support.nodes import PATIENT, TOKEN, all_level, edit, events, raw_logs
+from tests.support.nodes import PATIENT, TOKEN, edit, events, raw_logs, wait_in_sync
 from tests.support.rawlog import new_id
 from tests.support.shared_clusters import SharedClusters
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually, eventually_true
@@ -78,7 +78,7 @@ async def load_on(cluster: DevCluster) -> AsyncIterator[Load]:
             finally:
                 over.set()
     async with raw_logs(cluster) as logs:
-        await all_level(logs)
+        await wait_in_sync(logs)
         for log in logs.values():
             offsets: dict[str, list[int]] = {}
             for record in (await log.list(0)).records:
@@ -190,7 +190,7 @@ async def test_a_killed_switchover_command_can_be_repeated(cluster: DevCluster) 
 async def test_a_target_with_a_slow_link_becomes_the_master(
     cluster: DevCluster,
 ) -> None:
-    """The master has dialled it again long before it has heard all whom it asks."""
+    """The master reconnects to the target long before the target has the answers of all voters."""
     node = cluster.node("node-2")
     async with coming_from("127.0.0.1", cluster.master.address, late_s=0.1) as slow:
         nodes = yaml.safe_load(node.config_file.read_text())["nodes"]
@@ -314,7 +314,7 @@ async def test_a_node_that_lost_its_data_does_not_begin_a_new_log(cluster: DevCl
     assert (await asyncio.to_thread(cli.fails, 7, "promote", "node-1"))["remedy"] == "promote one of node-2, node-3"
     assert (await cli_of(cluster, "promote", "node-2"))["done"] is True
     async with raw_logs(cluster) as logs:
-        await all_level(logs, size=posted.offset + 2)
+        await wait_in_sync(logs, size=posted.offset + 2)
         (record,) = (await logs["node-1"].list(posted.offset)).records[:1]
         assert record.payload == b"kept"
 

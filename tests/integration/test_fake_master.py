@@ -1,4 +1,4 @@
-"""A worker and a master not to be believed: what fails a check is refused, with its reason, and changes nothing."""
+"""A worker with a malicious master: a frame that fails a check is refused with a reason, and changes nothing."""
 
 from __future__ import annotations
 
@@ -18,7 +18,16 @@ from replicad.log.body import decode_records, encode_records
 from replicad.security.signing_key import Signer
 from replicad.wire.v1 import log_pb2
 from tests.support.fake_master import FakeMaster, History, signer_of, tree_of
-from tests.support.nodes import TOKEN, all_level, events, log_lines, raw_logs, running_cluster, same_records, verified
+from tests.support.nodes import (
+    TOKEN,
+    events,
+    log_lines,
+    raw_logs,
+    running_cluster,
+    same_records,
+    verified,
+    wait_in_sync,
+)
 from tests.support.rawlog import RawLog, new_id
 from tests.support.tuned_node import READY_AT_ONCE
 from tests.support.waiting import PATIENCE_S, eventually
@@ -46,7 +55,7 @@ class Scene:
     last: Batch
 
     async def state(self) -> log_pb2.StatusResponse:
-        """What must not change: the status without what is of the moment."""
+        """Return the fields of the status that must not change."""
         state = await self.worker.status()
         measured = ("time_ms", "uptime_ms", "heard_ms", "rss_bytes")
         for name in (*measured, "state", "detail", "nodes", "master", "master_address"):
@@ -55,7 +64,7 @@ class Scene:
 
     @property
     def stranger(self) -> Signer:
-        """A good key that is nobody's."""
+        """A valid key that belongs to no node."""
         return Signer(self.history.signer.name, Ed25519PrivateKey.generate())
 
     def next(self) -> Batch:
@@ -114,7 +123,7 @@ def payload_changed(scene: Scene) -> Batch:
 async def test_a_batch_that_fails_a_check_is_refused_and_changes_nothing(
     scene: Scene, reason: str, make: Callable[[Scene], Batch]
 ) -> None:
-    """On the wire and on disk. All the checks: unit/log/test_check.py and property/test_batch_tamper.py."""
+    """Checked on the wire and on disk. See also unit/log/test_check.py and property/test_batch_tamper.py."""
     before, noted = await scene.state(), len(log_lines(scene.cluster.node(WORKER)))
 
     await scene.master.send(AppendBatch(make(scene), before.commit_size))
@@ -125,11 +134,11 @@ async def test_a_batch_that_fails_a_check_is_refused_and_changes_nothing(
     told = [line for line in log_lines(scene.cluster.node(WORKER))[noted:] if " event=refused " in line]
     assert len(told) == 1
     assert f" reason={reason} " in told[0]
-    await takes_what_is_right(scene)
+    await accepts_a_valid_batch(scene)
 
 
-async def takes_what_is_right(scene: Scene) -> None:
-    """The worker goes on as if nothing had been, in the same epoch."""
+async def accepts_a_valid_batch(scene: Scene) -> None:
+    """Check that the worker still accepts a valid batch, in the same epoch."""
     async with FakeMaster(scene.worker.address, token=TOKEN) as honest:
         promise = await honest.promised(scene.history.epoch)
         assert (promise.size, promise.root) == (scene.history.tree.size, scene.history.tree.root())
@@ -142,7 +151,7 @@ async def takes_what_is_right(scene: Scene) -> None:
 
 
 async def test_a_matching_log_is_not_truncated_again(scene: Scene) -> None:
-    """The master's batches have proven it: to drop some of it now would drop what the master has."""
+    """The master's batches have confirmed the log, so a truncation would drop records that the master has."""
     before = await scene.state()
 
     await scene.master.send(Truncate(scene.last.first_offset))
@@ -173,7 +182,7 @@ async def test_the_answer_to_a_fetch_is_bounded(scene: Scene) -> None:
 
 
 async def test_a_prepare_from_another_node_is_refused_and_the_promise_is_kept(scene: Scene) -> None:
-    """Who else is refused: unit/core/test_worker.py."""
+    """unit/core/test_worker.py tests the other refusals."""
     before = await scene.state()
     async with FakeMaster(scene.worker.address, token=TOKEN) as other:
         answer = await other.prepare(scene.history.epoch, master="node-3")
@@ -183,7 +192,7 @@ async def test_a_prepare_from_another_node_is_refused_and_the_promise_is_kept(sc
         assert await other.receive() is None
 
     assert await scene.state() == before
-    await scene.master.append(scene.history.batch(new_id()))  # who is followed goes on being followed
+    await scene.master.append(scene.history.batch(new_id()))  # the worker still follows its master
 
 
 async def test_a_promise_survives_kill_9(scene: Scene) -> None:
@@ -212,7 +221,7 @@ async def test_a_stream_without_the_token_is_refused(scene: Scene, token: str) -
 async def test_a_request_to_truncate_committed_records_stops_the_worker_without_loss(
     scene: Scene,
 ) -> None:
-    """By semantics.md: either this node or that master has the wrong log, and a person must look."""
+    """See semantics.md: this node or that master has the wrong log, and an operator must decide."""
     before = await scene.state()
     assert before.commit_size
     pid = scene.cluster.pid(WORKER)
@@ -248,7 +257,7 @@ async def test_a_promoted_empty_node_fetches_a_workers_log_before_it_opens(
         await client.promote(scene.cluster.node("node-1").address, accept_data_loss=True)
 
     async with raw_logs(scene.cluster) as logs:
-        level = await all_level(logs, size=before.size + 1)
+        level = await wait_in_sync(logs, size=before.size + 1)
         records = await same_records(logs)
         assert [record.id for record in records[before.size :]] == [f"replicad:epoch:{level.epoch}"]
         assert level.epoch > before.epoch

@@ -1,4 +1,4 @@
-"""A master and a worker that is not to be believed: nothing that it says counts but what it can have on disk."""
+"""A master with a malicious worker: only records that the worker can have on disk count."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from replicad.log.tree import EMPTY_ROOT
 from replicad.security.signing_key import Signer
 from tests.support.fake_master import History
 from tests.support.fake_worker import Behaviour, fake_worker
-from tests.support.nodes import TOKEN, all_level, events, log_lines, raw_logs, running_cluster
+from tests.support.nodes import TOKEN, events, log_lines, raw_logs, running_cluster, wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 from tests.support.waiting import eventually
 
@@ -149,7 +149,7 @@ async def _more_than(number: Callable[[], int], least: int) -> bool:
 
 
 async def claim_a_forged_log(hear: Callable[[], Awaitable[Any]], say: Callable[[Any], Awaitable[None]]) -> None:
-    """Says to be ahead of an opening master, and supplies what no node has signed."""
+    """Claim to be ahead of an opening master, and supply batches that no node has signed."""
     forged = History(Signer("node-3", Ed25519PrivateKey.generate()), epoch=1)
     batches = (forged.batch(new_id(), new_id()), forged.batch(new_id()))
     while (frame := await hear()) is not None:
@@ -178,5 +178,5 @@ async def test_an_opening_master_refuses_a_forged_tail(cluster: DevCluster) -> N
 
     await asyncio.to_thread(cluster.start, FAKE)  # and now the real one
     async with raw_logs(cluster) as logs:
-        await all_level(logs, size=1)
+        await wait_in_sync(logs, size=1)
         assert [record.id for record in (await logs["node-1"].list()).records] == ["replicad:epoch:1"]

@@ -1,6 +1,6 @@
-"""A disk that is full: nothing is lost or half told, reads go on, and the node comes back by itself when there is room.
+"""A full disk: nothing is lost, reads continue, and the node recovers automatically when there is space.
 
-On a small tmpfs under the node's data folder, so for root alone.
+The data directory is a small tmpfs, so these tests need root.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from replicad.storage.sqlite import SqliteStore
 from replicad.v1.log_pb2 import PostResponse
 from tests.storage_log import other_program_reading
 from tests.support.ledger import Ledger
-from tests.support.nodes import TOKEN, all_level, events, raw_logs, running_cluster, verified
+from tests.support.nodes import TOKEN, events, raw_logs, running_cluster, verified, wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 from tests.support.scraping import PATIENT_PORT, get, samples_in
 from tests.support.small_disk import LEFT_BYTES, fill, free_bytes, make_room, small_disk
@@ -41,14 +41,14 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount t
 
 RESERVE_BYTES = 4 << 20
 PAYLOAD = bytes(64 << 10)
-LONG_S = 3600.0  # whoever waited for this would be found out by the time limit of the test
+LONG_S = 3600.0  # a wait for this would exceed the time limit of the test
 
 Logs = dict[str, RawLog]
 
 
 @pytest.fixture
 def reserve() -> str | int:
-    """None: what these tests are about is that SQLite and the kernel find no room."""
+    """No reserve: these tests need SQLite and the kernel to run out of space."""
     return 0
 
 
@@ -81,12 +81,12 @@ def cluster(tmp_path: Path, reserve: str | int, failover: str) -> Iterator[DevCl
 @pytest.fixture
 async def logs(cluster: DevCluster) -> AsyncIterator[Logs]:
     async with raw_logs(cluster) as connections:
-        await all_level(connections)
+        await wait_in_sync(connections)
         yield connections
 
 
 async def post_until_full(log: RawLog, ledger: Ledger) -> ServiceError:
-    """Some at a time, until the disk is full for one; what that one was told."""
+    """Post in groups until the disk is full. Return the error of the refused post."""
     full: list[ServiceError] = []
 
     async def post_some() -> None:
@@ -139,7 +139,7 @@ async def test_a_master_with_a_full_disk_refuses_posts_serves_reads_and_recovers
         posted = await eventually(partial(post_again, master, message_id), what="posts are taken again")
         ledger.acknowledged(message_id, posted.offset)
         assert events(cluster.master).count("read-only") == round_ + 1
-    await all_level(logs)
+    await wait_in_sync(logs)
     await judge(ledger, logs)
 
 
@@ -160,7 +160,7 @@ async def test_a_master_with_a_full_disk_hands_over_by_command_or_automatically(
         posted = await client.post(b"to the new master")
     ledger.acknowledged(posted.id, posted.offset)
     make_room(cluster.master)
-    await all_level(logs)
+    await wait_in_sync(logs)
     await judge(ledger, logs)
 
 
@@ -189,16 +189,16 @@ async def test_a_worker_with_a_full_disk_lags_and_recovers(cluster: DevCluster, 
     assert full_lines < 20, "one line an event, and not one a moment"
 
     make_room(node)
-    level = await all_level(logs)
+    level = await wait_in_sync(logs)
     assert level.size > lagging.size
-    await all_level(logs)
+    await wait_in_sync(logs)
     assert len((await logs["node-2"].list()).records) == level.size
     for message_id, offset in ledger.at.items():
         assert (await logs["node-2"].outcome(message_id)).offset == offset
 
 
 async def test_readers_do_not_see_a_commit_size_that_a_full_disk_did_not_store(cluster: DevCluster, logs: Logs) -> None:
-    """Whatever a read with min_offset gives includes it, or it fails; and a tail does not turn in circles."""
+    """A read with min_offset includes that offset or fails, and a tail does not spin."""
     node = cluster.node("node-2")
     fill(node, left=0)
     posted = await logs["node-1"].post(b"not for the full one", w=2)
@@ -207,7 +207,7 @@ async def test_readers_do_not_see_a_commit_size_that_a_full_disk_did_not_store(c
         with suppress(Unavailable):
             assert (await asyncio.wait_for(read, PATIENCE_S)).records[0].offset == posted.offset
     make_room(node)
-    await all_level(logs)
+    await wait_in_sync(logs)
 
 
 async def test_a_node_killed_with_a_full_disk_starts_when_there_is_space(cluster: DevCluster, logs: Logs) -> None:
@@ -220,12 +220,12 @@ async def test_a_node_killed_with_a_full_disk_starts_when_there_is_space(cluster
     async with RawLog(cluster.master.address, token=TOKEN) as log:
         message_id = new_id()
         ledger.acknowledged(message_id, (await log.post(b"again", id=message_id, w=3, timeout_s=PATIENCE_S)).offset)
-    await all_level(logs)
+    await wait_in_sync(logs)
     await judge(ledger, logs)
 
 
 async def test_no_space_for_the_wal_index_is_not_reported_as_damage(cluster: DevCluster, logs: Logs) -> None:
-    """A start looks whether the WAL is whole, for which SQLite makes a file."""
+    """At startup the node checks the WAL, for which SQLite creates a file."""
     node = cluster.node("node-2")
     for _ in range(20):
         await logs["node-1"].post(PAYLOAD, w=3)
@@ -236,7 +236,7 @@ async def test_no_space_for_the_wal_index_is_not_reported_as_damage(cluster: Dev
         SqliteStore(node.data_dir, cluster=CLUSTER, node="node-2")
     make_room(node)
     await asyncio.to_thread(cluster.start, "node-2")
-    await all_level(logs)
+    await wait_in_sync(logs)
 
 
 @pytest.mark.parametrize("reserve", ["4MiB"])
@@ -278,14 +278,14 @@ async def test_space_held_by_another_programs_read_transaction_is_freed_when_it_
     message_id = new_id()
     posted = await eventually(partial(post_again, master, message_id), what="posts are taken again")
     ledger.acknowledged(message_id, posted.offset)
-    await all_level(logs)
+    await wait_in_sync(logs)
     await judge(ledger, logs)
 
 
 @pytest.mark.parametrize("reserve", ["4MiB"])
 async def test_a_switchover_to_a_node_with_a_full_disk_is_refused(cluster: DevCluster, logs: Logs) -> None:
-    """It could promise the epoch, and then never open it."""
-    await all_level(logs)
+    """The node could promise the epoch, but never open it."""
+    await wait_in_sync(logs)
     node = cluster.node("node-2")
     fill(node, left=RESERVE_BYTES // 2)
 

@@ -35,7 +35,7 @@ def settings() -> dict[str, object]:
 
 
 async def test_every_method_is_attacked(cluster: DevCluster) -> None:
-    """So that a new one is not forgotten."""
+    """Fails if a new method has no attack."""
     served = await _served(cluster)
     assert served == {method.rpartition("/")[0].removeprefix("/") for method in port.METHODS}
 
@@ -68,7 +68,7 @@ def test_an_attack_is_replayed_by_its_seed_and_number() -> None:
 
 @pytest.mark.parametrize("seed", [SEED])
 async def test_a_worker_stores_only_signed_data_from_mutated_frames(tmp_path: Path, seed: int) -> None:
-    """A worker alone, and a master that has the token and the key, and sends frames that were changed on the way."""
+    """A fake master with the token and the key sends mutated frames to a single worker."""
     with running_cluster(tmp_path, start=["node-2"], settings={"constants": READY_AT_ONCE}) as cluster:
         rng, history = random.Random(seed), History(signer_of(cluster.node("node-1")))
         address = cluster.node("node-2").address
@@ -114,14 +114,14 @@ async def _send_mutated(master: FakeMaster, frames: list[bytes], rng: random.Ran
 
 
 async def _read_until_answered(master: FakeMaster, last: asyncio.Event) -> None:
-    """A heartbeat that was changed may have had a greater probe than the last one, and a worker tells the greatest."""
+    """A mutated heartbeat may have had a higher probe than the last one, and a worker reports the highest."""
     while (answer := await master.receive()) is not None:
         if last.is_set() and isinstance(answer, Ack) and answer.probe >= LAST_PROBE:
             return
 
 
 def _changes_only_the_stream(data: bytes) -> bool:
-    """Whether the frame is none that a worker obeys because it came from its master: Align truncates, for one."""
+    """Return whether the frame leaves the log unchanged. A worker obeys, for example, a truncation by its master."""
     try:
         frame = decode_master_frame(data)
     except PeerError:

@@ -44,7 +44,7 @@ def cluster(clusters: SharedClusters, tokens: Path) -> DevCluster:
 
 @pytest.fixture(scope="module")
 def gateway(cluster: DevCluster, tokens: Path) -> Iterator[Gateway]:
-    """It calls only a worker, which forwards."""
+    """A gateway that calls only a worker, which forwards."""
     env = cluster.client_env() | {"REPLICAD_ADDRESS": cluster.node("node-2").address}
     with running_gateway(tokens.parent, env) as running:
         yield running

@@ -1,4 +1,4 @@
-"""replicad-gateway while nodes fail, and while a stranger guesses tokens."""
+"""replicad-gateway while nodes fail, and while an attacker guesses tokens."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hold the OpenAPI document against the gateway, with schemathesis."""
+"""Check the gateway against its OpenAPI document, with schemathesis."""
 
 from __future__ import annotations
 

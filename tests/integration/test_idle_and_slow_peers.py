@@ -1,4 +1,4 @@
-"""Connections that only cost: a thousand idle ones, and some that send a byte at a time. Posts go on beside them."""
+"""A thousand idle connections, and some that send a byte at a time, do not block posts."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ GROWTH_BYTES = 100 << 20  # for a thousand connections: 100 KiB each would be th
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Of a node that has little patience."""
+    """The address of a node with short timeouts."""
     with running_cluster(tmp_path_factory.mktemp("cluster"), nodes=1, settings=SETTINGS) as cluster:
         yield cluster.master.address
 
 
 @contextlib.asynccontextmanager
 async def connections(address: str, count: int, first: bytes) -> AsyncIterator[list[socket.socket]]:
-    """So many connections, each of which has sent ``first``."""
+    """Open connections that have each sent ``first``."""
     host, _, port = address.rpartition(":")
     with contextlib.ExitStack() as stack:
         made = []
@@ -145,7 +145,7 @@ async def test_a_ping_flood_is_disconnected_but_occasional_pings_are_not(cluster
 
 
 async def answers_to_pings(each: socket.socket, *, count: int) -> bool:
-    """Whether so many PING frames with ACK come before the other side closes it."""
+    """Return whether this many PING frames are acknowledged before the node closes the connection."""
     answer, received = rawhttp2.frame(rawhttp2.PING, 1, 0, b"are you?"), b""
     while received.count(answer) < count:
         part = await asyncio.get_running_loop().sock_recv(each, 65536)

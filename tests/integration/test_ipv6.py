@@ -1,4 +1,4 @@
-"""Nodes with IPv6 addresses: the same over each of the two ports, for clients and among nodes."""
+"""Nodes with IPv6 addresses, on both ports, for clients and for replication."""
 
 from __future__ import annotations
 

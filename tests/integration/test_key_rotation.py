@@ -1,4 +1,4 @@
-"""A node's key is replaced under continuous posts: by the tool, step by step, each twice, and through kill -9."""
+"""A node's key is replaced under load with the CLI: step by step, each step twice, and with kill -9 in between."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ from tests.support.commandline import CommandLine, Ran
 from tests.support.fake_master import FakeMaster, History, signer_of
 from tests.support.nodes import (
     TOKEN,
-    all_level,
     log_lines,
     raw_logs,
     reload,
     running_cluster,
     verified,
+    wait_in_sync,
 )
 from tests.support.rawlog import RawLog, new_id
 from tests.support.tuned_node import READY_AT_ONCE
@@ -52,8 +52,8 @@ def run(cluster: DevCluster, node: DevNode, *step: str) -> Ran:
     return CommandLine.of(cluster).run("keys", "rotate", *step, "--config", str(node.config_file), "--output", "json")
 
 
-async def told(cluster: DevCluster, node: DevNode, step: str) -> dict[str, Any]:
-    """What a step tells that goes well; asked twice, it tells the same again and changes nothing more."""
+async def step_output(cluster: DevCluster, node: DevNode, step: str) -> dict[str, Any]:
+    """Run a step that must succeed, and return its output. A second run must give the same and change nothing."""
     first, second = [await asyncio.to_thread(run, cluster, node, step) for _ in range(2)]
     assert (first.code, first.err) == (0, ""), first
     assert (second.code, second.err) == (0, ""), second
@@ -74,7 +74,7 @@ async def refused(cluster: DevCluster, node: DevNode, step: str, *, because: str
 
 
 def introduce(cluster: DevCluster, node: DevNode, fields: Mapping[str, Any], *, to: str) -> None:
-    """Put the keys that the tool told into the config of one node."""
+    """Put the keys that the tool printed into the config of one node."""
     file = cluster.node(to).config_file
     config = yaml.safe_load(file.read_text())
     entry = next(each for each in config["nodes"] if each["name"] == node.name)
@@ -119,9 +119,9 @@ async def test_the_masters_and_a_workers_key_are_replaced_step_by_step_and_no_po
     node, others = cluster.node(name), [each.name for each in cluster.nodes if each.name != name]
     old = signer_of(node)
     async with raw_logs(cluster) as logs, posting(logs["node-1"], w="all") as offsets:
-        assert (await told(cluster, node, "status"))["state"] == "steady"
+        assert (await step_output(cluster, node, "status"))["state"] == "steady"
         await goes_on(offsets)
-        prepared = await told(cluster, node, "prepare")
+        prepared = await step_output(cluster, node, "prepare")
         new = load_signer(node.folder / "key.next", name)
         assert prepared["public_key"] == new.verifier.line
         assert prepared["former_keys"] == [{"public_key": old.verifier.line}]
@@ -131,7 +131,7 @@ async def test_the_masters_and_a_workers_key_are_replaced_step_by_step_and_no_po
             introduce(cluster, node, prepared, to=each)
         await reload(cluster, name, others[0])
         await refused(cluster, node, "activate", because=f"is not in the config of {others[1]};")
-        assert (await told(cluster, node, "status"))["unaware"] == [others[1]]
+        assert (await step_output(cluster, node, "status"))["unaware"] == [others[1]]
         introduce(cluster, node, {**prepared, "former_keys": []}, to=others[1])  # what is in the log would be refused
         await reload(cluster, others[1])
         await refused(cluster, node, "activate", because=f"is not in the config of {others[1]};")
@@ -139,42 +139,44 @@ async def test_the_masters_and_a_workers_key_are_replaced_step_by_step_and_no_po
         await reload(cluster, others[1])
         await refused(cluster, node, "retire", because="the next key is not in use yet")
 
-        activated = await told(cluster, node, "activate")
+        activated = await step_output(cluster, node, "activate")
         assert (activated["state"], activated["signs_with"]) == ("activated", old.key_id)
         assert signer_of(node).verifier == new.verifier
         await refused(cluster, node, "retire", because=f"{name} may still sign with the old key")
-        assert (await told(cluster, node, "prepare"))["public_key"] == new.verifier.line  # begins no other rotation
+        assert (await step_output(cluster, node, "prepare"))[
+            "public_key"
+        ] == new.verifier.line  # begins no other rotation
         await reload(cluster, name)
-        assert (await told(cluster, node, "status"))["signs_with"] == new.key_id
+        assert (await step_output(cluster, node, "status"))["signs_with"] == new.key_id
         await goes_on(offsets)
 
-        retired = await told(cluster, node, "retire")
+        retired = await step_output(cluster, node, "retire")
         [former] = retired["former_keys"]
         assert former["public_key"] == old.verifier.line
         assert not list(node.folder.glob("key.*"))
         repeated = await asyncio.to_thread(run, cluster, node, "retire")
-        assert await told(cluster, node, "status") == repeated.objects[0]
+        assert await step_output(cluster, node, "status") == repeated.objects[0]
         assert repeated.objects[0]["former_keys"] == [former]
         for member in cluster.nodes:
             introduce(cluster, node, retired, to=member.name)
-        assert "reload node-1, node-2 and node-3" in (await told(cluster, node, "status"))["next"]
+        assert "reload node-1, node-2 and node-3" in (await step_output(cluster, node, "status"))["next"]
         await reload(cluster, *(member.name for member in cluster.nodes))
-        over = await told(cluster, node, "retire")
+        over = await step_output(cluster, node, "retire")
         assert (over["state"], over["former_keys"]) == ("steady", [former])
         assert over["next"].startswith("nothing; ")
         await goes_on(offsets)
     async with raw_logs(cluster) as logs:
-        level = await all_level(logs, size=max(offsets) + 1)
+        level = await wait_in_sync(logs, size=max(offsets) + 1)
     assert level.epoch == 1
     [line] = [line for line in log_lines(node) if " event=rekeyed " in line]
     assert f" key_id={new.key_id} former_key_id={old.key_id} " in f"{line} "
     await asyncio.to_thread(cluster.stop)
-    await proves_up_to(cluster, node, former["until"])
+    await verifies_up_to(cluster, node, former["until"])
     assert (former["until"] > 0) is (name == "node-1")
 
 
-async def proves_up_to(cluster: DevCluster, node: DevNode, until: int) -> None:
-    """Each folder proves; had the key been believed for one record less, the last batch that it signed would not."""
+async def verifies_up_to(cluster: DevCluster, node: DevNode, until: int) -> None:
+    """Check that each directory verifies, and that it fails if the key's limit is one record lower."""
     for each in cluster.nodes:
         await asyncio.to_thread(verified, cluster, each)
         assert CommandLine({}).good("verify", "--config", str(each.config_file)).out.startswith("valid: ")
@@ -192,7 +194,7 @@ async def proves_up_to(cluster: DevCluster, node: DevNode, until: int) -> None:
 async def test_with_tls_rotation_uses_the_configured_ca_and_a_token_or_certificate(
     tmp_path: Path,
 ) -> None:
-    """Nobody reached would mean that nobody is asked whether he knows the new key."""
+    """If the tool reached no node, it could not check which nodes know the new key."""
     tokens = tmp_path / "tokens.yaml"
     tokens_file.add(tokens, Principal("rotator", frozenset({Role.READER}), certificate="rotator"))
     with running_cluster(
@@ -211,9 +213,9 @@ async def test_with_tls_rotation_uses_the_configured_ca_and_a_token_or_certifica
 async def test_a_worker_refuses_an_unknown_key_backs_off_and_recovers_on_reload(
     cluster: DevCluster,
 ) -> None:
-    """The key's file is replaced by hand, with node-3 forgotten; a majority goes on without it."""
+    """The key file is replaced by hand, and node-3 is not updated. The majority continues without it."""
     master, forgotten = cluster.node("node-1"), cluster.node("node-3")
-    fields = await told(cluster, master, "prepare")
+    fields = await step_output(cluster, master, "prepare")
     for name in ("node-1", "node-2"):
         introduce(cluster, master, fields, to=name)
     await reload(cluster, "node-1", "node-2")
@@ -242,7 +244,7 @@ async def test_a_worker_refuses_an_unknown_key_backs_off_and_recovers_on_reload(
         passed_s = time.monotonic() - began
         await goes_on(offsets)
     async with raw_logs(cluster) as logs:
-        await all_level(logs, size=max(offsets) + 1)
+        await wait_in_sync(logs, size=max(offsets) + 1)
     await asyncio.to_thread(cluster.stop)
     tries = [line for line in log_lines(forgotten) if " event=refused " in line]
     count = sum(1 + int((re.search(r" left_out=(\d+)", line) or ["0", "0"])[1]) for line in tries)
@@ -261,15 +263,15 @@ async def test_a_node_that_is_down_during_a_rotation_catches_up(cluster: DevClus
     await asyncio.to_thread(cluster.kill, "node-3")
     async with AsyncClient(cluster.client_env()["REPLICAD_ADDRESS"], token=TOKEN, timeout_s=PATIENCE_S) as client:
         await client.post("by the old key")
-        prepared = await told(cluster, master, "prepare")
+        prepared = await step_output(cluster, master, "prepare")
         assert prepared["unreachable"] == ["node-3"]
         for node in cluster.nodes:
             introduce(cluster, master, prepared, to=node.name)
         await reload(cluster, "node-1", "node-2")
-        await told(cluster, master, "activate")
+        await step_output(cluster, master, "activate")
         await reload(cluster, "node-1")
         await client.post("by the new key")
-        retired = await told(cluster, master, "retire")
+        retired = await step_output(cluster, master, "retire")
         assert retired["former_keys"][0]["until"] == 2
         for node in cluster.nodes:
             introduce(cluster, master, retired, to=node.name)
@@ -277,15 +279,15 @@ async def test_a_node_that_is_down_during_a_rotation_catches_up(cluster: DevClus
         await asyncio.to_thread(cluster.start, "node-3")
         await client.post("to all", write_concern="all")
     async with raw_logs(cluster) as logs:
-        await all_level(logs, size=4)
+        await wait_in_sync(logs, size=4)
     await asyncio.to_thread(cluster.stop)
-    await proves_up_to(cluster, master, 2)
+    await verifies_up_to(cluster, master, 2)
 
 
 async def test_a_key_is_not_activated_until_a_majority_knows_it(cluster: DevCluster) -> None:
-    """Nobody reached, for a wrong address or no network, must not pass for nobody unaware."""
+    """An unreachable node must not count as a node that knows the key."""
     master = cluster.master
-    prepared = await told(cluster, master, "prepare")
+    prepared = await step_output(cluster, master, "prepare")
     introduce(cluster, master, prepared, to="node-1")
     await reload(cluster, "node-1")
     for name in ("node-2", "node-3"):
@@ -296,7 +298,7 @@ async def test_a_key_is_not_activated_until_a_majority_knows_it(cluster: DevClus
 
 
 async def test_kill_9_between_the_steps_loses_nothing(cluster: DevCluster) -> None:
-    """The master, killed and started after every step: the key's file is whole at each start, whichever it is."""
+    """The master is killed and restarted after every step. The key file is complete at each start."""
     master = cluster.master
 
     async def kill() -> None:
@@ -313,28 +315,28 @@ async def test_kill_9_between_the_steps_loses_nothing(cluster: DevCluster) -> No
                 await asyncio.sleep(PACE_S)
 
         task = asyncio.create_task(post())
-        prepared = await told(cluster, master, "prepare")
+        prepared = await step_output(cluster, master, "prepare")
         await kill()
         for node in cluster.nodes:
             introduce(cluster, master, prepared, to=node.name)
             await reload(cluster, node.name)
         await kill()
-        await told(cluster, master, "activate")
+        await step_output(cluster, master, "activate")
         await kill()  # which stands for the reload
-        retired = await told(cluster, master, "retire")
+        retired = await step_output(cluster, master, "retire")
         await kill()
         for node in cluster.nodes:
             introduce(cluster, master, retired, to=node.name)
         await kill()
         await reload(cluster, "node-2", "node-3")
-        assert (await told(cluster, master, "status"))["next"].startswith("nothing; ")
+        assert (await step_output(cluster, master, "status"))["next"].startswith("nothing; ")
         over.set()
         await task
     assert len(set(posted)) == len(posted)
     async with raw_logs(cluster) as logs:
-        await all_level(logs, size=max(posted) + 1)
+        await wait_in_sync(logs, size=max(posted) + 1)
     await asyncio.to_thread(cluster.stop)
-    await proves_up_to(cluster, master, retired["former_keys"][0]["until"])
+    await verifies_up_to(cluster, master, retired["former_keys"][0]["until"])
 
 
 async def test_a_key_file_that_the_config_does_not_trust_is_refused(cluster: DevCluster) -> None:
@@ -362,12 +364,12 @@ async def test_a_key_file_that_the_config_does_not_trust_is_refused(cluster: Dev
 
 
 def _without(old: str, new: str) -> dict[str, Any]:
-    """A config in which the key that the node has is not believed any more."""
+    """Return a config that no longer trusts the node's key."""
     return {"public_key": new, "former_keys": [{"public_key": old, "until": 1}]}
 
 
 async def test_a_forged_batch_of_a_stolen_old_key_is_refused_and_changes_nothing(tmp_path: Path) -> None:
-    """A worker and a master not to be believed, who has the old key: what it signs beyond `until` is not taken."""
+    """A fake master has the old key. The worker refuses batches that it signs beyond `until`."""
     with running_cluster(tmp_path / "cluster", start=(), settings={"constants": READY_AT_ONCE}) as cluster:
         worker = cluster.node("node-2")
         stolen = signer_of(cluster.master)

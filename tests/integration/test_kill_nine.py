@@ -1,8 +1,7 @@
-"""kill -9 of nodes at random under load, many rounds; then a checker of all that anyone was told.
+"""Kill random nodes with kill -9 under load, for many rounds. Then check the logs against all answers.
 
-REPLICAD_KILL_ROUNDS (default 12) is how many; REPLICAD_KILL_SEED chooses another run than the one that CI makes. Both
-are in the test's output. The seed settles who is hit and for how long; what is under way at that moment is the
-machine's.
+REPLICAD_KILL_ROUNDS sets the number of rounds (default 12), and REPLICAD_KILL_SEED chooses another run than CI's.
+The test prints both. The seed determines which nodes fail and for how long, but not which posts are in flight.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from replicad.client import AsyncClient
 from replicad.dev import DevCluster
 from replicad.errors import ServiceError
 from tests.support.ledger import Ledger
-from tests.support.nodes import TOKEN, all_level, events, raw_logs, running_cluster, verified
+from tests.support.nodes import TOKEN, events, raw_logs, running_cluster, verified, wait_in_sync
 from tests.support.rawlog import RawLog
 from tests.support.waiting import PACE_S, eventually
 
@@ -63,7 +62,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, settings: Mapping[str, obj
 
 
 class Load:
-    """Clients that post and read until they are told to stop, and write down what they are told."""
+    """Clients that post and read until they are stopped, and record the answers."""
 
     def __init__(self, cluster: DevCluster, ledger: Ledger, rng: random.Random) -> None:
         self._cluster, self._ledger, self._rng = cluster, ledger, rng
@@ -71,13 +70,13 @@ class Load:
         self.counts: Counter[str] = Counter()
 
     def new_id(self) -> str:
-        """Of the random kind, which the master must look up, or of the rising kind, which it need not."""
+        """Return a random id, which the master must look up, or a rising one, which it need not."""
         if self._rng.random() < 0.3:
             return f"f{self._rng.randbytes(15).hex()}"
         return f"e{len(self._ledger.at) + len(self._ledger.unknown):012d}-{uuid.uuid4()}"
 
     async def post_through_the_library(self, client: AsyncClient) -> None:
-        """Retries are the library's, and so is what it makes of several answers to one message."""
+        """Post with the library, which retries and combines the answers to one message."""
         doubtful: list[str] = []
         while not self.over:
             again = len(doubtful) > AGAIN_AFTER
@@ -97,7 +96,7 @@ class Load:
             await asyncio.sleep(PACE_S)
 
     async def post_call_by_call(self) -> None:
-        """No retries: what the master itself says, and that a broken call says nothing."""
+        """Post without retries, and record the master's own answers. A broken call leaves the outcome unknown."""
         async with RawLog(self._cluster.master.address, token=TOKEN) as log:
             while not self.over:
                 message_id = self.new_id()
@@ -138,7 +137,7 @@ class Load:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """The load goes on within; whatever one of its tasks fails with is raised."""
+        """Run the load within the context, and raise the error of any failed task."""
         async with AsyncExitStack() as stack:
             group = await stack.enter_async_context(asyncio.TaskGroup())
             addresses = self._cluster.client_env()["REPLICAD_ADDRESS"]
@@ -158,7 +157,7 @@ class Load:
 
 
 async def a_round(cluster: DevCluster, rng: random.Random) -> str:
-    """Hit somebody, let them be for a moment, bring them back. They may not be level when this returns."""
+    """Fail some nodes, wait, and bring them back. They may not be in sync when this returns."""
     names = rng.choices(VICTIMS, WEIGHTS)[0]
     stopped = rng.random() < STOPPED_SHARE
     if stopped:
@@ -192,7 +191,7 @@ async def test_logs_match_all_answers_after_random_kill_9_under_load(cluster: De
         print(f"told: {dict(load.counts)}")
 
     async with raw_logs(cluster) as logs:
-        level = await all_level(logs)
+        level = await wait_in_sync(logs)
         ledger.judge({name: (await log.list()).records for name, log in logs.items()})
     print(f"{level.size} records in epoch {level.epoch}; {len(ledger.at)} acknowledged, {len(ledger.unknown)} unknown")
     print({node.name: Counter(events(node)) for node in cluster.nodes})

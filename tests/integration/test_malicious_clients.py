@@ -1,7 +1,6 @@
-"""Clients with a token of their own, or somebody else's, who want more than it gives: over TLS, against real nodes.
+"""Clients with their own or a stolen token try to exceed its rights, over TLS against real nodes.
 
-The threat model names these tests. What no client at all may send is in test_wire_abuse.py; who may call, in
-test_access_control.py.
+The threat model names these tests. test_wire_abuse.py covers malformed requests, and test_access_control.py roles.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from replicad.security.roles import hash_of, new_token
 from tests.support.certificates import Shown, refusal
 from tests.support.commandline import CommandLine
 from tests.support.fake_master import REPLICATE
-from tests.support.nodes import all_level, raw_logs, reload
+from tests.support.nodes import raw_logs, reload, wait_in_sync
 from tests.support.rawlog import LOG, RawLog, new_id
 from tests.support.waiting import PATIENCE_S, eventually
 
@@ -76,7 +75,7 @@ async def mallory(cluster: DevCluster) -> AsyncIterator[RawLog]:
 
 async def test_a_client_cannot_forge_the_author_or_write_reserved_records(cluster: DevCluster, mallory: RawLog) -> None:
     async with raw_logs(cluster) as logs:
-        before = await all_level(logs)
+        before = await wait_in_sync(logs)
         refused: list[tuple[type[Exception], dict[str, Any]]] = [
             (BadRequest, {"id": f"replicad:epoch:{before.epoch + 1}"}),
             (BadRequest, {"headers": {"replicad:author": "alice"}}),
@@ -89,7 +88,7 @@ async def test_a_client_cannot_forge_the_author_or_write_reserved_records(cluste
         shown = Shown(Path(str(cluster.layout.ca_file)))
         said = await refusal(cluster.node("node-2").address, shown, REPLICATE, token=TOKENS["mallory"])
         assert said.startswith("UNAUTHENTICATED: this call requires the certificate of a node")
-        after = await all_level(logs)
+        after = await wait_in_sync(logs)
         assert (after.size, after.root) == (before.size, before.root)
 
         mallory.metadata = (*mallory.metadata, ("author", "alice"), ("x-author", "alice"))
@@ -128,7 +127,7 @@ async def test_a_flood_on_many_connections_is_limited_per_principal_and_delays_n
 
 
 async def test_an_id_used_by_another_author_is_a_conflict_and_never_a_duplicate(alice: RawLog, mallory: RawLog) -> None:
-    """Ids are one space for all who write: who can guess one can take it, and its owner is told."""
+    """All writers share one id space: a client that guesses an id can take it, and the owner gets a conflict."""
     taken = await mallory.post(b"mine now", id="invoice-4711")
     with pytest.raises(IdConflict) as caught:
         await alice.post(b"the invoice", id="invoice-4711")

@@ -1,6 +1,6 @@
-"""A man in the middle between the master and a worker: he delays, and never changes what a log says.
+"""A man in the middle between the master and a worker can delay replication, but cannot change a log.
 
-TLS keeps him out; here he is let in, so that what is signed has to hold by itself.
+TLS would keep the attacker out. These tests let the attacker in, so that only the signatures protect the log.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import yaml
 from replicad.dev import DevCluster
 from replicad.wire.v1 import replication_pb2 as pb
 from tests.support.middleman import Meddle, Middleman, honest
-from tests.support.nodes import all_level, events, log_lines, raw_logs, running_cluster, same_records, verified
+from tests.support.nodes import events, log_lines, raw_logs, running_cluster, same_records, verified, wait_in_sync
 from tests.support.ports import free_ports
 from tests.support.rawlog import RawLog
 from tests.support.waiting import PATIENCE_S, eventually
@@ -46,14 +46,14 @@ def diverted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[DevClus
 
 @pytest.fixture
 async def scene(diverted: tuple[DevCluster, str]) -> AsyncIterator[Scene]:
-    """All nodes level; the master's way to VICTIM leads through the middleman, still honest."""
+    """All nodes are in sync. The master reaches VICTIM through the proxy, which changes nothing yet."""
     cluster, address = diverted
     async with Middleman(address, cluster.node(VICTIM).address) as middle:
         if not cluster.running():
             await asyncio.to_thread(cluster.start)
         async with raw_logs(cluster) as logs:
             await logs["node-1"].post(b"before", w="all", timeout_s=PATIENCE_S)
-            await all_level(logs)
+            await wait_in_sync(logs)
             yield Scene(cluster, logs, middle)
 
 
@@ -151,7 +151,7 @@ async def test_tampered_batches_are_refused_delay_no_post_and_leave_no_trace(
 
     middle.meddle = honest
     await logs["node-1"].post(b"after", w="all", timeout_s=PATIENCE_S)
-    await all_level(logs)
+    await wait_in_sync(logs)
     records = await same_records(logs)
     assert [r.payload for r in records[start:]] == [
         *(b"meddled with %d" % number for number in range(POSTS)),
@@ -173,5 +173,5 @@ async def test_withheld_frames_make_one_worker_lag_and_the_master_reports_it(sce
     assert posted.offset not in [record.offset for record in (await logs[VICTIM].list(level="local")).records]
     middle.meddle = honest
     await logs["node-1"].post(b"after", w="majority")  # a gap for VICTIM, which begins anew
-    await all_level(logs)
+    await wait_in_sync(logs)
     assert events(scene.cluster.node(VICTIM)).count("refused") > refused

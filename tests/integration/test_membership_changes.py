@@ -1,4 +1,4 @@
-"""The list of nodes changes while a client posts: workers come and go, also dead ones; a jump too far does not open."""
+"""Nodes are added and removed while a client posts, also dead ones. A change that is too large blocks the master."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from replicad.log.voters import EpochLists, parse_lists
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.commandline import CommandLine
-from tests.support.nodes import TOKEN, all_level, events, log_lines, raw_logs, reload, running_cluster, verified
+from tests.support.nodes import TOKEN, events, log_lines, raw_logs, reload, running_cluster, verified, wait_in_sync
 from tests.support.rawlog import RawLog
 from tests.support.tuned_node import READY_AT_ONCE
 from tests.support.waiting import PACE_S, PATIENCE_S, eventually, eventually_true
@@ -102,7 +102,7 @@ async def seen_level(master: RawLog, name: str) -> pb.NodeStatus:
 
 
 async def last_lists(log: RawLog) -> EpochLists | None:
-    """What the first record of the node's last epoch says."""
+    """Return the voter lists in the first record of the node's last epoch."""
     records = (await log.list()).records
     return parse_lists(next(each.payload for each in reversed(records) if each.id.startswith("replicad:epoch:")))
 
@@ -130,7 +130,7 @@ async def test_one_node_grows_to_three_voters_in_one_change_while_a_client_posts
                 async with AsyncClient(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
                     await asyncio.gather(restart(cluster, "node-1"), client.post(b"waits for voters", write_concern=3))
                 await in_force(logs["node-1"], EpochLists(three, (("node-1",),)))
-            await all_level(logs)
+            await wait_in_sync(logs)
             records = (await logs["node-3"].list()).records
     assert records[first.offset].payload == b"alone"
     assert [records[offset].id for offset in posted.values()] == list(posted)
@@ -172,7 +172,7 @@ async def test_workers_are_added_and_removed_under_load_without_loss(cluster: De
             assert (await logs["node-1"].post(w="all", timeout_s=PATIENCE_S)).nodes == 2
             assert await last_lists(logs["node-1"]) == EpochLists(("node-1", "node-3"))
         assert posted
-        await all_level({name: logs[name] for name in ("node-1", "node-3")})
+        await wait_in_sync({name: logs[name] for name in ("node-1", "node-3")})
         for name in ("node-1", "node-3"):
             offsets = {record.id: record.offset for record in (await logs[name].list()).records}
             assert {message_id: offsets.get(message_id) for message_id in posted} == posted
@@ -183,7 +183,7 @@ async def test_workers_are_added_and_removed_under_load_without_loss(cluster: De
 
 
 async def blocked(log: RawLog) -> str:
-    """What the last master says of voters that its config does not have."""
+    """Return the last master's report on voters that its config lacks."""
 
     async def look() -> str | None:
         status = await log.status()
@@ -232,7 +232,7 @@ async def test_replacing_too_many_nodes_blocks_the_master_until_the_config_is_re
         await restart(cluster, "node-1")
         assert await last_lists(logs["node-1"]) == EpochLists(others)
         assert (await logs["node-1"].post(b"after", w="all", timeout_s=PATIENCE_S)).nodes == 3
-        await all_level({name: logs[name] for name in others})
+        await wait_in_sync({name: logs[name] for name in others})
     await asyncio.to_thread(cluster.stop)
     for node in cluster.nodes:
         assert verified(cluster, node).records > kept.offset
@@ -281,7 +281,7 @@ async def test_the_last_node_of_three_opens_with_accept_data_loss(cluster: DevCl
 
 
 async def test_an_idle_master_remembers_after_a_restart_that_its_voter_list_took_effect(cluster: DevCluster) -> None:
-    """Nobody reads or posts: that the lists before are gone for good is on its disk all the same."""
+    """Even without reads or posts, the master stores that the former lists no longer apply."""
     await asyncio.to_thread(cluster.stop)
     node = cluster.node("node-1")
     config = load_config(node.config_file, env={})
@@ -298,11 +298,11 @@ async def test_an_idle_master_remembers_after_a_restart_that_its_voter_list_took
 
 
 async def test_batches_of_a_removed_master_verify_with_its_former_keys(cluster: DevCluster) -> None:
-    """The operator forgets them at first, and adds what the status says."""
+    """The operator omits the keys at first, then adds those that the status names."""
     left = ("node-2", "node-3")
     async with raw_logs(cluster) as logs:
         kept = await logs["node-1"].post(b"signed by node-1", w="all")
-        await all_level({name: logs[name] for name in ("node-1", *left)}, size=kept.offset + 1)
+        await wait_in_sync({name: logs[name] for name in ("node-1", *left)}, size=kept.offset + 1)
         until = (await logs["node-1"].status()).size
         key = {"public_key": _public_key(cluster, "node-1"), "until": until}
         await asyncio.to_thread(cluster.stop)
@@ -321,7 +321,7 @@ async def test_batches_of_a_removed_master_verify_with_its_former_keys(cluster: 
         configure(cluster, *nodes, on=nodes, without_vote=["node-4"], former_nodes=entry)
         await reload(cluster, *nodes)
         new = await logs["node-2"].post(b"signed by node-2", w="all", timeout_s=PATIENCE_S)
-        await all_level({name: logs[name] for name in (*left, "node-4")}, size=new.offset + 1)
+        await wait_in_sync({name: logs[name] for name in (*left, "node-4")}, size=new.offset + 1)
     await asyncio.to_thread(cluster.stop)
     for name in (*left, "node-4"):
         assert verified(cluster, cluster.node(name)).records > new.offset

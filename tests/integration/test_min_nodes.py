@@ -1,4 +1,4 @@
-"""min_nodes: with too few nodes in reach the master refuses posts before it appends anything, and serves reads."""
+"""min_nodes: with too few reachable nodes the master refuses posts before it appends them, and serves reads."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from replicad.client.status import status_of
 from replicad.dev import DevCluster
 from replicad.errors import Applied, Unavailable
 from replicad.v1.log_pb2 import PostResponse
-from tests.support.nodes import all_level
+from tests.support.nodes import wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 from tests.support.waiting import eventually
 
@@ -33,7 +33,7 @@ async def test_without_a_reachable_majority_posts_are_refused_and_reads_continue
 ) -> None:
     master, refused = logs["node-1"], new_id()
     posted = await master.post(b"with all", w=3)
-    level = await all_level(logs, size=posted.offset + 1)
+    level = await wait_in_sync(logs, size=posted.offset + 1)
     await asyncio.to_thread(cluster.kill, "node-2", "node-3")
     await eventually(lambda: in_reach(master, 1), what="the master knows that both are gone")
 
@@ -58,7 +58,7 @@ async def test_without_a_reachable_majority_posts_are_refused_and_reads_continue
 
 
 async def test_posts_continue_with_one_of_three_nodes_unreachable(cluster: DevCluster, logs: Logs) -> None:
-    await all_level(logs)
+    await wait_in_sync(logs)
     await asyncio.to_thread(cluster.kill, "node-2")
     assert (await logs["node-1"].post(b"with a majority", w=2)).nodes == 2
 

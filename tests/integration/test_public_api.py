@@ -19,7 +19,7 @@ from replicad.security.roles import hash_of, new_token
 from replicad.transport.forwarding import FORWARDED
 from replicad.v1 import log_pb2 as pb
 from tests.support.certificates import client_of
-from tests.support.nodes import all_level, reload
+from tests.support.nodes import reload, wait_in_sync
 from tests.support.public_log import PublicLog, failure, verdict
 from tests.support.rawlog import RawLog, new_id
 
@@ -108,14 +108,14 @@ async def test_a_stream_has_a_result_for_each_message(log: PublicLog) -> None:
 
 
 async def test_one_of_several_conditional_posts_wins_and_its_retry_succeeds(log: PublicLog, logs: Logs) -> None:
-    size, ids = (await all_level(logs)).size, [new_id() for _ in range(8)]
+    size, ids = (await wait_in_sync(logs)).size, [new_id() for _ in range(8)]
     results = await asyncio.gather(*(log.post(id=each, expected_size=size) for each in ids), return_exceptions=True)
     [winner] = [each for each, result in zip(ids, results, strict=True) if not isinstance(result, aio.AioRpcError)]
     again = await log.post(id=winner, expected_size=size)
     assert (again.offset, again.duplicate) == (size, True)
     for wrong in (0, size, size + 2):
         assert await verdict(log.post(expected_size=wrong)) == "OUT_OF_RANGE SIZE_MISMATCH APPLIED_NO"
-    assert (await all_level(logs)).size == size + 1
+    assert (await wait_in_sync(logs)).size == size + 1
 
 
 async def test_a_master_without_a_majority_gives_no_final_answer(cluster: DevCluster, logs: Logs) -> None:
@@ -215,7 +215,7 @@ async def wait_until_applied(logs: Logs, offset: int) -> None:
 async def test_a_stream_whose_token_is_revoked_does_not_deny_its_posts(
     log: PublicLog, cluster: DevCluster, logs: Logs, tokens: Path
 ) -> None:
-    name, size = use_new_token(log, tokens), (await all_level(logs)).size
+    name, size = use_new_token(log, tokens), (await wait_in_sync(logs)).size
     await reload(cluster, "node-1", "node-2")
     cluster.send_signal("node-3", signal.SIGSTOP)
     stream = log.call("PostStream")
@@ -238,7 +238,7 @@ async def test_a_stream_that_has_appended_never_ends_as_not_applied(log: PublicL
 async def test_a_forwarded_post_whose_master_fails_is_unknown(
     cluster: DevCluster, logs: Logs, number: signal.Signals
 ) -> None:
-    log, size = PublicLog(logs["node-2"]), (await all_level(logs)).size
+    log, size = PublicLog(logs["node-2"]), (await wait_in_sync(logs)).size
     cluster.send_signal("node-3", signal.SIGSTOP)
     waiting = log.post(write_concern="all", timeout_ms=600_000)
     await wait_until_applied(logs, size)

@@ -1,4 +1,4 @@
-"""A master that is left behind puts its tail aside, and `replicad-cli quarantine` brings it back: real nodes."""
+"""A replaced master quarantines its unreplicated records, and `replicad-cli quarantine` resubmits them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def left(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
 
 
 def left_behind(cluster: DevCluster, cli: CommandLine) -> None:
-    """node-1 takes posts that nobody else gets; node-2 is made the master, and node-1 follows it."""
+    """node-1 accepts posts that it does not replicate. Then node-2 becomes the master, and node-1 follows."""
     cli.good("post", "-w", "all", "--lines", stdin=b"kept\n" * KEPT)
     cluster.kill("node-2", "node-3")
     cli.good("post", "-w", "1", "--lines", stdin=b"".join(b"lost %d\n" % n for n in range(LOST)))

@@ -1,4 +1,4 @@
-"""What a reader sees on which node, and when: levels, min_offset, tails, and that nothing seen is taken back."""
+"""Reads on each node: levels, min_offset and tails. A record that was read as committed is never lost."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from replicad.client import AsyncClient
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, NotFound, NotMaster, Unavailable
 from replicad.wire.records import Record
-from tests.support.nodes import TOKEN, all_level, events, log_lines, reload, same_records
+from tests.support.nodes import TOKEN, events, log_lines, reload, same_records, wait_in_sync
 from tests.support.rawlog import Page, RawLog, new_id
 from tests.support.results import all_posted_async
 from tests.support.tuned_node import set_constants
@@ -47,7 +47,7 @@ async def test_all_nodes_converge_on_the_same_root_after_posts_at_w1(logs: Logs)
         for _ in range(50):
             assert (await stream.result()).error is None
 
-    await all_level(logs, size=1000)
+    await wait_in_sync(logs, size=1000)
     await same_records(logs)
 
 
@@ -62,7 +62,7 @@ async def test_a_read_with_min_offset_on_a_worker_includes_the_latest_post(logs:
 
 
 async def test_a_read_with_an_unreached_min_offset_times_out(cluster: DevCluster, logs: Logs) -> None:
-    size = (await all_level(logs)).size
+    size = (await wait_in_sync(logs)).size
     await let_reads_give_up_soon(cluster)
     for name in logs:
         began = time.monotonic()
@@ -82,7 +82,7 @@ async def test_a_partitioned_worker_fails_a_read_of_records_that_it_lacks(cluste
 
 async def test_uncommitted_records_are_visible_only_at_level_local_and_marked(cluster: DevCluster, logs: Logs) -> None:
     master = logs["node-1"]
-    committed = await all_level(logs)
+    committed = await wait_in_sync(logs)
     await asyncio.to_thread(cluster.kill, "node-2", "node-3")
     posted = await master.post(b"on the master alone", w=1)
 
@@ -96,7 +96,7 @@ async def test_uncommitted_records_are_visible_only_at_level_local_and_marked(cl
     assert not (await master.outcome(local.records[1].id)).committed
 
     await asyncio.to_thread(cluster.start, "node-2", "node-3")
-    await all_level(logs, size=posted.offset + 1)
+    await wait_in_sync(logs, size=posted.offset + 1)
     assert (await logs["node-3"].list(posted.offset)).records == [local.records[1]._replace(committed=True)]
 
 
@@ -123,7 +123,7 @@ async def test_a_linearizable_read_on_a_worker_names_the_master(cluster: DevClus
 
 
 async def test_a_master_without_a_majority_answers_no_linearizable_read(cluster: DevCluster, logs: Logs) -> None:
-    await all_level(logs)
+    await wait_in_sync(logs)
     await let_reads_give_up_soon(cluster)
     for worker in ("node-2", "node-3"):
         cluster.send_signal(worker, signal.SIGSTOP)
@@ -131,7 +131,7 @@ async def test_a_master_without_a_majority_answers_no_linearizable_read(cluster:
     with pytest.raises(Unavailable) as caught:
         await logs["node-1"].list(level="linearizable")
     assert caught.value.code == 503
-    assert (await logs["node-1"].list(level="committed")).records  # what it knows it still tells
+    assert (await logs["node-1"].list(level="committed")).records  # it still serves committed records
 
     cluster.send_signal("node-2", signal.SIGCONT)
 
@@ -144,7 +144,7 @@ async def test_a_master_without_a_majority_answers_no_linearizable_read(cluster:
 
 
 async def test_a_worker_that_timed_out_is_redialled(cluster: DevCluster, logs: Logs) -> None:
-    """A stream that we cancel ourselves must not end the dialling: the worker would never come back."""
+    """Cancelling a stream must not end the reconnect loop, or the worker would never return."""
     seen = len(log_lines(cluster.master))
     cluster.send_signal("node-2", signal.SIGSTOP)
 
@@ -158,11 +158,11 @@ async def test_a_worker_that_timed_out_is_redialled(cluster: DevCluster, logs: L
     await eventually(lambda: in_log("unreachable"), what="it is dialled again, in vain")
     cluster.send_signal("node-2", signal.SIGCONT)
 
-    await all_level(logs, size=posted.offset + 1)
+    await wait_in_sync(logs, size=posted.offset + 1)
 
 
 async def test_records_read_as_committed_survive_kill_9_of_the_serving_node(cluster: DevCluster, logs: Logs) -> None:
-    """Without the master too: what a node has shown it knows by itself, from its own disk."""
+    """This holds without the master too: the node has its commit size on its own disk."""
     for name in ("node-2", "node-3", "node-1"):
         posted = await logs["node-1"].post(new_id().encode(), w=2)
         seen = await logs[name].list(posted.offset, min_offset=posted.offset)
@@ -176,11 +176,11 @@ async def test_records_read_as_committed_survive_kill_9_of_the_serving_node(clus
         assert again.records[: len(seen.records)] == seen.records
         assert again.commit_size >= seen.commit_size
         await asyncio.to_thread(cluster.start, *[node.name for node in cluster.nodes if node.name != name])
-        await all_level(logs, size=posted.offset + 1)
+        await wait_in_sync(logs, size=posted.offset + 1)
 
 
 async def test_a_tail_on_every_node_returns_all_records_in_order_under_load(cluster: DevCluster, logs: Logs) -> None:
-    begin = (await all_level(logs)).size
+    begin = (await wait_in_sync(logs)).size
 
     async def follow(address: str) -> list[Record]:
         seen: list[Record] = []
@@ -203,7 +203,7 @@ async def test_a_tail_on_every_node_returns_all_records_in_order_under_load(clus
 
 
 async def test_a_tail_resumes_at_the_right_offset_after_its_node_is_killed(cluster: DevCluster, logs: Logs) -> None:
-    begin = (await all_level(logs)).size
+    begin = (await wait_in_sync(logs)).size
     seen: list[int] = []
 
     async def follow() -> None:
@@ -231,7 +231,7 @@ async def test_an_offset_range_is_exact_also_inside_batches(logs: Logs) -> None:
     async with logs["node-1"].post_stream() as stream:
         await stream.send([f"{new_id()}-{number}" for number in range(100)], w=3)
         first = (await stream.result()).runs[0].first_offset
-    await all_level(logs, size=first + 100)
+    await wait_in_sync(logs, size=first + 100)
 
     for name in logs:
         for start, limit in ((0, 1), (17, 1), (17, 50), (99, 1), (99, 5), (50, 0)):
@@ -245,7 +245,7 @@ async def test_a_time_range_returns_exactly_its_records(logs: Logs) -> None:
     for _ in range(5):
         offsets.append((await logs["node-1"].post(b"timed", w=3)).offset)
         await eventually(lambda: _clock_after(logs, offsets[-1]), what="the clock has moved")
-    await all_level(logs)
+    await wait_in_sync(logs)
     everything = (await logs["node-1"].list()).records
     since, until = (next(r.time_ms for r in everything if r.offset == offset) for offset in (offsets[1], offsets[3]))
 
@@ -268,7 +268,7 @@ async def test_an_unknown_read_level_is_refused(logs: Logs, level: str) -> None:
 
 @pytest.mark.parametrize("offset", [1 << 32, (1 << 63) - 1, 1 << 63, (1 << 64) - 1])
 async def test_a_read_beyond_the_end_is_empty(logs: Logs, offset: int) -> None:
-    size = (await all_level(logs)).size
+    size = (await wait_in_sync(logs)).size
     for name in logs:
         assert await logs[name].list(offset) == Page(size, [])
         assert await logs[name].list(offset, limit=(1 << 64) - 1) == Page(size, [])
@@ -279,7 +279,7 @@ async def test_a_read_beyond_the_end_is_empty(logs: Logs, offset: int) -> None:
 
 
 async def test_only_a_confirmed_master_says_that_an_id_does_not_exist(cluster: DevCluster, logs: Logs) -> None:
-    """Another one may have taken over, and acknowledged it."""
+    """Another master may have taken over and acknowledged the id."""
     here, nowhere = new_id(), new_id()
     posted = await logs["node-1"].post(b"here", id=here, w=3)
     for name in ("node-1", "node-2"):  # a worker asks the master
@@ -324,7 +324,7 @@ async def _answers(log: RawLog) -> bool:
 async def test_a_truncation_during_a_read_fails_the_read_and_is_not_reported_as_damage(
     cluster: DevCluster, logs: Logs
 ) -> None:
-    """A slow reader at level local; another node becomes the master, and this one drops what it alone had."""
+    """A slow reader reads at level local while a new master makes this node truncate its unreplicated records."""
     for node in cluster.nodes:
         set_constants(node.config_file, {"transport.reading.READ_BYTES": 65536})
     await reload(cluster, "node-1")
@@ -345,8 +345,8 @@ async def test_a_truncation_during_a_read_fails_the_read_and_is_not_reported_as_
             await rest.promote(cluster.node("node-2").address, timeout_s=PATIENCE_S)
             await rest.post("of the new epoch")
         cluster.send_signal("node-1", signal.SIGCONT)
-        await all_level({name: logs[name] for name in ("node-2", "node-1", "node-3")})
-        async for _ in reading:  # it goes on behind what it has, where there is nothing now
+        await wait_in_sync({name: logs[name] for name in ("node-2", "node-1", "node-3")})
+        async for _ in reading:  # it continues at an offset that was truncated
             pass
     assert (await logs["node-1"].status()).damage == ""
     assert events(cluster.master).count("damaged") == damages

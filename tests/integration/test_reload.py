@@ -1,4 +1,4 @@
-"""SIGHUP: what is taken while the node runs, what needs a restart, and that a broken config changes nothing."""
+"""SIGHUP: which settings apply at once and which need a restart. An invalid config changes nothing."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def logged(daemon: Daemon, event: str) -> list[str]:
 
 
 async def test_reloaded_settings_apply_to_open_calls(idle: DevCluster) -> None:
-    """On the very stream that was open before: min_nodes, the default write concern and its timeout."""
+    """min_nodes, the default write concern and its timeout change on a stream that was already open."""
     async with master_of(idle) as (daemon, log):
         await log.post(b"a majority is the default")
 
@@ -167,7 +167,7 @@ async def test_a_master_that_waits_for_its_workers_reloads_but_does_not_report_r
 
 @pytest.mark.parametrize("at", ["net.grpc_tuning.tune", "daemon.startup.load_all", "net.event_loop.run"])
 async def test_a_reload_requested_during_startup_is_performed(at: str, idle: DevCluster) -> None:
-    """Before anything is imported, while it reads its key, and before its loop runs."""
+    """SIGHUP arrives before the imports, while the node reads its key, and before its loop runs."""
     module, _, function = f"replicad.{at}".rpartition(".")
     asks_meanwhile = (
         "import os, signal, sys\n"

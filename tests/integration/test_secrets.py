@@ -1,6 +1,6 @@
-"""With everything turned on, no secret is where it does not belong: logs, errors, status, command lines, config faults.
+"""With all features on, no secret appears in logs, errors, status, command lines or config errors.
 
-Owns the list of what is secret on a cluster's machine, and of where people and other programs look.
+This module lists the secrets on a cluster's machine, and the places that people and other programs can read.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ PAYLOAD = "the cargo leaves at dawn"
 
 @dataclass
 class Everything:
-    """All that was said where a person or a program may read it, by where it was."""
+    """All output that a person or a program can read, by source."""
 
     said: dict[str, bytes] = field(default_factory=dict)
 
@@ -50,7 +50,7 @@ class Everything:
         return ran
 
     def leaks(self, secrets: dict[str, bytes]) -> list[str]:
-        """What is where it should not be."""
+        """Return the secrets that appear in the output."""
         found = itertools.product(secrets.items(), self.said.items())
         return [f"{name} in {where}" for (name, secret), (where, text) in found if secret in text]
 
@@ -82,7 +82,7 @@ def secrets_of(cluster: DevCluster, tokens: dict[str, str], fernet: Path) -> dic
 
 
 def looked_at(everything: Everything, pid: int, who: str) -> None:
-    """What any user of the machine sees of a process; and that its environment is not among it."""
+    """Collect the process data that every user can see, and check that it excludes the environment."""
     for name in ("cmdline", "comm", "status"):
         everything.heard(f"/proc/PID/{name} of {who}", Path(f"/proc/{pid}/{name}").read_bytes())
     assert Path(f"/proc/{pid}/environ").stat().st_mode & 0o077 == 0
@@ -190,7 +190,7 @@ async def test_no_secret_is_in_any_log_error_status_output_or_command_line(
 
 
 def faulty_configs(everything: Everything, cluster: DevCluster, tokens_path: Path, token: str) -> None:
-    """Secrets where people put them by mistake: told as faults, by a check and by a reload, and not shown."""
+    """Put secrets into wrong config keys. A check and a reload must report the errors without the secrets."""
     config, good = cluster.master.config_file, tokens_path.read_text()
     entry = {"name": "oops", "roles": ["reader"]}
     for mistake in ({"token": token}, {"hash": token}, {"hash": "sha256:12", "token": token}):

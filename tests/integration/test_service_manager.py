@@ -1,4 +1,4 @@
-"""What the daemon tells its service manager: ready when it really is, a status worth reading, and that it is alive."""
+"""The daemon's notifications to its service manager: readiness, status and watchdog."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ def test_a_start_without_a_majority_becomes_ready_and_names_the_missing_nodes(id
 
 @pytest.mark.parametrize("name", ["node-1", "node-2"])
 def test_the_watchdog_is_notified_also_by_an_idle_node(idle: DevCluster, name: str) -> None:
-    """How often: unit/process/test_systemd.py."""
+    """unit/process/test_systemd.py tests the interval."""
     with started(idle, name, watchdog_s=WATCHDOG_S) as daemon:
         for _ in range(2):
             daemon.wait_for(lambda key, _: key == "WATCHDOG", what="a sign of life")
@@ -219,9 +219,9 @@ def test_a_failed_start_logs_its_status_in_one_line_and_has_a_specific_exit_code
 
 
 def test_each_config_error_is_a_separate_journal_event(idle: DevCluster) -> None:
-    """Standard error is the journal's own when JOURNAL_STREAM says so: here the pipe that the test reads.
+    """JOURNAL_STREAM declares the test's pipe to be the journal, as on a host without python3-systemd.
 
-    As where python3-systemd is not installed; the fields that it would send are in the unit tests.
+    The unit tests cover the journal fields.
     """
     config = idle.node("node-2").config_file
     config.write_text(f"colour: red\n{config.read_text()}".replace("role: worker", "role: boss"))
@@ -262,7 +262,7 @@ def hang_the_loop(cluster: DevCluster, daemon: Daemon) -> None:
 async def test_a_hanging_node_is_killed_by_the_watchdog_and_restarts_without_loss(
     idle: DevCluster, hang: Callable[[DevCluster, Daemon], None]
 ) -> None:
-    """The service manager's part is played as systemd.service(5) has it: SIGABRT, then a start of the same node."""
+    """The test acts as the service manager of systemd.service(5): SIGABRT, then a restart."""
     await asyncio.to_thread(idle.start, "node-2", "node-3")
     command = [sys.executable, "-m", "tests.support.hanging_node"]
     with Daemon(idle.master.config_file, env={"AUTH_TOKEN": TOKEN}, watchdog_s=WATCHDOG_S, command=command) as daemon:
@@ -327,8 +327,8 @@ class Manager:
     def __init__(self, listener: socket.socket) -> None:
         self._listener = listener
 
-    async def told(self, what: bytes, *, within_s: float) -> bool:
-        """Whether the next thing of this kind is told in time."""
+    async def notified(self, what: bytes, *, within_s: float) -> bool:
+        """Return whether the next notification of this kind arrives in time."""
         try:
             async with asyncio.timeout(within_s):
                 while not (await asyncio.get_running_loop().sock_recv(self._listener, 4096)).startswith(what):
@@ -352,18 +352,18 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Manager
 async def test_watchdog_notifications_stop_while_the_disk_hangs_and_then_resume(
     tmp_path: Path, manager: Manager
 ) -> None:
-    """The loop is well, reads are served: only that no write comes to its end tells that this node is of no use."""
-    loop, told = asyncio.get_running_loop(), manager.told
+    """The loop runs and reads are served. Only the unfinished write shows that the node has failed."""
+    loop, notified = asyncio.get_running_loop(), manager.notified
     async with node_with_hanging_disk(tmp_path / "node") as (address, disk_goes_on), RawLog(address) as log:
-        assert await told(b"READY=1", within_s=PATIENCE_S)
+        assert await notified(b"READY=1", within_s=PATIENCE_S)
         await log.post(b"while it works")
         assert len((await log.list()).records) == 2
-        assert await told(b"WATCHDOG=1", within_s=PATIENCE_S)
+        assert await notified(b"WATCHDOG=1", within_s=PATIENCE_S)
 
         disk_goes_on.clear()
         waiting = asyncio.create_task(log.post(b"while it hangs", timeout_s=3600))
         began = loop.time()
-        while await told(b"WATCHDOG=1", within_s=WATCHDOG_S):
+        while await notified(b"WATCHDOG=1", within_s=WATCHDOG_S):
             assert loop.time() - began < PATIENCE_S, "it goes on saying that it is well"
         for level in ("committed", "local", "linearizable"):
             assert len((await log.list(level=level)).records) == 2
@@ -371,7 +371,7 @@ async def test_watchdog_notifications_stop_while_the_disk_hangs_and_then_resume(
 
         disk_goes_on.set()
         assert (await waiting).offset == 2
-        assert await told(b"WATCHDOG=1", within_s=PATIENCE_S)
+        assert await notified(b"WATCHDOG=1", within_s=PATIENCE_S)
 
 
 async def test_the_start_timeout_is_not_extended_while_the_disk_hangs(
@@ -380,10 +380,10 @@ async def test_the_start_timeout_is_not_extended_while_the_disk_hangs(
     monkeypatch.setattr(systemd, "STALLED_S", WATCHDOG_S)
     async with node_with_hanging_disk(tmp_path / "node", hangs=True) as (_, disk_goes_on):
         began = time.monotonic()
-        while await manager.told(b"EXTEND_TIMEOUT_USEC=", within_s=WATCHDOG_S):
+        while await manager.notified(b"EXTEND_TIMEOUT_USEC=", within_s=WATCHDOG_S):
             assert time.monotonic() - began < PATIENCE_S, "it goes on asking"
         disk_goes_on.set()
-        assert await manager.told(b"READY=1", within_s=PATIENCE_S)
+        assert await manager.notified(b"READY=1", within_s=PATIENCE_S)
 
 
 @pytest.mark.parametrize("gets_on", [True, False])
@@ -397,10 +397,10 @@ async def test_the_start_timeout_is_extended_only_while_loading_makes_progress(m
         return "loaded"
 
     loading = asyncio.create_task(run_extending_timeout(load, Notifier(), status="opening the data folder"))
-    assert await manager.told(b"STATUS=opening the data folder", within_s=PATIENCE_S)
-    assert await manager.told(b"EXTEND_TIMEOUT_USEC=", within_s=PATIENCE_S)
+    assert await manager.notified(b"STATUS=opening the data folder", within_s=PATIENCE_S)
+    assert await manager.notified(b"EXTEND_TIMEOUT_USEC=", within_s=PATIENCE_S)
     for _ in range(2):
         within_s = PATIENCE_S if gets_on else 3 * STATUS_S
-        assert await manager.told(b"EXTEND_TIMEOUT_USEC=", within_s=within_s) is gets_on
+        assert await manager.notified(b"EXTEND_TIMEOUT_USEC=", within_s=within_s) is gets_on
     end.set()
     assert await loading == "loaded"

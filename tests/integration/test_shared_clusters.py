@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from replicad.client import Client
 from tests.support.nodes import events
-from tests.support.shared_clusters import SharedClusters, put_in_order, statuses
+from tests.support.shared_clusters import SharedClusters, reset_cluster, statuses
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 
@@ -19,7 +19,7 @@ def test_the_next_test_finds_an_empty_quarantine(clusters: SharedClusters) -> No
     with Client(cluster.node("node-2").address, token=cluster.layout.token, timeout_s=PATIENCE_S) as client:
         client.promote(cluster.node("node-2").address)
 
-    put_in_order(cluster, {node.name: node.config_file.read_text() for node in cluster.nodes}, {})
+    reset_cluster(cluster, {node.name: node.config_file.read_text() for node in cluster.nodes}, {})
     assert events(cluster.master).count("quarantined") == before + 1
     assert list(cluster.master.data_dir.glob("quarantine/*")) == []
     eventually_true(

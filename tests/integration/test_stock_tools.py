@@ -1,4 +1,4 @@
-"""Stock gRPC tools against a node: the health service and server reflection, by other people's stubs."""
+"""Stock gRPC tools against a node: the health service and server reflection, with third-party stubs."""
 
 from __future__ import annotations
 
@@ -87,5 +87,5 @@ async def test_reflection_can_be_turned_off(tmp_path: Path) -> None:
             info: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(
                 "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
             )
-            # Without a request: gRPC's client tells of its own failure where one meets a call that is refused already.
+            # Without a request: gRPC's client reports its own error if it sends one on a call that is already refused.
             assert await info().code() is grpc.StatusCode.UNIMPLEMENTED

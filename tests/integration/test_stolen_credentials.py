@@ -1,4 +1,4 @@
-"""Who has stolen a node's signing key, its certificate, both, or the CA's key: what each can do, and what not.
+"""What an attacker can and cannot do with a node's signing key, its certificate, both, or the CA's key.
 
 Over TLS, against real nodes. The threat model names these tests.
 """
@@ -52,7 +52,6 @@ from tests.support.fake_master import REPLICATE, FakeMaster, History, log_id_of,
 from tests.support.fake_worker import fake_worker
 from tests.support.nodes import (
     TOKEN,
-    all_level,
     events,
     log_lines,
     raw_logs,
@@ -60,6 +59,7 @@ from tests.support.nodes import (
     running_cluster,
     same_records,
     verified,
+    wait_in_sync,
 )
 from tests.support.rawlog import LOG, RawLog, new_id
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
@@ -87,7 +87,7 @@ def own(tmp_path: Path) -> Iterator[DevCluster]:
 
 
 def as_node(cluster: DevCluster, name: str) -> grpc.ChannelCredentials:
-    """What a thief has who has that node's certificate and its key."""
+    """Return the credentials of an attacker who has this node's certificate and TLS key."""
     return files_of(Authority.open(cluster.layout.pki), name).credentials()
 
 
@@ -106,12 +106,12 @@ async def deposed(log: RawLog) -> None:
 
 
 async def promote_master(cluster: DevCluster) -> None:
-    """What an operator does who finds the cluster without a master."""
+    """Promote a node, as an operator does if the cluster has no master."""
     await asyncio.to_thread(CommandLine.of(cluster).good, "promote", MASTER)
 
 
 def signers(node: DevNode) -> list[str]:
-    """Who has signed each record on a stopped node's disk."""
+    """Return the signer of each record on a stopped node's disk."""
     with closing(sqlite3.connect(node.data_dir / "log.db")) as connection:
         return [batch.signer for batch in batches_from(connection, 0) for _ in range(batch.count)]
 
@@ -147,11 +147,11 @@ def _renamed(batch: Batch, signer: Signer) -> Batch:
 async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committed_record(
     own: DevCluster,
 ) -> None:
-    """A crash-fault log: whoever is a node may be the next master. What it does bears its name, and only that."""
+    """The log tolerates only crash faults: any node may become the master. But it can sign only in its own name."""
     stolen = as_node(own, STOLEN)
     async with raw_logs(own) as logs:
         await logs[MASTER].post(b"committed", w="all")
-        epoch = (await all_level(logs)).epoch + 1
+        epoch = (await wait_in_sync(logs)).epoch + 1
         committed = await same_records(logs)
         await asyncio.to_thread(own.kill, STOLEN)
         history = History(signer_of(own.node(STOLEN)), epoch=epoch)
@@ -184,7 +184,7 @@ async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committe
         await promote_master(own)
         await asyncio.to_thread(own.start, STOLEN)
         await logs[MASTER].post(b"afterwards", w="all", timeout_s=PATIENCE_S)
-        await all_level(logs)
+        await wait_in_sync(logs)
         records = await same_records(logs)
     assert records[: len(committed)] == committed
     found = records[len(committed)]
@@ -205,7 +205,7 @@ async def test_a_worker_stops_if_a_compromised_node_asks_it_to_truncate_committe
 ) -> None:
     async with raw_logs(cluster) as logs:
         await logs[MASTER].post(b"committed", w="all")
-        level = await all_level(logs)
+        level = await wait_in_sync(logs)
         async with thief_at(cluster, as_node(cluster, STOLEN)) as thief:
             await thief.promised(level.epoch + 1, master=STOLEN)
             await thief.send(Truncate(1))
@@ -274,7 +274,7 @@ async def test_false_acks_of_a_compromised_worker_cost_one_copy(
 
 
 async def test_a_node_cannot_impersonate_another_by_taking_its_address(tmp_path: Path) -> None:
-    """Who has a stolen worker and the network between the others is still only that worker."""
+    """An attacker who controls a worker and the network still has only that worker's identity."""
     with running_cluster(tmp_path / "cluster", tls=True, settings=SETTINGS, start=()) as cluster:
         file = cluster.master.config_file
         config = yaml.safe_load(file.read_text())
@@ -296,11 +296,11 @@ async def test_a_node_cannot_impersonate_another_by_taking_its_address(tmp_path:
 
 
 async def test_a_revoked_signing_key_adds_no_more_records(own: DevCluster, tmp_path: Path) -> None:
-    """What SECURITY.md says to do: another key for the node, and `until` for the one that was stolen."""
+    """Follow SECURITY.md: give the node a new key, and set `until` for the stolen one."""
     thief_signer = signer_of(own.node(STOLEN))
     async with raw_logs(own) as logs:
         await logs[MASTER].post(b"committed", w="all")
-        level = await all_level(logs)
+        level = await wait_in_sync(logs)
         await asyncio.to_thread(own.kill, STOLEN)
         line = generate(STOLEN, tmp_path / "new.key")
         for node in own.nodes:
@@ -322,7 +322,7 @@ async def test_a_revoked_signing_key_adds_no_more_records(own: DevCluster, tmp_p
         await promote_master(own)
         await asyncio.to_thread(own.start, STOLEN)
         await logs[MASTER].post(b"with the new key", w="all", timeout_s=PATIENCE_S)
-        await all_level(logs)
+        await wait_in_sync(logs)
         assert "forged" not in [record.id for record in await same_records(logs)]
 
 
@@ -330,12 +330,12 @@ async def test_a_revoked_signing_key_adds_no_more_records(own: DevCluster, tmp_p
 
 
 async def test_a_stolen_signing_key_alone_opens_no_stream(cluster: DevCluster) -> None:
-    """Not with a token, not with a client's certificate either."""
+    """Neither a token nor a client certificate helps the attacker."""
     ca = Authority.open(cluster.layout.pki)
     victim, bundle = cluster.node(VICTIM), Shown(Path(str(cluster.layout.ca_file)))
     async with raw_logs(cluster) as logs:
         await logs[MASTER].post(b"committed", w="all")
-        before = await all_level(logs)
+        before = await wait_in_sync(logs)
         history = History(signer_of(cluster.master), epoch=before.epoch + 1)
         history.tree = await tree_of(logs[VICTIM])
         ways = ((victim.address, bundle), (victim.mutual_address, client_of(ca, "no-node")))
@@ -350,7 +350,7 @@ async def test_a_stolen_signing_key_alone_opens_no_stream(cluster: DevCluster) -
                     await thief.send(Prepare("dev", MASTER, history.epoch), AppendBatch(history.batch(new_id()), 0))
                     await thief.receive()
         assert (await refusal(victim.mutual_address, bundle, REPLICATE, token=TOKEN)).startswith("UNAVAILABLE: ")
-        after = await all_level(logs)
+        after = await wait_in_sync(logs)
         assert (after.size, after.root, after.epoch) == (before.size, before.root, before.epoch)
         assert (await logs[MASTER].post(b"it goes on", w="all")).nodes == 3
 
@@ -358,10 +358,10 @@ async def test_a_stolen_signing_key_alone_opens_no_stream(cluster: DevCluster) -
 async def test_a_masters_key_with_another_nodes_certificate_adds_records_as_the_master(
     cluster: DevCluster,
 ) -> None:
-    """Old batches are the masters' of their epochs, whoever brings them: the key says whose they are."""
+    """The signing key identifies the signer of an old batch, regardless of which node sends it."""
     async with raw_logs(cluster) as logs:
         await logs[MASTER].post(b"committed", w="all")
-        level = await all_level(logs)
+        level = await wait_in_sync(logs)
         history = History(signer_of(cluster.master), epoch=level.epoch)
         history.tree = await tree_of(logs[VICTIM])
         async with thief_at(cluster, as_node(cluster, STOLEN)) as thief:
@@ -383,7 +383,7 @@ async def test_a_stolen_certificate_adds_no_record_but_reads_all_and_costs_an_ep
         shown = node_of(Authority.open(tmp_path / "thief"), MASTER)
     async with raw_logs(cluster) as logs:
         posted = await logs[MASTER].post(SECRET, w="all")
-        before = await all_level(logs)
+        before = await wait_in_sync(logs)
         history = History(Signer(MASTER, Ed25519PrivateKey.generate()), epoch=before.epoch + 1)
         history.tree = await tree_of(logs[VICTIM])
         async with thief_at(cluster, shown.credentials()) as thief:
@@ -399,12 +399,12 @@ async def test_a_stolen_certificate_adds_no_record_but_reads_all_and_costs_an_ep
         cluster.send_signal(MASTER, signal.SIGCONT)
         assert (state.size, state.root) == (before.size, before.root)
         assert (await refusal(cluster.master.mutual_address, shown)).startswith("PERMISSION_DENIED: ")  # no client
-        await all_level(logs, size=before.size + 1)  # in its own name: it opens a higher epoch by itself
+        await wait_in_sync(logs, size=before.size + 1)  # in its own name: it opens a higher epoch by itself
         assert (await logs[MASTER].post(b"it goes on", w="all", timeout_s=PATIENCE_S)).nodes == 3
 
 
 async def test_idle_streams_of_a_removed_ca_end_within_seconds(tmp_path: Path) -> None:
-    """A stolen certificate is shut out by another CA: there are no revocation lists, and no stream outlives the old."""
+    """There are no revocation lists: only a new CA revokes a stolen certificate, so it must end its streams."""
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, settings=SETTINGS) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
         client_of(ca, "thief")
@@ -446,7 +446,7 @@ async def test_idle_streams_of_a_removed_ca_end_within_seconds(tmp_path: Path) -
 async def test_cross_signed_cas_from_a_stolen_ca_key_delay_no_node_after_its_removal(
     tmp_path: Path,
 ) -> None:
-    """Each of them has issued each other, so there are more paths among them than anybody could walk."""
+    """The CAs have all issued each other, so there are too many paths to search."""
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, settings=SETTINGS) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
         client_of(ca, "thief")
@@ -473,7 +473,7 @@ async def test_cross_signed_cas_from_a_stolen_ca_key_delay_no_node_after_its_rem
 
 
 async def end_of(call: Any) -> tuple[grpc.StatusCode, str]:
-    """How a stream ends, once all of it is read."""
+    """Read the stream to its end and return how it ended."""
     with suppress(aio.AioRpcError):
         while await call.read() is not aio.EOF:
             pass

@@ -1,4 +1,4 @@
-"""Three nodes that trust nobody without a certificate: who is let in, who is not, and what either is told."""
+"""Three nodes that require TLS: which callers are admitted, and which errors the others get."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ async def test_key_rotation_verifies_peers_with_the_configured_ca_bundle(cluster
 
 @pytest.mark.parametrize("port", ["address", "mutual_address"])
 async def test_replication_requires_a_node_certificate(cluster: DevCluster, ca: Authority, port: str) -> None:
-    """The token alone does not do it, nor a client's certificate, even one with a node's name."""
+    """Neither the token nor a client certificate is enough, even one with a node's name."""
     address = getattr(cluster.nodes[1], port)
     callers = [Shown(Path(str(cluster.layout.ca_file)))] if port == "address" else []
     callers.append(client_of(ca, "no-node"))
@@ -99,7 +99,7 @@ async def test_replication_requires_a_node_certificate(cluster: DevCluster, ca: 
 
 
 async def test_a_node_is_the_master_only_under_its_own_name(cluster: DevCluster, ca: Authority) -> None:
-    """A stolen worker has a certificate that is good, and a key: not the master's."""
+    """A compromised worker has a valid certificate and a key, but not those of the master."""
     credentials = files_of(ca, "node-3").credentials()
     prepare = encode_master_frame(Prepare("dev", "node-1", 99))
     async with aio.secure_channel(cluster.nodes[1].mutual_address, credentials, options=OPTIONS) as channel:
@@ -205,7 +205,7 @@ def test_a_worker_of_another_ca_is_refused_until_it_has_a_valid_certificate(tmp_
 
 
 def test_invalid_tls_files_fail_check_config_and_the_start(tmp_path: Path) -> None:
-    """All that can be wrong with them: unit/security/test_certificates.py."""
+    """All errors of these files are tested in unit/security/test_certificates.py."""
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, start=()) as cluster:
         ca, config = Authority.open(cluster.layout.pki), cluster.master.config_file
         code, out, _ = run("--config", str(config), "--check-config")

@@ -1,4 +1,4 @@
-"""One order for all: what many clients post at once stands in the same order on every node."""
+"""Concurrent posts of many clients have the same order on every node."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from replicad.client import AsyncClient, NewMessage, Posted
 from replicad.client.post.messages import FIRST_READ
 from replicad.dev import DevCluster
 from replicad.wire.records import Record
-from tests.support.nodes import all_level, same_records
+from tests.support.nodes import same_records, wait_in_sync
 from tests.support.rawlog import RawLog
 from tests.support.results import all_posted_async
 from tests.support.waiting import PATIENCE_S
@@ -48,10 +48,10 @@ async def test_all_nodes_have_one_gapless_order_that_keeps_each_clients_order(cl
     names = [f"client {number}" for number in range(CLIENTS)]
     one_by_one = [post_one_by_one(cluster, name) for name in names]
     in_bulk = [post_in_bulk(cluster, f"bulk {number}") for number in range(2)]
-    start = (await all_level(logs)).size
+    start = (await wait_in_sync(logs)).size
     results = await asyncio.gather(*one_by_one, *in_bulk)
 
-    await all_level(logs, size=start + CLIENTS * POSTS + 2 * 5 * POSTS)
+    await wait_in_sync(logs, size=start + CLIENTS * POSTS + 2 * 5 * POSTS)
     records = by_client((await same_records(logs))[start:])
     for name, posted in zip([*names, "bulk 0", "bulk 1"], results, strict=True):
         assert records[name] == list(enumerate(each.offset for each in posted))

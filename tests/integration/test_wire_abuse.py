@@ -1,4 +1,4 @@
-"""Clients that send what they should not: each gets its documented code, and no node's log changes by it."""
+"""Malformed requests: each gets its documented code, and changes no node's log."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from replicad.wire.posts import encode_post_frame
 from replicad.wire.v1 import control_pb2, health_pb2, reflection_pb2
 from tests.support import rawhttp2
 from tests.support.fake_master import FakeMaster, log_id_of
-from tests.support.nodes import TOKEN, all_level
+from tests.support.nodes import TOKEN, wait_in_sync
 from tests.support.rawlog import CALL_S, RawLog, new_id, path_of
 from tests.support.waiting import eventually
 
@@ -75,16 +75,16 @@ def settings() -> Mapping[str, object]:
 
 @pytest.fixture(autouse=True)
 async def nothing_changes(logs: Logs) -> AsyncIterator[None]:
-    """Whatever a test of this module does, the logs are afterwards what they were before, and posts go on."""
-    before = await all_level(logs)
+    """Check after each test that the logs are unchanged and that posts still work."""
+    before = await wait_in_sync(logs)
     yield
-    after = await all_level(logs)
+    after = await wait_in_sync(logs)
     assert (after.size, after.root, after.epoch) == (before.size, before.root, before.epoch)
     assert (await logs["node-1"].post(b"and now something good", w=3)).offset == before.size
 
 
 async def send(address: str, method: str, requests: Iterable[bytes], *, metadata: Metadata = ()) -> list[bytes]:
-    """Call a method with these very bytes; what it answers. Raises AioRpcError."""
+    """Call a method with exactly these bytes, and return its answer. Raises AioRpcError."""
     path = path_to(method)
     async with aio.insecure_channel(address) as channel, asyncio.timeout(CALL_S):
         if method in UNARY:
@@ -217,7 +217,7 @@ async def test_non_grpc_traffic_does_no_harm(cluster: DevCluster) -> None:
 
 
 async def exchanged(cluster: DevCluster, sent: Sequence[bytes]) -> list[bytes]:
-    """What the master and a worker answer to each, on connections of their own, all at a time."""
+    """Send each input to the master and a worker, concurrently and on separate connections. Return the answers."""
     calls = [(node.address, each) for node, each in itertools.product(cluster.nodes[:2], sent)]
     with ThreadPoolExecutor(len(calls)) as pool:
         loop = asyncio.get_running_loop()
@@ -344,14 +344,14 @@ async def test_a_bad_frame_is_refused_as_a_whole_and_its_stream_continues(logs: 
 
 
 async def test_a_bad_post_is_a_bad_request(logs: Logs) -> None:
-    """All the ways to be one: unit/wire/test_wire_posts.py."""
+    """All kinds of bad posts are tested in unit/wire/test_wire_posts.py."""
     with pytest.raises(BadRequest) as caught:
         await logs["node-1"].post(id="replicad:mine")
     assert caught.value.applied is Applied.NO
 
 
 async def test_an_error_too_long_for_its_trailers_is_truncated(logs: Logs) -> None:
-    """gRPC would give all of them up, and the caller hear of nothing but that."""
+    """Otherwise gRPC would drop all trailers, and the caller would not see the error."""
     log = logs["node-1"]
     switch: aio.UnaryUnaryMultiCallable[bytes, bytes] = log.channel.unary_unary("/replicad.wire.v1.Control/Switchover")
     request = control_pb2.SwitchoverRequest(to="x" * 20_000).SerializeToString()

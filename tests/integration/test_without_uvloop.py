@@ -1,4 +1,4 @@
-"""The programs where uvloop is not installed: between unpacking and configuring, an upgrade leaves a host so."""
+"""The programs run without uvloop, which is missing between the unpack and configure steps of an upgrade."""
 
 from __future__ import annotations
 

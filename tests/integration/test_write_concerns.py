@@ -1,4 +1,4 @@
-"""What an answer to a post means: so many nodes have it on disk; and who waits for whom."""
+"""Write concerns: how many nodes have an acknowledged post on disk, and which posts wait for which nodes."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ import pytest
 from replicad.dev import DevCluster
 from replicad.errors import Applied, BadRequest, RateLimited, ServiceError, WriteConcernTimeout
 from replicad.transport.posting import STREAM_FRAMES
-from tests.support.nodes import all_level
+from tests.support.nodes import wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 
 Logs = dict[str, RawLog]
 
-LONG_S = 3600.0  # whoever waited for this would be found out by the deadline of every call
+LONG_S = 3600.0  # a wait for this would exceed the deadline of every call
 
 
 async def nodes_holding(logs: Logs, offset: int) -> int:
@@ -132,11 +132,11 @@ async def test_a_thousand_waiting_posts_are_answered_when_the_worker_returns(clu
     posted = await asyncio.gather(*waiting)
     assert len({each.offset for each in posted}) == 1000
     assert {each.nodes for each in posted} == {3}
-    await all_level(logs)
+    await wait_in_sync(logs)
 
 
 async def test_waiting_frames_over_the_limit_of_a_stream_are_refused_unapplied(cluster: DevCluster, logs: Logs) -> None:
-    before = (await all_level(logs)).size
+    before = (await wait_in_sync(logs)).size
     await asyncio.to_thread(cluster.kill, "node-3")
     async with logs["node-1"].post_stream() as stream:
         for _ in range(STREAM_FRAMES + 20):
@@ -149,7 +149,7 @@ async def test_waiting_frames_over_the_limit_of_a_stream_are_refused_unapplied(c
         await asyncio.to_thread(cluster.start, "node-3")
         answered = [await stream.result() for _ in range(STREAM_FRAMES)]
     assert all(result.error is None and not result.errors for result in answered)
-    assert (await all_level(logs)).size == before + STREAM_FRAMES
+    assert (await wait_in_sync(logs)).size == before + STREAM_FRAMES
 
 
 async def test_the_maximum_timeout_does_not_delay_the_answer(logs: Logs) -> None:

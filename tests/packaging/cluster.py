@@ -27,9 +27,9 @@ WITH_CREDENTIAL = WORKERS[0]  # of three hosts: its TLS key is a systemd credent
 HOST_ADDRESSES = {name: f"log-{number}.example.org:50052" for number, name in enumerate(NAMES, 1)}
 
 
-def told(command: str, name: str = MASTER) -> str:
+def documented(command: str, name: str = MASTER) -> str:
     """Return a command of README.Debian, adapted from node-1 to ``name``. It must be in README.Debian."""
-    assert f"  {command}" in README.read_text().splitlines(), f"README.Debian does not tell: {command}"
+    assert f"  {command}" in README.read_text().splitlines(), f"README.Debian lacks the command: {command}"
     return command.replace(MASTER, name).replace("log-1", name.replace("node", "log"))
 
 
@@ -92,7 +92,7 @@ def listed(host: Host, name: str, *, at_least: int = 0) -> list[str]:
 def start_one_node(host: Host) -> str:
     """Start a cluster of one node with the unit replicad.service, and return its configuration."""
     key = "/etc/replicad/node.key"
-    public_key = host.says(f"replicad-cli keys generate {MASTER} --out {key}")
+    public_key = host.output(f"replicad-cli keys generate {MASTER} --out {key}")
     node = {"name": MASTER, "address": ADDRESSES[MASTER], "public_key": public_key}
     text = config(MASTER, [node], listen=ADDRESSES[MASTER], data_dir="/var/lib/replicad", key=key)
     host.write("/etc/replicad.yaml", text)
@@ -113,7 +113,7 @@ class Instances:
     def configure(self) -> None:
         self.host.ssh("mkdir -p -m 0700 /etc/credstore")
         keys = {name: f"/etc/credstore/replicad@{name}.key" for name in NAMES}
-        public_keys = [self.host.says(f"replicad-cli keys generate {name} --out {keys[name]}") for name in NAMES]
+        public_keys = [self.host.output(f"replicad-cli keys generate {name} --out {keys[name]}") for name in NAMES]
         nodes = [
             {"name": name, "address": ADDRESSES[name], "public_key": public_key}
             for name, public_key in zip(NAMES, public_keys, strict=True)
@@ -122,7 +122,7 @@ class Instances:
             folder = f"/var/lib/replicad@{name}"
             text = config(name, nodes, listen=ADDRESSES[name], data_dir=folder, key=keys[name])
             self.host.write(f"/etc/replicad/{name}.yaml", text)
-        self.host.ssh(told("replicad-cli init --config /etc/replicad/NAME.yaml").replace("NAME", MASTER))
+        self.host.ssh(documented("replicad-cli init --config /etc/replicad/NAME.yaml").replace("NAME", MASTER))
 
     def start(self) -> None:
         self.host.ssh(f"systemctl enable --now {' '.join(map(self.unit, NAMES))}")
@@ -161,35 +161,35 @@ class ThreeHosts:
         for host in (*self.hosts, self.desk):
             host.ssh("cat >>/etc/hosts", stdin=names)
         for name, host in self.by_name.items():
-            key = host.says(told("replicad-cli keys generate node-1 --out /etc/replicad/node.key", name))
+            key = host.output(documented("replicad-cli keys generate node-1 --out /etc/replicad/node.key", name))
             address = HOST_ADDRESSES[name]
             mutual = address.replace("50052", "50152")
             self.nodes[name] = {"name": name, "address": address, "mutual_address": mutual, "public_key": key}
-        self.desk.ssh(told("replicad-cli pki init"))
+        self.desk.ssh(documented("replicad-cli pki init"))
         token = self.make_token("shop", "--role writer --role reader")
         self.desk.write("/root/client.env", f"export REPLICAD_CA=/root/pki/ca.crt AUTH_TOKEN={token}\n", mode=0o600)
         for name, host in self.by_name.items():
-            self.desk.ssh(told("replicad-cli pki issue node node-1 --host log-1.example.org", name))
+            self.desk.ssh(documented("replicad-cli pki issue node node-1 --host log-1.example.org", name))
             self.hand_out_certificate(name)
             self.hand_out_tokens(name)
             self.write_config(name)
-            host.ssh(told("replicad --check-config"))
+            host.ssh(documented("replicad --check-config"))
 
     def start(self) -> None:
-        self.by_name[MASTER].ssh(told("replicad-cli init"))
+        self.by_name[MASTER].ssh(documented("replicad-cli init"))
         for host in self.hosts:
-            host.ssh(told("systemctl enable --now replicad"))
+            host.ssh(documented("systemctl enable --now replicad"))
         self.client.wait_for_master()
 
     def make_token(self, name: str, roles: str) -> str:
         """Create a principal in the tokens file and return its token."""
-        command = told("replicad-cli tokens create shop --role writer --role reader --file tokens.yaml")
-        return self.desk.says(command.replace("shop --role writer --role reader", f"{name} {roles}"))
+        command = documented("replicad-cli tokens create shop --role writer --role reader --file tokens.yaml")
+        return self.desk.output(command.replace("shop --role writer --role reader", f"{name} {roles}"))
 
     def hand_out_tokens(self, name: str) -> None:
         host = self.by_name[name]
         host.write("tokens.yaml", self.desk.ssh("cat tokens.yaml").stdout)
-        host.ssh(told("install -g replicad -m 0640 tokens.yaml /etc/replicad/tokens.yaml"))
+        host.ssh(documented("install -g replicad -m 0640 tokens.yaml /etc/replicad/tokens.yaml"))
 
     def hand_out_certificate(self, name: str) -> None:
         """Copy the node's certificate and key from the CA to its host."""
@@ -198,11 +198,11 @@ class ThreeHosts:
             host.write(file, self.desk.ssh(f"cat pki/{file}").stdout, mode=0o600)
         if name == WITH_CREDENTIAL:
             host.ssh(f"test -d {CREDSTORE} || mkdir -m 0700 {CREDSTORE}")
-            host.ssh(told(f"install -m 0600 node-1.key {CREDSTORE}/replicad.tls.key", name))
+            host.ssh(documented(f"install -m 0600 node-1.key {CREDSTORE}/replicad.tls.key", name))
         else:
-            host.ssh(told("install -o replicad -m 0600 node-1.key /etc/replicad/tls.key", name))
-        host.ssh(told("install -m 0644 node-1.crt /etc/replicad/tls.crt", name))
-        host.ssh(told("install -m 0644 ca.crt /etc/replicad/ca.crt", name))
+            host.ssh(documented("install -o replicad -m 0600 node-1.key /etc/replicad/tls.key", name))
+        host.ssh(documented("install -m 0644 node-1.crt /etc/replicad/tls.crt", name))
+        host.ssh(documented("install -m 0644 ca.crt /etc/replicad/ca.crt", name))
 
     def write_config(self, name: str) -> None:
         """Write the node's configuration with the current list of nodes."""

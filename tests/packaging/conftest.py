@@ -47,7 +47,7 @@ def fresh(lab: ReleaseLab) -> Host:
     host = lab.boot("fresh")
     host.ssh("apt-get autoremove --purge --yes")  # nothing that the packages depend on is there
     shutil.copytree(BUILD / "deb", host.root / "root/build/deb")
-    said = host.says(f"DEBIAN_FRONTEND=noninteractive {readme_command('apt install')} --yes")
+    said = host.output(f"DEBIAN_FRONTEND=noninteractive {readme_command('apt install')} --yes")
     (host.folder / "install.log").write_text(said)
     return host
 

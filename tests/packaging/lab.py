@@ -124,7 +124,7 @@ class Host:
             raise Failed(f"{self.machine}: exit code {done.returncode} of: {command}\n{done.stdout}{done.stderr}")
         return done
 
-    def says(self, command: str) -> str:
+    def output(self, command: str) -> str:
         """Return the output of a shell command on the host."""
         return self.ssh(command).stdout.strip()
 
@@ -165,12 +165,12 @@ class Host:
         state = f"timeout {BOOT_S:g} systemctl is-system-running --wait 2>/dev/null; true"
         try:
             eventually_true(
-                lambda: self.says(state) in ("running", "degraded"),
+                lambda: self.output(state) in ("running", "degraded"),
                 within_s=BOOT_S,
                 what=f"{self.machine} to have booted",
             )
         except AssertionError as exc:
-            jobs = self.says("systemctl list-jobs --no-legend --no-pager")
+            jobs = self.output("systemctl list-jobs --no-legend --no-pager")
             raise Failed(f"{exc}; its systemd waits for:\n{jobs}") from exc
 
     def _answers(self) -> bool:
@@ -350,5 +350,5 @@ def running_lab(release: str, folder: Path, base: Path) -> Iterator[ReleaseLab]:
 
 def properties(host: Host, unit: str) -> Mapping[str, str]:
     """Return a unit's properties from systemctl show."""
-    lines = host.says(f"systemctl show {unit}").splitlines()
+    lines = host.output(f"systemctl show {unit}").splitlines()
     return dict(line.split("=", 1) for line in lines if "=" in line)

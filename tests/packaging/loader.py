@@ -22,7 +22,7 @@ from replicad.client import AsyncClient
 
 LANES = 4  # posts under way at once
 PAUSE_S = 0.5  # of a lane between an answer and its next post; the hosts of several scenarios share two processors
-SECONDS = 3600.0  # a busy machine takes long; after that nobody is left to say that it is enough
+SECONDS = 3600.0  # a busy machine takes long; after that, the test that would stop it has ended
 PATIENCE_S = 180.0  # for a post, retries included: longer than a host takes to boot and to lead again
 
 

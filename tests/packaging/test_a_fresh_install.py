@@ -29,18 +29,18 @@ def test_the_installation_starts_nothing_and_prints_the_next_step(fresh: Host) -
         assert f"{name} is not started" in said
     assert "replicad-cli keys generate NODE --out /etc/replicad/node.key" in said
     assert "replicad-cli init" in said
-    assert fresh.says("systemctl is-system-running; true") == "running"
+    assert fresh.output("systemctl is-system-running; true") == "running"
 
 
 def test_every_module_is_installed_and_imports_with_debians_libraries(fresh: Host) -> None:
     files = [file.relative_to(ROOT).with_suffix("") for file in (ROOT / "replicad").rglob("*.py")]
     modules = {".".join(file.parts).removesuffix(".__init__") for file in files if file.name != "__main__"}
-    assert set(fresh.says(f'cd / && python3 -c "{IMPORT_ALL}"').split()) == modules - {"replicad"}
-    assert "python3-cryptography" in fresh.says("dpkg-query --show --showformat='${Depends}' python3-replicad")
+    assert set(fresh.output(f'cd / && python3 -c "{IMPORT_ALL}"').split()) == modules - {"replicad"}
+    assert "python3-cryptography" in fresh.output("dpkg-query --show --showformat='${Depends}' python3-replicad")
 
 
 def test_the_commands_use_debians_modules_whatever_a_user_has_installed(fresh: Host) -> None:
-    site = fresh.says("python3 -m site --user-site; true")
+    site = fresh.output("python3 -m site --user-site; true")
     fresh.ssh(f"mkdir -p {site} && echo 'raise ImportError' | tee {site}/click.py {site}/yaml.py")
     try:
         for program in ("replicad", "replicad-cli"):
@@ -76,11 +76,11 @@ def test_a_start_with_the_example_config_fails_at_once_and_one_line_says_why(fre
     assert fresh.ssh("systemctl start replicad", check=False).returncode != 0
     unit = properties(fresh, "replicad")
     assert (unit["ActiveState"], unit["ExecMainStatus"], unit["NRestarts"]) == ("failed", "3", "0")
-    lines = fresh.says("journalctl --boot --output=cat SYSLOG_IDENTIFIER=replicad").splitlines()
+    lines = fresh.output("journalctl --boot --output=cat SYSLOG_IDENTIFIER=replicad").splitlines()
     assert len(lines) == 1, lines
     assert "/etc/replicad.yaml" in lines[0]
     assert "replicad-cli keys generate NODE" in lines[0]
-    assert lines[0] in fresh.says("systemctl status --full --lines=20 replicad; true")
+    assert lines[0] in fresh.output("systemctl status --full --lines=20 replicad; true")
 
 
 def test_the_units_are_valid_and_their_exposure_is_low(fresh: Host) -> None:
@@ -93,7 +93,7 @@ def test_the_units_are_valid_and_their_exposure_is_low(fresh: Host) -> None:
 
 
 def test_the_daemon_has_its_own_unprivileged_user(fresh: Host) -> None:
-    name, _, uid, _, _, home, shell = fresh.says("getent passwd replicad").split(":")
+    name, _, uid, _, _, home, shell = fresh.output("getent passwd replicad").split(":")
     assert (name, home, shell) == ("replicad", "/var/lib/replicad", "/usr/sbin/nologin")
     assert int(uid) < 1000
 
@@ -107,9 +107,9 @@ def test_the_daemon_has_its_own_unprivileged_user(fresh: Host) -> None:
     ],
 )
 def test_every_shell_has_completions(fresh: Host, path: str) -> None:
-    assert "_REPLICAD_CLI_COMPLETE" in fresh.says(f"cat {path}")
+    assert "_REPLICAD_CLI_COMPLETE" in fresh.output(f"cat {path}")
 
 
 def test_bash_completes_a_command(fresh: Host) -> None:
     words = "_REPLICAD_CLI_COMPLETE=bash_complete COMP_WORDS='replicad-cli sta' COMP_CWORD=1 replicad-cli"
-    assert fresh.says(words) == "plain,status"
+    assert fresh.output(words) == "plain,status"

@@ -42,7 +42,7 @@ def restarted(single: Instances, name: str, *, was: int) -> int:
 
 def moment(single: Instances) -> str:
     """Return the current second for journalctl --since. (With a cursor, systemd 252 omits the first match.)"""
-    return single.host.says("date +@%s")
+    return single.host.output("date +@%s")
 
 
 @contextmanager
@@ -78,7 +78,7 @@ def test_a_start_returns_without_a_majority_and_the_status_says_so(single: Insta
 def test_a_stopped_master_switches_over(single: Instances) -> None:
     master, since = single.wait_for_master(), moment(single)
     single.host.ssh(f"systemctl stop {single.unit(master)} && journalctl --sync")
-    assert single.host.says(
+    assert single.host.output(
         f"journalctl --quiet --unit {single.unit(master)} --since='{since}' EVENT=automatic_switchover"
     )
     post(single.host, "without the former master", w=2)
@@ -92,7 +92,7 @@ def test_the_journal_has_fields_to_search_by(single: Instances) -> None:
 
     def found(unit: str, *matches: str) -> list[dict[str, str]]:
         search = f"journalctl --unit {unit} --since='{since}' --output=json {' '.join(matches)}"
-        return [json.loads(line) for line in single.host.says(search).splitlines()]
+        return [json.loads(line) for line in single.host.output(search).splitlines()]
 
     def on_the_master() -> list[dict[str, str]]:
         lost = found(single.unit(master), f"MESSAGE_ID={EVENTS['peer_lost'].message_id}")
@@ -112,7 +112,7 @@ def test_the_journal_has_fields_to_search_by(single: Instances) -> None:
 @pytest.mark.parametrize(("role", "line"), [(0, "master open, epoch "), (1, "worker following, epoch ")])
 def test_systemctl_status_shows_the_daemons_status_line(single: Instances, role: int, line: str) -> None:
     status = f"systemctl status {single.unit(single.roles()[role])}"
-    eventually_true(lambda: f'Status: "{line}' in single.host.says(status), within_s=RESTART_S, what=line)
+    eventually_true(lambda: f'Status: "{line}' in single.host.output(status), within_s=RESTART_S, what=line)
 
 
 @pytest.mark.parametrize("role", [0, 1], ids=["master", "worker"])
@@ -137,7 +137,7 @@ def test_a_hanging_daemon_is_killed_by_the_watchdog_and_restarted(single: Instan
     pid = main_pid(single, name)
     single.host.ssh(f"kill -STOP {pid}")
     restarted(single, name, was=pid)
-    assert "Watchdog timeout" in single.host.says(f"journalctl --output=cat --unit {unit}")
+    assert "Watchdog timeout" in single.host.output(f"journalctl --output=cat --unit {unit}")
     post(single.host, "after the hang", w=3)
     single.host.ssh(f"rm {drop_in} && systemctl daemon-reload && systemctl restart {unit}")
 
@@ -164,8 +164,11 @@ def test_an_invalid_config_gives_one_clear_line_and_no_restart(single: Instances
         assert single.host.ssh(f"systemctl start {single.unit(name)}", check=False).returncode != 0
         unit = properties(single.host, single.unit(name))
     said = f"journalctl --output=cat --since='{since}' SYSLOG_IDENTIFIER=replicad | grep {path}; true"
-    eventually_true(lambda: single.host.says(said), within_s=RESTART_S, what="the config's fault")
-    lines, status = single.host.says(said).splitlines(), single.host.says(f"systemctl status {single.unit(name)}; true")
+    eventually_true(lambda: single.host.output(said), within_s=RESTART_S, what="the config's fault")
+    lines, status = (
+        single.host.output(said).splitlines(),
+        single.host.output(f"systemctl status {single.unit(name)}; true"),
+    )
     single.host.ssh(f"systemctl start {single.unit(name)}")
     assert (unit["ActiveState"], unit["ExecMainStatus"], unit["NRestarts"]) == ("failed", "3", "0")
     assert len(lines) == 1, lines
@@ -195,7 +198,7 @@ def test_a_reload_applies_live_settings_and_rejects_an_invalid_config(single: In
         since = moment(single)
         single.host.ssh(f"systemctl reload {unit}", check=False)
         said = f"journalctl --output=cat --since='{since}' --unit {unit}"
-        eventually_true(lambda: "role: " in single.host.says(said), within_s=RESTART_S, what="the config's fault")
+        eventually_true(lambda: "role: " in single.host.output(said), within_s=RESTART_S, what="the config's fault")
         post(single.host, "after a reload of a broken config", w=3)
     assert (state(single, name), main_pid(single, name)) == ("active", pid)
     single.host.ssh(f"systemctl reload {unit}")
@@ -209,7 +212,7 @@ def test_a_missing_key_gives_one_clear_line_and_no_restart(single: Instances) ->
         assert single.host.ssh(f"systemctl start {single.unit(name)}", check=False).returncode != 0
         unit = properties(single.host, single.unit(name))
         assert (unit["ActiveState"], unit["ExecMainStatus"], unit["NRestarts"]) == ("failed", "3", "0")
-        assert f"{key}: " in single.host.says(f"systemctl status {single.unit(name)}; true")
+        assert f"{key}: " in single.host.output(f"systemctl status {single.unit(name)}; true")
     finally:
         single.host.ssh(f"mv {key}.away {key}")
     single.host.ssh(f"systemctl start {single.unit(name)}")
@@ -218,9 +221,9 @@ def test_a_missing_key_gives_one_clear_line_and_no_restart(single: Instances) ->
 def test_other_users_cannot_read_the_key(single: Instances) -> None:
     """The key file belongs to root. The daemon's copy is in memory and readable only for its user and root."""
     key = f"/etc/credstore/replicad@{MASTER}.key"
-    assert single.host.says(f"stat -c '%U %a' {key}") == "root 600"
+    assert single.host.output(f"stat -c '%U %a' {key}") == "root 600"
     copy = f"/run/credentials/{single.unit(MASTER)}/node.key"
-    assert single.host.says(f"cat {copy}") == single.host.says(f"cat {key}")
+    assert single.host.output(f"cat {copy}") == single.host.output(f"cat {key}")
     assert single.host.ssh(f"setpriv --reuid=nobody --clear-groups cat {copy}", check=False).returncode != 0
 
 
@@ -238,7 +241,7 @@ def test_a_write_outside_the_sandbox_fails(single: Instances, path: str) -> None
 def test_the_sandbox_hides_home_and_tmp_and_drops_capabilities(single: Instances) -> None:
     pid = main_pid(single, MASTER)
     inside = f"nsenter --target {pid} --mount --"
-    assert single.host.says(f"ls -A /root {'; '}{inside} ls -A /root; true").count(".ssh") == 1
-    assert single.host.says(f"{inside} ls -A /tmp") == ""
-    assert single.host.says(f"grep ^CapBnd /proc/{pid}/status").split()[1] == "0" * 16
-    assert single.host.says(f"grep ^Seccomp: /proc/{pid}/status").split()[1] == "2"
+    assert single.host.output(f"ls -A /root {'; '}{inside} ls -A /root; true").count(".ssh") == 1
+    assert single.host.output(f"{inside} ls -A /tmp") == ""
+    assert single.host.output(f"grep ^CapBnd /proc/{pid}/status").split()[1] == "0" * 16
+    assert single.host.output(f"grep ^Seccomp: /proc/{pid}/status").split()[1] == "2"

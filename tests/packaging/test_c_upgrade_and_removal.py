@@ -42,11 +42,11 @@ def test_an_upgrade_restarts_only_running_services(single: Instances, repository
     repository.add_to(single.host)
     single.host.ssh(f"{APT} upgrade")
 
-    assert single.host.says("dpkg-query --show --showformat='${Version}' replicad").endswith(NEXT)
+    assert single.host.output("dpkg-query --show --showformat='${Version}' replicad").endswith(NEXT)
     now = pids(single)
     assert [name for name in NAMES if now[name] != was[name]] == [MASTER, WORKERS[0]]
     assert now[WORKERS[1]] == 0
-    assert "BY_THE_NEW_UNIT=1" in single.host.says(f"tr '\\0' '\\n' </proc/{now[MASTER]}/environ").splitlines()
+    assert "BY_THE_NEW_UNIT=1" in single.host.output(f"tr '\\0' '\\n' </proc/{now[MASTER]}/environ").splitlines()
     assert properties(single.host, "replicad")["ActiveState"] == "inactive"
     assert properties(single.host, GATEWAY)["MainPID"] not in ("0", gateway_was)
     post(single.host, "after the upgrade", w=2)
@@ -66,7 +66,7 @@ def test_a_reinstall_restarts_running_services_and_keeps_all_files(single: Insta
 def test_an_upgrade_does_not_wait_for_a_majority(single: Instances) -> None:
     workers = " ".join(map(single.unit, WORKERS))
     single.host.ssh(f"systemctl stop {workers}")
-    said = single.host.says(f"{APT} install --reinstall {PACKAGES}")
+    said = single.host.output(f"{APT} install --reinstall {PACKAGES}")
     assert "not ready yet" not in said
     assert properties(single.host, single.unit(MASTER))["ActiveState"] == "active"
     single.host.ssh(f"systemctl start {workers}")
@@ -76,7 +76,7 @@ def test_an_upgrade_does_not_wait_for_a_majority(single: Instances) -> None:
 def test_a_removal_stops_the_nodes_and_keeps_data_keys_and_configs(single: Instances) -> None:
     before = everything(single, MASTER)
     single.host.ssh(f"{APT} remove replicad")
-    assert single.host.says("pgrep --uid replicad; true") == ""
+    assert single.host.output("pgrep --uid replicad; true") == ""
     single.host.ssh(
         f"test -s /var/lib/replicad@{MASTER}/log.db -a -s /etc/replicad/{MASTER}.yaml -a -s /etc/replicad.yaml"
     )
@@ -88,26 +88,26 @@ def test_a_removal_stops_the_nodes_and_keeps_data_keys_and_configs(single: Insta
 
 
 def test_a_purge_removes_the_config_and_reports_the_irreplaceable_files_it_keeps(single: Instances) -> None:
-    said = single.host.says(f"{APT} purge replicad")
+    said = single.host.output(f"{APT} purge replicad")
     kept = [f"/var/lib/replicad@{name}" for name in NAMES]
     assert all(folder in said for folder in (*kept, "/etc/replicad"))
     assert "kept" in said
     single.host.ssh(" && ".join(f"test -s {folder}/log.db" for folder in kept))
     single.host.ssh("! test -e /etc/replicad.yaml && ! test -e /lib/systemd/system/replicad.service")
-    assert single.host.says("systemctl list-units --plain --no-legend --state=running 'replicad@*'") == ""
+    assert single.host.output("systemctl list-units --plain --no-legend --state=running 'replicad@*'") == ""
 
 
 def test_the_gateway_runs_without_the_daemons_package_until_it_is_removed(single: Instances) -> None:
     single.host.ssh(f"systemctl restart {GATEWAY} && curl --fail http://127.0.0.1:8080/livez")
     single.host.ssh(f"{APT} purge {GATEWAY}")
-    assert single.host.says(f"pgrep --uid {GATEWAY}; ls /etc/default/{GATEWAY}; true") == ""
+    assert single.host.output(f"pgrep --uid {GATEWAY}; ls /etc/default/{GATEWAY}; true") == ""
 
 
 def test_a_purge_of_an_unused_installation_leaves_nothing_behind(single: Instances) -> None:
     single.host.ssh("rm -r /etc/replicad /var/lib/replicad@*")
     single.host.ssh(f"{APT} install {PACKAGES}")
-    assert "kept" not in single.host.says(f"{APT} purge replicad")
+    assert "kept" not in single.host.output(f"{APT} purge replicad")
     assert (
-        single.host.says("ls -d /etc/replicad* /var/lib/replicad* /lib/systemd/system/replicad* 2>/dev/null; true")
+        single.host.output("ls -d /etc/replicad* /var/lib/replicad* /lib/systemd/system/replicad* 2>/dev/null; true")
         == ""
     )

@@ -56,7 +56,7 @@ def check_that_all_hosts_store_a_post(lab: Lab, controller: Path) -> None:
     desk.write("/root/ca.crt", (controller / "fleet/ca.crt").read_text())
     desk.ssh(f"{cli} {desk.address}:50052 post --write-concern all --timeout 60s 'on all hosts'")
     for host in lab.hosts.values():
-        assert "on all hosts" in desk.says(f"{cli} {host.address}:50052 list --level local")
+        assert "on all hosts" in desk.output(f"{cli} {host.address}:50052 list --level local")
 
 
 def test_the_readmes_commands_deploy_a_cluster_from_a_clone(lab: Lab, tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from replicad.errors import ExitCode
-from tests.packaging.cluster import HOST_ADDRESSES, MASTER, NAMES, WITH_CREDENTIAL, WORKERS, ThreeHosts, told
+from tests.packaging.cluster import HOST_ADDRESSES, MASTER, NAMES, WITH_CREDENTIAL, WORKERS, ThreeHosts, documented
 from tests.packaging.lab import Failed, Host, properties
 from tests.support.programs import ROOT
 from tests.support.waiting import eventually_true
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 BACK_S = 60.0  # the longest wait before a node is dialled again is 5 s; then it catches up
 RELOADED_S = 30.0  # it takes a tenth of a second, but for a machine that boots other hosts meanwhile
 
-#: Posts that go on until they are told that it is enough: each a new connection, and many on one connection.
+#: Posts that continue until they are stopped: each on a new connection, and many on one connection.
 #: Each answer is a line of /run/one or /run/line.
 ONE_BY_ONE = """n=0; until [ -e /run/enough ]; do
     n=$((n+1)); replicad-cli post -w all --output json "one $n" >>/run/one || exit
@@ -39,7 +39,7 @@ def posted(three: ThreeHosts, kind: str) -> list[str]:
 
 def answers(three: ThreeHosts, kind: str) -> int:
     """Return the number of acknowledged posts."""
-    return int(three.desk.says(f"wc -l </run/{kind}"))
+    return int(three.desk.output(f"wc -l </run/{kind}"))
 
 
 @contextmanager
@@ -75,17 +75,17 @@ def posts_going_on(three: ThreeHosts) -> Iterator[Callable[[], None]]:
 def shows_its_certificate(three: ThreeHosts, name: str) -> bool:
     """Return whether the node uses the latest certificate from the CA."""
     shown = ssl.get_server_certificate((three.by_name[name].address, 50052))
-    return shown.split() == three.desk.says(f"cat pki/{name}.crt").split()
+    return shown.split() == three.desk.output(f"cat pki/{name}.crt").split()
 
 
 def journal(host: Host, event: str) -> list[str]:
     """Return the journal's messages of an event, with the command of README.Debian."""
-    command = told("journalctl -u replicad EVENT=certificate_reloaded").replace("certificate_reloaded", event)
-    return [line for line in host.says(f"{command}; true").splitlines() if not line.startswith("-- ")]
+    command = documented("journalctl -u replicad EVENT=certificate_reloaded").replace("certificate_reloaded", event)
+    return [line for line in host.output(f"{command}; true").splitlines() if not line.startswith("-- ")]
 
 
 def reload(host: Host) -> None:
-    host.ssh(told("systemctl reload replicad"))
+    host.ssh(documented("systemctl reload replicad"))
 
 
 def code(three: ThreeHosts, token: str, name: str) -> int:
@@ -114,22 +114,22 @@ def test_a_caller_without_a_token_or_certificate_is_refused(three: ThreeHosts) -
 
 def test_secrets_are_readable_only_by_users_that_need_them(three: ThreeHosts) -> None:
     for name, host in three.by_name.items():
-        assert host.says("stat -c '%U:%G %a' /etc/replicad/node.key /etc/replicad/tokens.yaml").splitlines() == [
+        assert host.output("stat -c '%U:%G %a' /etc/replicad/node.key /etc/replicad/tokens.yaml").splitlines() == [
             "root:root 600",
             "root:replicad 640",
         ]
         credentials = "/run/credentials/replicad.service"
-        assert host.says(f"cat {credentials}/node.key") == host.says("cat /etc/replicad/node.key")
+        assert host.output(f"cat {credentials}/node.key") == host.output("cat /etc/replicad/node.key")
         if name == WITH_CREDENTIAL:
-            assert host.says("stat -c '%U:%G %a' /etc/credstore/replicad.tls.key") == "root:root 600"
-            assert host.says(f"cat {credentials}/tls.key") == host.says("cat /etc/credstore/replicad.tls.key")
+            assert host.output("stat -c '%U:%G %a' /etc/credstore/replicad.tls.key") == "root:root 600"
+            assert host.output(f"cat {credentials}/tls.key") == host.output("cat /etc/credstore/replicad.tls.key")
         else:
-            assert host.says("stat -c '%U %a' /etc/replicad/tls.key") == "replicad 600"
+            assert host.output("stat -c '%U %a' /etc/replicad/tls.key") == "replicad 600"
 
 
 def test_doctor_finds_a_healthy_node_and_a_file_that_only_the_unit_cannot_read(three: ThreeHosts) -> None:
     def findings(host: Host, user: str = "root") -> set[tuple[str, str]]:
-        report = host.says(f"runuser -u {user} -- replicad-cli doctor --timeout 30s --output json; true")
+        report = host.output(f"runuser -u {user} -- replicad-cli doctor --timeout 30s --output json; true")
         return {(each["check"], each["result"]) for each in map(json.loads, report.splitlines())}
 
     def failed(found: set[tuple[str, str]]) -> set[str]:
@@ -155,7 +155,7 @@ def test_the_unit_serves_metrics_with_the_time_of_a_backup_by_root(three: ThreeH
 
     def get(path: str, options: str = "") -> str:
         url = f"https://{HOST_ADDRESSES[MASTER].replace('50052', '9469')}{path}"
-        return three.desk.says(f"curl -sS --cacert pki/ca.crt {options} {url}")
+        return three.desk.output(f"curl -sS --cacert pki/ca.crt {options} {url}")
 
     def metrics() -> str:
         text = get("/metrics", f"-H 'Authorization: Bearer {token}'")
@@ -179,7 +179,7 @@ def test_the_gateway_is_set_up_as_documented_and_reloads_its_certificate(three: 
 
     pid = properties(desk, "replicad-gateway")["MainPID"]
     desk.ssh(f"set -e; replicad-cli pki renew gateway; cd pki; {install} systemctl reload replicad-gateway")
-    renewed = desk.says("cat pki/gateway.crt").split()
+    renewed = desk.output("cat pki/gateway.crt").split()
     eventually_true(lambda: ssl.get_server_certificate((desk.address, 8443)).split() == renewed, what="the renewal")
     assert properties(desk, "replicad-gateway")["MainPID"] == pid
 
@@ -188,7 +188,7 @@ def test_the_gateways_user_cannot_read_a_nodes_secrets(three: ThreeHosts) -> Non
     files = "/etc/replicad/node.key /etc/replicad/tls.key /etc/replicad/tokens.yaml /var/lib/replicad/log.db"
     host = three.by_name[MASTER]
     user = properties(host, "replicad-gateway")["User"]
-    assert host.says(f"runuser -u {user} -- cat {files} 2>&1; true").count("Permission denied") == 4
+    assert host.output(f"runuser -u {user} -- cat {files} 2>&1; true").count("Permission denied") == 4
 
 
 def test_certificates_are_renewed_by_a_reload_under_load(three: ThreeHosts) -> None:
@@ -238,7 +238,7 @@ def test_a_reload_adds_and_removes_tokens(three: ThreeHosts) -> None:
         )
     for name, host in three.by_name.items():
         host.ssh("replicad-cli tokens revoke guest --all --file /etc/replicad/tokens.yaml")
-        assert host.says("stat -c '%U:%G %a' /etc/replicad/tokens.yaml") == "root:replicad 640"
+        assert host.output("stat -c '%U:%G %a' /etc/replicad/tokens.yaml") == "root:replicad 640"
         reload(host)
         eventually_true(
             lambda name=name: code(three, guest, name) == ExitCode.DENIED,  # type: ignore[misc]
@@ -251,17 +251,17 @@ def test_a_reload_adds_and_removes_tokens(three: ThreeHosts) -> None:
 def test_an_unreadable_tokens_file_is_refused_until_its_group_is_set(three: ThreeHosts) -> None:
     name = WORKERS[1]
     host = three.by_name[name]
-    create = told("replicad-cli tokens create shop --role writer --role reader --file tokens.yaml")
+    create = documented("replicad-cli tokens create shop --role writer --role reader --file tokens.yaml")
     host.ssh("rm /etc/replicad/tokens.yaml")
-    token = host.says(create.replace("tokens.yaml", "/etc/replicad/tokens.yaml"))
+    token = host.output(create.replace("tokens.yaml", "/etc/replicad/tokens.yaml"))
     reload(host)
     eventually_true(lambda: journal(host, "reload_refused"), within_s=RELOADED_S, what="why it is not taken")
     assert "chgrp replicad /etc/replicad/tokens.yaml" in journal(host, "reload_refused")[-1]
-    assert "reload refused" in host.says("systemctl status replicad")
+    assert "reload refused" in host.output("systemctl status replicad")
     assert code(three, token, name) == ExitCode.DENIED
     three.client.post("by the tokens from before", w="all")
 
-    host.ssh(told("chgrp replicad /etc/replicad/tokens.yaml"))
+    host.ssh(documented("chgrp replicad /etc/replicad/tokens.yaml"))
     reload(host)
     eventually_true(lambda: code(three, token, name) == 0, within_s=RELOADED_S, what="the new token to be taken")
     three.hand_out_tokens(name)
@@ -277,12 +277,12 @@ def test_a_signing_key_is_replaced_by_the_documented_steps(three: ThreeHosts) ->
     token = three.client.run("echo $AUTH_TOKEN").stdout.strip()
 
     def run(command: str) -> dict[str, Any]:
-        said: dict[str, Any] = json.loads(host.says(f"AUTH_TOKEN={token} {command} --output json"))
+        said: dict[str, Any] = json.loads(host.output(f"AUTH_TOKEN={token} {command} --output json"))
         return said
 
     def step(which: str) -> dict[str, Any]:
         """Run a step of the rotation. Repeat it while other nodes have not reached the required state."""
-        command = told(f"replicad-cli keys rotate {which} --key /etc/replicad/node.key")
+        command = documented(f"replicad-cli keys rotate {which} --key /etc/replicad/node.key")
 
         def taken() -> dict[str, Any] | None:
             try:
@@ -316,7 +316,7 @@ def test_a_signing_key_is_replaced_by_the_documented_steps(three: ThreeHosts) ->
         within_s=RELOADED_S,
         what="the end of the rotation",
     )
-    assert host.says("ls /etc/replicad/node.key*") == "/etc/replicad/node.key"
+    assert host.output("ls /etc/replicad/node.key*") == "/etc/replicad/node.key"
     three.client.post("the old key is gone", w="all")
 
 

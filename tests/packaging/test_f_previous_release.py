@@ -24,14 +24,14 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     host.ssh("DEBIAN_FRONTEND=noninteractive apt-get install --yes replicad")
     text = start_one_node(host)
     host.ssh("seq 1000 | replicad-cli post --lines")
-    before = host.says("replicad-cli list"), host.says("replicad --version")
+    before = host.output("replicad-cli list"), host.output("replicad --version")
 
     repository.publish_release()
     host.ssh("apt-get update && apt-get upgrade --yes </dev/null")  # no question about the changed configuration
 
     assert properties(host, "replicad")["ActiveState"] == "active"
-    assert host.says("replicad --version") != before[1]
-    assert host.says("replicad-cli list").startswith(before[0])
+    assert host.output("replicad --version") != before[1]
+    assert host.output("replicad-cli list").startswith(before[0])
     assert host.ssh("cat /etc/replicad.yaml").stdout == text
     host.ssh("replicad-cli post 'after the upgrade' && systemctl stop replicad")
     host.ssh("replicad-cli verify --config /etc/replicad.yaml")

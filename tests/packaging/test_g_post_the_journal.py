@@ -38,7 +38,7 @@ def check_that_each_entry_is_posted_once(host: Host, *, last: str) -> list[str]:
         lambda: any(json.loads(text)["MESSAGE"] == last for text in listed(host, MASTER)), what=f"{last} in the log"
     )
     posted = Counter(json.loads(text)["__CURSOR"] for text in listed(host, MASTER))
-    journal = [json.loads(line) for line in host.says("journalctl --merge --all --output json").splitlines()]
+    journal = [json.loads(line) for line in host.output("journalctl --merge --all --output json").splitlines()]
     messages = [entry["MESSAGE"] for entry in journal]
     assert [entry["MESSAGE"] for entry in journal[: messages.index(last)] if posted[entry["__CURSOR"]] != 1] == []
     return messages

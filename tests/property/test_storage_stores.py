@@ -37,7 +37,7 @@ def _small_wal(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class TwoStores(RuleBasedStateMachine):
-    """Every rule does the same to both stores and compares what comes back, errors included."""
+    """Every rule calls both stores and compares the results, including errors."""
 
     @initialize()
     def start(self) -> None:
@@ -52,7 +52,7 @@ class TwoStores(RuleBasedStateMachine):
         return SqliteStore(self.folder / "data", cluster=CLUSTER, node=NODE)
 
     def both(self, call: object) -> object:
-        """What both answer to the same call: a value, or the class of what they raise."""
+        """Make the same call on both stores, and return the common value or error class."""
         answers = []
         for store in (self.sqlite, self.memory):
             try:

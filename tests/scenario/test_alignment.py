@@ -128,7 +128,7 @@ def test_the_commit_size_does_not_move_before_the_logs_are_known_to_agree() -> N
     assert script.machine.log.commit_size == 1
     script.says("n3#1", Truncate(2))
     script.disk()
-    assert script.machine.log.commit_size == 2  # what it was told holds now
+    assert script.machine.log.commit_size == 2  # the master's commit size applies now
 
 
 def test_a_commit_size_from_one_session_does_not_apply_to_the_next_masters_log() -> None:

@@ -26,7 +26,7 @@ def three_of_five() -> ManualCluster:
 
 
 def restarted(cluster: ManualCluster, *connected: str) -> list[str]:
-    """Restart the master with this config, connect it to these workers, and return what was seen."""
+    """Restart the master with this config, connect it to these workers, and return the observed effects."""
     cluster.restart("n1")
     cluster.connect(*connected)
     return cluster.settle()

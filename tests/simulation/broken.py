@@ -48,7 +48,7 @@ Replacement = tuple[object, str, object]
 
 @dataclass(frozen=True, slots=True)
 class Breakage:
-    """A planted bug. The seeds from 1 to ``within_seeds`` must be enough to find it, with the profile ``weather``.
+    """A planted bug. The seeds from 1 to ``within_seeds`` must be enough to find it, with the profile ``fault_mix``.
 
     ``seed`` is one that found it, and is tried first to save time. After a change of the core it may be another one:
     then the test searches, and prints the seed to write here.
@@ -57,13 +57,13 @@ class Breakage:
     name: str
     within_seeds: int
     seed: int
-    weather: str
+    fault_mix: str
     nodes: int | None
     replacements: Callable[[], list[Replacement]]
 
     def scenarios(self) -> list[Scenario]:
         others = [seed for seed in range(1, self.within_seeds + 1) if seed != self.seed]
-        return [Scenario(seed, self.nodes, self.weather) for seed in (self.seed, *others)]
+        return [Scenario(seed, self.nodes, self.fault_mix) for seed in (self.seed, *others)]
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -79,13 +79,13 @@ BREAKAGES: dict[str, Breakage] = {}
 
 
 def breakage(
-    *, within_seeds: int, seed: int = 1, weather: str = MIXED, nodes: int | None = None
+    *, within_seeds: int, seed: int = 1, fault_mix: str = MIXED, nodes: int | None = None
 ) -> Callable[[Callable[[], list[Replacement]]], Breakage]:
     """Add a planted bug to the list, under its function's name."""
 
     def enter(replacements: Callable[[], list[Replacement]]) -> Breakage:
         name = replacements.__name__
-        BREAKAGES[name] = Breakage(name, within_seeds, seed, weather, nodes, replacements)
+        BREAKAGES[name] = Breakage(name, within_seeds, seed, fault_mix, nodes, replacements)
         return BREAKAGES[name]
 
     return enter
@@ -176,17 +176,17 @@ def a_master_opens_without_fetching_a_missing_tail() -> list[Replacement]:
     return [(opening, "_log_position", lambda promise: (0, 0))]
 
 
-@breakage(within_seeds=300, weather="duel")
+@breakage(within_seeds=300, fault_mix="duel")
 def a_record_of_an_old_epoch_is_committed_by_count() -> list[Replacement]:
     return [edited(Master, "_advance", "self._opening is not None", "False")]
 
 
-@breakage(within_seeds=50, seed=4, weather="manual-failover")
+@breakage(within_seeds=50, seed=4, fault_mix="manual-failover")
 def a_restarted_master_gives_way_to_nobody() -> list[Replacement]:
     return [edited(Election, "_obstacle", "epoch > log.last_epoch", "False")]
 
 
-@breakage(within_seeds=150, seed=20, weather="slow-disks")
+@breakage(within_seeds=150, seed=20, fault_mix="slow-disks")
 def a_master_hands_over_before_the_other_has_all() -> list[Replacement]:
     original = Master._advance_switchover
 
@@ -199,7 +199,7 @@ def a_master_hands_over_before_the_other_has_all() -> list[Replacement]:
     return [(Master, "_advance_switchover", hand_on)]
 
 
-@breakage(within_seeds=50, weather="manual-failover")
+@breakage(within_seeds=50, fault_mix="manual-failover")
 def a_master_that_learns_of_a_higher_epoch_goes_on() -> list[Replacement]:
     return [(Master, "_superseded", lambda self, epoch, master: [])]
 
@@ -214,7 +214,7 @@ def a_master_that_steps_down_takes_back_its_promise() -> list[Replacement]:
     original = Node.turn_written
 
     def turn_written(self: Node, write: TurnWrite) -> None:
-        self.platter.store._promised_epoch = 0
+        self.storage.store._promised_epoch = 0
         original(self, write)
 
     return [(Node, "turn_written", turn_written)]
@@ -235,7 +235,7 @@ def _turn_at_once(original: Callable[..., None]) -> Callable[..., None]:
     return write
 
 
-@breakage(within_seeds=300, seed=50, weather="duel")
+@breakage(within_seeds=300, seed=50, fault_mix="duel")
 def a_master_that_a_voter_can_not_follow_keeps_its_epoch() -> list[Replacement]:
     return [edited(Master, "_superseded", "self._step_down(text, Follow(epoch, self.settings.node, text))", "[]")]
 
@@ -264,12 +264,12 @@ def a_worker_does_not_verify_signatures() -> list[Replacement]:
     return [(Keyring, "check", lambda self, batch, statement: None)]
 
 
-@breakage(within_seeds=20, seed=2, weather="new-keys")
+@breakage(within_seeds=20, seed=2, fault_mix="new-keys")
 def a_worker_goes_on_with_the_keys_that_it_started_with() -> list[Replacement]:
     return [(Worker, "_reconfigured", lambda self, event: [])]
 
 
-@breakage(within_seeds=20, weather="new-keys")
+@breakage(within_seeds=20, fault_mix="new-keys")
 def only_the_newest_key_of_a_node_is_believed() -> list[Replacement]:
     original = Keyring.__init__
 
@@ -279,7 +279,7 @@ def only_the_newest_key_of_a_node_is_believed() -> list[Replacement]:
     return [(Keyring, "__init__", init)]
 
 
-@breakage(within_seeds=20, weather="new-keys")
+@breakage(within_seeds=20, fault_mix="new-keys")
 def a_former_key_is_believed_for_one_record_less_than_it_signed() -> list[Replacement]:
     original = NodeKey.__init__
 
@@ -302,12 +302,12 @@ def a_worker_does_not_check_the_root() -> list[Replacement]:
 # --- lists of voters --------------------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=20, seed=15, weather="new-nodes")
+@breakage(within_seeds=20, seed=15, fault_mix="new-nodes")
 def a_new_list_of_voters_is_all_that_counts() -> list[Replacement]:
     return [(OwnLog, "lists_in_force", lambda self, configured: (configured,))]
 
 
-@breakage(within_seeds=150, seed=5, weather="new-nodes")
+@breakage(within_seeds=150, seed=5, fault_mix="new-nodes")
 def lists_before_the_last_are_forgotten_though_it_never_took_effect() -> list[Replacement]:
     def lists(self: OwnLog, configured: VoterList) -> tuple[VoterList, ...]:
         return lists_in_force(self.lists, committed=True, configured=configured)
@@ -315,12 +315,12 @@ def lists_before_the_last_are_forgotten_though_it_never_took_effect() -> list[Re
     return [(OwnLog, "lists_in_force", lists)]
 
 
-@breakage(within_seeds=150, weather="new-nodes")
+@breakage(within_seeds=150, fault_mix="new-nodes")
 def an_epoch_opens_without_the_commit_quorum_of_the_list_before() -> list[Replacement]:
     return [edited(Opening, "_await_first_record", "in self.lists", "in [self._voters]")]
 
 
-@breakage(within_seeds=150, seed=24, weather="new-nodes")
+@breakage(within_seeds=150, seed=24, fault_mix="new-nodes")
 def records_that_were_put_aside_still_say_who_votes() -> list[Replacement]:
     original = OwnLog.reset
 
@@ -332,7 +332,7 @@ def records_that_were_put_aside_still_say_who_votes() -> list[Replacement]:
     return [(OwnLog, "reset", reset)]
 
 
-@breakage(within_seeds=20, weather="new-nodes")
+@breakage(within_seeds=20, fault_mix="new-nodes")
 def a_node_without_a_vote_counts_for_a_write_concern() -> list[Replacement]:
     return [edited(Replication, "sizes", "self.voting", "self.workers.values()")]
 
@@ -414,12 +414,12 @@ def a_dead_worker_keeps_its_window() -> list[Replacement]:
     return [(Progress, "down", down)]
 
 
-@breakage(within_seeds=800, weather="duel")
+@breakage(within_seeds=800, fault_mix="duel")
 def an_epoch_begins_before_what_was_fetched_is_on_disk() -> list[Replacement]:
     return [edited(Opening, "_is_writing", " or self._log.stored_size < self._log.tip", "")]
 
 
-@breakage(within_seeds=300, seed=33, weather="duel")
+@breakage(within_seeds=300, seed=33, fault_mix="duel")
 def a_promise_for_a_lower_epoch_counts_for_a_higher() -> list[Replacement]:
     return [
         edited(Node, "_turn", "if self.is_master", "if False"),
@@ -430,7 +430,7 @@ def a_promise_for_a_lower_epoch_counts_for_a_higher() -> list[Replacement]:
 # --- bugs that the core once had --------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=500, weather="old-master-returns", nodes=3)
+@breakage(within_seeds=500, fault_mix="old-master-returns", nodes=3)
 def a_root_is_asked_for_beyond_what_is_on_disk() -> list[Replacement]:
     original = Progress.begin_search
 
@@ -444,7 +444,7 @@ def a_root_is_asked_for_beyond_what_is_on_disk() -> list[Replacement]:
     return [(Progress, "begin_search", begin_search)]
 
 
-@breakage(within_seeds=20, weather="late-frame")
+@breakage(within_seeds=20, fault_mix="late-frame")
 def a_log_is_truncated_again_in_an_epoch_that_it_agreed_in() -> list[Replacement]:
     original = Worker._truncate
 
@@ -455,7 +455,7 @@ def a_log_is_truncated_again_in_an_epoch_that_it_agreed_in() -> list[Replacement
     return [(Worker, "_truncate", truncate)]
 
 
-@breakage(within_seeds=500, weather="killed-source", nodes=5)
+@breakage(within_seeds=500, fault_mix="killed-source", nodes=5)
 def an_opening_master_waits_for_a_source_that_is_gone() -> list[Replacement]:
     return [
         edited(Opening, "step", "self._drop_source()", "pass"),
@@ -466,72 +466,72 @@ def an_opening_master_waits_for_a_source_that_is_gone() -> list[Replacement]:
 # --- automatic failover -----------------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=200, weather="broken-links")
+@breakage(within_seeds=200, fault_mix="broken-links")
 def a_voter_always_grants_its_pre_vote() -> list[Replacement]:
     return [edited(Election, "own_reply", "not self.hears_master(now) and ", "")]
 
 
-@breakage(within_seeds=200, seed=2, weather="broken-links")
+@breakage(within_seeds=200, seed=2, fault_mix="broken-links")
 def one_pre_vote_too_few_is_enough() -> list[Replacement]:
     return [edited(Election, "_obstacle", "has_majority(each, granted)", "len(granted) >= len(each) // 2")]
 
 
-@breakage(within_seeds=200, seed=21, weather="killed-voter", nodes=3)
+@breakage(within_seeds=200, seed=21, fault_mix="killed-voter", nodes=3)
 def pre_votes_of_ended_streams_count() -> list[Replacement]:
     return [edited(Election, "down", "self._replies.pop(peer, None)", "pass")]
 
 
-@breakage(within_seeds=200, weather="power-cut")
+@breakage(within_seeds=200, fault_mix="power-cut")
 def a_new_epoch_is_not_above_all_that_were_heard() -> list[Replacement]:
     return [edited(Election, "decide", "max(reply.promised_epoch for reply in replies.values())", "0")]
 
 
-@breakage(within_seeds=200, weather="large-batches")
+@breakage(within_seeds=200, fault_mix="large-batches")
 def a_master_that_says_that_it_leads_is_ignored() -> list[Replacement]:
     return [edited(Election, "replied", "if reply.leads", "if False")]
 
 
-@breakage(within_seeds=200, weather="large-batches")
+@breakage(within_seeds=200, fault_mix="large-batches")
 def a_master_hears_only_acknowledgements() -> list[Replacement]:
     return [(Progress, "asked", lambda self, now: None)]
 
 
-@breakage(within_seeds=200, seed=8, weather="paused-master")
+@breakage(within_seeds=200, seed=8, fault_mix="paused-master")
 def a_master_checks_its_majority_after_the_event() -> list[Replacement]:
     return [edited(Master, "step", "now >= self._check_at", "isinstance(event, Tick)")]
 
 
-@breakage(within_seeds=200, weather="broken-links")
+@breakage(within_seeds=200, fault_mix="broken-links")
 def a_master_without_a_majority_keeps_its_role() -> list[Replacement]:
     return [edited(Master, "_deadlines", "if settings.elects", "if False")]
 
 
-@breakage(within_seeds=200, weather="hung-disk")
+@breakage(within_seeds=200, fault_mix="hung-disk")
 def a_master_whose_disk_hangs_keeps_its_role() -> list[Replacement]:
     return [(master, "HUNG_DISK_TIMEOUTS", 1000)]
 
 
-@breakage(within_seeds=200, weather="firewall")
+@breakage(within_seeds=200, fault_mix="firewall")
 def a_voter_that_cannot_receive_the_log_counts_as_heard() -> list[Replacement]:
     return [edited(Progress, "asked", "self.unfit", "True")]
 
 
-@breakage(within_seeds=200, seed=2, weather="two-sites", nodes=5)
+@breakage(within_seeds=200, seed=2, fault_mix="two-sites", nodes=5)
 def all_nodes_campaign_after_the_same_delay() -> list[Replacement]:
     return [(election, "_jitter", lambda own: 0.0), (election, "_yields_after_tie", lambda own, replies: False)]
 
 
-@breakage(within_seeds=200, seed=3, weather="unknown-key", nodes=5)
+@breakage(within_seeds=200, seed=3, fault_mix="unknown-key", nodes=5)
 def an_opening_is_never_given_up() -> list[Replacement]:
     return [edited(Master, "_deadlines", "settings.unhealthy_s", "1e9")]
 
 
-@breakage(within_seeds=200, seed=5, weather="slow-disks", nodes=3)
+@breakage(within_seeds=200, seed=5, fault_mix="slow-disks", nodes=3)
 def a_node_with_a_full_disk_campaigns() -> list[Replacement]:
     return [edited(Election, "_own_obstacle", "if self.unfit", "if False")]
 
 
-@breakage(within_seeds=200, weather="clean-stop")
+@breakage(within_seeds=200, fault_mix="clean-stop")
 def a_switchover_needs_pre_votes() -> list[Replacement]:
     return [edited(Worker, "_timeout_now", "self.election.requested(frame, self._now)", "pass")]
 
@@ -539,52 +539,52 @@ def a_switchover_needs_pre_votes() -> list[Replacement]:
 # --- lost disks and copied nodes ------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=200, seed=2, weather="disk-lost-in-an-election")
+@breakage(within_seeds=200, seed=2, fault_mix="disk-lost-in-an-election")
 def the_promise_of_a_partial_voter_counts() -> list[Replacement]:
     return [edited(Opening, "_counted", " if not promise.partial", "")]
 
 
-@breakage(within_seeds=200, seed=2, weather="lost-disks", nodes=3)
+@breakage(within_seeds=200, seed=2, fault_mix="lost-disks", nodes=3)
 def a_partial_voter_completes_a_commit() -> list[Replacement]:
     return [edited(Progress, "counted_size", "if self.partial", "if False")]
 
 
-@breakage(within_seeds=200, weather="emptied-majority")
+@breakage(within_seeds=200, fault_mix="emptied-majority")
 def a_partial_voter_grants_its_pre_vote() -> list[Replacement]:
     return [edited(Election, "own_reply", " and not self._log.membership.partial", "")]
 
 
-@breakage(within_seeds=200, weather="emptied-disk-meets-old-master")
+@breakage(within_seeds=200, fault_mix="emptied-disk-meets-old-master")
 def a_voter_becomes_whole_without_the_probe() -> list[Replacement]:
     return [edited(Replication, "_may_be_whole", ">= worker.whole_probe", ">= 0")]
 
 
-@breakage(within_seeds=200, seed=16, weather="lost-disks", nodes=3)
+@breakage(within_seeds=200, seed=16, fault_mix="lost-disks", nodes=3)
 def a_restart_forgets_that_the_node_is_partial() -> list[Replacement]:
     def loaded(self: Cluster, node: Node) -> StoreState:
-        state = node.platter.store.load()
+        state = node.storage.store.load()
         forgets = state.promised_epoch and not state.membership.bootstrap
         return replace(state, membership=replace(state.membership, partial=False)) if forgets else state
 
     return [(Cluster, "loaded", loaded)]
 
 
-@breakage(within_seeds=200, seed=3, weather="lost-disks", nodes=3)
+@breakage(within_seeds=200, seed=3, fault_mix="lost-disks", nodes=3)
 def a_voter_becomes_whole_before_it_has_the_log() -> list[Replacement]:
     return [edited(Replication, "_begin_session", "self.log.tip", "0")]
 
 
-@breakage(within_seeds=200, weather="emptied-disk-meets-old-master")
+@breakage(within_seeds=200, fault_mix="emptied-disk-meets-old-master")
 def a_voter_becomes_whole_at_the_size_of_an_old_master() -> list[Replacement]:
     return [(Replication, "_may_be_whole", lambda self, worker: worker.acked_size >= worker.whole_size)]
 
 
-@breakage(within_seeds=200, seed=10, weather="disk-lost-in-an-election", nodes=5)
+@breakage(within_seeds=200, seed=10, fault_mix="disk-lost-in-an-election", nodes=5)
 def an_epoch_begins_without_a_probe() -> list[Replacement]:
     return [(Opening, "_is_confirmed", lambda self, lists, counted: True)]
 
 
-@breakage(within_seeds=200, weather="disk-lost-in-an-election")
+@breakage(within_seeds=200, fault_mix="disk-lost-in-an-election")
 def a_master_that_is_not_open_makes_voters_whole() -> list[Replacement]:
     return [
         edited(
@@ -596,16 +596,16 @@ def a_master_that_is_not_open_makes_voters_whole() -> list[Replacement]:
     ]
 
 
-@breakage(within_seeds=200, weather="restored-node")
+@breakage(within_seeds=200, fault_mix="restored-node")
 def the_log_id_is_ignored() -> list[Replacement]:
     return [edited(election_rules, "caller_refusal", "if has_log", "if False")]
 
 
-@breakage(within_seeds=200, weather="clone")
+@breakage(within_seeds=200, fault_mix="clone")
 def a_second_instance_is_accepted() -> list[Replacement]:
     return [(Instances, "_refuse", lambda self, conflict, node, now: [])]
 
 
-@breakage(within_seeds=200, seed=14, weather="clone")
+@breakage(within_seeds=200, seed=14, fault_mix="clone")
 def the_instance_that_was_met_first_wins() -> list[Replacement]:
     return [(instances, "_by_age", lambda known, new: (known, new))]

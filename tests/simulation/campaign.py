@@ -16,7 +16,7 @@ SEEDS_AT_ONCE = 10  # a process is handed so many: enough not to wait for the ne
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """What came of many scenarios; ``failure`` is the first that failed, if any did."""
+    """The results of many scenarios; ``failure`` is the first that failed, if any."""
 
     seeds: int
     steps: int
@@ -42,7 +42,7 @@ def run_here(scenarios: Iterable[Scenario], *, stop_after_s: float = float("inf"
 
 
 def run_spread(scenarios: Iterable[Scenario], *, stop_after_s: float = float("inf"), jobs: int | None = None) -> Tally:
-    """On ``jobs`` processes (all cores), to the first failure or the end of the time."""
+    """Run on ``jobs`` processes (default: all cores), until the first failure or the time limit."""
     begun, source = time.perf_counter(), iter(scenarios)
     seeds = steps = 0
     failure: Outcome | None = None

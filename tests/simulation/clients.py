@@ -18,7 +18,7 @@ MAX_FRAMES_IN_FLIGHT = 3  # of one client
 
 
 class Poster:
-    """1. Every message is retried under its id until its outcome is known."""
+    """A client that posts. Every message is retried under its id until its outcome is known."""
 
     def __init__(self, cluster: Cluster, number: int) -> None:
         self._cluster, self._world = cluster, cluster.world
@@ -110,7 +110,7 @@ class Poster:
         self._target = self._cluster.appointed if self._world.chance(0.5) else self._world.rng.choice(names)
 
     def _told(self, attempt: Attempt, result: FrameResult | None, *, heard: bool) -> None:
-        """Remember what is known now; what is not is posted again, under the same id."""
+        """Record the result. Messages with an unknown outcome are posted again under the same id."""
         self._under_way -= 1
         known: set[int] = set()
         if result is not None and heard:
@@ -152,7 +152,7 @@ class Tail:
     def _read(self, node: Node, commit_size: int) -> None:
         if node is not self._node or self._offset >= commit_size:
             return
-        batches = node.platter.store.read(self._offset, max_bytes=200, until_offset=commit_size)
+        batches = node.storage.store.read(self._offset, max_bytes=200, until_offset=commit_size)
         self._offset = node.checker.read(node, batches, from_offset=self._offset, commit_size=commit_size)
 
 

@@ -8,7 +8,7 @@ from replicad.core.effects import Promote, State
 from replicad.core.master import Master
 from replicad.core.settings import CoreSettings
 from replicad.log.state import Membership, StoreState
-from tests.simulation.disk import Platter
+from tests.simulation.disk import StableStorage
 from tests.simulation.history import History
 from tests.simulation.invariants import Checker, DurableLog
 from tests.simulation.keys import Keys
@@ -24,7 +24,10 @@ SLOWEST_DISK_S = 0.05  # with a slower one a run would be about nothing else
 
 
 class Cluster:
-    """1. ``appointed`` is the node that the operator wants as the master. The first one has that role in its config."""
+    """The simulated nodes and their operator.
+
+    ``appointed`` is the node that the operator wants as the master. The first one has that role in its config.
+    """
 
     def __init__(self, world: World, profile: Profile) -> None:
         self.world, self.profile = world, profile
@@ -43,8 +46,8 @@ class Cluster:
         self.posts_pause_until = 0.0
         self.without_failover: set[str] = set()  # nodes whose config differs from the others' in this
         self.priorities = {world.rng.choice(names): each for each in (0, 2) if profile.automatic and world.chance(0.5)}
-        self._lost_disks: dict[str, tuple[Platter, DurableLog]] = {}  # the last whole disk of each node
-        self.nodes[names[0]].platter.store.set_promise(0, "", Membership(log_id=1, partial=True, bootstrap=True))
+        self._lost_disks: dict[str, tuple[StableStorage, DurableLog]] = {}  # the last whole disk of each node
+        self.nodes[names[0]].storage.store.set_promise(0, "", Membership(log_id=1, partial=True, bootstrap=True))
 
     def _disk_s(self) -> float:
         profile = self.profile
@@ -78,8 +81,8 @@ class Cluster:
         )
 
     def loaded(self, node: Node) -> StoreState:
-        """What a starting process reads from its disk."""
-        return node.platter.store.load()
+        """Return the state that a starting process reads from its disk."""
+        return node.storage.store.load()
 
     def start(self, name: str) -> None:
         """Start a node that is not running."""
@@ -91,13 +94,13 @@ class Cluster:
 
     def lose_disk(self, node: Node) -> None:
         """Restart a node with an empty disk. Not while the cluster is new: it would rightly begin its log again."""
-        if any(each.platter.store.load().membership.bootstrap for each in self.nodes.values()):
+        if any(each.storage.store.load().membership.bootstrap for each in self.nodes.values()):
             return
         self.world.log("fault", "EMPTIES the disk of", node.name)
         node.crash()
         if not self.checker.log_of(node).partial:
-            self._lost_disks[node.name] = (node.platter, self.checker.log_of(node))
-        node.platter = Platter()
+            self._lost_disks[node.name] = (node.storage, self.checker.log_of(node))
+        node.storage = StableStorage()
         self.checker.lost_disk(node)
         self.start(node.name)
 
@@ -109,7 +112,7 @@ class Cluster:
         for name in partial:
             self.nodes[name].crash()
             if self.checker.logs[name].partial:  # the write under way did not make it whole
-                self.nodes[name].platter, self.checker.logs[name] = self._lost_disks.pop(name)
+                self.nodes[name].storage, self.checker.logs[name] = self._lost_disks.pop(name)
 
     @property
     def _whole(self) -> list[str]:
@@ -149,7 +152,7 @@ class Cluster:
         return max(masters, key=lambda node: node.running.epoch, default=None)
 
     def repair(self, *, but: frozenset[str] = frozenset()) -> None:
-        """What an operator does after the storm: every node runs, with room on its disk; but some."""
+        """Repair the cluster after the faults: start the nodes and free their disks, except for the given ones."""
         self.calm, self._tended = True, 0
         self.network.heal()
         self.keys.finish()
@@ -160,7 +163,7 @@ class Cluster:
             if not self.profile.honest:
                 stream.lose("the nasty network is over")
         for name, node in self.nodes.items():
-            node.platter.full_until = 0.0
+            node.storage.full_until = 0.0
             if name in but:
                 node.crash()
                 continue

@@ -58,7 +58,7 @@ class CommitWrite:
 
 @dataclass(frozen=True, slots=True)
 class TurnWrite:
-    """What a machine does to the disk that gives way to another: nothing, or the promise that it follows by."""
+    """The disk write of a role change: nothing, or the promise to the new master."""
 
     effect: Lead | Follow
 
@@ -66,8 +66,8 @@ class TurnWrite:
 Write = StorePromise | StoreBatch | DropTail | CommitWrite | TurnWrite
 
 
-class Platter:
-    """What outlives a process: the store, and the batches in quarantine."""
+class StableStorage:
+    """The data that survives a crash: the store and the batches in quarantine."""
 
     def __init__(self) -> None:
         self.store = MemoryStore(decode_records)
@@ -77,12 +77,12 @@ class Platter:
 
 
 class Disk:
-    """The writer and the readers of one process's life over the platter."""
+    """The writer and the readers of one process's life over the storage."""
 
     def __init__(self, node: Node, *, write_s: float, read_s: float) -> None:
         """``write_s`` and ``read_s`` are mean times."""
-        self._world, self._checker, self._node, self._platter = node.world, node.checker, node, node.platter
-        self._store = node.platter.store
+        self._world, self._checker, self._node, self._storage = node.world, node.checker, node, node.storage
+        self._store = node.storage.store
         self._write_s, self._read_s = write_s, read_s
         self._life = node.life
         self._promise: StorePromise | None = None  # the latest that was requested
@@ -112,11 +112,11 @@ class Disk:
         if isinstance(self._under_way[0], StoreBatch):
             while queue and isinstance(queue[0], StoreBatch):
                 self._under_way.append(queue.popleft())
-        begins = max(self._world.now, self._platter.hangs_until)
+        begins = max(self._world.now, self._storage.hangs_until)
         self._world.at(begins + self._world.around(self._write_s), self._finish, self._life)
 
     def _finish(self, life: int) -> None:
-        """It is on disk, or has failed; the machine hears of it a moment later."""
+        """Complete or fail the write. The machine gets the result a moment later."""
         if life != self._node.life:
             return
         appends = [write for write in self._under_way if isinstance(write, StoreBatch)]
@@ -133,7 +133,7 @@ class Disk:
         self._world.after(self._world.around(0.0003), told, life, result)
 
     def _full(self) -> bool:
-        return self._world.now < self._platter.full_until and self._world.chance(self._platter.full_share)
+        return self._world.now < self._storage.full_until and self._world.chance(self._storage.full_share)
 
     def _apply(self) -> Event | CommitWrite | TurnWrite:
         first = self._under_way[0]
@@ -176,7 +176,7 @@ class Disk:
         return TailDropped(state.tree, state.last_epoch, state.epoch_record)
 
     def _quarantine(self, size: int) -> None:
-        self._platter.quarantine += self._store.read(size, max_bytes=1 << 62)
+        self._storage.quarantine += self._store.read(size, max_bytes=1 << 62)
 
     def _tell(self, life: int, result: Event | CommitWrite | TurnWrite) -> None:
         if life != self._node.life:

@@ -93,7 +93,7 @@ DRILLS: dict[str, Callable[[Drill], None]] = {}
 
 
 def drill(function: Callable[[Drill], None]) -> Callable[[Drill], None]:
-    """Add a drill. Its name, with hyphens, is a value for ``--weather``."""
+    """Add a drill. Its name, with hyphens, is a value for ``--fault-mix``."""
     DRILLS[function.__name__.replace("_", "-")] = function
     return function
 
@@ -132,13 +132,13 @@ def killed_source(d: Drill) -> None:
 
 @drill
 def paused_master(d: Drill) -> None:
-    d.master.stand_still(LONG_S)
+    d.master.pause(LONG_S)
     d.expect_new_master()
 
 
 @drill
 def hung_disk(d: Drill) -> None:
-    d.master.platter.hangs_until = d.world.now + 5 * FAILOVER_S + LIVE_S
+    d.master.storage.hangs_until = d.world.now + 5 * FAILOVER_S + LIVE_S
     d.expect_new_master(5 * FAILOVER_S + LIVE_S)
 
 
@@ -157,7 +157,7 @@ def power_cut(d: Drill) -> None:
         node.crash()
     if d.world.chance(0.5):
         d.epoch += 50
-        nodes[0].platter.store.set_promise(d.epoch, nodes[0].name)
+        nodes[0].storage.store.set_promise(d.epoch, nodes[0].name)
         d.cluster.checker.promised(nodes[0], d.epoch, nodes[0].name)
     for node in nodes:
         d.cluster.start(node.name)
@@ -232,7 +232,7 @@ def old_master_returns(d: Drill) -> None:
     d.cut([d.master], d.workers)
     d.expect_new_master()
     for node in d.workers:
-        node.platter.hangs_until = d.world.now + 2 * FAILOVER_S
+        node.storage.hangs_until = d.world.now + 2 * FAILOVER_S
     d.wait(FAILOVER_S)
 
 
@@ -278,7 +278,7 @@ def two_sites(d: Drill) -> None:
 
 @drill
 def emptied_majority(d: Drill) -> None:
-    """Emptied nodes begin no second log, neither alone nor with the last nodes that have the first."""
+    """Emptied nodes begin no second log, with or without the last nodes that have the first."""
     nodes = list(d.cluster.nodes.values())
     for node in nodes:
         node.crash()
@@ -342,12 +342,12 @@ def restored_node(d: Drill) -> None:
     """One node is restored from a backup under a running cluster. It has another log id and a far higher promise."""
     node = d.workers[0]
     node.crash()
-    store, node.platter.store = node.platter.store, node.platter.store.copy()
-    node.platter.store.set_promise(d.epoch + 1_000_000, node.name, Membership(log_id=2))
+    store, node.storage.store = node.storage.store, node.storage.store.copy()
+    node.storage.store.set_promise(d.epoch + 1_000_000, node.name, Membership(log_id=2))
     d.cluster.start(node.name)
     d.expect_same_master()
     node.crash()
-    node.platter.store = store
+    node.storage.store = store
 
 
 @drill
@@ -370,7 +370,7 @@ def clone(d: Drill) -> None:
     """Invariant 27: an older copy of a node is started beside it, while other nodes restart."""
     original, *others = d.world.rng.sample([d.master, *d.workers], len(d.cluster.nodes))
     copy = Node(d.cluster, original.name, is_copy=True)
-    copy.platter.store = original.platter.store.copy()
+    copy.storage.store = original.storage.store.copy()
     d.cluster.checker.copies[copy] = deepcopy(d.cluster.checker.log_of(original))
     d.wait(FAILOVER_S)
     for node in others:

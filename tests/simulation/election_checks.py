@@ -58,7 +58,7 @@ class ElectionChecks:
     def campaigns(self, lead: Lead) -> None:
         """Check a worker that takes an epoch."""
         node, settings = self._node, self._node.running.settings
-        if self._is_requested or (lead.bootstrap and node.platter.store.load().membership.bootstrap):
+        if self._is_requested or (lead.bootstrap and node.storage.store.load().membership.bootstrap):
             return
         since = self._world.now - 2 * settings.heartbeat_s - 1e-9
         granted = {node.name, *(name for name, at in self._granted_at.items() if at >= since)}

@@ -79,7 +79,7 @@ class Storm:
         self._cluster.nodes[name].fill_disk(duration_s)
 
     def _pause(self) -> None:
-        self._cluster.nodes[self._any_name()].stand_still(self._world.around(0.3))
+        self._cluster.nodes[self._any_name()].pause(self._world.around(0.3))
 
     def _jump(self) -> None:
         node = self._cluster.nodes[self._any_name()]

@@ -11,7 +11,10 @@ Content = tuple[str, bytes, bytes]  # id, payload, encoded headers
 
 @dataclass(slots=True, eq=False)
 class Message:
-    """1. ``open_posts`` counts the posts of it that reached a master and were not answered applied=no."""
+    """One message of a client.
+
+    ``open_posts`` counts the posts of it that reached a master and were not answered applied=no.
+    """
 
     content: Content
     posts: int = 0  # that reached a master

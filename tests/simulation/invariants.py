@@ -70,7 +70,10 @@ class DurableLog:
 
 
 class Checker:
-    """1. ``committed`` holds every batch that any node ever called committed, in order: nothing ever leaves it."""
+    """Checks the invariants.
+
+    ``committed`` holds every batch that any node ever called committed, in order: nothing ever leaves it.
+    """
 
     def __init__(self, world: World, history: History, *, voters: int, same_lists: bool) -> None:
         """``same_lists``: all nodes have the same voters, ``voters`` of them, all the time."""
@@ -153,7 +156,7 @@ class Checker:
             self.fail(11, f"{node.name} truncated to {size}, below its commit size {log.commit_size}")
         kept = [batch for batch in log.batches if batch.first_offset < size]
         dropped = log.batches[len(kept) :]
-        quarantine = {_key(batch): batch for batch in node.platter.quarantine}
+        quarantine = {_key(batch): batch for batch in node.storage.quarantine}
         for batch in dropped:
             if quarantine.get(_key(batch)) != batch:
                 self.fail(11, f"{node.name} dropped records from {batch.first_offset} on that are in no quarantine")
@@ -163,18 +166,18 @@ class Checker:
     # --- machines ----------------------------------------------------------------------------------
 
     def started(self, node: Node) -> None:
-        """A process has begun, from what its disk has."""
+        """Record that a process has started from its disk."""
         log, machine = self.log_of(node), node.running
         if machine.log.commit_size < log.shown_commit:
             self.fail(5, f"{node.name} showed commit size {log.shown_commit}, starts with {machine.log.commit_size}")
         log.commit_in_memory = machine.log.commit_size
 
     def knows_its_voters(self, node: Node) -> None:
-        """What a process knows of its last epoch's voters is what its disk says."""
+        """Check that a process and its disk agree on the voters of its last epoch."""
         log, durable = node.running.log, self.log_of(node)
         if node.cutting or not log.stored_size == log.tip == durable.size:
             return  # it has yet to hear of what is on the disk, or has not stored all
-        record = node.platter.store.load().epoch_record
+        record = node.storage.store.load().epoch_record
         said = (record.offset, parse_lists(record.payload)) if record else (-1, None)
         if (log.epoch_offset, log.lists) != said:
             self.fail(4, f"{node.name} knows of voters {log.epoch_offset, log.lists}, its disk says {said}")
@@ -203,7 +206,7 @@ class Checker:
                 self.fail(17, f"{node.name} has left a frame without an answer long after its deadline")
 
     def _compare_committed(self, node: Node, log: DurableLog, commit_size: int) -> None:
-        """What the node calls committed is the committed log, which grows by what it says first."""
+        """Check the node's committed records against the committed log, and extend that log by any new ones."""
         at = bisect_right(log.starts, log.checked_commit - 1) if log.checked_commit else 0
         for batch in log.batches[at:]:
             if batch.first_offset >= commit_size:
@@ -243,7 +246,7 @@ class Checker:
                     self.fail(9, f"{message_id} is committed at {offset}: {fault}")
 
     def _voters_with(self, node: Node, key: Key) -> tuple[int, int]:
-        """How many of the voters, as the node's process has them, ever had the batch on disk, and of how many."""
+        """Return how many of the node's voters ever had the batch on disk, and the number of voters."""
         voters = node.running.settings.voter_list
         return sum(key in self.logs[name].ever for name in voters if name in self.logs), len(voters)
 
@@ -363,7 +366,7 @@ class Checker:
             self.fail(5, f"{node.name} claims commit size {frame.commit_size} of {log.size}")
 
     def before_step(self, node: Node, event: object) -> tuple[object, ...] | None:
-        """What must not change when this event brings a batch that no master made (13)."""
+        """Return the state that must not change if this event brings a forged batch (13)."""
         if not isinstance(event, FrameArrived) or not isinstance(event.frame, AppendBatch):
             return None
         batch = event.frame.batch
@@ -443,7 +446,7 @@ class Checker:
         self._same_offset(node, message.id, offset, batch.epoch)
 
     def _first_or_not(self, node: Node, message: Message, offset: int, *, duplicate: bool) -> None:
-        """One post of a record at the most is told that it is the first; and only a repeated one that it is not."""
+        """Check that at most one post of a record is answered as new, and only a retry as a duplicate."""
         batch = self.log_of(node).at(offset)
         place = (offset, batch.epoch if batch else 0)
         if (place in self.told_first) if not duplicate else message.posts == 1:
@@ -472,7 +475,7 @@ class Checker:
         return [self._content(batch, offset)] if batch is not None and offset is not None else []
 
     def check_answers(self) -> None:
-        """In the end: what was answered with an offset is there, and what was refused is nowhere."""
+        """Check at the end that acknowledged messages are at their offsets and refused ones are in no log."""
         for message_id, (offset, _) in self.answered_offsets.items():
             committed = self.committed_ids.get(message_id)
             if committed != offset and not self.moved:
@@ -491,7 +494,7 @@ class Checker:
         log.shown_commit = max(log.shown_commit, size)
 
     def read(self, node: Node, batches: list[Batch], *, from_offset: int, commit_size: int) -> int:
-        """A committed read: contiguous, and what is committed (6, 18). Returns the offset after it."""
+        """Check that a committed read is contiguous and committed (6, 18). Returns the offset after it."""
         offset = from_offset
         for batch in batches:
             if not batch.first_offset <= offset < batch.end or batch.end > commit_size:

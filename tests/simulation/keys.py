@@ -41,7 +41,7 @@ class RememberingVerifier:
 
 
 class Keys:
-    """1. A node signs with a key that its own config knows; others may not know it yet."""
+    """The signing keys of all nodes. A node signs with a key that its own config knows; others may not know it yet."""
 
     def __init__(self, cluster: Cluster, names: list[str]) -> None:
         self._cluster, self._world = cluster, cluster.world
@@ -50,12 +50,12 @@ class Keys:
         self._used = dict.fromkeys(names, 1)  # the generation in each node's key file
 
     def ring(self, name: str) -> Keyring:
-        """What this node's config says, the newest first."""
+        """Return the keys in this node's config, the newest first."""
         known = self._known[name]
         return Keyring({each: list(reversed(keys[: known[each]])) for each, keys in self.made.items()})
 
     def signer(self, name: str) -> Signer:
-        """What is in this node's key file."""
+        """Return the key in this node's key file."""
         return signer(name, self._used[name])
 
     def rotate(self) -> None:
@@ -72,7 +72,7 @@ class Keys:
         world.after(world.around(ACTIVATED_S), self._activate, name)
 
     def replace_at_once(self, name: str, *, unknown_to: str) -> None:
-        """Replace a node's key, and forget to tell one node."""
+        """Replace a node's key, but leave one node's config outdated."""
         generation = len(self.made[name]) + 1
         self.made[name].append(NodeKey(str(generation), RememberingVerifier(name, generation)))
         for other in self.made:
@@ -99,7 +99,7 @@ class Keys:
                     self._introduce(node, name)
 
     def retired(self) -> Keyring:
-        """As it is once all is over: every former key is believed to where its last batch in the log ends."""
+        """Return the final keys: every former key is valid up to the end of its last batch in the log."""
         batches = self._cluster.checker.committed.batches
         rings = {}
         for name, keys in self.made.items():

@@ -19,7 +19,10 @@ Votes = dict[str, bool]  # of every node in a config: whether it has one
 
 
 class Members:
-    """1. A process goes by the config that was there when it began. 2. The appointed master has a vote."""
+    """The configured nodes and voters.
+
+    A process uses the config that it read at its start. The appointed master has a vote.
+    """
 
     def __init__(self, cluster: Cluster, names: list[str], voters: int) -> None:
         self._cluster, self._world = cluster, cluster.world
@@ -30,7 +33,7 @@ class Members:
 
     @property
     def voters(self) -> list[str]:
-        """As the operator wants them now."""
+        """Return the voters in the operator's current config."""
         return [name for name, votes in self.wanted.items() if votes]
 
     def read(self, name: str) -> None:
@@ -71,7 +74,7 @@ class Members:
         self._put(name, True)
 
     def may_be_master(self, name: str) -> bool:
-        """A node that has nothing of the log knows of no list: no operator is to make it the master."""
+        """A node with an empty log knows no voter list, so an operator must not make it the master."""
         first = self._cluster.checker.committed.at(0)
         log = self._cluster.checker.logs.get(name)
         return first is not None and log is not None and not log.partial and log.at(0) == first

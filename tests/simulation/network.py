@@ -43,11 +43,11 @@ Item = Frame | _Up | _End
 
 
 class Network:
-    """1. From one node to another nothing arrives before ``_open_at`` of the two."""
+    """The connections between all nodes. From one node to another nothing arrives before ``_open_at`` of the two."""
 
     def __init__(self, world: World, profile: Profile) -> None:
         self.world, self.profile = world, profile
-        self.faults = True  # off when all is to settle
+        self.faults = True  # off while the cluster recovers
         self._open_at: dict[tuple[str, str], float] = {}
         self.streams: dict[str, Stream] = {}  # all that one end at least still holds
         self._opened = 0
@@ -60,7 +60,7 @@ class Network:
         self._open_at[source, target] = self.world.now + duration_s
 
     def heal(self) -> None:
-        """All is well from now on."""
+        """End all network faults."""
         self.faults = False
         self._open_at.clear()
         self.blocked.clear()
@@ -133,12 +133,12 @@ class Pipe:
             self._schedule(0.0)
 
     def finish(self, reason: str) -> None:
-        """End it; what was sent before goes out first."""
+        """End the stream after delivering the sent frames."""
         self.send(_End(reason))
         self.closed = True
 
     def cut(self, reason: str) -> None:
-        """Break it: some of what is under way still arrives, and perhaps the news of the break."""
+        """Break the stream. Some frames in transit still arrive, and perhaps the notice of the break."""
         if self.closed:
             return
         world = self._network.world
@@ -159,7 +159,7 @@ class Pipe:
 
 
 class Stream:
-    """1. ``prepare`` is the last Prepare that arrived at the worker in this stream."""
+    """A stream between two nodes. ``prepare`` is the last Prepare that arrived at the worker in this stream."""
 
     def __init__(self, network: Network, stream_id: str, master: Node, worker: Node) -> None:
         self.id, self.master, self.worker = stream_id, master, worker
@@ -186,7 +186,7 @@ class Stream:
         self._network.world.after(self._network.world.around(0.002), self._at_worker, _End(reason))
 
     def dropped_by(self, node: Node, reason: str) -> None:
-        """One end lets go; what it sent before goes out first, and it hears nothing more."""
+        """Close one end. Its sent frames are delivered first, and it receives nothing more."""
         if node is self.master:
             self.master_holds = False
             self.to_worker.finish(reason)

@@ -56,7 +56,7 @@ from replicad.log.keyring import Keyring
 from replicad.log.results import FrameResult
 from replicad.log.seal import Sealer
 from replicad.node.runtime import Machine, waits_for_next_machine
-from tests.simulation.disk import CommitWrite, Disk, Platter, TurnWrite
+from tests.simulation.disk import CommitWrite, Disk, StableStorage, TurnWrite
 from tests.simulation.election_checks import ElectionChecks
 from tests.simulation.history import Attempt
 from tests.simulation.network import Stream
@@ -73,12 +73,12 @@ TICKS_AT_ONCE = 4  # a machine that is woken so often without time passing would
 
 
 class Node:
-    """1. ``life`` counts processes: whatever was asked for in an earlier life comes to nothing."""
+    """A simulated node. ``life`` counts its processes; requests of an earlier process have no effect."""
 
     def __init__(self, cluster: Cluster, name: str, *, is_copy: bool = False) -> None:
         self.cluster, self.name, self.is_copy = cluster, name, is_copy
         self.world, self.checker, self.network = cluster.world, cluster.checker, cluster.network
-        self.platter = Platter()
+        self.storage = StableStorage()
         self.life = 0
         self.was_removed = False  # the last process stopped because it was missing in the others' configs
         self.was_asked_to_lead = False  # its last campaign came from a promotion or a switchover
@@ -125,7 +125,7 @@ class Node:
     # --- life --------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """A new process, from what the disk has."""
+        """Start a new process from the disk."""
         self.life += 1
         self.was_removed = False
         self._dialling.clear()
@@ -153,7 +153,7 @@ class Node:
         self._schedule_tick()
 
     def _turn(self, effect: Lead | Follow) -> None:
-        """Another machine takes this one's place, once the disk has done what it was asked before."""
+        """Replace the machine, once the disk has completed its earlier writes."""
         if isinstance(effect, Lead) and isinstance(self.machine, Worker):
             self.checks.campaigns(effect)
             self.was_asked_to_lead = self.machine.election.request is not None
@@ -200,12 +200,12 @@ class Node:
 
     def fill_disk(self, duration_s: float, *, share: float = 0.9) -> None:
         """Let this share of the writes fail: a small one may still find room. The node notices it a little later."""
-        self.platter.full_until, self.platter.full_share = self.world.now + duration_s, share
+        self.storage.full_until, self.storage.full_share = self.world.now + duration_s, share
         self.world.after(self.world.around(0.05), self.watch_space)
         self.world.after(duration_s + self.world.around(0.05), self.watch_space)
 
     def watch_space(self) -> None:
-        self.happen(Unfit("the disk is full" if self.world.now < self.platter.full_until else ""))
+        self.happen(Unfit("the disk is full" if self.world.now < self.storage.full_until else ""))
 
     def crash(self) -> None:
         """The process is gone, with all that was not synced."""
@@ -231,8 +231,8 @@ class Node:
         self.unfit = ""
         self.still, self.cutting, self._wake_at = False, False, float("inf")
 
-    def stand_still(self, duration_s: float) -> None:
-        """Nothing happens in this process for so long; what comes in waits."""
+    def pause(self, duration_s: float) -> None:
+        """Pause the process for this time. Incoming events wait."""
         if self.machine is not None and not self.still:
             self.world.log(self.name, "STANDS STILL for", duration_s)
             self.still, self.stopped_at = True, self.world.now
@@ -439,7 +439,7 @@ class Node:
 
     @property
     def behind(self) -> bool:
-        """Whether events wait because the process stands, or stood, still, or for another machine."""
+        """Whether events wait because of a pause or a role change."""
         return self.still or self.is_changing_role or bool(self._waiting)
 
     @property

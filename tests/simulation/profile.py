@@ -11,7 +11,7 @@ from dataclasses import dataclass, fields, replace
 from typing import Any
 
 NEVER = float("inf")
-MIXED = "mixed"  # any faults in any mixture, and now and then one of the other weathers
+MIXED = "mixed"  # any faults in any mixture, and now and then one of the other mixes
 ANY_DRILL = "drills"
 
 
@@ -64,14 +64,14 @@ class Profile:
         return not self.nasty
 
 
-def draw(rng: random.Random, *, nodes: int | None = None, weather: str = MIXED) -> Profile:
-    """A profile for a seed; of so many nodes, and in that weather, where it is asked for."""
+def draw(rng: random.Random, *, nodes: int | None = None, fault_mix: str = MIXED) -> Profile:
+    """Draw the profile of a seed, optionally with a given number of nodes and mix of faults."""
     profile = _mixed(rng, nodes or rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5)))
-    if weather == MIXED:
-        weather = rng.choices((MIXED, ANY_DRILL, *WEATHERS), weights=(40, 25, 8, 8, 4, 1, 6, 8))[0]
-    if weather not in (MIXED, *WEATHERS) and (nodes or 3) >= 3:
-        return _without_faults(profile, nodes or rng.choice((3, 3, 4, 5, 5)), drill=weather)
-    profile = WEATHERS[weather](rng, profile) if weather in WEATHERS else profile
+    if fault_mix == MIXED:
+        fault_mix = rng.choices((MIXED, ANY_DRILL, *FAULT_MIXES), weights=(40, 25, 8, 8, 4, 1, 6, 8))[0]
+    if fault_mix not in (MIXED, *FAULT_MIXES) and (nodes or 3) >= 3:
+        return _without_faults(profile, nodes or rng.choice((3, 3, 4, 5, 5)), drill=fault_mix)
+    profile = FAULT_MIXES[fault_mix](rng, profile) if fault_mix in FAULT_MIXES else profile
     return replace(profile, automatic=profile.nodes >= 3 and rng.random() < 0.5, announces=rng.random() < 0.3)
 
 
@@ -94,7 +94,7 @@ def _lost_disks(rng: random.Random, profile: Profile) -> Profile:
 
 
 def _duel(rng: random.Random, profile: Profile) -> Profile:
-    """Masters come and go faster than their epochs open, and nodes are cut off: what Raft's figure 8 is about."""
+    """Masters change faster than their epochs open, and nodes are partitioned, as in figure 8 of the Raft paper."""
     return replace(
         profile,
         duration_s=rng.choice((1.0, 2.0)),
@@ -151,7 +151,7 @@ def _new_keys(rng: random.Random, profile: Profile) -> Profile:
 
 
 def _new_nodes(rng: random.Random, profile: Profile) -> Profile:
-    """The list of nodes changes again and again, also before the last change has taken effect; masters come and go."""
+    """The list of nodes changes repeatedly, also before the last change has taken effect. The master changes too."""
     return replace(
         profile,
         spare_nodes=rng.choice((0, 1, 2, 3)),
@@ -168,7 +168,7 @@ def _new_nodes(rng: random.Random, profile: Profile) -> Profile:
     )
 
 
-WEATHERS: dict[str, Callable[[random.Random, Profile], Profile]] = {
+FAULT_MIXES: dict[str, Callable[[random.Random, Profile], Profile]] = {
     "duel": _duel,
     "nasty": _nasty,
     "slow-disks": _slow_disks,

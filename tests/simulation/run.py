@@ -30,23 +30,23 @@ CALM_ACTIONS = 60_000  # beyond that it does not come to rest
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """What a replay needs to be told."""
+    """The parameters that replay a run."""
 
     seed: int
     nodes: int | None = None
-    weather: str = MIXED
+    fault_mix: str = MIXED
 
     @property
     def command(self) -> str:
         """The command that runs exactly this again."""
         nodes = f" --nodes {self.nodes}" if self.nodes else ""
-        weather = f" --weather {self.weather}" if self.weather != MIXED else ""
-        return f"python -m tests.simulation --seed {self.seed}{nodes}{weather}"
+        fault_mix = f" --fault-mix {self.fault_mix}" if self.fault_mix != MIXED else ""
+        return f"python -m tests.simulation --seed {self.seed}{nodes}{fault_mix}"
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What became of a scenario; ``report`` is empty when all was well."""
+    """The result of a scenario; ``report`` is empty if it passed."""
 
     scenario: Scenario
     steps: int
@@ -61,7 +61,7 @@ class Outcome:
 
 def simulate(scenario: Scenario) -> Outcome:
     """Run a scenario to its end, or to the first broken promise."""
-    profile = draw(Random(f"profile {scenario.seed}"), nodes=scenario.nodes, weather=scenario.weather)
+    profile = draw(Random(f"profile {scenario.seed}"), nodes=scenario.nodes, fault_mix=scenario.fault_mix)
     world = World(scenario.seed)
     cluster = Cluster(world, profile)
     report = ""
@@ -94,7 +94,7 @@ def _run(cluster: Cluster) -> None:
     _calm(cluster, posters, "all nodes well", dead=frozenset())
     if profile.automatic:
         _stays_calm(cluster)
-    _all_adds_up(cluster)
+    _check_final_state(cluster)
 
 
 def _storm(cluster: Cluster, posters: list[Poster]) -> None:
@@ -108,7 +108,7 @@ def _storm(cluster: Cluster, posters: list[Poster]) -> None:
 
 
 def _minority(cluster: Cluster) -> frozenset[str]:
-    """As many voters as may be dead while w <= W goes on; none in half of the runs."""
+    """Choose as many voters as may be dead while posts at w <= W still work; none in half of the runs."""
     others = [name for name in cluster.members.voters if name != cluster.appointed]
     count = (len(others) + 1) - commit_quorum(len(others) + 1)
     return frozenset(cluster.world.rng.sample(others, count)) if cluster.world.chance(0.5) else frozenset()
@@ -155,13 +155,13 @@ def _stays_calm(cluster: Cluster) -> None:
         cluster.world.fail(f"invariant 26: without a fault, the epochs changed from {epochs} to {now}")
 
 
-def _all_adds_up(cluster: Cluster) -> None:
-    """Every log is the committed one and proves; every acknowledged id is at its offset; nothing refused is there."""
+def _check_final_state(cluster: Cluster) -> None:
+    """Check that all logs are equal and verify, and that they agree with all answers to clients."""
     checker, world = cluster.checker, cluster.world
     for name, log in checker.logs.items():
         if log.batches != checker.committed.batches:
             world.fail(f"{name}'s log is not the committed one in the end")
-        if cluster.nodes[name].platter.store.read(0, max_bytes=1 << 62) != log.batches:
+        if cluster.nodes[name].storage.store.read(0, max_bytes=1 << 62) != log.batches:
             world.fail(f"{name}'s store is not what was stored in it")
     for node in cluster.running:
         checker.knows_its_voters(node)
@@ -170,7 +170,7 @@ def _all_adds_up(cluster: Cluster) -> None:
 
 
 def _audit(cluster: Cluster) -> None:
-    """What anybody can check with public keys alone: every leaf, root and signature, from the first on."""
+    """Verify every leaf, root and signature with only the public keys."""
     tree, last_epoch, ids = Tree(), 0, list[str]()
     keyring = cluster.keys.retired()
     for batch in cluster.checker.committed.batches:
@@ -188,16 +188,16 @@ def _audit(cluster: Cluster) -> None:
 
 
 def _report(scenario: Scenario, cluster: Cluster, exc: Exception) -> str:
-    """The whole story: what kind of seed it is, the last steps, the failure, and how to see it again."""
+    """Describe a failure: the seed's profile, the last steps, the error, and the replay command."""
     world = cluster.world
-    weather = {
+    fault_mix = {
         field.name: value
         for field in fields(Profile)
         if (value := getattr(cluster.profile, field.name)) not in (NEVER, 0.0)
     }
     lines = [
         f"seed {scenario.seed} fails after {world.actions} steps at {world.now:.6f} s",
-        f"profile: {describe(weather)}",
+        f"profile: {describe(fault_mix)}",
         *world.transcript(describe),
         "",
         *traceback.format_exception(exc)[-4:],

@@ -12,7 +12,7 @@ from replicad.errors import InvariantError
 from tests.simulation.campaign import run_here
 from tests.simulation.drills import DRILLS
 from tests.simulation.node import Node
-from tests.simulation.profile import WEATHERS
+from tests.simulation.profile import FAULT_MIXES
 from tests.simulation.run import Scenario, simulate
 from tests.simulation.world import World
 
@@ -21,7 +21,7 @@ QUICK_TESTS = 2  # of these the quick suite runs so many: 100 seeds
 slow = pytest.mark.slow
 
 
-def assert_promises_hold(scenarios: list[Scenario]) -> None:
+def assert_guarantees_hold(scenarios: list[Scenario]) -> None:
     tally = run_here(scenarios)
     print(tally)
     assert tally.failure is None, f"\n{tally.failure.report}"
@@ -33,32 +33,32 @@ def assert_promises_hold(scenarios: list[Scenario]) -> None:
 )
 def test_clusters_of_any_size_keep_all_guarantees_under_any_faults(lot: int) -> None:
     first = 1 + lot * SEEDS_A_TEST
-    assert_promises_hold([Scenario(seed) for seed in range(first, first + SEEDS_A_TEST)])
+    assert_guarantees_hold([Scenario(seed) for seed in range(first, first + SEEDS_A_TEST)])
 
 
 @slow
 @pytest.mark.parametrize("nodes", [3, 5])
-@pytest.mark.parametrize("weather", WEATHERS)
-def test_three_and_five_nodes_keep_all_guarantees_in_each_fault_profile(nodes: int, weather: str) -> None:
+@pytest.mark.parametrize("fault_mix", FAULT_MIXES)
+def test_three_and_five_nodes_keep_all_guarantees_in_each_fault_mix(nodes: int, fault_mix: str) -> None:
     first = 100_000 * nodes
-    assert_promises_hold([Scenario(first + n, nodes, weather) for n in range(SEEDS_A_TEST)])
+    assert_guarantees_hold([Scenario(first + n, nodes, fault_mix) for n in range(SEEDS_A_TEST)])
 
 
 @slow
 @pytest.mark.parametrize("lot", range(3))
 def test_a_single_node_keeps_all_guarantees(lot: int) -> None:
     first = 200_000 + lot * SEEDS_A_TEST
-    assert_promises_hold([Scenario(first + n, nodes=1) for n in range(SEEDS_A_TEST)])
+    assert_guarantees_hold([Scenario(first + n, nodes=1) for n in range(SEEDS_A_TEST)])
 
 
 @pytest.mark.parametrize("drill", DRILLS)
 def test_three_and_five_nodes_pass_each_drill(drill: str) -> None:
-    assert_promises_hold([Scenario(1, nodes, drill) for nodes in (3, 5)])
+    assert_guarantees_hold([Scenario(1, nodes, drill) for nodes in (3, 5)])
 
 
 def test_an_epoch_opens_although_comparing_the_logs_takes_longer_than_the_timeout() -> None:
     """This seed has diverged logs and slow reads. Each step of the search must count as progress."""
-    assert_promises_hold([Scenario(502554665)])
+    assert_guarantees_hold([Scenario(502554665)])
 
 
 RARE_SEEDS = {
@@ -73,7 +73,7 @@ RARE_SEEDS = {
 
 @pytest.mark.parametrize("seed", RARE_SEEDS.values(), ids=list(RARE_SEEDS))
 def test_the_cluster_recovers_from_a_rare_order_of_events(seed: int) -> None:
-    assert_promises_hold([Scenario(seed)])
+    assert_guarantees_hold([Scenario(seed)])
 
 
 def test_a_seed_gives_the_same_run_in_every_process() -> None:

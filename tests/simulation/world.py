@@ -15,11 +15,11 @@ TRANSCRIPT_STEPS = 200  # enough to see the cause in nearly all cases, few enoug
 
 
 class Violation(AssertionError):
-    """A promise of semantics.md is broken, or a machine did what it must never do."""
+    """A guarantee of semantics.md is violated, or a machine did something forbidden."""
 
 
 class World:
-    """1. Actions happen in the order of their times, and in the order they were asked for when times are the same."""
+    """The simulated clock and random generator. Actions run in order of time, and then of scheduling."""
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
@@ -62,7 +62,7 @@ class World:
         return self.rng.expovariate(1.0 / mean)
 
     def log(self, who: str, *what: object) -> None:
-        """Add a line to the transcript; it is put into words only if somebody will read it."""
+        """Add a line to the transcript. It is formatted only if the transcript is printed."""
         self._transcript.append((self.now, who, what))
 
     def fail(self, text: str) -> NoReturn:

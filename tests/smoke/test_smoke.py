@@ -28,13 +28,13 @@ def cli(cluster: DevCluster) -> CommandLine:
 
 
 def client_of(cluster: DevCluster, *nodes: DevNode) -> Client:
-    """A client that knows these nodes alone."""
+    """Return a client that knows only these nodes."""
     env = cluster.client_env()
     return Client([node.address for node in nodes], token=env["AUTH_TOKEN"], ca=env["REPLICAD_CA"], timeout_s=60)
 
 
 def assert_on_every_node(cluster: DevCluster, texts: dict[int, str]) -> None:
-    """Each node serves these records, by offset; one that is behind gets the time to catch up."""
+    """Assert that each node serves these records, by offset. A lagging node gets time to catch up."""
     first, last = min(texts), max(texts)
     for node in cluster.nodes:
         with client_of(cluster, node) as client:

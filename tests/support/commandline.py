@@ -39,7 +39,7 @@ class Ran(NamedTuple):
 
 
 class CommandLine:
-    """Runs replicad-cli with a given environment. From that of the tests it inherits only what Python needs."""
+    """Runs replicad-cli with a given environment. It inherits only the variables that Python needs."""
 
     def __init__(self, env: Mapping[str, str], *, cwd: Path | None = None, module: str = "replicad.cli") -> None:
         kept = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ}

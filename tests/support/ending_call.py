@@ -19,7 +19,7 @@ def broken() -> Exception:
 
 
 def well() -> Exception:
-    """What its reader raises when the call ended well."""
+    """Return the exception that the reader raises after a successful call."""
     return UnboundLocalError("raw_response")
 
 

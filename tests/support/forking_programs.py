@@ -227,7 +227,7 @@ def unix_sockets() -> list[socket.socket]:
 
 
 def hostile_child() -> None:
-    """A child may drop its rights, so it must not reach its parent's helper, which runs what a pickle says."""
+    """A child may drop its privileges, so it must not reach its parent's helper, which unpickles its input."""
     say(client.post("parent"))
     proof = Path("created by the helper")
 

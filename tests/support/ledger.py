@@ -11,15 +11,16 @@ from replicad.wire.records import Record
 
 @dataclass
 class Ledger:
-    """1. Every posted id is in exactly one of ``at``, ``unknown`` and ``refused``.
-    2. A later result replaces only ``unknown``.
+    """The answers that clients got.
+
+    Every posted id is in exactly one of ``at``, ``unknown`` and ``refused``. A later result replaces only ``unknown``.
     """
 
     at: dict[str, int] = field(default_factory=dict)  # acknowledged, or said to be in the log: id and offset
     unknown: set[str] = field(default_factory=set)
     refused: set[str] = field(default_factory=set)  # said not to be in the log, now and for ever
     seen: dict[int, str] = field(default_factory=dict)  # read as committed: offset and id
-    commit_sizes: dict[str, int] = field(default_factory=dict)  # the greatest that each node has told
+    commit_sizes: dict[str, int] = field(default_factory=dict)  # the highest that each node has reported
 
     def acknowledged(self, message_id: str, offset: int) -> None:
         assert self.at.setdefault(message_id, offset) == offset, f"{message_id} has two offsets"

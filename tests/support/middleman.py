@@ -18,7 +18,7 @@ from replicad.wire.v1 import replication_pb2 as pb
 from tests.support.fake_master import REPLICATE
 from tests.support.rawlog import OPTIONS
 
-#: What becomes of an Append of the master's: the frames that go on to the worker in its place.
+#: Maps an Append of the master to the frames that the worker gets instead.
 Meddle = Callable[[pb.MasterFrame], Iterable[pb.MasterFrame]]
 
 
@@ -32,7 +32,7 @@ class Middleman:
     def __init__(self, address: str, worker: str) -> None:
         self._worker = worker
         self.meddle: Meddle = honest
-        self.meddled = 0  # batches that did not go on as they came
+        self.meddled = 0  # batches that were not forwarded unchanged
         self._server = aio.server(options=OPTIONS)
         methods: dict[str, Any] = {"Replicate": grpc.stream_stream_rpc_method_handler(self._replicate)}
         handler = grpc.method_handlers_generic_handler("replicad.wire.v1.Replication", methods)
@@ -55,7 +55,7 @@ class Middleman:
             call = replicate(metadata=metadata)
             onward = asyncio.create_task(self._onward(context, call))
             try:
-                with contextlib.suppress(aio.AioRpcError):  # the worker's end of it: told to the master as an end
+                with contextlib.suppress(aio.AioRpcError):  # an error from the worker ends the master's stream
                     while (data := await call.read()) is not aio.EOF:
                         await context.write(data)
             finally:

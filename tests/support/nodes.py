@@ -158,7 +158,7 @@ async def reload(cluster: DevCluster, *names: str) -> None:
         await eventually(done, what=f"{name} has reloaded")
 
 
-async def all_level(logs: Mapping[str, RawLog], *, size: int = 0) -> pb.StatusResponse:
+async def wait_in_sync(logs: Mapping[str, RawLog], *, size: int = 0) -> pb.StatusResponse:
     """Wait until all nodes have the same committed log with at least ``size`` records. Returns one node's status."""
 
     states: list[pb.StatusResponse] = []
@@ -170,7 +170,7 @@ async def all_level(logs: Mapping[str, RawLog], *, size: int = 0) -> pb.StatusRe
         return first if same and first.commit_size == first.size >= size else None
 
     try:
-        return await eventually(look, what=f"all nodes level at {size} records or more")
+        return await eventually(look, what=f"all nodes in sync at {size} records or more")
     finally:
         print("\n".join(f"{s.node}: {s.state}, {s.epoch}, {s.size}, {s.commit_size}: {s.detail}" for s in states))
 

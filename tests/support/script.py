@@ -81,7 +81,7 @@ def promise(node: str, log: LogBuilder | None = None, *, commit_size: int = 0) -
 
 
 class Script:
-    """1. ``pending`` has the disk effects that are not done yet, in order. 2. ``notes`` has all log lines, in order."""
+    """Drives one machine. ``pending`` has its unfinished disk effects and ``notes`` its log lines, both in order."""
 
     def __init__(self, machine: Master | Worker, store: MemoryStore) -> None:
         self.machine, self.store = machine, store

@@ -75,7 +75,7 @@ class SharedClusters:
             shared = self._start(nodes=nodes, tls=tls)
         with ExitStack() as unless_in_order:
             unless_in_order.push(shared.end)
-            put_in_order(shared.cluster, shared.configs, settings or {})
+            reset_cluster(shared.cluster, shared.configs, settings or {})
             unless_in_order.pop_all()
         self._shared[nodes, tls] = shared
         return shared.cluster
@@ -96,7 +96,7 @@ def verified_cluster(folder: Path, *, nodes: int, tls: bool) -> Iterator[DevClus
             verified(cluster, node)
 
 
-def put_in_order(cluster: DevCluster, configs: Mapping[str, str], settings: Mapping[str, object]) -> None:
+def reset_cluster(cluster: DevCluster, configs: Mapping[str, str], settings: Mapping[str, object]) -> None:
     """Run all nodes with these configs and settings, with node-1 as the master and all nodes in sync."""
     keys, constants = without_constants(settings)
     for name in cluster.running():

@@ -54,7 +54,7 @@ def main(address: str, token: str) -> None:
         pool = DescriptorPool(described)
         log = pool.FindServiceByName("replicad.v1.Log")
         found["methods"] = sorted(method.name for method in log.methods)
-        # What grpcurl does: a call made of nothing but what the server tells of itself.
+        # Like grpcurl: build a call only from server reflection.
         post = log.methods_by_name["Post"]
         request = message_class(post.input_type)(id="from-a-stranger", payload=b"hello", write_concern="all")
         call: grpc.UnaryUnaryMultiCallable[Any, Any] = channel.unary_unary(

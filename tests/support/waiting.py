@@ -15,7 +15,7 @@ LOOK_AGAIN_S = 0.02  # between two looks: what is waited for takes many of these
 #: than the time limit of a test (``timeout`` in pyproject.toml), because its message says more.
 PATIENCE_S = 120.0
 
-#: Between two calls of a client that goes on calling while a test does something else: more calls would prove no more.
+#: The pause between two calls of a background client; more calls would prove no more.
 PACE_S = 0.05
 
 

@@ -1,4 +1,4 @@
-"""Every gate at which bytes from outside are taken apart, and the parsers that need no target, with the reason."""
+"""Fuzz targets for all parsers of external input, and the parsers that need none, with the reason."""
 
 from __future__ import annotations
 

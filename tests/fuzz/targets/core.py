@@ -1,4 +1,4 @@
-"""What the core takes apart itself: leaves, headers, lists of voters, and a batch as every node checks it."""
+"""Parsers of the core: leaves, headers, voter lists, and the check of a batch."""
 
 from __future__ import annotations
 

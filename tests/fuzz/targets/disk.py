@@ -1,4 +1,4 @@
-"""What a disk can hand back: a damaged database, a manifest or batches in quarantine that somebody changed."""
+"""Input from disk: a damaged database, and a modified manifest or batches in quarantine."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def manifests(data: bytes) -> None:
 
 
 def quarantined(data: bytes) -> None:
-    """The file of batches, under a manifest that somebody made to fit."""
+    """Fuzz the file of batches, with a forged manifest that matches it."""
     folder, _, good = _quarantine()
     path = folder / DIRECTORY_NAME / "changed.batches"
     path.write_bytes(data)
@@ -94,7 +94,7 @@ def _damaged(data: bytes) -> Path:
 
 
 def fsck(data: bytes) -> None:
-    """What the audit passes is the log that was written."""
+    """A log that passes the audit equals the log that was written."""
     folder = _damaged(data)
     _, batches = _database()
     report = verify_folder(folder, cluster=CLUSTER, keyring=KeyPair().keyring)
@@ -106,7 +106,7 @@ def fsck(data: bytes) -> None:
 
 
 def database(data: bytes) -> None:
-    """A node that starts on it starts with the tree that was signed, or says what is wrong; and so does every read."""
+    """A start and every read either return the signed data or report the damage."""
     folder = _damaged(data)
     _, batches = _database()
     store = SqliteStore(folder, cluster=CLUSTER, node=NODE)

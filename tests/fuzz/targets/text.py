@@ -1,4 +1,4 @@
-"""What people and their tools write: config, keys, environment, the command line and its input."""
+"""Text input: config, keys, environment, the command line and its input."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _LINE_CHARS = 5000  # of a fault: a config's longest value, and what is said of 
 
 
 def _text(data: bytes) -> str:
-    """As the environment and the command line come to Python: what is not UTF-8 is there all the same."""
+    """Decode as Python decodes the environment and the command line, keeping invalid UTF-8."""
     return data.decode("utf-8", "surrogateescape")
 
 
@@ -55,7 +55,7 @@ def _mapping() -> dict[str, Any]:
 
 
 def config_file(data: bytes) -> None:
-    """A config is taken as a whole, or every fault is a line that a person can read."""
+    """A config is accepted as a whole, or each error is a readable line."""
     path = scratch() / "config.model.yaml"
     path.write_bytes(data)
     try:
@@ -76,7 +76,7 @@ def _check_faults(faults: list[str]) -> None:
 
 
 def tokens_files(data: bytes) -> None:
-    """As a config. What is taken can be taken back, entry by entry."""
+    """Like config_file. Each entry of an accepted file can be removed."""
     path = scratch() / "tokens.yaml"
     path.write_bytes(data)
     path.chmod(0o600)
@@ -115,7 +115,7 @@ _KINDS = (
 
 
 def config_values(data: bytes) -> None:
-    """The first byte picks the kind and whether YAML reads the rest; what is taken can be shown and read again."""
+    """The first byte picks the type and whether YAML parses the rest. An accepted value round-trips."""
     kind, text = _KINDS[data[0] % len(_KINDS)], _text(data[1:])
     value: object = text
     if data[0] & 0x80:
@@ -151,7 +151,7 @@ def key_file(data: bytes) -> None:
 
 
 def fernet_key_texts(data: bytes) -> None:
-    """What is taken from the environment is taken from a file, a key a line, too."""
+    """Keys that are accepted from the environment are also accepted from a file, one per line."""
     found = fernet_keys.from_text(_text(data), "FERNET_KEY")
     path = scratch() / "fernet.keys"
     path.write_text("\n".join(found))
@@ -184,7 +184,7 @@ def cli_first_id(data: bytes) -> None:
 
 
 def cli_lines(data: bytes) -> None:
-    """The first byte is how much comes at a time; lines are what lies between line feeds, however it comes."""
+    """The first byte is the chunk size. The lines do not depend on it."""
     step, text = (data[0] % 64 + 1, data[1:]) if data else (1, b"")
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with ours, theirs:

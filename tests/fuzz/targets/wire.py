@@ -1,4 +1,4 @@
-"""The wire's gates: all that a client, a peer or a disk can hand to the codec."""
+"""Input to the wire codec from a client, a peer or a disk."""
 
 from __future__ import annotations
 
@@ -163,7 +163,7 @@ def batch(data: bytes) -> None:
 
 
 def records(data: bytes) -> None:
-    """A stored body: what is accepted has one length only, or a body could be padded past the tree's notice."""
+    """An accepted body has only one valid length; otherwise it could be padded without changing the tree."""
     decoded = decode_records(data)
     again = encode_records(decoded)
     assert len(again) == len(data)
@@ -195,7 +195,7 @@ def error_detail(data: bytes) -> None:
 
 
 def splice(data: bytes) -> None:
-    """The protobuf runtime reads what is encoded by hand: any bytes in a body, any number as a commit size."""
+    """The protobuf runtime parses the hand-encoded frame, for any body and any commit size."""
     number, salts = int.from_bytes(data[:8], "big"), data[8:]
     body = b"".join(bytes_field(2, [salts[:3], salts[3:]]))
     response = parse(log_pb2.ListResponse, encode_list_response(number, [body, b"", body]))

@@ -1,4 +1,4 @@
-"""Certificates, keys and CA bundles: what an operator copies into place, and what a caller shows in its handshake."""
+"""Certificates, keys and CA bundles, from an operator's files or a caller's handshake."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def _certificate(
 
 
 def identity(data: bytes) -> None:
-    """The first byte picks the file that the rest stands in; the other two are good. What is taken fits together."""
+    """The first byte picks the file that the rest replaces; the other two are valid. Accepted files match."""
     paths = {}
     for index, name in enumerate(_FILES):
         paths[name] = scratch() / f"tls.{name}"
