@@ -117,7 +117,7 @@ Examples:
 @click.option(
     "--dir",
     "parent",
-    type=FilePath(folder=True),
+    type=FilePath(directory=True),
     default=DEFAULT_DIR,
     show_default=True,
     metavar="DIR",

@@ -86,9 +86,9 @@ def compare(rounds: Sequence[tuple[Figures, Figures]]) -> list[Comparison]:
 @contextmanager
 def checkout(what: str) -> Iterator[Path]:
     """Return the directory ``what``, or a temporary git worktree of that revision."""
-    folder = Path(what)
-    if (folder / "replicad").is_dir():
-        yield folder.resolve()
+    directory = Path(what)
+    if (directory / "replicad").is_dir():
+        yield directory.resolve()
         return
     with tempfile.TemporaryDirectory(prefix="replicad-compare-") as parent:
         tree = Path(parent) / "tree"

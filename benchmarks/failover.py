@@ -76,7 +76,7 @@ async def print_pauses(rig: Rig, names: list[str], *, runs: int) -> None:
 async def changes_under_load(rig: Rig, *, until: float, disk_bytes: int) -> int:
     """Repeat W1 to W4 until that time, or until the nodes use ``disk_bytes``. Return the number of new epochs."""
     assert rig.cluster is not None
-    folder = rig.cluster.layout.folder
+    directory = rig.cluster.layout.directory
     async with rig.client() as client:
         first = await client.post("first", write_concern="all")
         while True:
@@ -85,7 +85,7 @@ async def changes_under_load(rig: Rig, *, until: float, disk_bytes: int) -> int:
                 await workloads.many_callers(workloads.library_post(client, payload), seconds=LOAD_S)
                 await workloads.bulk(client, payload, messages=LOAD_BYTES // len(payload))
             await workloads.read_all(client)
-            if perf_counter() >= until or sum(path.stat().st_size for path in folder.rglob("*")) >= disk_bytes:
+            if perf_counter() >= until or sum(path.stat().st_size for path in directory.rglob("*")) >= disk_bytes:
                 break
         last = await client.post("last", write_concern="all")
         changes = (await client.outcome(last.id)).epoch - (await client.outcome(first.id)).epoch

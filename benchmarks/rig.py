@@ -108,7 +108,7 @@ def own_rig(parent: Path, *, tls: bool = False, settings: Mapping[str, object] |
     stop.
     """
     try:
-        folder = Path(tempfile.mkdtemp(prefix="replicad-bench-", dir=parent))
+        directory = Path(tempfile.mkdtemp(prefix="replicad-bench-", dir=parent))
     except OSError as exc:
         raise OperatorError(f"{parent}: cannot create a directory: {exc.strerror}; choose another --dir") from exc
     try:
@@ -117,15 +117,15 @@ def own_rig(parent: Path, *, tls: bool = False, settings: Mapping[str, object] |
         with (
             _signals_interrupt(),
             DevCluster(
-                create(folder, ports=ports, mutual_ports=mutual, metrics_ports=metrics, settings=settings)
+                create(directory, ports=ports, mutual_ports=mutual, metrics_ports=metrics, settings=settings)
             ) as cluster,
         ):
             cluster.start()
             addresses = tuple(node.address for node in cluster.nodes)
             files = (cluster.layout.ca_file or "", "", "")
-            yield Rig(addresses, cluster.layout.token, cluster, filesystem_of(folder), files)
+            yield Rig(addresses, cluster.layout.token, cluster, filesystem_of(directory), files)
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def filesystem_of(path: Path) -> str:

@@ -100,11 +100,11 @@ class KeyFileError(OperatorError):
     """A key is missing or malformed, or its file can't be read or is open to other users."""
 
 
-class DataFolderError(OperatorError):
+class DataDirectoryError(OperatorError):
     """The data directory can't be used, or belongs to another cluster, node or release."""
 
 
-class FolderInUseError(DataFolderError):
+class DirectoryInUseError(DataDirectoryError):
     """Another process uses the data directory."""
 
 

@@ -63,7 +63,7 @@ def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | No
         yield draft
     finally:
         draft.unlink(missing_ok=True)
-    sync_folder(path.parent)
+    sync_directory(path.parent)
 
 
 def take_lock(path: Path) -> int:
@@ -77,8 +77,8 @@ def take_lock(path: Path) -> int:
     try:
         descriptor = os.open(path, flags | os.O_CREAT | os.O_EXCL, 0o600)
         if os.geteuid() == 0:  # so that the directory's owner can lock it, too
-            folder = path.parent.stat()
-            os.fchown(descriptor, folder.st_uid, folder.st_gid)
+            directory = path.parent.stat()
+            os.fchown(descriptor, directory.st_uid, directory.st_gid)
     except FileExistsError:
         descriptor = os.open(path, flags)
     try:
@@ -113,9 +113,9 @@ def unreadable(path: Path, exc: OSError, *, remedy: str) -> str:
     if not isinstance(exc, PermissionError):
         return f"cannot be read ({exc.strerror}); check the path"
     why = f"cannot be read by user {our_user()}"
-    for folder in reversed(path.absolute().parents):
-        if not os.access(folder, os.X_OK, effective_ids=True):
-            return f"{why}, which has no access to the directory {folder}; move the file to another directory"
+    for directory in reversed(path.absolute().parents):
+        if not os.access(directory, os.X_OK, effective_ids=True):
+            return f"{why}, which has no access to the directory {directory}; move the file to another directory"
     return f"{why}; {remedy.format(user=our_user(), path=path)}"
 
 
@@ -127,9 +127,9 @@ def our_user() -> str:
         return str(os.geteuid())
 
 
-def sync_folder(folder: Path) -> None:
+def sync_directory(directory: Path) -> None:
     """Sync a directory, so that files created, renamed or removed in it stay so after a power loss. Raises OSError."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
     finally:
@@ -151,9 +151,9 @@ def has_dev_cluster(directory: Path) -> bool:
 
 def credential_file(env: Mapping[str, str] = os.environ, name: str = CREDENTIAL) -> str:
     """Return the path of a systemd credential (``LoadCredential=node.key:...``), or "" if there is none."""
-    folder = env.get("CREDENTIALS_DIRECTORY", "")
-    path = Path(folder) / name
-    return str(path) if folder and path.exists() else ""
+    directory = env.get("CREDENTIALS_DIRECTORY", "")
+    path = Path(directory) / name
+    return str(path) if directory and path.exists() else ""
 
 
 def fill_standard_streams() -> None:

@@ -37,15 +37,15 @@ class NoProtocError(Exception):
     """There is no protoc of the required version."""
 
 
-def installed_grpcio_tools(folder: Path) -> list[str] | None:
-    """Return the command for grpcio-tools in ``folder``, installed if missing; None without a wheel."""
+def installed_grpcio_tools(directory: Path) -> list[str] | None:
+    """Return the command for grpcio-tools in ``directory``, installed if missing; None without a wheel."""
     if sys.version_info[:2] > NEWEST_PYTHON_WITH_WHEEL:
         return None
-    if not (folder / "grpcio_tools-1.51.1.dist-info").is_dir():
+    if not (directory / "grpcio_tools-1.51.1.dist-info").is_dir():
         pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--only-binary", ":all:"]
-        if subprocess.run([*pip, "--upgrade", "--target", str(folder), GRPCIO_TOOLS], check=False).returncode:
+        if subprocess.run([*pip, "--upgrade", "--target", str(directory), GRPCIO_TOOLS], check=False).returncode:
             return None
-    return [sys.executable, "-c", RUN_GRPCIO_TOOLS, str(folder), f"-I{folder / 'grpc_tools' / '_proto'}"]
+    return [sys.executable, "-c", RUN_GRPCIO_TOOLS, str(directory), f"-I{directory / 'grpc_tools' / '_proto'}"]
 
 
 def system_protoc() -> list[str] | None:
@@ -56,9 +56,9 @@ def system_protoc() -> list[str] | None:
     return [protoc] if re.search(rf"\b{re.escape(PROTOC_SERIES)}\.\d+\b", version) else None
 
 
-def find_protoc(folder: Path) -> list[str]:
+def find_protoc(directory: Path) -> list[str]:
     """Return the command that runs protoc. Raises NoProtocError."""
-    if command := installed_grpcio_tools(folder) or system_protoc():
+    if command := installed_grpcio_tools(directory) or system_protoc():
         return command
     raise NoProtocError(
         f"protoc {PROTOC_SERIES} not found, and {GRPCIO_TOOLS} cannot be installed for Python {sys.version.split()[0]};"
@@ -122,12 +122,12 @@ def main() -> int:
         return 0
 
     committed = generated(ROOT)
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         try:
-            generate(protoc, Path(folder))
+            generate(protoc, Path(directory))
         except subprocess.CalledProcessError as error:
             return error.returncode  # protoc has printed the error
-        fresh = generated(Path(folder))
+        fresh = generated(Path(directory))
     stale = differences(committed, fresh)
     if not options.check:
         write(committed, fresh)

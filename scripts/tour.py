@@ -27,7 +27,7 @@ class TourError(Exception):
 
 def tour(cluster: DevCluster) -> None:
     """Show and run each command. Raises TourError if one fails."""
-    folder = _short(cluster.layout.folder)
+    directory = _short(cluster.layout.directory)
     from replicad.dev.status import status_of  # noqa: PLC0415 - the cluster's start configures gRPC first
 
     master, worker, *_ = sorted(cluster.nodes, key=lambda node: status_of(cluster.layout, node).role != "master")
@@ -39,20 +39,21 @@ def tour(cluster: DevCluster) -> None:
             f"replicad-cli list --address {worker.address} --from 1 --min-offset 1 --limit 1",
         ],
         f"Kill the master, {master.name}. The other two nodes elect a new master, which accepts messages.": [
-            f"kill -9 $(cat {folder}/{master.name}/pid)",
+            f"kill -9 $(cat {directory}/{master.name}/pid)",
             f'replicad-cli post "{master.name} is down"',
         ],
         f"Verify the signed log on the disk of {master.name}. This needs no running node.": [
-            f"replicad-cli verify --config {folder}/{master.name}/replicad.yaml",
+            f"replicad-cli verify --config {directory}/{master.name}/replicad.yaml",
         ],
         f"Start {master.name} again. It catches up by itself; -w all waits until every node has the message.": [
-            f"replicad dev start {master.name} --dir {folder}",
+            f"replicad dev start {master.name} --dir {directory}",
             f'replicad-cli post -w all "{master.name} is back"',
         ],
     }
     if cluster.layout.http and shutil.which("curl"):
         steps["Any program can post over HTTP, through the gateway."] = [
-            f'curl -fsS --noproxy "*" -u ":$(cat {folder}/token)" -d "hello, HTTP" {cluster.layout.http}/v1/messages',
+            f'curl -fsS --noproxy "*" -u ":$(cat {directory}/token)" -d "hello, HTTP" '
+            f"{cluster.layout.http}/v1/messages",
         ]
     path = f"{sysconfig.get_path('scripts')}{os.pathsep}{os.environ.get('PATH', os.defpath)}"
     env = os.environ | cluster.client_env() | {"PATH": path}
@@ -64,9 +65,9 @@ def tour(cluster: DevCluster) -> None:
                 raise TourError(f"exit code {status} of: {command}")
 
 
-def _short(folder: Path) -> str:
+def _short(directory: Path) -> str:
     """Return the directory as a shell argument, relative if possible."""
-    return shlex.quote(os.path.relpath(folder) if folder.is_relative_to(Path.cwd()) else str(folder))
+    return shlex.quote(os.path.relpath(directory) if directory.is_relative_to(Path.cwd()) else str(directory))
 
 
 def main() -> int:

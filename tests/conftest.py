@@ -28,23 +28,23 @@ with suppress(ImportError):  # package builds run the tests that need no Hypothe
     settings.register_profile("thorough", steady, max_examples=400, stateful_step_count=30)
     settings.load_profile("quick")  # the option --hypothesis-profile=thorough takes the other one
 
-#: Long tests first, so that all processors end together. Folders that are named nowhere come behind these.
+#: Long tests first, so that all processors end together. Directories that are named nowhere come behind these.
 EARLY = ("simulation", "property", "unit")
 CLUSTERS = ("smoke", "integration", "faults")
 PACKAGING, RELEASES = "packaging", ("bookworm", "trixie")
 
 
 def _rank(item: pytest.Item) -> int:
-    folder = item.path.relative_to(HERE).parts[0]
-    if folder == PACKAGING:
+    directory = item.path.relative_to(HERE).parts[0]
+    if directory == PACKAGING:
         return 0  # alone, and in the alphabet's order: see tests/packaging/conftest.py
-    if folder in CLUSTERS:
+    if directory in CLUSTERS:
         return len(EARLY) + 1
-    return EARLY.index(folder) if folder in EARLY else len(EARLY)
+    return EARLY.index(directory) if directory in EARLY else len(EARLY)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items.sort(key=_rank)  # a stable sort: within a folder the order stays
+    items.sort(key=_rank)  # a stable sort: within a directory the order stays
 
 
 @pytest.hookimpl(optionalhook=True)

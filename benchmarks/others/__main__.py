@@ -33,12 +33,12 @@ OTHERS: tuple[System, ...] = (Etcd(), PostgreSql(), Redis())
 Results = dict[tuple[str, str], list[Result]]
 
 
-def measure(systems: Sequence[System], *, rounds: int, seconds: float, folder: Path) -> Results:
+def measure(systems: Sequence[System], *, rounds: int, seconds: float, directory: Path) -> Results:
     """Measure the systems alternately. Raises BenchmarkError."""
     results: Results = {}
     for number in range(rounds):
         for system in systems:
-            data = tempfile.TemporaryDirectory(dir=folder, prefix="replicad-others-")
+            data = tempfile.TemporaryDirectory(dir=directory, prefix="replicad-others-")
             with data, system.running(Path(data.name)) as call:
                 for workload, callers in WORKLOADS.items():
                     print(f"round {number + 1} of {rounds}: {system.name} {workload}", file=sys.stderr)
@@ -78,7 +78,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         else:
             systems.append(system)
     try:
-        results = measure(systems, rounds=options.rounds, seconds=options.seconds, folder=options.dir)
+        results = measure(systems, rounds=options.rounds, seconds=options.seconds, directory=options.dir)
     except BenchmarkError as exc:
         print(f"benchmarks.others: {exc}", file=sys.stderr)
         return 1

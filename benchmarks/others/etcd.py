@@ -27,20 +27,20 @@ class Etcd:
         return "" if shutil.which("etcd") else "etcd-server"
 
     @contextlib.contextmanager
-    def running(self, folder: Path) -> Iterator[Measure]:
+    def running(self, directory: Path) -> Iterator[Measure]:
         ports = free_ports(2 * len(_NODES))
         clients, peers = ([f"127.0.0.1:{port}" for port in half] for half in (ports[:3], ports[3:]))
         cluster = ",".join(f"{name}=http://{peer}" for name, peer in zip(_NODES, peers, strict=True))
         commands = [
             [
-                *("etcd", "--name", name, "--data-dir", str(folder / name), "--log-level", "error"),
+                *("etcd", "--name", name, "--data-dir", str(directory / name), "--log-level", "error"),
                 *("--listen-client-urls", f"http://{client}", "--advertise-client-urls", f"http://{client}"),
                 *("--listen-peer-urls", f"http://{peer}", "--initial-advertise-peer-urls", f"http://{peer}"),
                 *("--initial-cluster", cluster),
             ]
             for name, client, peer in zip(_NODES, clients, peers, strict=True)
         ]
-        with servers(commands, folder):
+        with servers(commands, directory):
             leader: list[str] = []
 
             def has_leader() -> bool:

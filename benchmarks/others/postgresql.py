@@ -23,12 +23,12 @@ class PostgreSql:
         return "" if _programs() is not None else "postgresql"
 
     @contextlib.contextmanager
-    def running(self, folder: Path) -> Iterator[Measure]:
+    def running(self, directory: Path) -> Iterator[Measure]:
         programs, ports = _programs(), free_ports(3)
         if programs is None:
             raise BenchmarkError("PostgreSQL is not installed")
-        folder.chmod(0o755)
-        work = folder / "work"
+        directory.chmod(0o755)
+        work = directory / "work"
         run(["install", "-d", "-m", "755", *(["-o", _USER] if os.geteuid() == 0 else []), str(work)])
         names = ("primary", "standby-1", "standby-2")
 
@@ -61,7 +61,7 @@ class PostgreSql:
             quorum = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
             wait_until(lambda: ask(quorum).strip() == "2", "replication of PostgreSQL")
             ask(_TABLE)
-            script = folder / "insert.sql"
+            script = directory / "insert.sql"
             script.write_text(_INSERT)
             pgbench = [str(programs / "pgbench"), "-h", "127.0.0.1", "-p", str(ports[0]), "-U", _USER, "-n"]
             pgbench += ["-M", "prepared", "-j", "1", "-f", str(script)]

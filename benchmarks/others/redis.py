@@ -35,18 +35,18 @@ class Redis:
         return "" if shutil.which("redis-server") else "redis-server"
 
     @contextlib.contextmanager
-    def running(self, folder: Path) -> Iterator[Measure]:
+    def running(self, directory: Path) -> Iterator[Measure]:
         ports = free_ports(3)
         commands = []
         for number, port in enumerate(ports, 1):
-            data = folder / str(number)
+            data = directory / str(number)
             data.mkdir()
             command = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--dir", str(data), "--save", ""]
             command += ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
             commands.append(command if number == 1 else [*command, "--replicaof", f"127.0.0.1 {ports[0]}"])
         wait = (b"WAITAOF", b"1", b"1") if _version() >= (7, 2) else (b"WAIT", b"1")
         request = _command(b"XADD", b"log", b"*", b"payload", PAYLOAD) + _command(*wait, b"%d" % _WAIT_MS)
-        with servers(commands, folder):
+        with servers(commands, directory):
             wait_until(lambda: _replicas(ports[0]) == 2, "replication of Redis")
             yield lambda callers, seconds: event_loop.run(_measure(ports[0], request, callers, seconds))
 

@@ -24,9 +24,9 @@ class Replicad:
         return ""
 
     @contextlib.contextmanager
-    def running(self, folder: Path) -> Iterator[Measure]:
+    def running(self, directory: Path) -> Iterator[Measure]:
         def measure(callers: int, seconds: float) -> Result:
-            options = ("--workload", self.workloads[callers], "--seconds", f"{seconds:g}s", "--dir", str(folder))
+            options = ("--workload", self.workloads[callers], "--seconds", f"{seconds:g}s", "--dir", str(directory))
             row = json.loads(run([*_BENCH, *options], env={"PYTHONPATH": str(_ROOT)}))
             return Result(row["msg_per_s"], row["p50_ms"], row["p99_ms"])
 

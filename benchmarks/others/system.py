@@ -44,8 +44,8 @@ class System(Protocol):
     def missing(self) -> str:
         """Return the Debian packages that it needs and that are not installed; "" if there are none."""
 
-    def running(self, folder: Path) -> AbstractContextManager[Measure]:
-        """Run three nodes with their data in ``folder`` until the context ends."""
+    def running(self, directory: Path) -> AbstractContextManager[Measure]:
+        """Run three nodes with their data in ``directory`` until the context ends."""
 
 
 def result_of(latencies_s: Sequence[float], seconds: float) -> Result:
@@ -84,13 +84,13 @@ def wait_until(condition: Callable[[], bool], what: str) -> None:
 
 
 @contextlib.contextmanager
-def servers(commands: Sequence[Sequence[str]], folder: Path) -> Iterator[None]:
-    """Run these commands until the context ends, each with its output in ``folder``."""
+def servers(commands: Sequence[Sequence[str]], directory: Path) -> Iterator[None]:
+    """Run these commands until the context ends, each with its output in ``directory``."""
     started: list[subprocess.Popen[bytes]] = []
     try:
         for number, command in enumerate(commands, 1):
-            with (folder / f"log-{number}").open("wb") as log:
-                started.append(subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, cwd=folder))
+            with (directory / f"log-{number}").open("wb") as log:
+                started.append(subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, cwd=directory))
         yield
     finally:
         for process in started:

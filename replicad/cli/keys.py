@@ -85,9 +85,7 @@ Examples:
     ),
 )
 @click.argument("file_or_node", metavar="FILE|NODE")
-@click.option(
-    "--node", metavar="NODE", help="Name of the node; required for key files of release 0.2, which do not contain it."
-)
+@click.option("--node", metavar="NODE", help="Name of the node; required if the key file does not contain it.")
 @output_option
 @click.pass_obj
 def show(session: Session, file_or_node: str, node: str | None) -> None:

@@ -23,15 +23,15 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class FilePath(click.Path):
-    """The path of a file; with ``folder``, of a directory that may not exist yet.
+    """The path of a file; with ``directory``, of a directory that may not exist yet.
 
     Rejects an empty path, which pathlib takes for the current directory and which an unset variable causes. Also
     rejects ``backups/`` for a file if there is no such directory, because pathlib removes the slash.
     """
 
-    def __init__(self, *, folder: bool = False) -> None:
+    def __init__(self, *, directory: bool = False) -> None:
         super().__init__(path_type=Path, readable=False)  # the code that reads the file reports errors
-        self._may_be_new = folder
+        self._may_be_new = directory
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         text = str(value)

@@ -27,7 +27,7 @@ def _dir_option(function: _Function) -> _Function:
     return click.option(
         "--dir",
         "directory",
-        type=FilePath(folder=True),
+        type=FilePath(directory=True),
         default=DEFAULT_DIR,
         show_default=True,
         metavar="DIR",
@@ -276,7 +276,9 @@ def show(session: Session, directory: Path) -> None:
 def _entry(authority: Authority, name: str) -> Entry:
     entry = authority.find(name)
     if entry is None:
-        raise OperatorError(f"{authority.folder}/{name}.crt does not exist; to list all names: replicad-cli pki show")
+        raise OperatorError(
+            f"{authority.directory}/{name}.crt does not exist; to list all names: replicad-cli pki show"
+        )
     return entry
 
 

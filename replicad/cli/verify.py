@@ -17,7 +17,7 @@ from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.public_key import parse_vkey
 from replicad.node.missing_keys import missing_keys
 from replicad.security.keyring import keyring_of
-from replicad.storage.verify import Report, verify_folder
+from replicad.storage.verify import Report, verify_directory
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log from the other nodes: replicad-cli rebuild"
@@ -92,7 +92,7 @@ def command(
     began = time.monotonic()
     with output.busy(f"verifying {directory} ..."):
         try:
-            report = verify_folder(directory, cluster=name, keyring=keyring)
+            report = verify_directory(directory, cluster=name, keyring=keyring)
         except DamagedError as exc:
             raise Failure(
                 f"Verification failed: {directory} is damaged or incomplete: {exc}",

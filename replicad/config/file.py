@@ -62,17 +62,17 @@ def load_config(
     return _with_absolute_paths(parse_yaml(path, _read(path), parse), path.absolute().parent)
 
 
-def _with_absolute_paths(config: Config, folder: Path) -> Config:
+def _with_absolute_paths(config: Config, directory: Path) -> Config:
     tls = config.tls
     if tls is not None:
-        certificate, key_file, ca = (str(folder / each) for each in (tls.certificate, tls.key_file, tls.ca))
+        certificate, key_file, ca = (str(directory / each) for each in (tls.certificate, tls.key_file, tls.ca))
         tls = replace(tls, certificate=certificate, key_file=key_file, ca=ca)
     return replace(
         config,
-        data_dir=str(folder / config.data_dir),
-        key_file=str(folder / config.key_file),
+        data_dir=str(directory / config.data_dir),
+        key_file=str(directory / config.key_file),
         tls=tls,
-        tokens_file=str(folder / config.tokens_file) if config.tokens_file else "",
+        tokens_file=str(directory / config.tokens_file) if config.tokens_file else "",
     )
 
 

@@ -28,14 +28,14 @@ from replicad.daemon.startup import NodeSetup
 from replicad.errors import (
     BusyError,
     DamagedError,
+    DirectoryInUseError,
     DiskFullError,
     ExcludedError,
     ExitCode,
-    FolderInUseError,
     ReplicadError,
     ServiceError,
 )
-from replicad.files import sync_folder
+from replicad.files import sync_directory
 from replicad.log.batch import Batch
 from replicad.log.body import encode_records
 from replicad.log.seal import Sealer
@@ -135,7 +135,7 @@ def _open_store(config: Config) -> SqliteStore:
             node=config.node,
             reserve_bytes=config.limits.disk_reserve,
         )
-    except FolderInUseError as exc:
+    except DirectoryInUseError as exc:
         raise BusyError(str(exc)) from exc
     except DamagedError as exc:
         raise with_remedy(exc) from exc
@@ -409,7 +409,7 @@ class Node:
             text += f"; {ONE_INSTANCE}"
             with contextlib.suppress(OSError):  # without the file, the other nodes stop it again at its next start
                 Path(self._live.config.data_dir, ANOTHER_INSTANCE_NAME).touch()
-                sync_folder(Path(self._live.config.data_dir))
+                sync_directory(Path(self._live.config.data_dir))
         _log.error(event, text, exc=bug)
         self._supervision.failed(f"failed: {text}")
         self._end(fault)

@@ -58,7 +58,7 @@ class DevCluster:
             if node.name == name:
                 return node
         names = ", ".join(node.name for node in self.nodes)
-        raise OperatorError(f"{self.layout.folder} has no node {name}; its nodes are {names}")
+        raise OperatorError(f"{self.layout.directory} has no node {name}; its nodes are {names}")
 
     def client_env(self) -> dict[str, str]:
         """Return the environment variables for clients of this cluster."""

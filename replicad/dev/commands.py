@@ -74,7 +74,7 @@ def _directory(text: str | Path) -> Path:
 
 _dir_option = click.option(
     "--dir",
-    "folder",
+    "directory",
     type=_directory,
     default=DEFAULT_DIR,
     show_default=True,
@@ -118,12 +118,12 @@ def dev(command: Sequence[str] | None, /, *, no_gateway: bool, **options: Any) -
 @click.argument("name", metavar="NODE")
 @_dir_option
 @click.pass_obj
-def start(command: Sequence[str] | None, *, name: str, folder: Path) -> int:
+def start(command: Sequence[str] | None, *, name: str, directory: Path) -> int:
     """Start one node of a cluster that `replicad dev` created, and return when it is ready.
 
     NODE is node-1, node-2, ... A node is ready when it leads or follows a master, or after 3 seconds without one.
     """
-    cluster = DevCluster(layout.load(folder), command=command)
+    cluster = DevCluster(layout.load(directory), command=command)
     node = cluster.node(name)
 
     def say(text: str) -> None:
@@ -138,7 +138,7 @@ def start(command: Sequence[str] | None, *, name: str, folder: Path) -> int:
 
 
 def run(
-    folder: Path,
+    directory: Path,
     *,
     nodes: int | None = None,
     base_port: int | None = None,
@@ -147,20 +147,20 @@ def run(
     command: Sequence[str] | None = None,
     then: Callable[[DevCluster], bool] | None = None,
 ) -> int:
-    """Run a cluster in ``folder`` until a stop signal arrives, and return the exit code.
+    """Run a cluster in ``directory`` until a stop signal arrives, and return the exit code.
 
     ``then`` is called when all nodes are ready. If it returns False, the cluster stops.
     """
     with _stop_signals() as stop_fd:
-        cluster = _open_or_create(folder, nodes=nodes, base_port=base_port, tls=tls, command=command)
-        with process.locked(cluster.layout.folder, wait=False):
+        cluster = _open_or_create(directory, nodes=nodes, base_port=base_port, tls=tls, command=command)
+        with process.locked(cluster.layout.directory, wait=False):
             if running := cluster.running():
                 names = ", ".join(f"{name} (pid {pid})" for name, pid in running.items())
                 pids = " ".join(map(str, running.values()))
-                raise OperatorError(f"still running in {cluster.layout.folder}: {names}; to stop them: kill {pids}")
+                raise OperatorError(f"still running in {cluster.layout.directory}: {names}; to stop them: kill {pids}")
             cluster.layout.env_file.unlink(missing_ok=True)  # written again when all nodes are ready
             try:
-                _say(f"starting {len(cluster.nodes)} nodes in {cluster.layout.folder} ...")
+                _say(f"starting {len(cluster.nodes)} nodes in {cluster.layout.directory} ...")
                 with running_gateway(cluster.layout, say=_say) if gateway else contextlib.nullcontext("") as url:
                     cluster.layout = replace(cluster.layout, http=url)
                     if cluster.start(interrupt_fd=stop_fd, say=_say):
@@ -177,9 +177,9 @@ def run(
 
 
 def _open_or_create(
-    folder: Path, *, nodes: int | None, base_port: int | None, tls: bool | None, command: Sequence[str] | None
+    directory: Path, *, nodes: int | None, base_port: int | None, tls: bool | None, command: Sequence[str] | None
 ) -> DevCluster:
-    if not has_dev_cluster(folder):
+    if not has_dev_cluster(directory):
         first, count = base_port or DEFAULT_BASE_PORT, nodes or DEFAULT_NODES
         ports = range(first, first + count)
         mutual_ports = range(ports.stop, ports.stop + (0 if tls is False else count))
@@ -191,11 +191,11 @@ def _open_or_create(
             raise OperatorError(
                 f"{needed} ports from {first} on exceed the highest port, {MAX_PORT}; choose a lower --base-port"
             )
-        made = layout.create(folder, ports=ports, mutual_ports=mutual_ports, metrics_ports=metrics_ports)
+        made = layout.create(directory, ports=ports, mutual_ports=mutual_ports, metrics_ports=metrics_ports)
         return DevCluster(made, command=command)
-    cluster = DevCluster(layout.load(folder), command=command)
+    cluster = DevCluster(layout.load(directory), command=command)
     if cluster.layout.tls:
-        layout.renew_certificates(cluster.layout.folder, [node.name for node in cluster.nodes])
+        layout.renew_certificates(cluster.layout.directory, [node.name for node in cluster.nodes])
     port = int(cluster.nodes[0].address.rpartition(":")[2])
     for option, asked, there in (
         ("--nodes", nodes, len(cluster.nodes)),
@@ -204,7 +204,7 @@ def _open_or_create(
     ):
         if asked not in (None, there):
             raise OperatorError(
-                f"{folder} already contains a cluster with other settings; leave out {option} to use it, or create a"
+                f"{directory} already contains a cluster with other settings; leave out {option} to use it, or create a"
                 " new cluster in another --dir"
             )
     return cluster
@@ -212,18 +212,18 @@ def _open_or_create(
 
 def _welcome(cluster: DevCluster, running: dict[str, int]) -> str:
     width = max(len(node.name) for node in cluster.nodes)
-    folder, last = _shell_path(cluster), cluster.nodes[-1].name
+    directory, last = _shell_path(cluster), cluster.nodes[-1].name
     page = (
         f"Open the status page of the HTTP gateway: {cluster.layout.http}/",
-        f"  to get its token:        cat {folder}/token",
-        f"  to see a node turn red:  kill -9 $(cat {folder}/{last}/pid)",
-        f"  to see it come back:     . {folder}/env && {_start_command(cluster, last)}",
+        f"  to get its token:        cat {directory}/token",
+        f"  to see a node turn red:  kill -9 $(cat {directory}/{last}/pid)",
+        f"  to see it come back:     . {directory}/env && {_start_command(cluster, last)}",
     )
     return "\n".join(
         (
             "all nodes are ready:",
             *(f"  {node.name:{width}}  {node.address}  pid {running.get(node.name, '-')}" for node in cluster.nodes),
-            f"To use them from another terminal: . {folder}/env && replicad-cli status",
+            f"To use them from another terminal: . {directory}/env && replicad-cli status",
             *(page if cluster.layout.http else ()),
             "Ctrl-C stops all nodes.",
         )
@@ -269,7 +269,7 @@ def _start_command(cluster: DevCluster, name: str) -> str:
 
 
 def _shell_path(cluster: DevCluster) -> str:
-    return shlex.quote(str(cluster.layout.folder))
+    return shlex.quote(str(cluster.layout.directory))
 
 
 def _say(text: str) -> None:

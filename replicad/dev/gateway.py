@@ -25,10 +25,10 @@ def running_gateway(layout: Layout, *, say: Callable[[str], None]) -> Iterator[s
         say("no HTTP gateway: aiohttp is missing; install python3-aiohttp, or run: pip install 'replicad[gateway]'")
         yield ""
         return
-    (folder := layout.folder / "gateway").mkdir(exist_ok=True)
+    (directory := layout.directory / "gateway").mkdir(exist_ok=True)
     nodes = ("--address", layout.client_env()["REPLICAD_ADDRESS"], "--ca", layout.ca_file or "")
     for port in (DEFAULT_PORT, *free_ports(1)):
-        gateway = DevNode("the gateway", "", f"127.0.0.1:{port}", folder)
+        gateway = DevNode("the gateway", "", f"127.0.0.1:{port}", directory)
         command = [*process.node_command("replicad.gateway"), "--listen", gateway.address, *nodes]
         starting = process.launch(gateway, command, ends_with_parent=True)
         try:

@@ -47,32 +47,32 @@ class DevNode:
     name: str
     role: str  # master | worker, in its configuration
     address: str  # HOST:PORT
-    folder: Path  # absolute
+    directory: Path  # absolute
     mutual_address: str = ""  # with TLS: for the other nodes
     metrics_address: str = ""  # HOST:PORT, plain HTTP
 
     @property
     def config_file(self) -> Path:
-        return self.folder / "replicad.yaml"
+        return self.directory / "replicad.yaml"
 
     @property
     def pid_file(self) -> Path:
-        return self.folder / "pid"
+        return self.directory / "pid"
 
     @property
     def log_file(self) -> Path:
-        return self.folder / "log"
+        return self.directory / "log"
 
     @property
     def data_dir(self) -> Path:
-        return self.folder / "data"
+        return self.directory / "data"
 
 
 @dataclass(frozen=True, slots=True)
 class Layout:
     """The contents of a cluster's directory."""
 
-    folder: Path  # absolute, without symlinks: compared with the command lines of processes
+    directory: Path  # absolute, without symlinks: compared with the command lines of processes
     nodes: tuple[DevNode, ...]
     token: str  # "" if the cluster has none
     tls: bool = False
@@ -81,7 +81,7 @@ class Layout:
     @property
     def pki(self) -> Path:
         """The directory of the CA and the certificates."""
-        return self.folder / PKI
+        return self.directory / PKI
 
     @property
     def ca_file(self) -> str | None:
@@ -90,7 +90,7 @@ class Layout:
 
     @property
     def env_file(self) -> Path:
-        return self.folder / "env"
+        return self.directory / "env"
 
     def client_env(self) -> dict[str, str]:
         """Return the environment variables for clients of this cluster."""
@@ -105,7 +105,7 @@ class Layout:
 
     def publish_env(self) -> None:
         """Write DIR/env."""
-        lines = [f"# Source this file to use replicad-cli with the cluster in {self.folder}"]
+        lines = [f"# Source this file to use replicad-cli with the cluster in {self.directory}"]
         lines += [f"export {name}={shlex.quote(value)}" for name, value in self.client_env().items()]
         scripts = Path(sysconfig.get_path("scripts"))
         if (scripts / "replicad-cli").exists() and shutil.which("replicad-cli") != str(scripts / "replicad-cli"):
@@ -114,7 +114,7 @@ class Layout:
 
 
 def create(
-    folder: Path,
+    directory: Path,
     *,
     ports: Sequence[int],
     mutual_ports: Sequence[int] = (),
@@ -129,23 +129,23 @@ def create(
     ``token``: "" for none, None for a random one. ``settings``: additional keys for every node's configuration.
     ``mark``: do what ``replicad-cli init`` does, unless a node has a data directory. Raises OSError and ReplicadError.
     """
-    folder = folder.resolve()
+    directory = directory.resolve()
     names = [f"node-{number}" for number in range(1, len(ports) + 1)]
     for name in names:
-        (folder / name).mkdir(parents=True, exist_ok=True)
+        (directory / name).mkdir(parents=True, exist_ok=True)
     if token != "":
-        _write(folder / "token", f"{token or secrets.token_hex(TOKEN_BYTES)}\n")
-    public_keys = [_node_key(folder / name / "key", name) for name in names]
+        _write(directory / "token", f"{token or secrets.token_hex(TOKEN_BYTES)}\n")
+    public_keys = [_node_key(directory / name / "key", name) for name in names]
     nodes = [
         {"name": name, "address": f"127.0.0.1:{port}", "public_key": public_key}
         for name, port, public_key in zip(names, ports, public_keys, strict=True)
     ]
     if mutual_ports:
-        renew_certificates(folder, names)
+        renew_certificates(directory, names)
         for entry, port in zip(nodes, mutual_ports, strict=True):
             entry["mutual_address"] = f"127.0.0.1:{port}"
-    if mark and not any((folder / name / "data").exists() for name in names):
-        mark_new_cluster(folder / FIRST_NODE / "data", cluster=CLUSTER, node=FIRST_NODE)
+    if mark and not any((directory / name / "data").exists() for name in names):
+        mark_new_cluster(directory / FIRST_NODE / "data", cluster=CLUSTER, node=FIRST_NODE)
     for index, node in reversed(list(enumerate(nodes))):
         config = {
             "cluster": CLUSTER,
@@ -161,8 +161,8 @@ def create(
             **(_tls_section(node, (settings or {}).get("tls")) if mutual_ports else {}),
         }
         text = "# Created by `replicad dev`. You may change it while the cluster is stopped.\n"
-        _write(folder / node["name"] / "replicad.yaml", text + yaml.safe_dump(config, sort_keys=False))
-    return load(folder)
+        _write(directory / node["name"] / "replicad.yaml", text + yaml.safe_dump(config, sort_keys=False))
+    return load(directory)
 
 
 def _tls_section(node: Mapping[str, str], settings: object) -> dict[str, object]:
@@ -172,10 +172,10 @@ def _tls_section(node: Mapping[str, str], settings: object) -> dict[str, object]
     return {"tls": {**files, "mutual_listen": node["mutual_address"], **more}}
 
 
-def renew_certificates(folder: Path, names: Sequence[str]) -> None:
+def renew_certificates(directory: Path, names: Sequence[str]) -> None:
     """Create the CA and the nodes' certificates, and renew those that expire soon. Raises OperatorError."""
     now = datetime.now(UTC)
-    authority, _ = pki.Authority.create(folder / PKI, name="replicad dev CA", days=pki.CA_DAYS, now=now)
+    authority, _ = pki.Authority.create(directory / PKI, name="replicad dev CA", days=pki.CA_DAYS, now=now)
     for name in names:
         there = authority.find(name)
         if there is None or there.expires_s < (now + RENEW_BEFORE).timestamp():
@@ -183,24 +183,24 @@ def renew_certificates(folder: Path, names: Sequence[str]) -> None:
             authority.issue(name, kind=pki.NODE, hosts=hosts, days=pki.LEAF_DAYS, now=now, force=there is not None)
 
 
-def load(folder: Path) -> Layout:
-    """Return the cluster in ``folder``. Raises OperatorError if there is none, ConfigError for a wrong config file."""
-    folder = folder.resolve()
-    if not has_dev_cluster(folder):
+def load(directory: Path) -> Layout:
+    """Return the cluster in ``directory``. Raises OperatorError if there is none, ConfigError for an invalid config."""
+    directory = directory.resolve()
+    if not has_dev_cluster(directory):
         raise OperatorError(
-            f"{folder} contains no cluster; to create one: replicad dev --dir {shlex.quote(str(folder))}"
+            f"{directory} contains no cluster; to create one: replicad dev --dir {shlex.quote(str(directory))}"
         )
-    names = [node.name for node in load_config(folder / FIRST_NODE / "replicad.yaml", env={}).nodes]
+    names = [node.name for node in load_config(directory / FIRST_NODE / "replicad.yaml", env={}).nodes]
     nodes = []
     for name in names:
-        config = load_config(folder / name / "replicad.yaml", env={})
+        config = load_config(directory / name / "replicad.yaml", env={})
         this, metrics = config.this_node, config.metrics.listen if config.metrics else ""
-        nodes.append(DevNode(name, config.role, this.address, folder / name, this.mutual_address, metrics))
+        nodes.append(DevNode(name, config.role, this.address, directory / name, this.mutual_address, metrics))
     try:
-        token = (folder / "token").read_text().strip()
+        token = (directory / "token").read_text().strip()
     except FileNotFoundError:
         token = ""
-    return Layout(folder, tuple(nodes), token, tls=bool(nodes[0].mutual_address))
+    return Layout(directory, tuple(nodes), token, tls=bool(nodes[0].mutual_address))
 
 
 def free_ports(count: int, *, among: range = TEST_PORTS) -> list[int]:

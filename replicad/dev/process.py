@@ -113,7 +113,7 @@ def end(nodes: Iterable[DevNode], *numbers: signal.Signals, timeout_s: float) ->
 
 def remove_pid_file(node: DevNode) -> None:
     """Remove the pid file of a node that is not running."""
-    with locked(node.folder):
+    with locked(node.directory):
         if pid_of(node) is None:
             node.pid_file.unlink(missing_ok=True)
 
@@ -157,7 +157,7 @@ class Starting:
 
 def spawn(node: DevNode, *, command: Sequence[str], token: str) -> Starting:
     """Start the node's process and write its pid file. Raises OperatorError if it is already running."""
-    with locked(node.folder):
+    with locked(node.directory):
         if (pid := pid_of(node)) is not None:
             raise OperatorError(f"{node.name} is already running (pid {pid})")
         _check_ports(node)
@@ -185,7 +185,7 @@ def launch(node: DevNode, command: Sequence[str], *, token: str = "", ends_with_
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
-            cwd=node.folder,
+            cwd=node.directory,
             env=_node_env(os.environ, token=token) | {"NOTIFY_SOCKET": f"@{address}"},
             start_new_session=True,  # Ctrl-C must reach only `replicad dev`, which stops the nodes in order
             preexec_fn=set_death_signal if ends_with_parent else None,  # noqa: PLW1509 - one system call, no locks

@@ -13,7 +13,7 @@ from pathlib import Path
 from replicad.client import Client, Encryption, NewMessage, availability, sync
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import headers_bytes
-from replicad.files import sync_folder
+from replicad.files import sync_directory
 from replicad.logging import sender
 from replicad.logging.spool import Spool
 from replicad.net import forking
@@ -87,12 +87,12 @@ class AuditHandler(logging.Handler):
             encryption=encryption,
         )
         self._client: Client | None = self._new_client()  # None after close()
-        self._folder = _make_directory(Path(spool).absolute()) if spool else None
+        self._directory = _make_directory(Path(spool).absolute()) if spool else None
         super().__init__(level)
         self._reset()
         forking.reset_in_child(self, AuditHandler._reset)
-        if self._folder is not None:
-            self._open_sender(self._folder).wake()
+        if self._directory is not None:
+            self._open_sender(self._directory).wake()
 
     def _reset(self) -> None:
         """Start without a spool file and a thread. In a forked child, the existing ones belong to the parent."""
@@ -111,14 +111,14 @@ class AuditHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Write the record to the spool or, if the handler is strict, post it."""
-        if self._strict or self._folder is None:
+        if self._strict or self._directory is None:
             message = self._message(record)
             self._open_client().post(message.payload, id=message.id, headers=message.headers)
             return
         try:
             message = self._message(record)
             with self._lock:
-                current = self._open_sender(self._folder)
+                current = self._open_sender(self._directory)
                 try:
                     current.spool.append(message)
                 finally:
@@ -150,9 +150,9 @@ class AuditHandler(logging.Handler):
             self._client = self._client or self._new_client()
             return self._client
 
-    def _open_sender(self, folder: Path) -> sender.Sender:
+    def _open_sender(self, directory: Path) -> sender.Sender:
         self._sender = self._sender or sender.Sender(
-            Spool(folder, self._max_bytes),
+            Spool(directory, self._max_bytes),
             self._open_client(),
             lost=lambda text: self._drop(_report(text)),
             stalled=lambda text: self.handleError(_report(text)),
@@ -174,10 +174,10 @@ def _report(text: str) -> logging.LogRecord:
     return logging.makeLogRecord({"name": __package__, "msg": text[:EXCERPT_LENGTH]})
 
 
-def _make_directory(folder: Path) -> Path:
+def _make_directory(directory: Path) -> Path:
     """Create the directory and its parents if they are missing, and return it. Raises OSError."""
-    if not folder.is_dir():
-        _make_directory(folder.parent)
-        folder.mkdir(mode=0o700, exist_ok=True)
-        sync_folder(folder.parent)
-    return folder
+    if not directory.is_dir():
+        _make_directory(directory.parent)
+        directory.mkdir(mode=0o700, exist_ok=True)
+        sync_directory(directory.parent)
+    return directory

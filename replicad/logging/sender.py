@@ -59,7 +59,7 @@ class Sender:
             _logger.warning(
                 "log records were not posted yet, and stay in %s for the next process; if this repeats, check the"
                 " cluster, and the handler's addresses, token and CA",
-                self.spool.folder,
+                self.spool.directory,
             )
 
     def _run(self) -> None:
@@ -89,12 +89,12 @@ class Sender:
     def _report_once(self) -> None:
         if not self._reported:
             self._reported = True
-            self._stalled(f"log records stay in {self.spool.folder} until they can be posted")
+            self._stalled(f"log records stay in {self.spool.directory} until they can be posted")
 
     def _send_orphaned_files(self) -> None:
         if time.monotonic() < self._search_at:
             return
-        for path in sorted(self.spool.folder.glob(f"*{SUFFIX}")):
+        for path in sorted(self.spool.directory.glob(f"*{SUFFIX}")):
             try:
                 if file := SpoolFile.take_over(path):
                     self._send_file(file)
@@ -116,7 +116,9 @@ class Sender:
         for line, message in zip(lines, messages, strict=True):
             try:
                 if message is None:
-                    raise SpoolError(f"a log record was dropped: it is damaged in {self.spool.folder}; check the disk")
+                    raise SpoolError(
+                        f"a log record was dropped: it is damaged in {self.spool.directory}; check the disk"
+                    )
             except SpoolError:
                 self._lost(repr(line))
         return sum(map(len, lines))

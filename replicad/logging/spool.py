@@ -21,7 +21,7 @@ from typing import Self
 from replicad.client import NewMessage
 from replicad.client.ids import PROCESS_IDS
 from replicad.errors import SpoolError
-from replicad.files import sync_folder
+from replicad.files import sync_directory
 from replicad.net import forking
 
 SUFFIX = ".spool"
@@ -58,12 +58,12 @@ class SpoolFile:
             forking.reset_in_child(self, SpoolFile.close)
 
     @classmethod
-    def create(cls, folder: Path) -> Self:
+    def create(cls, directory: Path) -> Self:
         """Create a file. Its name sorts after those of older files."""
         while True:
-            file = cls(folder / f"{PROCESS_IDS.one()}{SUFFIX}", os.O_CREAT | os.O_EXCL)
+            file = cls(directory / f"{PROCESS_IDS.one()}{SUFFIX}", os.O_CREAT | os.O_EXCL)
             if file.lock():  # otherwise another process was faster, and deletes it as an empty file
-                sync_folder(folder)
+                sync_directory(directory)
                 return file
 
     @classmethod
@@ -134,8 +134,8 @@ class SpoolFile:
 class Spool:
     """The file of this process. The first entry creates it. The methods are thread-safe, and raise OSError."""
 
-    def __init__(self, folder: Path, max_bytes: int) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, max_bytes: int) -> None:
+        self.directory = directory
         self._max_bytes = max_bytes
         self._lock = threading.RLock()  # reentrant, because a signal handler may log
         self._file: SpoolFile | None = None
@@ -145,7 +145,7 @@ class Spool:
         """Write the message to disk. Raises SpoolError if the file is full."""
         entry = encode_entry(message)
         with self._lock:
-            self._file = file = self._file or SpoolFile.create(self.folder)
+            self._file = file = self._file or SpoolFile.create(self.directory)
             if file.size_bytes + len(entry) > self._max_bytes:
                 raise SpoolError(
                     f"a log record of {len(entry)} bytes was dropped: the spool file {file.path} is limited to"
@@ -174,7 +174,7 @@ class Spool:
                     self._replace(file, file.unsent(unsent_bytes))
 
     def _replace(self, old: SpoolFile, entries: bytes) -> None:
-        new = SpoolFile.create(self.folder)
+        new = SpoolFile.create(self.directory)
         try:
             new.append(entries)
         except OSError:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from replicad.errors import KeyFileError
-from replicad.files import sync_folder
+from replicad.files import sync_directory
 from replicad.security.signing_key import Signer, generate, load_signer
 
 _NEXT, _OLD = ".next", ".old-"
@@ -74,13 +74,13 @@ class KeyFiles:
         try:
             if not old.exists():
                 os.link(self.path, old, follow_symlinks=True)
-                sync_folder(self.path.parent)
+                sync_directory(self.path.parent)
             elif self.old_signer(old).verifier != current.verifier:
                 raise KeyFileError(
                     f"{old} contains another key than its name says; move the file away and run this again"
                 )
             self.next_path.replace(self.path)
-            sync_folder(self.path.parent)
+            sync_directory(self.path.parent)
         except OSError as exc:
             raise _failed("replace", self.path, exc) from exc
 
@@ -88,7 +88,7 @@ class KeyFiles:
         """Remove the file of an earlier key."""
         try:
             path.unlink(missing_ok=True)
-            sync_folder(path.parent)
+            sync_directory(path.parent)
         except OSError as exc:
             raise _failed("remove", path, exc) from exc
 

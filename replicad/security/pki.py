@@ -78,53 +78,54 @@ class BadName(OperatorError):
 
 
 class Authority:
-    """The CA in ``folder``. Every method that writes can be repeated after a failure, because files change atomically.
+    """The CA in ``directory``. Every method that writes can be repeated after a failure, because files change
+    atomically.
 
     1. ``bundle[0]`` is the certificate of ``_key``.
     2. Methods that write need the lock of :meth:`changing` if other processes may change the directory.
     """
 
-    def __init__(self, folder: Path, key: ec.EllipticCurvePrivateKey, bundle: Sequence[x509.Certificate]) -> None:
-        self.folder, self._key, self.bundle = folder, key, tuple(bundle)
+    def __init__(self, directory: Path, key: ec.EllipticCurvePrivateKey, bundle: Sequence[x509.Certificate]) -> None:
+        self.directory, self._key, self.bundle = directory, key, tuple(bundle)
 
     @classmethod
-    def create(cls, folder: Path, *, name: str, days: int, now: datetime) -> tuple[Authority, bool]:
-        """Create a CA in ``folder`` unless it has one. Returns the CA, and whether it is new."""
-        if not (folder / "ca.key").exists():
+    def create(cls, directory: Path, *, name: str, days: int, now: datetime) -> tuple[Authority, bool]:
+        """Create a CA in ``directory`` unless it has one. Returns the CA, and whether it is new."""
+        if not (directory / "ca.key").exists():
             _check_ca_name(name)
         try:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as exc:
-            raise _not_written(folder, exc) from exc
-        with _locked(folder):
-            if (folder / "ca.key").exists():
-                return cls.open(folder), False
-            if (folder / "ca.crt").exists():
+            raise _not_written(directory, exc) from exc
+        with _locked(directory):
+            if (directory / "ca.key").exists():
+                return cls.open(directory), False
+            if (directory / "ca.crt").exists():
                 raise OperatorError(
-                    f"{folder}/ca.crt exists, but not its ca.key; restore that file, or use another --dir"
+                    f"{directory}/ca.crt exists, but not its ca.key; restore that file, or use another --dir"
                 )
-            authority = cls(folder, *_new_ca(name, days=days, now=now))
+            authority = cls(directory, *_new_ca(name, days=days, now=now))
             authority._save()
             return authority, True
 
     @classmethod
     @contextlib.contextmanager
-    def changing(cls, folder: Path) -> Iterator[Authority]:
-        """Return the CA in ``folder`` like :meth:`open`, and lock the directory against other changes."""
-        if not (folder / "ca.key").exists():  # no lock file in a directory without a CA
-            raise _no_ca(folder)
-        with _locked(folder):
-            yield cls.open(folder)
+    def changing(cls, directory: Path) -> Iterator[Authority]:
+        """Return the CA in ``directory`` like :meth:`open`, and lock the directory against other changes."""
+        if not (directory / "ca.key").exists():  # no lock file in a directory without a CA
+            raise _no_ca(directory)
+        with _locked(directory):
+            yield cls.open(directory)
 
     @classmethod
-    def open(cls, folder: Path) -> Authority:
-        """Return the CA in ``folder``. Raises OperatorError if there is none, or if it is damaged."""
-        key_file, bundle_file = folder / "ca.key", folder / "ca.crt"
+    def open(cls, directory: Path) -> Authority:
+        """Return the CA in ``directory``. Raises OperatorError if there is none, or if it is damaged."""
+        key_file, bundle_file = directory / "ca.key", directory / "ca.crt"
         try:
             pem = key_file.read_bytes()
             bundle_pem = bundle_file.read_bytes() if bundle_file.exists() else b""
         except FileNotFoundError as exc:
-            raise _no_ca(folder) from exc
+            raise _no_ca(directory) from exc
         except OSError as exc:
             raise OperatorError(f"{exc.filename}: cannot be read ({exc.strerror}); run this as its owner") from exc
         try:
@@ -135,7 +136,7 @@ class Authority:
             raise OperatorError(f"{key_file} or ca.crt beside it is damaged; restore both from a backup") from exc
         if not isinstance(key, ec.EllipticCurvePrivateKey) or not certificates.same_key(own, key.public_key()):
             raise OperatorError(f"{key_file}: its key and certificate do not belong together; restore it from a backup")
-        authority = cls(folder, key, [own, *(each for each in others if each != own)])
+        authority = cls(directory, key, [own, *(each for each in others if each != own)])
         if own not in others:  # a renewal of the CA was interrupted between its two files
             authority._save()
         return authority
@@ -146,7 +147,7 @@ class Authority:
         """Create a new CA that issues certificates from now on. The old one stays in the bundle."""
         if len(self.bundle) > 1 and not force:
             raise OperatorError(
-                f"{self.folder}/ca.crt has {len(self.bundle)} CAs already: renew the certificates of the old one and"
+                f"{self.directory}/ca.crt has {len(self.bundle)} CAs already: renew the certificates of the old one and"
                 " copy them to their hosts, then run replicad-cli pki renew ca --drop-old"
             )
         name = _common_name(self.bundle[0]).rpartition(" ")[0] or "replicad CA"
@@ -173,9 +174,9 @@ class Authority:
     def _save(self) -> None:
         key_pem = self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         _replace(
-            self.folder / "ca.key", key_pem + _pem(self.bundle[0]), 0o600
+            self.directory / "ca.key", key_pem + _pem(self.bundle[0]), 0o600
         )  # first, because a bundle without the key is useless
-        _replace(self.folder / "ca.crt", b"".join(map(_pem, self.bundle)), 0o644)
+        _replace(self.directory / "ca.crt", b"".join(map(_pem, self.bundle)), 0o644)
 
     # --- nodes and clients ------------------------------------------------------------------------------------------
 
@@ -207,7 +208,7 @@ class Authority:
 
     def find(self, name: str) -> Entry | None:
         """Return the certificate of ``name``, or None. Raises OperatorError if its file is not valid."""
-        file = self.folder / f"{name}.crt"
+        file = self.directory / f"{name}.crt"
         if not file.exists():
             return None
         try:
@@ -220,15 +221,16 @@ class Authority:
     def entries(self) -> list[Entry]:
         """Return all certificates in the directory, CAs first."""
         cas = [
-            Entry(_common_name(each), CA, each, self.folder / "ca.crt", each is self.bundle[0]) for each in self.bundle
+            Entry(_common_name(each), CA, each, self.directory / "ca.crt", each is self.bundle[0])
+            for each in self.bundle
         ]
-        names = sorted(file.stem for file in self.folder.glob("*.crt") if file.stem != CA)
+        names = sorted(file.stem for file in self.directory.glob("*.crt") if file.stem != CA)
         return cas + [entry for name in names if (entry := self.find(name)) is not None]
 
     def _make(
         self, name: str, kind: str, names: list[x509.GeneralName], *, days: int, now: datetime, keep_key: bool
     ) -> Entry:
-        key_file, file = self.folder / f"{name}.key", self.folder / f"{name}.crt"
+        key_file, file = self.directory / f"{name}.key", self.directory / f"{name}.crt"
         key = _leftover_key(key_file) if keep_key and key_file.exists() else ec.generate_private_key(ec.SECP256R1())
         certificate = self._sign(name, kind, names, key, days=days, now=now)
         key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
@@ -356,8 +358,8 @@ def _pem(certificate: x509.Certificate) -> bytes:
 
 
 @contextlib.contextmanager
-def _locked(folder: Path) -> Iterator[None]:
-    lock = folder / ".lock"
+def _locked(directory: Path) -> Iterator[None]:
+    lock = directory / ".lock"
     try:
         descriptor = take_lock(lock)
     except OSError as exc:
@@ -368,8 +370,8 @@ def _locked(folder: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _no_ca(folder: Path) -> OperatorError:
-    return OperatorError(f"{folder} contains no CA; create one: replicad-cli pki init --dir {folder}")
+def _no_ca(directory: Path) -> OperatorError:
+    return OperatorError(f"{directory} contains no CA; create one: replicad-cli pki init --dir {directory}")
 
 
 def _replace(path: Path, content: bytes, mode: int) -> None:

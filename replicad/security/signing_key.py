@@ -29,7 +29,6 @@ from replicad.files import read_with_stat, unreadable, write_new
 from replicad.log.public_key import make_verifier, parse_vkey
 
 FILE_BYTES = 16 << 10  # a key file has less than 700; a larger file is not one
-_OWNER_ONLY = 0o600
 _OTHERS_BITS = 0o077
 
 
@@ -193,5 +192,5 @@ def _parse_private(path: Path, pem: bytes, create: str) -> Ed25519PrivateKey:
 
 
 def _is_credential(path: Path, env: Mapping[str, str]) -> bool:
-    folder = env.get("CREDENTIALS_DIRECTORY", "")
-    return bool(folder) and path.resolve().is_relative_to(Path(folder).resolve())
+    directory = env.get("CREDENTIALS_DIRECTORY", "")
+    return bool(directory) and path.resolve().is_relative_to(Path(directory).resolve())

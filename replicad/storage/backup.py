@@ -19,15 +19,15 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from replicad.errors import DamagedError, DataFolderError, DiskFullError, PeerError
-from replicad.files import sync_folder
+from replicad.errors import DamagedError, DataDirectoryError, DiskFullError, PeerError
+from replicad.files import sync_directory
 from replicad.log.batch import Append
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
 from replicad.storage import schema
 from replicad.storage.errors import opening, translated
-from replicad.storage.lock import LOCK_NAME, FolderLock
+from replicad.storage.lock import LOCK_NAME, DirectoryLock
 from replicad.storage.reader import LogReader, StoredState, intact_state, log_end
 from replicad.storage.sqlite import SqliteStore
 
@@ -53,13 +53,13 @@ def back_up(data_dir: Path, target: Path, *, cluster: str, keyring: Keyring) -> 
     """Copy the current log in ``data_dir`` to the new file ``target`` (mode 0600, synced).
 
     Works with and without a running daemon. The next backup of the same node to the same directory deletes the files of
-    an interrupted one. Raises DataFolderError if there is no log, it is of another cluster, or ``target`` exists or
+    an interrupted one. Raises DataDirectoryError if there is no log, it is of another cluster, or ``target`` exists or
     cannot be created; DamagedError if a batch is not valid, or the log was truncated meanwhile; DiskFullError;
     DiskFailedError.
     """
     path = schema.existing_database(data_dir)
     if os.path.lexists(target):
-        raise DataFolderError(f"{target} exists and is not overwritten: use another file name or a directory")
+        raise DataDirectoryError(f"{target} exists and is not overwritten: use another file name or a directory")
     with closing(LogReader(path)) as reader:
         with opening(path):
             reader.prepare(1)
@@ -146,7 +146,7 @@ def check_free_space(source: Path, directory: Path, *, remedy: str) -> None:
         try:
             free = shutil.disk_usage(directory).free
         except FileNotFoundError as exc:
-            raise DataFolderError(f"{directory} does not exist: create it, or use another one") from exc
+            raise DataDirectoryError(f"{directory} does not exist: create it, or use another one") from exc
         needed = source.stat().st_size + 2 * schema.WAL_BYTES
     if free < needed:
         raise DiskFullError(f"{directory} has {free >> 20} MiB free, but {needed >> 20} MiB may be needed: {remedy}")
@@ -161,10 +161,10 @@ def draft_directory(directory: Path) -> Iterator[Path]:
         left = directory.lstat()
         owners = {os.geteuid(), directory.parent.stat().st_uid}  # root may clean up after the daemon's user
         if not stat.S_ISDIR(left.st_mode) or left.st_uid not in owners:  # its files are deleted below
-            raise DataFolderError(f"{directory} exists and is not a directory of this user: remove it") from exc
+            raise DataDirectoryError(f"{directory} exists and is not a directory of this user: remove it") from exc
     except OSError as exc:
-        raise DataFolderError(f"{directory.parent} is not writable ({exc.strerror}): use another directory") from exc
-    FolderLock(directory).close()  # fails while another process uses the same directory
+        raise DataDirectoryError(f"{directory.parent} is not writable ({exc.strerror}): use another directory") from exc
+    DirectoryLock(directory).close()  # fails while another process uses the same directory
     _empty(directory)
     try:
         yield directory
@@ -189,7 +189,7 @@ def _publish(finished: Path, target: Path) -> None:
             os.link(finished, target)
         except FileExistsError as exc:
             text = f"{target} was created meanwhile and is not overwritten: use another file name"
-            raise DataFolderError(text) from exc
+            raise DataDirectoryError(text) from exc
         except OSError:  # the file system does not support hard links
             finished.rename(target)
-        sync_folder(target.parent)
+        sync_directory(target.parent)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from replicad.errors import (
     DamagedError,
-    DataFolderError,
+    DataDirectoryError,
     DiskFailedError,
     DiskFullError,
     DuplicateIdError,
@@ -70,14 +70,14 @@ def from_os(exc: OSError, action: str) -> ReplicadError:
 
 @contextmanager
 def opening(path: Path) -> Iterator[None]:
-    """Like :func:`translated`, but raise DataFolderError if the file cannot be opened or locked."""
+    """Like :func:`translated`, but raise DataDirectoryError if the file cannot be opened or locked."""
     action = f"open {path}"
     with translated(action):
         try:
             yield
         except sqlite3.Error as exc:
             if getattr(exc, "sqlite_errorcode", 0) & _PRIMARY in _CANNOT_OPEN:
-                raise DataFolderError(
+                raise DataDirectoryError(
                     f"{action}: {exc}: check its owner and mode, and whether another program uses it"
                 ) from exc
             raise

@@ -14,8 +14,8 @@ def record_backup(data_dir: Path, began_s: float) -> None:
 
     Root may call this: the file goes to the directory's owner, and a link that the owner has put there is not followed.
     """
-    folder, content = data_dir.stat(), b"%d\n" % began_s
-    owner = (folder.st_uid, folder.st_gid)
+    directory, content = data_dir.stat(), b"%d\n" % began_s
+    owner = (directory.st_uid, directory.st_gid)
     replace_atomically(data_dir / LAST_BACKUP_NAME, content, mode=0o644, owner=owner, follow_link=False)
 
 

@@ -9,8 +9,8 @@ import stat
 from collections.abc import Iterator
 from pathlib import Path
 
-from replicad.errors import DataFolderError, FolderInUseError
-from replicad.files import our_user, sync_folder
+from replicad.errors import DataDirectoryError, DirectoryInUseError
+from replicad.files import our_user, sync_directory
 
 LOCK_NAME = "lock"
 ANOTHER_INSTANCE_NAME = "another-instance"  # created by a node that stops because it is a second instance
@@ -20,43 +20,45 @@ ONE_INSTANCE = (
 )
 
 
-def prepare_folder(directory: Path) -> None:
+def prepare_directory(directory: Path) -> None:
     """Check the data directory; create it with mode 0700 if it is missing.
 
     Its parent must exist: if it does not, the path is probably mistyped or a disk is not mounted. Raises
-    DataFolderError, with the remedy.
+    DataDirectoryError, with the remedy.
     """
-    check_folder(directory)
+    check_directory(directory)
     try:
         directory.mkdir(mode=0o700, exist_ok=True)
     except OSError as exc:
-        raise DataFolderError(f"data directory {directory} cannot be created: {exc.strerror}") from exc
+        raise DataDirectoryError(f"data directory {directory} cannot be created: {exc.strerror}") from exc
     # At every start, because the process that created it may have died before this. If the parent cannot be read,
     # another user created the directory.
     with contextlib.suppress(PermissionError):
-        sync_folder(directory.parent)
+        sync_directory(directory.parent)
 
 
-def check_folder(directory: Path) -> None:
+def check_directory(directory: Path) -> None:
     """Check that only this user can write to the data directory, or that it can be created.
 
-    Raises DataFolderError, with the remedy.
+    Raises DataDirectoryError, with the remedy.
     """
     try:
         mode = directory.stat().st_mode
     except FileNotFoundError:
         if not directory.parent.exists():
-            raise DataFolderError(
+            raise DataDirectoryError(
                 f"{directory.parent} does not exist: create it (mkdir -p), or correct data_dir"
             ) from None
         _check_writable(directory.parent, f"install -d -m 0700 -o {our_user()} {directory}")
         return
     except OSError as exc:
-        raise DataFolderError(f"data directory {directory} cannot be read ({exc.strerror}): correct data_dir") from exc
+        raise DataDirectoryError(
+            f"data directory {directory} cannot be read ({exc.strerror}): correct data_dir"
+        ) from exc
     if not stat.S_ISDIR(mode):
-        raise DataFolderError(f"data directory {directory} is not a directory: correct data_dir")
+        raise DataDirectoryError(f"data directory {directory} is not a directory: correct data_dir")
     if mode & (stat.S_IWGRP | stat.S_IWOTH):
-        raise DataFolderError(
+        raise DataDirectoryError(
             f"data directory {directory} has mode {stat.S_IMODE(mode):04o}, so others may write to it: "
             f"chmod go-w {directory}"
         )
@@ -64,20 +66,20 @@ def check_folder(directory: Path) -> None:
 
 
 def check_one_instance(directory: Path, node: str) -> None:
-    """Raise DataFolderError, with the remedy, if the node has stopped as a second instance."""
+    """Raise DataDirectoryError, with the remedy, if the node has stopped as a second instance."""
     if os.path.exists(marker := directory / ANOTHER_INSTANCE_NAME):  # noqa: PTH110 - never raises
-        raise DataFolderError(f"{marker} exists: another instance of {node} was running; {ONE_INSTANCE}")
+        raise DataDirectoryError(f"{marker} exists: another instance of {node} was running; {ONE_INSTANCE}")
 
 
 def _check_writable(directory: Path, remedy: str) -> None:
     if os.access(directory, os.R_OK | os.W_OK | os.X_OK, effective_ids=True):
         return
     if os.statvfs(directory).f_flag & os.ST_RDONLY:
-        raise DataFolderError(
+        raise DataDirectoryError(
             f"{directory} is read-only: under systemd, allow the daemon to write there with ReadWritePaths= in a "
             "drop-in of the unit (systemctl edit); otherwise mount it for writing"
         )
-    raise DataFolderError(f"user {our_user()} may not write to {directory}: {remedy}")
+    raise DataDirectoryError(f"user {our_user()} may not write to {directory}: {remedy}")
 
 
 def owner_for(directory: Path) -> tuple[int, int] | None:
@@ -87,7 +89,7 @@ def owner_for(directory: Path) -> tuple[int, int] | None:
     """
     if os.geteuid() == 0:
         for path in (directory, directory.parent):
-            with contextlib.suppress(OSError):  # prepare_folder reports it
+            with contextlib.suppress(OSError):  # prepare_directory reports it
                 found = path.stat()
                 return found.st_uid, found.st_gid
     return None
@@ -113,11 +115,11 @@ def as_owner_of(directory: Path) -> Iterator[None]:
         yield
 
 
-class FolderLock:
+class DirectoryLock:
     """The lock of a data directory (flock on DATA/lock), held until :meth:`close` or the end of the process.
 
     ``shared=True`` is for readers: they may run together, but not while a daemon runs. It writes nothing.
-    Raises FolderInUseError, with the process that holds the lock, if it is taken; DataFolderError if it cannot be
+    Raises DirectoryInUseError, with the process that holds the lock, if it is taken; DataDirectoryError if it cannot be
     opened.
     """
 
@@ -130,19 +132,19 @@ class FolderLock:
         except FileNotFoundError:
             if shared:
                 return  # a copy of a data directory without the lock: no daemon uses it
-            raise DataFolderError(f"data directory {directory} does not exist") from None
+            raise DataDirectoryError(f"data directory {directory} does not exist") from None
         except OSError as exc:
-            raise DataFolderError(f"{path} cannot be opened: {exc.strerror}") from exc
+            raise DataDirectoryError(f"{path} cannot be opened: {exc.strerror}") from exc
         try:
             fcntl.flock(handle, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
         except BlockingIOError as exc:
             holder = _holder(handle)
             os.close(handle)
             text = f"data directory {directory} is in use by {holder}: stop that process first"
-            raise FolderInUseError(text) from exc
+            raise DirectoryInUseError(text) from exc
         except OSError as exc:
             os.close(handle)
-            raise DataFolderError(f"{path} cannot be locked: {exc.strerror}") from exc
+            raise DataDirectoryError(f"{path} cannot be locked: {exc.strerror}") from exc
         self._handle = handle
         if not shared:
             with contextlib.suppress(OSError):  # the process id is only for error messages, and the disk may be full

@@ -14,14 +14,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from replicad.errors import DamagedError, PromiseLostError
-from replicad.files import sync_folder
+from replicad.files import sync_directory
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
 from replicad.storage import schema
 from replicad.storage.backup import draft_directory, sync_closed
 from replicad.storage.errors import opening, translated
-from replicad.storage.lock import ANOTHER_INSTANCE_NAME, LOCK_NAME, FolderLock
+from replicad.storage.lock import ANOTHER_INSTANCE_NAME, LOCK_NAME, DirectoryLock
 from replicad.storage.reader import LogReader, intact_state
 from replicad.storage.scrub import intact_batch, next_intact
 from replicad.storage.sqlite import SqliteStore
@@ -58,13 +58,13 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
     """Open the damaged log, and a new, empty one that the block must fill.
 
     After the block, the new log gets the old one's promise and commit size and replaces it. If the block fails, or the
-    new log is shorter, nothing is changed. Raises DataFolderError if there is no log, a daemon uses it, or it is of
+    new log is shorter, nothing is changed. Raises DataDirectoryError if there is no log, a daemon uses it, or it is of
     another cluster or node; PromiseLostError if the node's promise cannot be read; DiskFullError; DiskFailedError.
     """
     path = schema.existing_database(data_dir)
     if not path.stat().st_size:
         raise PromiseLostError(f"{path} is empty")
-    with closing(FolderLock(data_dir)):
+    with closing(DirectoryLock(data_dir)):
         _apply_wal(path)
         with draft_directory(data_dir / _DRAFT) as draft:
             with opening(path), closing(schema.connect(path, mode="ro&immutable=1")) as connection:
@@ -79,11 +79,11 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
 def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[LogReader]:
     """Open the log for reading. After the block, replace it with an empty one, and allow the node to start.
 
-    If the block fails, the log is unchanged. Raises DataFolderError as :func:`rebuilding` does; DamagedError;
+    If the block fails, the log is unchanged. Raises DataDirectoryError as :func:`rebuilding` does; DamagedError;
     DiskFullError; DiskFailedError.
     """
     path = schema.existing_database(data_dir)
-    with closing(FolderLock(data_dir)), draft_directory(data_dir / _DRAFT) as draft:
+    with closing(DirectoryLock(data_dir)), draft_directory(data_dir / _DRAFT) as draft:
         _apply_wal(path)
         SqliteStore(draft, cluster=cluster, node=node).close()
         with closing(LogReader(path)) as old:
@@ -95,7 +95,7 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[LogReader]:
         _swap(path, schema.database_path(draft), kept_as="replaced")
         with translated(f"write to {data_dir}"):  # last, so that a copy of a node never starts with its old promise
             (data_dir / ANOTHER_INSTANCE_NAME).unlink(missing_ok=True)
-            sync_folder(data_dir)
+            sync_directory(data_dir)
 
 
 def _finish(old: Salvaged, store: SqliteStore) -> None:
@@ -167,10 +167,10 @@ def _swap(path: Path, rebuilt: Path, *, kept_as: str) -> None:
     with translated(f"replace {path}"):
         owner = path.stat()
         if os.geteuid() == 0:
-            for each in (rebuilt, path.with_name(LOCK_NAME)):  # FolderLock may have created the lock
+            for each in (rebuilt, path.with_name(LOCK_NAME)):  # DirectoryLock may have created the lock
                 os.chown(each, owner.st_uid, owner.st_gid)
         os.link(path, path.with_name(f"{path.name}.{kept_as}-{time.time_ns() // 1_000_000}"))
         for name in (f"{path.name}-wal", f"{path.name}-shm"):
             path.with_name(name).unlink(missing_ok=True)  # the WAL is empty
         rebuilt.replace(path)
-        sync_folder(path.parent)
+        sync_directory(path.parent)

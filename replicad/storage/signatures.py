@@ -27,7 +27,7 @@ def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[NodeK
     """Return, by key id, the end of the last batch that ``node`` signed with each of its ``keys``; 0 for an unused key.
 
     Searches backwards from the end of the log until all keys are found, and verifies each batch with each missing key.
-    Raises DataFolderError if there is no log, or it cannot be opened; StorageError if it cannot be read.
+    Raises DataDirectoryError if there is no log, or it cannot be opened; StorageError if it cannot be read.
     """
     path = schema.existing_database(data_dir)
     with opening(path):
@@ -52,8 +52,8 @@ def epoch_boundary_batches(data_dir: Path, *, cluster: str) -> Iterator[tuple[Ba
     """Return the first and the last intact batch of each epoch, with the offset at which the epoch ends.
 
     These show every key that signed the log without reading all of it, except a key that was both introduced and
-    replaced within one epoch. ``data_dir`` may be a backup. Raises DataFolderError if there is no log of ``cluster``;
-    StorageError.
+    replaced within one epoch. ``data_dir`` may be a backup. Raises DataDirectoryError if there is no log of
+    ``cluster``; StorageError.
     """
     path = schema.existing_database(data_dir)
     with open_read_only(path) as connection, translated(f"read {path}"):

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from replicad.errors import DamagedError, DataFolderError, PeerError, PromiseLostError, StorageError
+from replicad.errors import DamagedError, DataDirectoryError, PeerError, PromiseLostError, StorageError
 from replicad.log.batch import Batch, Tile
 from replicad.log.body import decode_records
 from replicad.log.check import check_batch, check_records
@@ -24,7 +24,7 @@ from replicad.log.tree import Tree
 from replicad.storage import schema
 from replicad.storage.derived import Corruption, find_entry_damage, find_tile_damage
 from replicad.storage.errors import opening, translated
-from replicad.storage.lock import FolderLock
+from replicad.storage.lock import DirectoryLock
 from replicad.storage.reader import StoredState, has_valid_ranges, stored_batches, stored_state
 
 
@@ -68,7 +68,7 @@ class _ViolationError(Exception):
         self.violation = Violation(offset, reason, unknown_key)
 
 
-def verify_folder(
+def verify_directory(
     data_dir: Path,
     *,
     cluster: str,
@@ -77,14 +77,14 @@ def verify_folder(
     """Verify all records, roots and signatures of a log, and its indexes and tiles.
 
     ``data_dir`` is the data directory of a stopped node, a copy of one, or a backup. Keeps only a few batches in
-    memory. Returns a report even if the log is not valid. Raises DataFolderError, with the remedy, if there is no log,
-    a daemon uses it, it is of another cluster or schema version, or it cannot be opened. Raises DamagedError if nothing
-    can be read.
+    memory. Returns a report even if the log is not valid. Raises DataDirectoryError, with the remedy, if there is no
+    log, a daemon uses it, it is of another cluster or schema version, or it cannot be opened. Raises DamagedError if
+    nothing can be read.
     """
     path = schema.existing_database(data_dir)
     if path == data_dir:
         schema.check_backup(path)
-    with nullcontext() if path == data_dir else closing(FolderLock(data_dir, shared=True)):
+    with nullcontext() if path == data_dir else closing(DirectoryLock(data_dir, shared=True)):
         with open_read_only(path) as connection:
             verification = _Verification(connection, path, cluster, keyring)
             violation: Violation | None = None
@@ -116,10 +116,10 @@ def open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
                 schema.set_up(connection, cache_kib=schema.WRITER_CACHE_KIB)
                 connection.execute("PRAGMA cell_size_check = ON")
                 connection.execute("SELECT count(*) FROM sqlite_schema").fetchone()  # SQLite opens the file only now
-        except DataFolderError as exc:
+        except DataDirectoryError as exc:
             if no_wal:
                 raise
-            raise DataFolderError(
+            raise DataDirectoryError(
                 f"{exc}. The newest batches are in {wal.name}, which SQLite can read only if it may write "
                 f"{path.name}-shm in the same directory: copy the directory to where you may write, and verify the copy"
             ) from exc

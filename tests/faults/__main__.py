@@ -42,8 +42,8 @@ def main() -> int:
     seed = random.SystemRandom().randrange(1 << 31) if options.seed is None else options.seed
     left_out = sorted(FAULTS.keys() - possible().keys())
     say(f"seed {seed}" + (f"; this machine can't do: {', '.join(left_out)}" if left_out else ""))
-    folder = Path(tempfile.mkdtemp(prefix="replicad-faults-"))
-    if why := previous_release(folder / "previous"):
+    directory = Path(tempfile.mkdtemp(prefix="replicad-faults-"))
+    if why := previous_release(directory / "previous"):
         say(f"without a rolling upgrade: {why}")
     interrupted, began = threading.Event(), time.monotonic()
     signal.signal(signal.SIGINT, lambda *_: interrupted.set())
@@ -52,7 +52,7 @@ def main() -> int:
     while not interrupted.is_set() and (
         time.monotonic() - began < options.seconds or len(results) < options.seconds // ROUND_S
     ):
-        cluster = folder / f"seed-{seed}"
+        cluster = directory / f"seed-{seed}"
         say(f"round {len(results) + 1}: {cluster}")
         campaign = Campaign(
             cluster,
@@ -61,7 +61,7 @@ def main() -> int:
             number=os.getpid() % 250,  # the tests use the higher numbers
             say=say,
             interrupted=interrupted.is_set,
-            previous=None if why or seed % 2 else folder / "previous",
+            previous=None if why or seed % 2 else directory / "previous",
         )
         results.append(campaign.result)
         try:
@@ -77,7 +77,7 @@ def main() -> int:
     say(f"\n{options.nodes} nodes, {len(results)} rounds, {time.monotonic() - began:.0f} s\n")
     say(*lines(results), "", *(failures or ["All checks passed."]), sep="\n")
     if not failures:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
     return 1 if failures else 0
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from replicad.config.file import load_config
 from replicad.errors import ServiceError
 from replicad.security.keyring import keyring_of
-from replicad.storage.verify import verify_folder
+from replicad.storage.verify import verify_directory
 from tests.faults.cluster import FaultCluster
 from tests.faults.history import History, Violation
 from tests.faults.nemesis import Fault, Nemesis, possible, rolling_upgrade
@@ -49,7 +49,7 @@ class Result:
 class Campaign:
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         *,
         seed: int,
         nodes: int,
@@ -61,7 +61,7 @@ class Campaign:
         """``say`` gets a line after each fault. Once ``interrupted`` returns true, the remaining faults are skipped.
         ``previous`` is the directory of the previous release, with which the cluster starts.
         """
-        self._folder, self._say, self._previous = folder, say, previous
+        self._directory, self._say, self._previous = directory, say, previous
         self._number, self._interrupted = number, interrupted
         self._rng = random.Random(seed)
         self._history = History()
@@ -70,7 +70,7 @@ class Campaign:
     def run(self) -> Result:
         """Run the campaign. Raises Violation if a guarantee is broken; the cluster's directory is kept then."""
         with FaultCluster(
-            self._folder, nodes=self.result.nodes, number=self._number, previous=self._previous
+            self._directory, nodes=self.result.nodes, number=self._number, previous=self._previous
         ) as cluster:
             for name in cluster.names:
                 cluster.start(name)
@@ -163,7 +163,7 @@ class Campaign:
         for name in cluster.names:
             node = cluster.nodes[name]
             config = load_config(node.config_file, env={})
-            report = verify_folder(node.data_dir, cluster=config.cluster, keyring=keyring_of(config))
+            report = verify_directory(node.data_dir, cluster=config.cluster, keyring=keyring_of(config))
             if not report.ok:
                 raise Violation(f"the log of {name} fails the verification: {report.fault}")
             logs[name] = ids_of(node.data_dir, name)

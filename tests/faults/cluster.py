@@ -44,15 +44,15 @@ SETTINGS: dict[str, dict[str, object]] = {
 class FaultCluster:
     """A cluster of daemons for fault injection. A node that was killed or has ended is not restarted automatically."""
 
-    def __init__(self, folder: Path, *, nodes: int, number: int, previous: Path | None = None) -> None:
+    def __init__(self, directory: Path, *, nodes: int, number: int, previous: Path | None = None) -> None:
         """``previous`` is a directory with the package of the previous release, which nodes run until they are
         upgraded.
         """
-        self.folder = folder
+        self.directory = directory
         self.names = [f"node-{each}" for each in range(1, nodes + 1)]
         self.network = Network([*self.names, SPARE], number=number)
         self._code = dict.fromkeys(self.names, previous or ROOT) | {SPARE: ROOT}
-        self._ca = str(folder / layout.PKI / "ca.crt")
+        self._ca = str(directory / layout.PKI / "ca.crt")
         self._stack = ExitStack()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self.disks: dict[str, Disk] = {}
@@ -65,7 +65,7 @@ class FaultCluster:
             self._make()
             for name in self.names:
                 node = self.nodes[name]
-                self.disks[name] = Disk(self.folder / f"{name}.img", node.data_dir, megabytes=DISK_MB)
+                self.disks[name] = Disk(self.directory / f"{name}.img", node.data_dir, megabytes=DISK_MB)
                 stack.callback(self.disks[name].unmount)
             if self._code[layout.FIRST_NODE] == ROOT and (error := self.cli(layout.FIRST_NODE, "init")):
                 raise RuntimeError(error)
@@ -82,21 +82,23 @@ class FaultCluster:
         """Create keys, certificates and configurations, each node with its own address."""
         ports = range(20_001, 20_001 + len(self.names))
         mutual_ports = range(21_001, 21_001 + len(self.names))
-        layout.create(self.folder, ports=ports, mutual_ports=mutual_ports, token=TOKEN, settings=SETTINGS, mark=False)
+        layout.create(
+            self.directory, ports=ports, mutual_ports=mutual_ports, token=TOKEN, settings=SETTINGS, mark=False
+        )
         now = datetime.now(UTC)
-        authority, _ = pki.Authority.create(self.folder / layout.PKI, name="", days=1, now=now)
+        authority, _ = pki.Authority.create(self.directory / layout.PKI, name="", days=1, now=now)
         for name in self.names:
             hosts = [self.network.ip[name], self.network.ip[SPARE], "localhost"]
             authority.issue(name, kind=pki.NODE, hosts=hosts, days=pki.LEAF_DAYS, now=now, force=True)
-            file = self.folder / name / "replicad.yaml"
+            file = self.directory / name / "replicad.yaml"
             text = file.read_text()
             for other, port, mutual_port in zip(self.names, ports, mutual_ports, strict=True):
                 text = text.replace(f"127.0.0.1:{port}", f"{self.network.ip[other]}:{PORT}")
                 text = text.replace(f"127.0.0.1:{mutual_port}", f"{self.network.ip[other]}:{MUTUAL_PORT}")
             file.write_text(text)
             self._clock(name).write_text("+0\n")
-        self.nodes = {node.name: node for node in layout.load(self.folder).nodes}
-        self.nodes[SPARE] = DevNode(SPARE, "worker", f"{self.network.ip[SPARE]}:{PORT}", self.folder / SPARE)
+        self.nodes = {node.name: node for node in layout.load(self.directory).nodes}
+        self.nodes[SPARE] = DevNode(SPARE, "worker", f"{self.network.ip[SPARE]}:{PORT}", self.directory / SPARE)
         self.nodes[SPARE].data_dir.mkdir(mode=0o700, parents=True)
 
     def upgrade(self, name: str) -> None:
@@ -133,7 +135,7 @@ class FaultCluster:
         """Give the spare host the node's config and key, and an empty data directory."""
         node, spare = self.nodes[name], self.nodes[SPARE]
         self.empty(SPARE)
-        shutil.copy(node.folder / "key", spare.folder)
+        shutil.copy(node.directory / "key", spare.directory)
         config = yaml.safe_load(node.config_file.read_text())
         config["listen"], config["tls"]["mutual_listen"] = spare.address, f"{self.network.ip[SPARE]}:{MUTUAL_PORT}"
         spare.config_file.write_text(yaml.safe_dump(config, sort_keys=False))
@@ -162,7 +164,7 @@ class FaultCluster:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                cwd=node.folder,
+                cwd=node.directory,
                 env=env,
                 start_new_session=True,
             )
@@ -224,7 +226,7 @@ class FaultCluster:
     # --- clocks -----------------------------------------------------------------------------------------------------
 
     def _clock(self, name: str) -> Path:
-        return self.folder / name / "clock"
+        return self.directory / name / "clock"
 
     def set_clock(self, name: str, ahead_s: int) -> None:
         """Shift the node's wall clock by this time."""

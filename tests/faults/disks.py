@@ -16,22 +16,22 @@ COPY_TRIES = 50
 
 
 class Disk:
-    def __init__(self, image: Path, folder: Path, *, megabytes: int) -> None:
-        """Create the image and mount it at ``folder``."""
-        self._image, self._folder, self._lives = image, folder, 0
+    def __init__(self, image: Path, directory: Path, *, megabytes: int) -> None:
+        """Create the image and mount it at ``directory``."""
+        self._image, self._directory, self._lives = image, directory, 0
         with image.open("wb") as file:
             file.truncate(megabytes << 20)
         run("mkfs.ext4", "-q", "-m", "0", str(image))
-        folder.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(parents=True, exist_ok=True)
         self.mount()
-        folder.chmod(0o700)
+        directory.chmod(0o700)
 
     def mount(self) -> None:
-        run("mount", "-o", "loop", str(self._image), str(self._folder))
+        run("mount", "-o", "loop", str(self._image), str(self._directory))
 
     def unmount(self) -> None:
         """Unmount the disk. No process may have a file open there."""
-        run("umount", str(self._folder))
+        run("umount", str(self._directory))
 
     def cut_power(self) -> None:
         """Simulate a power failure: keep only the data that is on the device now. No process may use the disk."""
@@ -51,7 +51,7 @@ class Disk:
 
     @property
     def free_bytes(self) -> int:
-        return shutil.disk_usage(self._folder).free
+        return shutil.disk_usage(self._directory).free
 
     def fill(self) -> None:
         """Fill the disk."""
@@ -63,4 +63,4 @@ class Disk:
 
     @property
     def _ballast(self) -> Path:
-        return self._folder / "ballast"
+        return self._directory / "ballast"

@@ -363,7 +363,7 @@ async def clone(nemesis: Nemesis) -> str:
 
 async def restored_backup(nemesis: Nemesis) -> str:
     """Start a node from a backup, beside the original or instead of a worker. The cluster must keep its epoch."""
-    cluster, backup = nemesis.cluster, nemesis.cluster.folder / "backup"
+    cluster, backup = nemesis.cluster, nemesis.cluster.directory / "backup"
     stalls = cluster.stalls()  # early: the election after a stall takes some time
     if not backup.exists():
         await nemesis.cli(nemesis.master, "backup", "--out", str(backup))

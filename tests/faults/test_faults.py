@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import Applied, OutcomeUnknown, StorageFull
-from replicad.files import sync_folder
+from replicad.files import sync_directory
 from tests.faults.campaign import Campaign
 from tests.faults.disks import Disk
 from tests.faults.history import History, Violation
@@ -141,19 +141,19 @@ def test_a_gap_is_the_longest_time_without_an_acknowledgement_around_a_fault() -
 
 @root_only
 def test_a_power_loss_drops_only_unsynced_data(tmp_path: Path) -> None:
-    folder = tmp_path / "mounted"
-    disk = Disk(tmp_path / "disk.img", folder, megabytes=64)
+    directory = tmp_path / "mounted"
+    disk = Disk(tmp_path / "disk.img", directory, megabytes=64)
     try:
         for name in ("synced", "canary"):
-            with (folder / name).open("wb") as file:
+            with (directory / name).open("wb") as file:
                 file.write(bytes(100_000))
                 if name == "synced":
                     file.flush()
                     os.fsync(file.fileno())
-                    sync_folder(folder)
+                    sync_directory(directory)
         disk.cut_power()
-        assert (folder / "synced").read_bytes() == bytes(100_000)
-        canary = folder / "canary"
+        assert (directory / "synced").read_bytes() == bytes(100_000)
+        canary = directory / "canary"
         assert not canary.exists() or canary.stat().st_size == 0, "the stand-in for a power loss loses nothing"
         disk.fill()
         assert disk.free_bytes < 1 << 20
@@ -282,8 +282,8 @@ def test_no_fault_loses_a_message(tmp_path: Path) -> None:
     why = previous_release(tmp_path / "previous")
     print(f"without a rolling upgrade: {why}" if why else "with a rolling upgrade")
     previous = None if why else tmp_path / "previous"
-    folder = tmp_path / "cluster"
-    result = Campaign(folder, seed=SEED, nodes=3, number=CAMPAIGN, say=print, previous=previous).run()
+    directory = tmp_path / "cluster"
+    result = Campaign(directory, seed=SEED, nodes=3, number=CAMPAIGN, say=print, previous=previous).run()
     print("\n".join(lines([result])))
     assert {window.kind for window in result.windows} >= possible().keys()
     assert result.history.safe

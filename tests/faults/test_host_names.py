@@ -64,16 +64,16 @@ def _start(module: str, *arguments: str, env: Mapping[str, str]) -> subprocess.P
     return subprocess.Popen(command, env=os.environ | {"PYTHONPATH": str(ROOT), **env})
 
 
-def _make_cluster(folder: Path) -> layout.Layout:
+def _make_cluster(directory: Path) -> layout.Layout:
     """A cluster with host names in configurations and certificates."""
-    layout.create(folder, ports=PORTS, mutual_ports=MUTUAL_PORTS)
+    layout.create(directory, ports=PORTS, mutual_ports=MUTUAL_PORTS)
     now = datetime.now(UTC)
-    authority, _ = pki.Authority.create(folder / layout.PKI, name="", days=1, now=now)
+    authority, _ = pki.Authority.create(directory / layout.PKI, name="", days=1, now=now)
     for number, name in enumerate(NODES, start=1):
         authority.issue(name, kind=pki.NODE, hosts=[f"log-{number}"], days=1, now=now, force=True)
-        file = folder / name / "replicad.yaml"
+        file = directory / name / "replicad.yaml"
         file.write_text(re.sub(r"127\.0\.0\.1:(500[56]([123]))", r"log-\2:\1", file.read_text()))
-    return layout.load(folder)
+    return layout.load(directory)
 
 
 @pytest.mark.usefixtures("_host")
@@ -87,7 +87,7 @@ def test_a_cluster_resolves_names_by_etc_hosts_while_the_nameserver_is_down(tmp_
     with ExitStack() as stack:
 
         def start(name: str) -> subprocess.Popen[bytes]:
-            config = cluster.folder / name / "replicad.yaml"
+            config = cluster.directory / name / "replicad.yaml"
             node = stack.enter_context(_start("replicad", "--config", str(config), env={"AUTH_TOKEN": cluster.token}))
             stack.callback(node.kill)
             return node

@@ -70,8 +70,8 @@ def run_plain(target: Target, *, seconds: float, seed: int, executions: int = sy
 def _run_guided(target: Target, seconds: float, seed: int, *, keep: bool) -> Outcome:
     with tempfile.TemporaryDirectory(prefix="replicad-fuzz-") as name:
         work = Path(name)
-        for folder in ("corpus", "seeds", "found", "tmp"):
-            (work / folder).mkdir()
+        for directory in ("corpus", "seeds", "found", "tmp"):
+            (work / directory).mkdir()
         for data in target.inputs():
             _write(work / "seeds", data)
         began = time.monotonic()
@@ -115,8 +115,8 @@ def _libfuzzer(target: Target, work: Path, arguments: list[str], seconds: float)
 def _minimise(target: Target, work: Path) -> None:
     """Add a minimal set of inputs with new coverage to the corpus in the repository."""
     (work / "least").mkdir()
-    folders = [str(work / name) for name in ("least", "seeds", "corpus")]
-    _libfuzzer(target, work, ["-merge=1", *folders], _LEAVE_S)
+    directories = [str(work / name) for name in ("least", "seeds", "corpus")]
+    _libfuzzer(target, work, ["-merge=1", *directories], _LEAVE_S)
     seeds = {path.name for path in (work / "seeds").iterdir()}
     least = {sha256(path.read_bytes()).hexdigest()[:16]: path for path in (work / "least").iterdir()}
     for path in sorted((path for name, path in least.items() if name not in seeds), key=_size)[:MAX_KEPT]:
@@ -136,12 +136,12 @@ def _reason(output: str) -> str:
 
 
 def _keep_finding(target: Target, data: bytes) -> Path:
-    folder = FOUND / target.name
-    folder.mkdir(parents=True, exist_ok=True)
-    return _write(folder, data).relative_to(ROOT)
+    directory = FOUND / target.name
+    directory.mkdir(parents=True, exist_ok=True)
+    return _write(directory, data).relative_to(ROOT)
 
 
-def _write(folder: Path, data: bytes) -> Path:
-    path = folder / sha256(data).hexdigest()[:16]
+def _write(directory: Path, data: bytes) -> Path:
+    path = directory / sha256(data).hexdigest()[:16]
     path.write_bytes(data)
     return path

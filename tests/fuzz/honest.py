@@ -23,10 +23,10 @@ PAUSE_S = 0.01
 
 
 def attacked_cluster(
-    folder: Path, *, seed: int, attacks: int = 1 << 62, seconds: float = 1e9, nodes: int = 3
+    directory: Path, *, seed: int, attacks: int = 1 << 62, seconds: float = 1e9, nodes: int = 3
 ) -> Counter[str]:
     """Attack a cluster and count the outcomes. Raises AssertionError (FindingError) if a check fails."""
-    with running_cluster(folder, nodes=nodes, settings=SETTINGS) as cluster:
+    with running_cluster(directory, nodes=nodes, settings=SETTINGS) as cluster:
         pids = {node.name: cluster.pid(node.name) for node in cluster.nodes}
         told = asyncio.run(_attack(cluster, seed, attacks, seconds))
         assert {node.name: cluster.pid(node.name) for node in cluster.nodes} == pids, f"seed {seed}: a node has died"

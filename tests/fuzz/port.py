@@ -282,9 +282,9 @@ def main(*, seconds: float, seed: int) -> int:
     from tests.fuzz.honest import attacked_cluster  # noqa: PLC0415 - it imports this module
 
     print(f"port, seed {seed}", flush=True)
-    with tempfile.TemporaryDirectory(prefix="replicad-fuzz-") as folder:
+    with tempfile.TemporaryDirectory(prefix="replicad-fuzz-") as directory:
         try:
-            told = attacked_cluster(Path(folder), seed=seed, seconds=seconds)
+            told = attacked_cluster(Path(directory), seed=seed, seconds=seconds)
         except AssertionError as exc:
             print(f"  FOUND {exc}")
             return 1

@@ -11,6 +11,6 @@ _held: list[tempfile.TemporaryDirectory[str]] = []
 
 @cache
 def scratch() -> Path:
-    """The folder, the same at every call."""
+    """The directory, the same at every call."""
     _held.append(tempfile.TemporaryDirectory(prefix="replicad-fuzz-"))
     return Path(_held[0].name)

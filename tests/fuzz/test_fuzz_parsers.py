@@ -25,11 +25,11 @@ CASES = [
 
 
 def test_the_corpus_is_small_and_belongs_to_targets() -> None:
-    folders = [path for path in CORPUS.iterdir() if path.is_dir()]
-    assert {path.name for path in folders} <= set(TARGETS)
-    for folder in folders:
-        files = list(folder.iterdir())
-        assert all(path.stat().st_size <= TARGETS[folder.name].max_bytes for path in files)
+    directories = [path for path in CORPUS.iterdir() if path.is_dir()]
+    assert {path.name for path in directories} <= set(TARGETS)
+    for directory in directories:
+        files = list(directory.iterdir())
+        assert all(path.stat().st_size <= TARGETS[directory.name].max_bytes for path in files)
         assert len(files) <= 2 * campaign.MAX_KEPT
 
 

@@ -36,10 +36,10 @@ SETTINGS = {"failover": "manual", "limits": {"disk_reserve": RESERVE_BYTES}}  # 
 
 
 @contextmanager
-def on_small_disks(folder: Path, *, nodes: int, tls: bool) -> Iterator[DevCluster]:
+def on_small_disks(directory: Path, *, nodes: int, tls: bool) -> Iterator[DevCluster]:
     with (
         ExitStack() as disks,
-        running_cluster(folder, nodes=nodes, tls=tls, metrics=True, settings=SETTINGS, start=(), mark=False) as made,
+        running_cluster(directory, nodes=nodes, tls=tls, metrics=True, settings=SETTINGS, start=(), mark=False) as made,
     ):
         for node in made.nodes:
             disks.enter_context(small_disk(node.data_dir, DISK_BYTES))
@@ -98,7 +98,7 @@ def client_of(cluster: DevCluster, token: str = TOKEN) -> Client:
 
 def test_every_query_of_the_dashboard_has_data(prometheus: Prometheus, three: DevCluster, client: Client) -> None:
     node = three.node("node-2")
-    CommandLine.of(three).objects("backup", "--config", str(node.config_file), "--out", str(node.folder))
+    CommandLine.of(three).objects("backup", "--config", str(node.config_file), "--out", str(node.directory))
     dashboard = json.loads(DASHBOARD.read_text())
     _, job = dashboard["templating"]["list"]
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]

@@ -53,10 +53,10 @@ class Audited:
 
     def call(self, node: str, path: str, request: bytes, *, token: str = ALICE, as_node: str = "") -> grpc.StatusCode:
         """Make one call, with a token or with the certificate of ``as_node``."""
-        folder, to = self.cluster.layout.pki, self.cluster.node(node)
-        files = (folder / f"{as_node}.crt", folder / f"{as_node}.key") if as_node else ()
+        directory, to = self.cluster.layout.pki, self.cluster.node(node)
+        files = (directory / f"{as_node}.crt", directory / f"{as_node}.key") if as_node else ()
         address = yaml.safe_load(to.config_file.read_text())["tls"]["mutual_listen"] if as_node else to.address
-        with grpc.secure_channel(address, Shown(folder / "ca.crt", *files).credentials(), OPTIONS) as channel:
+        with grpc.secure_channel(address, Shown(directory / "ca.crt", *files).credentials(), OPTIONS) as channel:
             method: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(path)
             try:
                 metadata = (("authorization", f"Bearer {token}"),)

@@ -186,7 +186,7 @@ def test_a_backup_of_another_cluster_is_refused(cluster: DevCluster, cli: Comman
     node = cluster.nodes[1]
     file = str(tmp_path / "one")
     cli.good("backup", "--config", str(node.config_file), "--out", file)
-    other = node.folder / "other.yaml"
+    other = node.directory / "other.yaml"
     other.write_text(node.config_file.read_text().replace("cluster: dev", "cluster: other"))
     told = cli.fails(3, "restore", file, "--config", str(other), "--yes")["message"]
     assert "belongs to cluster 'dev', not 'other'" in told

@@ -41,8 +41,8 @@ def test_a_signal_stops_the_benchmark_and_its_cluster(tmp_path: Path) -> None:
         "--workload", "W1", "--seconds", "1h", "--dir", str(tmp_path)
     ) as bench:
         lines_from(bench.stdout, 1)  # the table's head: the cluster is up
-        [folder] = tmp_path.iterdir()
-        cluster = DevCluster(load(folder))
+        [directory] = tmp_path.iterdir()
+        cluster = DevCluster(load(directory))
         assert len(cluster.running()) == 3
         bench.send_signal(signal.SIGTERM)
         assert bench.wait(PATIENCE_S) == 130

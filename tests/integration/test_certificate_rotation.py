@@ -121,7 +121,7 @@ async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_
             await load.goes_on()
 
             kept = tmp_path / "kept"
-            shutil.copytree(ca.folder, kept)
+            shutil.copytree(ca.directory, kept)
             old = files_of(Authority.open(kept), "loader")
             ca.add_ca(days=CA_DAYS, now=now(), force=False)
             await all_have_cas(cluster, 2)
@@ -166,7 +166,7 @@ async def test_the_old_certificate_stays_in_use_while_the_new_files_are_incomple
         assert files.key
         before = await certificate_at(node.address)
         copy = tmp_path / "copy"
-        shutil.copytree(ca.folder, copy)
+        shutil.copytree(ca.directory, copy)
         entry = renew_all(Authority.open(copy))
         renewed = next(each.certificate for each in entry if each.name == node.name)
         new = files_of(Authority.open(copy), node.name)
@@ -216,7 +216,7 @@ async def test_a_reload_reads_the_files_at_once_and_accepts_new_paths(tmp_path: 
             assert "tls.certificate: " in daemon.log
             assert "the node keeps its former certificate" in daemon.log
             assert "certificate refused: tls.certificate: " in last_status(daemon)
-            shutil.copy(ca.folder / "node-1.crt", moved)
+            shutil.copy(ca.directory / "node-1.crt", moved)
             await asyncio.to_thread(daemon.reload)
             assert await certificate_at(node.address) == renewed.certificate
             assert "certificate" not in last_status(daemon)

@@ -44,12 +44,12 @@ def cli(tmp_path: Path) -> CommandLine:
 
 @pytest.fixture
 def copy(stopped: DevCluster, tmp_path: Path) -> Path:
-    """A copy of a worker's data folder, to be tampered with."""
+    """A copy of a worker's data directory, to be tampered with."""
     return Path(shutil.copytree(stopped.nodes[1].data_dir, tmp_path / "copy"))
 
 
-def change(folder: Path, statement: str, *values: object) -> None:
-    with closing(sqlite3.connect(folder / "log.db")) as database, database:
+def change(directory: Path, statement: str, *values: object) -> None:
+    with closing(sqlite3.connect(directory / "log.db")) as database, database:
         assert database.execute(statement, values).rowcount == 1
 
 
@@ -71,9 +71,9 @@ def test_a_copy_verifies_with_only_public_keys(cli: CommandLine, stopped: DevClu
     assert out.startswith(f"valid: node node-2 of cluster dev: {3 * LINES + 1} records in ")
 
 
-def flip_a_payload(folder: Path) -> int:
+def flip_a_payload(directory: Path) -> int:
     """One bit of one payload; gives the record's offset."""
-    with closing(sqlite3.connect(folder / "log.db")) as database, database:
+    with closing(sqlite3.connect(directory / "log.db")) as database, database:
         for first, body in database.execute("SELECT first_offset, body FROM batches"):
             at = body.find(b"1 500")
             if at >= 0:
@@ -82,17 +82,17 @@ def flip_a_payload(folder: Path) -> int:
     return 1 + LINES + 500
 
 
-def flip_a_signature(folder: Path) -> int:
+def flip_a_signature(directory: Path) -> int:
     """One bit of the last batch's signature; gives the batch's first offset."""
-    with closing(sqlite3.connect(folder / "log.db")) as database:
+    with closing(sqlite3.connect(directory / "log.db")) as database:
         first, signature = database.execute("SELECT max(first_offset), signature FROM batches").fetchone()
     changed = bytes([signature[0] ^ 1]) + signature[1:]
-    change(folder, "UPDATE batches SET signature = ? WHERE first_offset = ?", changed, first)
+    change(directory, "UPDATE batches SET signature = ? WHERE first_offset = ?", changed, first)
     return int(first)
 
 
-def drop_the_first_batch(folder: Path) -> int:
-    change(folder, "DELETE FROM batches WHERE first_offset = 0")
+def drop_the_first_batch(directory: Path) -> int:
+    change(directory, "DELETE FROM batches WHERE first_offset = 0")
     return 0
 
 
@@ -176,8 +176,8 @@ def test_a_directory_of_another_cluster_is_refused(cli: CommandLine, stopped: De
 
 
 def test_a_path_that_is_not_a_data_directory_is_refused(cli: CommandLine, stopped: DevCluster, tmp_path: Path) -> None:
-    for folder in (tmp_path, tmp_path / "missing"):
-        assert "has no log" in cli.fails(3, "verify", str(folder), "--cluster", "dev", *keys_of(stopped))["message"]
+    for directory in (tmp_path, tmp_path / "missing"):
+        assert "has no log" in cli.fails(3, "verify", str(directory), "--cluster", "dev", *keys_of(stopped))["message"]
 
 
 def test_verification_fails_if_the_log_is_not_a_database(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:

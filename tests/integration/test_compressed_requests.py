@@ -39,7 +39,7 @@ async def test_a_compressed_request_is_refused_before_it_is_inflated(
 ) -> None:
     node, ca = cluster.master, Authority.open(cluster.layout.pki)
     address = node.mutual_address if mutual else node.address
-    caller = client_of(ca, "compressor") if mutual else Shown(ca.folder / "ca.crt")
+    caller = client_of(ca, "compressor") if mutual else Shown(ca.directory / "ca.crt")
     process = Path(f"/proc/{cluster.pid(node.name)}")
     (process / "clear_refs").write_text("5")  # resets the peak: proc_pid_clear_refs(5)
     before = peak_memory_bytes(process)

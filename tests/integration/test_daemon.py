@@ -43,7 +43,7 @@ def settings() -> dict[str, object]:
 
 @pytest.fixture
 def idle(tmp_path: Path) -> Iterator[DevCluster]:
-    """A cluster's folders, of which nothing runs at first."""
+    """A cluster's directories, of which nothing runs at first."""
     with running_cluster(tmp_path / "cluster", start=(), settings={"constants": READY_AT_ONCE}) as made:
         yield made
 
@@ -55,7 +55,7 @@ def worker(idle: DevCluster) -> DevNode:
 
 def edited(of: DevNode, **changes: object) -> Path:
     """Another config file of the node, with keys changed."""
-    path = of.folder / "edited.yaml"
+    path = of.directory / "edited.yaml"
     path.write_text(yaml.safe_dump(yaml.safe_load(of.config_file.read_text()) | changes, sort_keys=False))
     return path
 
@@ -182,7 +182,7 @@ def test_the_version_is_printed() -> None:
 @pytest.mark.parametrize("check", [["--check-config"], []])
 def test_an_invalid_key_is_reported_with_a_remedy(worker: DevNode, check: list[str]) -> None:
     """All key errors are tested in unit/security/test_signing_key.py and unit/daemon/test_startup.py."""
-    (worker.folder / "key").chmod(0o644)
+    (worker.directory / "key").chmod(0o644)
     status, out, err = run("--config", str(worker.config_file), *check)
     assert (status, out) == (EXIT_CONFIG, "")
     assert "chmod 600" in err
@@ -195,10 +195,10 @@ def test_the_key_defaults_to_the_systemd_credential(worker: DevNode, tmp_path: P
     credentials = tmp_path / "credentials"
     credentials.mkdir()
     key = credentials / "node.key"
-    shutil.move(worker.folder / "key", key)
+    shutil.move(worker.directory / "key", key)
     key.chmod(0o440)
     lines = [line for line in worker.config_file.read_text().splitlines() if not line.startswith("key:")]
-    config = worker.folder / "no-key.yaml"
+    config = worker.directory / "no-key.yaml"
     config.write_text("\n".join(lines))
     env = {"CREDENTIALS_DIRECTORY": str(credentials)}
 

@@ -318,7 +318,7 @@ async def test_a_truncated_file_is_rebuilt_up_to_the_masters_size(
     before = log.read_bytes()
     async with client_of(cluster) as client:
         size = (await client.post(b"while it was away", write_concern=2)).offset + 1
-    code, _, said = await asyncio.to_thread(daemon, "--config", str(node.config_file), cwd=node.folder)
+    code, _, said = await asyncio.to_thread(daemon, "--config", str(node.config_file), cwd=node.directory)
     assert code == ExitCode.STORAGE, said
     assert "malformed; run `replicad-cli rebuild`" in said
 

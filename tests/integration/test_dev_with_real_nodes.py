@@ -8,7 +8,7 @@ from tests.support.shared_clusters import statuses
 
 
 def test_dev_is_usable_when_ready_and_each_restart_keeps_the_log_in_a_higher_epoch(tmp_path: Path) -> None:
-    with DevCluster(create(tmp_path / "a folder", ports=free_ports(3))) as cluster:
+    with DevCluster(create(tmp_path / "a directory", ports=free_ports(3))) as cluster:
         cluster.start()
         first, *others = statuses(cluster)
         assert (first.role, first.state) == ("master", "open")

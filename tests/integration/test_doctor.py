@@ -63,14 +63,14 @@ async def expect(config_file: Path, *patterns: str, timeout_s: float = PATIENCE_
     await eventually(look, what=f"doctor reports {patterns}")
 
 
-def copy_of(node: DevNode, folder: Path, **changes: Any) -> Path:
+def copy_of(node: DevNode, directory: Path, **changes: Any) -> Path:
     """Return a config like the node's with other keys. The node keeps its own."""
     config = yaml.safe_load(node.config_file.read_text())
-    config["tls"] |= {key: str(node.folder / config["tls"][key]) for key in ("certificate", "key", "ca")}
-    config |= {"key": str(node.folder / "key"), "data_dir": str(node.data_dir)}
+    config["tls"] |= {key: str(node.directory / config["tls"][key]) for key in ("certificate", "key", "ca")}
+    config |= {"key": str(node.directory / "key"), "data_dir": str(node.data_dir)}
     config["tls"] |= changes.pop("tls", {})
-    (folder / "replicad.yaml").write_text(yaml.safe_dump(config | changes))
-    return folder / "replicad.yaml"
+    (directory / "replicad.yaml").write_text(yaml.safe_dump(config | changes))
+    return directory / "replicad.yaml"
 
 
 def refusals(cluster: DevCluster) -> int:

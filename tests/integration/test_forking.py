@@ -36,10 +36,10 @@ def host(cluster: DevCluster, tmp_path: Path) -> Iterator[Host]:
 def serving(host: Host, *arguments: str, listener: socket.socket | None = None) -> Iterator[None]:
     """Run a server. At the end, its children must have posted TEXTS, and it must stop without an error."""
     expected = Counter(f"{how} {text}" for how in ("posted", "logged") for text in ("parent", *TEXTS))
-    with (host.folder / "output").open("w+") as output:
+    with (host.directory / "output").open("w+") as output:
         server = subprocess.Popen(
             [sys.executable, "-m", *arguments],
-            cwd=host.folder,
+            cwd=host.directory,
             env=host.env,
             pass_fds=[listener.fileno()] if listener else [],
             stdout=output,
@@ -51,7 +51,7 @@ def serving(host: Host, *arguments: str, listener: socket.socket | None = None) 
         finally:
             server.terminate()
             exit_code = server.wait(PATIENCE_S)
-            print(said := (host.folder / "output").read_text())
+            print(said := (host.directory / "output").read_text())
     assert exit_code == 0
     assert not [word for word in ("Traceback", "SIGSEGV", "SIGABRT", "RuntimeWarning") if word in said]
     records = host.records()
@@ -87,7 +87,7 @@ def test_a_program_that_imports_grpc_first_is_warned_when_it_forks(host: Host) -
 def test_gunicorn_with_preload(host: Host) -> None:
     pytest.importorskip("gunicorn", reason="only in the environment for development")
     with socket.create_server(("127.0.0.1", 0)) as port:
-        host.env["HOME"] = host.env["XDG_RUNTIME_DIR"] = str(host.folder)  # for its control socket
+        host.env["HOME"] = host.env["XDG_RUNTIME_DIR"] = str(host.directory)  # for its control socket
         options = ("--preload", "--workers=2", "--timeout=0", f"--bind=fd://{port.fileno()}")
         with serving(host, "gunicorn", *options, "tests.support.forking_app:wsgi", listener=port):
             for text in TEXTS:
@@ -97,7 +97,7 @@ def test_gunicorn_with_preload(host: Host) -> None:
 
 def test_celery_with_prefork(host: Host) -> None:
     pytest.importorskip("celery", reason="only in the environment for development")
-    (host.folder / "queue").mkdir()
+    (host.directory / "queue").mkdir()
     host.run("-m", "tests.support.forking_celery", *TEXTS)
     options = ("--pool=prefork", "--concurrency=2", "--without-mingle", "--without-gossip", "--without-heartbeat")
     with serving(host, "celery", "--app=tests.support.forking_celery", "worker", *options):

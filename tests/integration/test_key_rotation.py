@@ -23,7 +23,7 @@ from replicad.security import tokens_file
 from replicad.security.keyring import keys_of, node_key
 from replicad.security.pki import Authority
 from replicad.security.signing_key import generate, load_signer
-from replicad.storage.verify import verify_folder
+from replicad.storage.verify import verify_directory
 from tests.support.certificates import client_of
 from tests.support.commandline import CommandLine, Ran
 from tests.support.fake_master import FakeMaster, History, signer_of
@@ -122,7 +122,7 @@ async def test_the_masters_and_a_workers_key_are_replaced_step_by_step_and_no_po
         assert (await step_output(cluster, node, "status"))["state"] == "steady"
         await goes_on(offsets)
         prepared = await step_output(cluster, node, "prepare")
-        new = load_signer(node.folder / "key.next", name)
+        new = load_signer(node.directory / "key.next", name)
         assert prepared["public_key"] == new.verifier.line
         assert prepared["former_keys"] == [{"public_key": old.verifier.line}]
         await refused(cluster, node, "activate", because="this node's config does not have the new key")
@@ -153,7 +153,7 @@ async def test_the_masters_and_a_workers_key_are_replaced_step_by_step_and_no_po
         retired = await step_output(cluster, node, "retire")
         [former] = retired["former_keys"]
         assert former["public_key"] == old.verifier.line
-        assert not list(node.folder.glob("key.*"))
+        assert not list(node.directory.glob("key.*"))
         repeated = await asyncio.to_thread(run, cluster, node, "retire")
         assert await step_output(cluster, node, "status") == repeated.objects[0]
         assert repeated.objects[0]["former_keys"] == [former]
@@ -184,7 +184,7 @@ async def verifies_up_to(cluster: DevCluster, node: DevNode, until: int) -> None
         config = load_config(node.config_file, env={})
         keys = {each.name: keys_of(each) for each in config.nodes}
         keys[node.name] = [keys[node.name][0], node_key(config.this_node.former_keys[0].public_key, until - 1)]
-        report = verify_folder(node.data_dir, cluster=config.cluster, keyring=Keyring(keys))
+        report = verify_directory(node.data_dir, cluster=config.cluster, keyring=Keyring(keys))
         assert report.fault is not None
         assert report.fault.reason.startswith("revoked: ")
         assert report.fault.offset is not None
@@ -219,7 +219,7 @@ async def test_a_worker_refuses_an_unknown_key_backs_off_and_recovers_on_reload(
     for name in ("node-1", "node-2"):
         introduce(cluster, master, fields, to=name)
     await reload(cluster, "node-1", "node-2")
-    (master.folder / "key.next").replace(master.folder / "key")
+    (master.directory / "key.next").replace(master.directory / "key")
     async with raw_logs(cluster) as logs, posting(logs["node-1"], w="majority") as offsets:
         began = time.monotonic()
         await reload(cluster, "node-1")
@@ -341,7 +341,7 @@ async def test_kill_9_between_the_steps_loses_nothing(cluster: DevCluster) -> No
 
 async def test_a_key_file_that_the_config_does_not_trust_is_refused(cluster: DevCluster) -> None:
     master = cluster.master
-    key, good = master.folder / "key", master.folder / "good"
+    key, good = master.directory / "key", master.directory / "good"
     signer = signer_of(master)
     async with raw_logs(cluster) as logs:
         key.rename(good)

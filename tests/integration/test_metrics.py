@@ -184,7 +184,7 @@ def test_off_loopback_metrics_need_tls_and_the_role_monitor(tmp_path: Path) -> N
         edit(node, metrics={"listen": address.replace("127.0.0.1", NOT_KNOWN_AS_LOOPBACK)})
         alone.start(timeout_s=PATIENCE_S)
         authority, _ = pki.Authority.create(alone.layout.pki, name="", days=1, now=now())
-        tls = tls_of(Shown(authority.folder / "ca.crt"))
+        tls = tls_of(Shown(authority.directory / "ca.crt"))
 
         def status(token: str = "", shown: Shown | None = None) -> int:
             return get(address, "/metrics", tls=tls_of(shown) if shown else tls, token=token)[0]
@@ -196,7 +196,7 @@ def test_off_loopback_metrics_need_tls_and_the_role_monitor(tmp_path: Path) -> N
         assert "unauthorized" not in events(node)
         forged = client_of(new_ca(tmp_path / "other"), "agent")
         with pytest.raises((OSError, HTTPException)):
-            status(shown=Shown(authority.folder / "ca.crt", forged.certificate, forged.key))
+            status(shown=Shown(authority.directory / "ca.crt", forged.certificate, forged.key))
         assert (status(), status(shown=client_of(authority, "nobody")), status("guess"), status("guess")) == (401,) * 4
         assert " delay_ms=100 " in [line for line in log_lines(node) if "event=unauthorized" in line][-1]
 

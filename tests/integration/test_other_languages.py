@@ -71,13 +71,13 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with the npm packages, and the files that the page names."""
     if not shutil.which("npm"):
         pytest.skip("npm is not installed")
-    folder = tmp_path_factory.mktemp("node")
-    subprocess.run(["npm", "install", "--prefix", folder, "--no-audit", "--ignore-scripts", *PACKAGES], check=True)
-    shutil.copy(ROOT / "proto/replicad/v1/log.proto", folder)
+    directory = tmp_path_factory.mktemp("node")
+    subprocess.run(["npm", "install", "--prefix", directory, "--no-audit", "--ignore-scripts", *PACKAGES], check=True)
+    shutil.copy(ROOT / "proto/replicad/v1/log.proto", directory)
     client, example = examples("js")
     for name, text in {"replicad": client, "example": example, "writers": WRITERS}.items():
-        (folder / f"{name}.mjs").write_text(text)
-    return folder
+        (directory / f"{name}.mjs").write_text(text)
+    return directory
 
 
 @pytest.fixture
@@ -97,10 +97,10 @@ def go_project(tmp_path: Path) -> Path:
 
 
 @asynccontextmanager
-async def bash(script: str, folder: Path, env: dict[str, str]) -> AsyncIterator[asyncio.subprocess.Process]:
+async def bash(script: str, directory: Path, env: dict[str, str]) -> AsyncIterator[asyncio.subprocess.Process]:
     pipe = subprocess.PIPE
     process = await asyncio.create_subprocess_exec(
-        "bash", "-c", script, cwd=folder, env=env, stdin=pipe, stdout=pipe, start_new_session=True
+        "bash", "-c", script, cwd=directory, env=env, stdin=pipe, stdout=pipe, start_new_session=True
     )
     try:
         yield process
@@ -116,12 +116,12 @@ async def next_line(process: asyncio.subprocess.Process) -> str:
     return (await asyncio.wait_for(process.stdout.readline(), PATIENCE_S)).decode().strip()
 
 
-async def kill_the_master_under(folder: Path, cluster: DevCluster, *, example: str, writers: str) -> set[str]:
+async def kill_the_master_under(directory: Path, cluster: DevCluster, *, example: str, writers: str) -> set[str]:
     """Check that the command ``example`` sees each post of ``writers`` once and in order. Returns the ids."""
     env = os.environ | cluster.client_env()
-    async with bash(example, folder, env) as reader:
+    async with bash(example, directory, env) as reader:
         assert re.fullmatch(r"listed \d+ hello", await next_line(reader))
-        async with bash(writers, folder, env) as writer:
+        async with bash(writers, directory, env) as writer:
             posted = [await next_line(writer) for _ in range(50)]
             await asyncio.to_thread(cluster.kill, "node-1")
             assert writer.stdin

@@ -26,7 +26,7 @@ SETTINGS = {"failover": "manual", "constants": {"daemon.node.READY_S": 3600.0}} 
 
 @pytest.fixture
 def idle(tmp_path: Path) -> Iterator[DevCluster]:
-    """A cluster's folders, of which nothing runs at first."""
+    """A cluster's directories, of which nothing runs at first."""
     with running_cluster(tmp_path / "cluster", start=(), settings=SETTINGS) as made:
         yield made
 

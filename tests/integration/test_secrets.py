@@ -71,7 +71,10 @@ def forms(name: str, pem: bytes) -> Iterator[tuple[str, bytes]]:
 
 
 def secrets_of(cluster: DevCluster, tokens: dict[str, str], fernet: Path) -> dict[str, bytes]:
-    keys = [*cluster.layout.pki.glob("*.key"), *(file for node in cluster.nodes for file in node.folder.glob("key*"))]
+    keys = [
+        *cluster.layout.pki.glob("*.key"),
+        *(file for node in cluster.nodes for file in node.directory.glob("key*")),
+    ]
     assert len(keys) >= 3 + 1 + 1 + 3 + 1, "nodes' and the CA's and a client's for TLS, the signing keys, the next one"
     secrets = {name: token.encode() for name, token in tokens.items()}
     secrets["FERNET_KEY"] = fernet.read_text().strip().encode()
@@ -148,7 +151,7 @@ async def test_no_secret_is_in_any_log_error_status_output_or_command_line(
     steps: list[tuple[str, ...]] = [
         ("keys", "rotate", "prepare", "--config", str(cluster.master.config_file)),
         ("keys", "rotate", "status", "--config", str(cluster.master.config_file), "--output", "json"),
-        ("keys", "show", str(cluster.master.folder / "key"), "--node", "node-1"),
+        ("keys", "show", str(cluster.master.directory / "key"), "--node", "node-1"),
         ("tokens", "list", "--file", str(tokens_path)),
         ("pki", "show", "--dir", str(cluster.layout.pki)),
     ]

@@ -46,7 +46,7 @@ EXAMPLE = Path(__file__).parents[2] / "packaging" / "examples" / "replicad.yaml"
 
 @pytest.fixture
 def idle(tmp_path: Path) -> Iterator[DevCluster]:
-    """A cluster's folders, of which nothing runs at first. node-1 is ready only when it is open."""
+    """A cluster's directories, of which nothing runs at first. node-1 is ready only when it is open."""
     settings = {"failover": "manual", "constants": READY_AT_ONCE}
     with running_cluster(tmp_path / "cluster", start=(), settings=settings) as made:
         set_constants(made.master.config_file, {"daemon.node.READY_S": 3600.0})
@@ -182,7 +182,7 @@ def test_the_unedited_example_config_fails_with_one_line_and_a_remedy(idle: DevC
 
 
 def no_key(node: DevNode) -> None:
-    (node.folder / "key").unlink()
+    (node.directory / "key").unlink()
 
 
 def data_of_another_node(node: DevNode) -> None:
@@ -250,7 +250,7 @@ def test_a_busy_port_is_the_status_of_the_failed_start(idle: DevCluster) -> None
 
 def hang_the_disk(cluster: DevCluster, daemon: Daemon) -> None:
     del daemon
-    (cluster.master.folder / "hang").touch()
+    (cluster.master.directory / "hang").touch()
 
 
 def hang_the_loop(cluster: DevCluster, daemon: Daemon) -> None:
@@ -299,9 +299,9 @@ class HangingStore(SqliteStore):
 
 
 @asynccontextmanager
-async def node_with_hanging_disk(folder: Path, *, hangs: bool = False) -> AsyncIterator[tuple[str, threading.Event]]:
+async def node_with_hanging_disk(directory: Path, *, hangs: bool = False) -> AsyncIterator[tuple[str, threading.Event]]:
     """A cluster of one, in this process: its address, and the event that is set while its disk works."""
-    made = DevCluster(create(folder, ports=free_ports(1), token=""))
+    made = DevCluster(create(directory, ports=free_ports(1), token=""))
     config = load_config(made.master.config_file, env={})
     signer = signing_key.load_signer(config.key_file, config.node)
     store = HangingStore(Path(config.data_dir), cluster=config.cluster, node=config.node)
@@ -396,8 +396,8 @@ async def test_the_start_timeout_is_extended_only_while_loading_makes_progress(m
         end.wait()
         return "loaded"
 
-    loading = asyncio.create_task(run_extending_timeout(load, Notifier(), status="opening the data folder"))
-    assert await manager.notified(b"STATUS=opening the data folder", within_s=PATIENCE_S)
+    loading = asyncio.create_task(run_extending_timeout(load, Notifier(), status="opening the data directory"))
+    assert await manager.notified(b"STATUS=opening the data directory", within_s=PATIENCE_S)
     assert await manager.notified(b"EXTEND_TIMEOUT_USEC=", within_s=PATIENCE_S)
     for _ in range(2):
         within_s = PATIENCE_S if gets_on else 3 * STATUS_S

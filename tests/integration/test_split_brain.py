@@ -63,7 +63,7 @@ def config_of(node: DevNode) -> tuple[str, str]:
 def test_a_clone_beside_the_running_master_stops_and_stays_stopped(own: DevCluster, tmp_path: Path) -> None:
     own.stop()
     clone = DevNode("node-1", "master", f"127.0.0.1:{free_ports(1)[0]}", tmp_path / "clone")
-    shutil.copytree(own.master.folder, clone.folder)
+    shutil.copytree(own.master.directory, clone.directory)
     edit(clone, listen=clone.address)
     own.start()
     post(own, "before", write_concern="all")
@@ -142,14 +142,14 @@ def test_after_a_fork_an_operator_chooses_one_history_and_resubmits_the_other(ow
     cli, node = CommandLine.of(own), own.nodes[2]
     own.stop()
     for each in own.nodes[:2]:
-        shutil.copytree(each.data_dir, each.folder / "snapshot")
+        shutil.copytree(each.data_dir, each.directory / "snapshot")
     own.start()
     post(own, "lost", write_concern="all")
     eventually_true(lambda: all(each.commit_size == each.size for each in statuses(own)), what="committed")
     own.stop()
     for each in own.nodes[:2]:
         shutil.rmtree(each.data_dir)
-        (each.folder / "snapshot").rename(each.data_dir)
+        (each.directory / "snapshot").rename(each.data_dir)
     own.start("node-1", "node-2")
     post(own, "kept")
     own.start(node.name, wait=False)

@@ -75,10 +75,10 @@ class Site(NamedTuple):
 
 @pytest.fixture(scope="module")
 def site(clusters: SharedClusters, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    folder = tmp_path_factory.mktemp("page")
-    monitor_token = add_token(folder / "tokens.yaml", "wallboard", Role.MONITOR)
-    cluster = clusters.take(tls=True, settings={**PATIENT, "tokens_file": str(folder / "tokens.yaml")})
-    with running_gateway(folder, cluster.client_env()) as gateway, Proxy(gateway.port) as proxy:
+    directory = tmp_path_factory.mktemp("page")
+    monitor_token = add_token(directory / "tokens.yaml", "wallboard", Role.MONITOR)
+    cluster = clusters.take(tls=True, settings={**PATIENT, "tokens_file": str(directory / "tokens.yaml")})
+    with running_gateway(directory, cluster.client_env()) as gateway, Proxy(gateway.port) as proxy:
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         yield Site(cluster, gateway, proxy, monitor_token)
         proxy.shutdown()

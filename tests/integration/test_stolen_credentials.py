@@ -267,7 +267,7 @@ async def test_false_acks_of_a_compromised_worker_cost_one_copy(
             async with raw_logs(cluster) as logs:
                 message_id = new_id()
                 assert (await logs[MASTER].post(b"on two disks, it says", id=message_id, w="majority")).nodes == 2
-                assert not list(cluster.node(VICTIM).folder.glob("data/log.db"))
+                assert not list(cluster.node(VICTIM).directory.glob("data/log.db"))
                 with pytest.raises(WriteConcernTimeout) as caught:
                     await logs[MASTER].post(b"on two disks, it says", id=message_id, w="all", timeout_s=1)
                 assert caught.value.nodes == 2
@@ -317,7 +317,7 @@ async def test_a_revoked_signing_key_adds_no_more_records(own: DevCluster, tmp_p
             await thief.promised(history.epoch, master=STOLEN)
             await thief.send(AppendBatch(history.batch("forged"), 0))
             assert (await thief.refused()).reason == "revoked"
-        shutil.copy(tmp_path / "new.key", own.node(STOLEN).folder / "key")
+        shutil.copy(tmp_path / "new.key", own.node(STOLEN).directory / "key")
         await deposed(logs[MASTER])
         await promote_master(own)
         await asyncio.to_thread(own.start, STOLEN)
@@ -379,7 +379,7 @@ async def test_a_stolen_certificate_adds_no_record_but_reads_all_and_costs_an_ep
     ca = Authority.open(cluster.layout.pki)
     shown = files_of(ca, MASTER)
     if how != "stolen":
-        shutil.copytree(ca.folder, tmp_path / "thief")
+        shutil.copytree(ca.directory, tmp_path / "thief")
         shown = node_of(Authority.open(tmp_path / "thief"), MASTER)
     async with raw_logs(cluster) as logs:
         posted = await logs[MASTER].post(SECRET, w="all")
@@ -408,7 +408,7 @@ async def test_idle_streams_of_a_removed_ca_end_within_seconds(tmp_path: Path) -
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, settings=SETTINGS) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
         client_of(ca, "thief")
-        shutil.copytree(ca.folder, tmp_path / "kept")
+        shutil.copytree(ca.directory, tmp_path / "kept")
         stolen = files_of(Authority.open(tmp_path / "kept"), "thief")
         bundle = Path(str(cluster.layout.ca_file))
         async with (
@@ -450,11 +450,11 @@ async def test_cross_signed_cas_from_a_stolen_ca_key_delay_no_node_after_its_rem
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, settings=SETTINGS) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
         client_of(ca, "thief")
-        shutil.copytree(ca.folder, tmp_path / "kept")
+        shutil.copytree(ca.directory, tmp_path / "kept")
         stolen = files_of(Authority.open(tmp_path / "kept"), "thief")
         assert stolen.certificate
         with stolen.certificate.open("ab") as chain:
-            chain.writelines(cas_like(ca.folder / "ca.crt", ca.folder / "ca.key", count=24))
+            chain.writelines(cas_like(ca.directory / "ca.crt", ca.directory / "ca.key", count=24))
         async with RawLog(node.mutual_address, token=TOKEN, credentials=stolen.credentials()) as log:
             tail: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream(f"{LOG}/Tail")
             idle = tail(b"", metadata=log.metadata)

@@ -89,10 +89,10 @@ async def test_replication_requires_a_node_certificate(cluster: DevCluster, ca: 
     address = getattr(cluster.nodes[1], port)
     callers = [Shown(Path(str(cluster.layout.ca_file)))] if port == "address" else []
     callers.append(client_of(ca, "no-node"))
-    folder = cluster.layout.folder / "impostor"
-    shutil.copytree(ca.folder, folder, dirs_exist_ok=True)
-    (folder / "node-1.crt").unlink()
-    callers.append(client_of(Authority.open(folder), "node-1"))
+    directory = cluster.layout.directory / "impostor"
+    shutil.copytree(ca.directory, directory, dirs_exist_ok=True)
+    (directory / "node-1.crt").unlink()
+    callers.append(client_of(Authority.open(directory), "node-1"))
     for shown in callers:
         said = await refusal(address, shown, REPLICATE, token=TOKEN)
         assert said == "UNAUTHENTICATED: this call requires the certificate of a node; use tls.mutual_listen"
@@ -124,7 +124,7 @@ async def test_mutual_port_rejects_invalid_certificates(
 
 
 async def test_a_tls_error_names_its_cause(cluster: DevCluster, ca: Authority, other_ca: Authority) -> None:
-    bundle, strange_bundle = str(cluster.layout.ca_file), str(other_ca.folder / "ca.crt")
+    bundle, strange_bundle = str(cluster.layout.ca_file), str(other_ca.directory / "ca.crt")
     stranger = client_of(other_ca, "stranger")
     node = cluster.nodes[1]
 
@@ -183,7 +183,7 @@ def test_a_worker_of_another_ca_is_refused_until_it_has_a_valid_certificate(tmp_
         for suffix, path in ((".crt", shown.certificate), (".key", shown.key)):
             assert path
             shutil.copy(path, theirs / f"node-2{suffix}")
-        shutil.copy(strange.folder / "ca.crt", theirs / "ca.crt")
+        shutil.copy(strange.directory / "ca.crt", theirs / "ca.crt")
         config = cluster.nodes[1].config_file
         config.write_text(config.read_text().replace("../pki/", f"{theirs}/"))
         cluster.start(wait=False)

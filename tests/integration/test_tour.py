@@ -72,7 +72,7 @@ def test_on_a_terminal_the_cluster_stays_up_until_ctrl_c(cluster: DevCluster, tm
         assert f"export REPLICAD_HTTP={url}\n" in cluster.layout.env_file.read_text()
         os.killpg(tour.pid, signal.SIGINT)
         assert tour.wait(timeout=PATIENCE_S) == 0
-        assert "event=stopping" in (cluster.layout.folder / "gateway" / "log").read_text()
+        assert "event=stopping" in (cluster.layout.directory / "gateway" / "log").read_text()
     finally:
         tour.kill()
         tour.wait()

@@ -119,8 +119,8 @@ class Instances:
             for name, public_key in zip(NAMES, public_keys, strict=True)
         ]
         for name in NAMES:
-            folder = f"/var/lib/replicad@{name}"
-            text = config(name, nodes, listen=ADDRESSES[name], data_dir=folder, key=keys[name])
+            directory = f"/var/lib/replicad@{name}"
+            text = config(name, nodes, listen=ADDRESSES[name], data_dir=directory, key=keys[name])
             self.host.write(f"/etc/replicad/{name}.yaml", text)
         self.host.ssh(documented("replicad-cli init --config /etc/replicad/NAME.yaml").replace("NAME", MASTER))
 

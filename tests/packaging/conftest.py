@@ -48,7 +48,7 @@ def fresh(lab: ReleaseLab) -> Host:
     host.ssh("apt-get autoremove --purge --yes")  # nothing that the packages depend on is there
     shutil.copytree(BUILD / "deb", host.root / "root/build/deb")
     said = host.output(f"DEBIAN_FRONTEND=noninteractive {readme_command('apt install')} --yes")
-    (host.folder / "install.log").write_text(said)
+    (host.directory / "install.log").write_text(said)
     return host
 
 

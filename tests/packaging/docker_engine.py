@@ -50,7 +50,7 @@ exec nsenter --target={pid} --mount env --chdir="$PWD" /usr/bin/docker "$@"
 class Machine:
     """Runs shell commands beside a Docker engine. ``enter`` is the command that enters its namespaces."""
 
-    folder: Path  # for files that Docker can see
+    directory: Path  # for files that Docker can see
     enter: Sequence[str] = ()
 
     def sh(self, command: str, *, cwd: Path | None = None, check: bool = True) -> str:
@@ -60,8 +60,8 @@ class Machine:
         """
         done = subprocess.run(
             [*self.enter, "bash", "-c", command],
-            cwd=cwd or self.folder,
-            env=programs_env(self.folder / "bin"),
+            cwd=cwd or self.directory,
+            env=programs_env(self.directory / "bin"),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -73,31 +73,31 @@ class Machine:
 
 
 @contextmanager
-def machine_with_docker(folder: Path) -> Iterator[Machine]:
+def machine_with_docker(directory: Path) -> Iterator[Machine]:
     """Return this machine if it has a running engine and Docker Compose, else one with an engine of its own."""
-    here = Machine(folder)
+    here = Machine(directory)
     if here.sh("docker info >&2 && docker compose version", check=False):
         yield here
         return
     base, engine = (run(str(ROOT_SH), name).stdout.strip() for name in ("base", "engine"))
-    lab = Lab(LAB_NUMBER, folder)
+    lab = Lab(LAB_NUMBER, directory)
     lab.connect()
     # The first process of the namespaces ends with this one, because it then reads the end of its input.
     command = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child"]
-    command += ["sh", "-c", _ENTER_ROOT, "sh", engine, str(folder)]
+    command += ["sh", "-c", _ENTER_ROOT, "sh", engine, str(directory)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as namespaces:
         try:
             assert namespaces.stdout is not None
             assert namespaces.stdout.readline() == b"ready\n"
             [pid] = Path(f"/proc/{namespaces.pid}/task/{namespaces.pid}/children").read_text().split()
-            made = Machine(folder, ("nsenter", f"--target={pid}", "--net", "--pid", "--"))
+            made = Machine(directory, ("nsenter", f"--target={pid}", "--net", "--pid", "--"))
             _connect(made, lab, pid)
-            (folder / "bin/docker").write_text(_DOCKER.format(pid=pid))
-            (folder / "bin/docker").chmod(0o755)
-            daemon = f"dockerd --data-root /mnt/docker >{folder}/dockerd.log 2>&1 &"
+            (directory / "bin/docker").write_text(_DOCKER.format(pid=pid))
+            (directory / "bin/docker").chmod(0o755)
+            daemon = f"dockerd --data-root /mnt/docker >{directory}/dockerd.log 2>&1 &"
             made.sh(f"nsenter --target={pid} --mount sh -c '{daemon}'")
             is_up = "docker info >&2 && echo yes"  # it prints the client's part even without an engine
-            eventually_true(lambda: made.sh(is_up, check=False), what=f"Docker to start, see {folder}/dockerd.log")
+            eventually_true(lambda: made.sh(is_up, check=False), what=f"Docker to start, see {directory}/dockerd.log")
             made.sh(f"docker import - debian:13-slim <{base}")
             yield made
         finally:

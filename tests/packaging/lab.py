@@ -52,19 +52,21 @@ def control_groups() -> list[Path]:
         for _, controllers, path in (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
     }
     found = []
-    for _, folder, kind, options, *_ in mounts():
+    for _, directory, kind, options, *_ in mounts():
         names = [""] if kind == "cgroup2" else [option.removeprefix("name=") for option in options.split(",")]
         inside = next((within[name] for name in names if name in within), None)
-        if kind in ("cgroup", "cgroup2") and inside is not None and (Path(folder) / inside).is_dir():
-            found.append(Path(folder) / inside)
+        if kind in ("cgroup", "cgroup2") and inside is not None and (Path(directory) / inside).is_dir():
+            found.append(Path(directory) / inside)
     return found
 
 
 def own_control_groups(machine: str) -> list[Path]:
     """Return the control groups of a machine, the innermost first."""
-    hierarchies = (folder for _, folder, kind, *_ in mounts() if kind in ("cgroup", "cgroup2"))
+    hierarchies = (directory for _, directory, kind, *_ in mounts() if kind in ("cgroup", "cgroup2"))
     # os.walk, unlike Path.rglob, ignores groups of other hosts that end meanwhile.
-    tops = [Path(path, machine) for each in hierarchies for path, folders, _ in os.walk(each) if machine in folders]
+    tops = [
+        Path(path, machine) for each in hierarchies for path, directories, _ in os.walk(each) if machine in directories
+    ]
     return [Path(path) for top in tops for path, _, _ in os.walk(top, topdown=False)]
 
 
@@ -89,18 +91,18 @@ class Host:
     name: str
     machine: str  # its name among all machines here, those of other labs too
     address: str
-    folder: Path
+    directory: Path
     ssh_options: list[str]
     _console: subprocess.Popen[bytes] | None = None
 
     @property
     def root(self) -> Path:
-        return self.folder / "root"
+        return self.directory / "root"
 
     @property
     def upper(self) -> Path:
         """The directory with the host's changes to its base image."""
-        return self.folder / "upper"
+        return self.directory / "upper"
 
     @property
     def pids(self) -> list[int]:
@@ -152,14 +154,14 @@ class Host:
         command = ["sh", "-c", _ENTER, "sh", *map(str, groups), "--"]
         command += ["systemd-nspawn", "--quiet", f"--directory={self.root}", f"--machine={self.machine}", "--boot"]
         command += ["--register=no", "--keep-unit", f"--network-bridge={bridge}", "--resolv-conf=off", "--console=pipe"]
-        with (self.folder / "console.log").open("ab") as log:
+        with (self.directory / "console.log").open("ab") as log:
             self._console = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT, start_new_session=True
             )
 
     def wait(self) -> None:
         """Wait for SSH."""
-        eventually_true(self._answers, within_s=BOOT_S, what=f"SSH of {self.machine}, see {self.folder}/console.log")
+        eventually_true(self._answers, within_s=BOOT_S, what=f"SSH of {self.machine}, see {self.directory}/console.log")
         # Before D-Bus is up, is-system-running fails instead of waiting; for a service that never is ready, such as a
         # node that the others no longer know, it would wait for ever.
         state = f"timeout {BOOT_S:g} systemctl is-system-running --wait 2>/dev/null; true"
@@ -175,7 +177,7 @@ class Host:
 
     def _answers(self) -> bool:
         assert self._console is not None
-        assert self._console.poll() is None, f"{self.machine} did not boot: {self.folder}/console.log"
+        assert self._console.poll() is None, f"{self.machine} did not boot: {self.directory}/console.log"
         with contextlib.suppress(OSError), socket.create_connection((self.address, 22), timeout=1) as connection:
             return connection.recv(16).startswith(b"SSH-")
         return False
@@ -215,7 +217,7 @@ class Lab:
     """Hosts on a common bridge."""
 
     number: int  # of the lab among all on this machine: the third part of its hosts' addresses
-    folder: Path
+    directory: Path
     hosts: dict[str, Host] = field(default_factory=dict)
 
     @property
@@ -232,16 +234,16 @@ class Lab:
         if len(machine) > MACHINE_NAME_LENGTH:
             raise ValueError(f"{name}: a host's name may have {MACHINE_NAME_LENGTH - len(self.bridge) - 1} characters")
         address = address or f"{self.subnet}.{len(self.hosts) + 11}"
-        self.hosts[name] = Host(name, machine, address, self.folder / name, ssh_options(self.folder / "id"))
+        self.hosts[name] = Host(name, machine, address, self.directory / name, ssh_options(self.directory / "id"))
         return self.hosts[name]
 
     def lay_out(self, host: Host, base: Path, *, on: Host | None = None) -> Host:
         """Create the host's root file system, optionally as a copy of the stopped host ``on``."""
         for part in ("upper", "work", "root"):
-            (host.folder / part).mkdir(parents=True)
+            (host.directory / part).mkdir(parents=True)
         lower = f"{on.upper}:{base}" if on else str(base)
         # volatile: what a host syncs need not reach the disk, since the kernel outlives every host.
-        options = f"volatile,lowerdir={lower},upperdir={host.upper},workdir={host.folder / 'work'}"
+        options = f"volatile,lowerdir={lower},upperdir={host.upper},workdir={host.directory / 'work'}"
         run("mount", "-t", "overlay", "overlay", "-o", options, str(host.root))
         self._make_its_own(host)
         return host
@@ -263,12 +265,12 @@ class Lab:
             wanted.symlink_to("/lib/systemd/system/systemd-networkd.service")
         shells = host.root / "root/.ssh"
         shells.mkdir(mode=0o700, exist_ok=True)
-        shutil.copyfile(self.folder / "id.pub", shells / "authorized_keys")
+        shutil.copyfile(self.directory / "id.pub", shells / "authorized_keys")
         (shells / "authorized_keys").chmod(0o600)
 
     def make_key(self) -> None:
         """Create the SSH key for all hosts."""
-        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.folder / "id"))
+        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.directory / "id"))
 
     @property
     def _net(self) -> str:
@@ -301,11 +303,11 @@ class Lab:
         for host in self.hosts.values():
             host.die()
         for _, mounted, *_ in reversed(mounts()):
-            if Path(mounted).is_relative_to(self.folder):
+            if Path(mounted).is_relative_to(self.directory):
                 run("umount", mounted)
         self.disconnect()
-        if self.folder.exists():
-            shutil.rmtree(self.folder)
+        if self.directory.exists():
+            shutil.rmtree(self.directory)
 
 
 def ssh_options(key: Path) -> list[str]:
@@ -336,10 +338,10 @@ class ReleaseLab(Lab):
 
 
 @contextmanager
-def running_lab(release: str, folder: Path, base: Path) -> Iterator[ReleaseLab]:
+def running_lab(release: str, directory: Path, base: Path) -> Iterator[ReleaseLab]:
     """Create a lab with the root file system ``base``, and remove it at the end."""
     assert os.geteuid() == 0, "test hosts are machines of systemd-nspawn, which only root may start"
-    lab = ReleaseLab(NETWORKS[release], folder, base=base)
+    lab = ReleaseLab(NETWORKS[release], directory, base=base)
     lab.make_key()
     try:
         lab.connect()

@@ -1,9 +1,9 @@
 """Manage test hosts that keep running between commands, for the Molecule scenarios:
 
-    python -m tests.packaging.labctl create|destroy|boot|power-off|reboot FOLDER [HOST...]
+    python -m tests.packaging.labctl create|destroy|boot|power-off|reboot DIRECTORY [HOST...]
 
 create reads its input from standard input, {"number": 20, "hosts": {NAME: {"address": ..., "release": ...}}}, and
-stores it in FOLDER/lab.json for the other commands. `make molecule` creates the hosts' images. Needs root and only
+stores it in DIRECTORY/lab.json for the other commands. `make molecule` creates the hosts' images. Needs root and only
 Python's standard library.
 """
 
@@ -32,23 +32,23 @@ def root_of(release: str) -> Path:
     return roots[0]
 
 
-def existing(folder: Path) -> tuple[Lab, dict[str, str]] | None:
+def existing(directory: Path) -> tuple[Lab, dict[str, str]] | None:
     """Return the lab in a directory and the release of each host; None if there is none."""
-    if not (folder / SPECIFICATION).exists():
+    if not (directory / SPECIFICATION).exists():
         return None
-    made = json.loads((folder / SPECIFICATION).read_text())
-    lab = Lab(made["number"], folder)
+    made = json.loads((directory / SPECIFICATION).read_text())
+    lab = Lab(made["number"], directory)
     for name, host in made["hosts"].items():
         lab.add(name, host["address"])
     return lab, {name: host["release"] for name, host in made["hosts"].items()}
 
 
-def create(folder: Path, specification: str) -> None:
+def create(directory: Path, specification: str) -> None:
     """Create the lab and boot all its hosts."""
-    destroy(folder)
-    folder.mkdir(parents=True)
-    (folder / SPECIFICATION).write_text(specification)
-    found = existing(folder)
+    destroy(directory)
+    directory.mkdir(parents=True)
+    (directory / SPECIFICATION).write_text(specification)
+    found = existing(directory)
     assert found is not None
     lab, releases = found
     lab.make_key()
@@ -60,12 +60,12 @@ def create(folder: Path, specification: str) -> None:
         host.wait()
 
 
-def destroy(folder: Path) -> None:
+def destroy(directory: Path) -> None:
     """Remove the lab, even if it is incomplete."""
-    if found := existing(folder):
+    if found := existing(directory):
         found[0].remove()
-    elif folder.exists():
-        shutil.rmtree(folder)  # it was broken off before it had any host
+    elif directory.exists():
+        shutil.rmtree(directory)  # it was broken off before it had any host
 
 
 def reboot(lab: Lab, host: Host) -> None:
@@ -93,22 +93,22 @@ def main(arguments: Sequence[str] | None = None) -> None:
 def _run(arguments: Sequence[str] | None) -> None:
     parser = argparse.ArgumentParser(prog="labctl", description="A lab of test hosts.")
     parser.add_argument("command", choices=("create", "destroy", *DEEDS))
-    parser.add_argument("folder", type=lambda text: Path(text).resolve(), help="where the lab is kept")
+    parser.add_argument("directory", type=lambda text: Path(text).resolve(), help="where the lab is kept")
     parser.add_argument("hosts", nargs="*", help="for the other commands: which")
     given = parser.parse_args(arguments)
     if os.geteuid() != 0:
         raise SystemExit("test hosts are machines of systemd-nspawn, which only root may start")
     if given.command == "create":
-        return create(given.folder, sys.stdin.read())
+        return create(given.directory, sys.stdin.read())
     if given.command == "destroy":
-        return destroy(given.folder)
-    found = existing(given.folder)
+        return destroy(given.directory)
+    found = existing(given.directory)
     if found is None:
-        raise SystemExit(f"no lab in {given.folder}: run molecule create")
+        raise SystemExit(f"no lab in {given.directory}: run molecule create")
     lab = found[0]
     for name in given.hosts:
         if name not in lab.hosts:
-            raise SystemExit(f"no host {name} in {given.folder}; it has {', '.join(lab.hosts)}")
+            raise SystemExit(f"no host {name} in {given.directory}; it has {', '.join(lab.hosts)}")
         DEEDS[given.command](lab, lab.hosts[name])
     return None
 

@@ -23,9 +23,9 @@ EXAMPLE_URL = "https://deb.example.org"
 
 @dataclass(frozen=True, slots=True)
 class Repository:
-    """A signed repository in ``folder``."""
+    """A signed repository in ``directory``."""
 
-    folder: Path
+    directory: Path
     url: str
     key: str  # fingerprint
 
@@ -36,15 +36,15 @@ class Repository:
         """
         date = "1" if is_older else ""
         build = str(ROOT / "packaging/build-apt-repository.sh")
-        run("env", f"SOURCE_DATE_EPOCH={date}", build, str(self.folder), str(debs), "--key", self.key)
+        run("env", f"SOURCE_DATE_EPOCH={date}", build, str(self.directory), str(debs), "--key", self.key)
 
     def publish_release(self) -> None:
         """Replace the contents by dist/apt, and add the signature that a build without a key lacks."""
-        shutil.rmtree(self.folder, ignore_errors=True)
-        shutil.copytree(DIST / "apt", self.folder)
-        gpg, suite = ("gpg", "--batch", "--yes", "--output"), self.folder / "dists/stable"
+        shutil.rmtree(self.directory, ignore_errors=True)
+        shutil.copytree(DIST / "apt", self.directory)
+        gpg, suite = ("gpg", "--batch", "--yes", "--output"), self.directory / "dists/stable"
         run(*gpg, str(suite / "InRelease"), "--local-user", self.key, "--clearsign", str(suite / "Release"))
-        run(*gpg, str(self.folder / "replicad.asc"), "--export", "--armor", self.key)
+        run(*gpg, str(self.directory / "replicad.asc"), "--export", "--armor", self.key)
 
     def add_to(self, host: Host) -> None:
         """Add this repository to the host's sources, with the documented commands."""
@@ -53,14 +53,14 @@ class Repository:
 
 
 @contextmanager
-def serve(folder: Path, address: str) -> Iterator[Repository]:
-    """Serve ``folder`` on a free port of ``address``."""
+def serve(directory: Path, address: str) -> Iterator[Repository]:
+    """Serve ``directory`` on a free port of ``address``."""
     with signing_key() as key:
-        server = ThreadingHTTPServer((address, 0), partial(_Quiet, directory=str(folder)))
+        server = ThreadingHTTPServer((address, 0), partial(_Quiet, directory=str(directory)))
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         try:
-            yield Repository(folder, f"http://{address}:{server.server_port}", key)
+            yield Repository(directory, f"http://{address}:{server.server_port}", key)
         finally:
             server.shutdown()
             thread.join()

@@ -22,7 +22,7 @@ IMPORT_ALL = (
 
 
 def test_the_installation_starts_nothing_and_prints_the_next_step(fresh: Host) -> None:
-    said = (fresh.folder / "install.log").read_text()
+    said = (fresh.directory / "install.log").read_text()
     for name in ("replicad", "replicad-gateway"):
         unit = properties(fresh, name)
         assert (unit["ActiveState"], unit["UnitFileState"], unit["Result"]) == ("inactive", "disabled", "success")
@@ -67,7 +67,7 @@ def test_the_manual_examples_and_setup_page_are_installed(fresh: Host) -> None:
         "docs/operate/disk-space.md",
     ):  # under names by which they are linked
         fresh.ssh(f"test -s /usr/share/doc/replicad/{page}")
-    named = re.search(r"/usr/share/doc/\S+\.gz", (fresh.folder / "install.log").read_text())
+    named = re.search(r"/usr/share/doc/\S+\.gz", (fresh.directory / "install.log").read_text())
     assert named is not None
     assert fresh.ssh(f"zcat {named[0]}").stdout == (ROOT / "packaging/debian/replicad.README.Debian").read_text()
 

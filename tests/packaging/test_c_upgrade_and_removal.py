@@ -90,9 +90,9 @@ def test_a_removal_stops_the_nodes_and_keeps_data_keys_and_configs(single: Insta
 def test_a_purge_removes_the_config_and_reports_the_irreplaceable_files_it_keeps(single: Instances) -> None:
     said = single.host.output(f"{APT} purge replicad")
     kept = [f"/var/lib/replicad@{name}" for name in NAMES]
-    assert all(folder in said for folder in (*kept, "/etc/replicad"))
+    assert all(directory in said for directory in (*kept, "/etc/replicad"))
     assert "kept" in said
-    single.host.ssh(" && ".join(f"test -s {folder}/log.db" for folder in kept))
+    single.host.ssh(" && ".join(f"test -s {directory}/log.db" for directory in kept))
     single.host.ssh("! test -e /etc/replicad.yaml && ! test -e /lib/systemd/system/replicad.service")
     assert single.host.output("systemctl list-units --plain --no-legend --state=running 'replicad@*'") == ""
 

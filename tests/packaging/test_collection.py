@@ -42,7 +42,7 @@ def prepare(lab: Lab, controller: Path, inventory: str, *, releases: Mapping[str
         host.boot(lab.bridge)
         inventory = inventory.replace(f"{name}.example.org", host.address)
     (controller / "hosts.yml").write_text(inventory)
-    ssh = " ".join(ssh_options(lab.folder / "id"))
+    ssh = " ".join(ssh_options(lab.directory / "id"))
     (controller / "ansible.cfg").write_text(
         f"[defaults]\nhome = {controller}/home\ninternal_poll_interval = 0.01\n"
         f"[ssh_connection]\npipelining = true\nssh_args = {ssh}\n"
@@ -82,7 +82,7 @@ def test_the_collection_deploys_a_cluster_without_the_checkout(lab: Lab, tmp_pat
 
     with serve(tmp_path / "apt", f"{lab.subnet}.1") as repository:
         repository.publish_release()
-        shutil.copy(repository.folder / "replicad.asc", tmp_path)
+        shutil.copy(repository.directory / "replicad.asc", tmp_path)
         prepare(lab, tmp_path, (tmp_path / EXAMPLE).read_text().replace(EXAMPLE_URL, repository.url), releases=RELEASES)
         run(f"{environment}; {readme_command('ansible-playbook -i hosts.yml')}", tmp_path)
     check_that_all_hosts_store_a_post(lab, tmp_path)

@@ -67,11 +67,11 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
 @pytest.fixture(scope="module")
 def clone(machine: Machine) -> Path:
     machine.sh(f"git clone --quiet {ROOT} clone")
-    return machine.folder / "clone"
+    return machine.directory / "clone"
 
 
 def test_one_node_runs_from_the_image_with_its_own_configuration(machine: Machine, clone: Path) -> None:
-    etc = machine.folder / "etc"
+    etc = machine.directory / "etc"
 
     def here(words: str) -> str:
         """Return the block with the files of this test's directory in place of the host's."""

@@ -30,7 +30,7 @@ with Client() as client:
 """
 
 
-def interpreter(version: str, folder: Path) -> Path:
+def interpreter(version: str, directory: Path) -> Path:
     """Return a Python of this version. One that the machine does not have comes from conda-forge."""
     for path in map(Path, os.environ["PATH"].split(os.pathsep)):
         python = path / f"python{version}"
@@ -38,14 +38,14 @@ def interpreter(version: str, folder: Path) -> Path:
             return python
     if not (conda := shutil.which("micromamba") or shutil.which("conda")):
         pytest.skip(f"python{version} and micromamba are not installed")
-    prefix = folder / "python"
+    prefix = directory / "python"
     create = [conda, "create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix", str(prefix)]
     subprocess.run([*create, f"python={version}"], check=True, capture_output=True)
     return prefix / "bin/python3"
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     """A directory with nothing but the two files."""
     for name in (WHEEL, SDIST):
         assert (DIST / name).exists(), f"dist/{name} is missing: run make dist"
@@ -53,14 +53,14 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def try_cluster(dev: str, folder: Path, *, post: str = "replicad-cli post -w all hello") -> None:
+def try_cluster(dev: str, directory: Path, *, post: str = "replicad-cli post -w all hello") -> None:
     """Post and list a message with the cluster that the command starts, and stop it with Ctrl-C."""
     first = free_base_port(9)
-    cluster = start(f"exec {dev} --base-port {first}", folder)
-    env = folder / "replicad-dev/env"
+    cluster = start(f"exec {dev} --base-port {first}", directory)
+    env = directory / "replicad-dev/env"
     eventually_true(lambda: env.exists() or cluster.poll() is not None, what="start of the cluster")
     assert cluster.poll() is None, cluster.communicate()[0]
-    said = run(f". replicad-dev/env && {post} && replicad-cli list --level linearizable", folder)
+    said = run(f". replicad-dev/env && {post} && replicad-cli list --level linearizable", directory)
     assert "hello" in said.splitlines()[-1]
     cluster.send_signal(signal.SIGINT)
     assert cluster.wait() == 0
@@ -68,24 +68,26 @@ def try_cluster(dev: str, folder: Path, *, post: str = "replicad-cli post -w all
 
 @pytest.mark.parametrize("version", PYTHONS)
 def test_the_wheel_and_the_sdist_install_on_each_python_version(
-    version: str, folder: Path, tmp_path_factory: pytest.TempPathFactory
+    version: str, directory: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     python = interpreter(version, tmp_path_factory.mktemp("python"))
-    run(readme_command("python3 -m venv", page=PAGE).replace("python3", str(python)), folder)
-    run(readme_command("~/replicad-venv/bin/pip install", page=PAGE), folder)
+    run(readme_command("python3 -m venv", page=PAGE).replace("python3", str(python)), directory)
+    run(readme_command("~/replicad-venv/bin/pip install", page=PAGE), directory)
     for program in ("replicad", "replicad-cli", "replicad-gateway"):
-        assert run(f"replicad-venv/bin/{program} --version", folder) == f"{program} {__version__}\n"
-    assert (folder / f"replicad-venv/lib/python{version}/site-packages/replicad/proto/replicad/v1/log.proto").exists()
-    assert "aiohttp" in run("! replicad-venv/bin/replicad-gateway", folder)
-    run(readme_command("~/replicad-venv/bin/pip install", page="docs/operate/gateway.md"), folder)
-    try_cluster("replicad-venv/bin/replicad dev", folder, post=CURL)
-    run(f"replicad-venv/bin/pip install --force-reinstall --no-deps ./{SDIST}", folder)
-    assert run("replicad-venv/bin/replicad-cli --version", folder) == f"replicad-cli {__version__}\n"
+        assert run(f"replicad-venv/bin/{program} --version", directory) == f"{program} {__version__}\n"
+    assert (
+        directory / f"replicad-venv/lib/python{version}/site-packages/replicad/proto/replicad/v1/log.proto"
+    ).exists()
+    assert "aiohttp" in run("! replicad-venv/bin/replicad-gateway", directory)
+    run(readme_command("~/replicad-venv/bin/pip install", page="docs/operate/gateway.md"), directory)
+    try_cluster("replicad-venv/bin/replicad dev", directory, post=CURL)
+    run(f"replicad-venv/bin/pip install --force-reinstall --no-deps ./{SDIST}", directory)
+    assert run("replicad-venv/bin/replicad-cli --version", directory) == f"replicad-cli {__version__}\n"
 
 
-def test_pipx_runs_it_without_an_installation(folder: Path) -> None:
-    run("python3.11 -m venv tools && tools/bin/pip install pipx", folder)
-    try_cluster(f"env PIPX_HOME={folder}/pipx tools/bin/{readme_command('pipx run', page=PAGE)}", folder)
+def test_pipx_runs_it_without_an_installation(directory: Path) -> None:
+    run("python3.11 -m venv tools && tools/bin/pip install pipx", directory)
+    try_cluster(f"env PIPX_HOME={directory}/pipx tools/bin/{readme_command('pipx run', page=PAGE)}", directory)
 
 
 def test_pipx_and_pip_install_a_clone(tmp_path: Path) -> None:
@@ -97,9 +99,9 @@ def test_pipx_and_pip_install_a_clone(tmp_path: Path) -> None:
     assert run("replicad-venv/bin/replicad --version", tmp_path) == f"replicad {__version__}\n"
 
 
-def test_the_sdist_installs_with_types(folder: Path) -> None:
-    run(f"python3.11 -m venv replicad-venv && replicad-venv/bin/pip install ./{SDIST}", folder)
-    (folder / "wrong.py").write_text(WRONG)
+def test_the_sdist_installs_with_types(directory: Path) -> None:
+    run(f"python3.11 -m venv replicad-venv && replicad-venv/bin/pip install ./{SDIST}", directory)
+    (directory / "wrong.py").write_text(WRONG)
     check = [sys.executable, "-m", "mypy", "--strict", "--python-executable", "replicad-venv/bin/python", "wrong.py"]
-    said = subprocess.run(check, cwd=folder, capture_output=True, text=True, check=False).stdout
+    said = subprocess.run(check, cwd=directory, capture_output=True, text=True, check=False).stdout
     assert 'wrong.py:3: error: Argument "write_concern"' in said

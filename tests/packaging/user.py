@@ -30,14 +30,14 @@ def clone_in(directory: Path) -> Path:
     return directory / "clone"
 
 
-def start(command: str, folder: Path) -> subprocess.Popen[str]:
-    """Start a shell command in ``folder``, which is also its "~". An empty directory hides the checkout from it."""
-    command = command.replace("~/", f"{folder}/")
+def start(command: str, directory: Path) -> subprocess.Popen[str]:
+    """Start a shell command in ``directory``, which is also its "~". An empty directory hides the checkout from it."""
+    command = command.replace("~/", f"{directory}/")
     hide = 'mount -t tmpfs tmpfs "$1" && exec sh -ec "$2"'
     env = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "VIRTUAL_ENV")}
     return subprocess.Popen(
         ["unshare", "--mount", "sh", "-ec", hide, "sh", str(ROOT), command],
-        cwd=folder,
+        cwd=directory,
         env=env | {"CC": "false", "CXX": "false", "PIP_COMPILE": "false"},  # bytecode for all of Ansible takes minutes
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
@@ -46,9 +46,9 @@ def start(command: str, folder: Path) -> subprocess.Popen[str]:
     )
 
 
-def run(command: str, folder: Path) -> str:
+def run(command: str, directory: Path) -> str:
     """Run a shell command like :func:`start`, and return its output. Raises AssertionError if it fails."""
-    started = start(command, folder)
+    started = start(command, directory)
     said, _ = started.communicate()
     assert started.returncode == 0, said
     return said

@@ -18,9 +18,9 @@ from replicad.log.state import Membership
 from replicad.log.tree import Tree
 from replicad.storage import schema
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import verify_folder
+from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker
-from tests.support import folders
+from tests.support import directories
 from tests.support.memory_store import MemoryStore, tile_in
 
 COUNTS = st.lists(st.sampled_from([1, 2, 3, 100, 255, 256, 257, 600]), min_size=1, max_size=4)
@@ -41,7 +41,7 @@ class TwoStores(RuleBasedStateMachine):
 
     @initialize()
     def start(self) -> None:
-        self.folder = Path(tempfile.mkdtemp(prefix="stores-", dir=folders.memory()))
+        self.directory = Path(tempfile.mkdtemp(prefix="stores-", dir=directories.memory()))
         self.sqlite = self.open_sqlite()
         self.memory = MemoryStore(decode_records)
         self.log = LogMaker()
@@ -49,7 +49,7 @@ class TwoStores(RuleBasedStateMachine):
         self.both(lambda store: store.set_promise(1, NODE))
 
     def open_sqlite(self) -> SqliteStore:
-        return SqliteStore(self.folder / "data", cluster=CLUSTER, node=NODE)
+        return SqliteStore(self.directory / "data", cluster=CLUSTER, node=NODE)
 
     def both(self, call: object) -> object:
         """Make the same call on both stores, and return the common value or error class."""
@@ -147,7 +147,7 @@ class TwoStores(RuleBasedStateMachine):
     @rule()
     def what_is_held_proves(self) -> None:
         self.sqlite.close()
-        report = verify_folder(self.folder / "data", cluster=CLUSTER, keyring=self.log.key.keyring)
+        report = verify_directory(self.directory / "data", cluster=CLUSTER, keyring=self.log.key.keyring)
         self.sqlite = self.open_sqlite()
         assert report.fault is None
         assert report.root == self.log.tree.root()
@@ -165,7 +165,7 @@ class TwoStores(RuleBasedStateMachine):
     def teardown(self) -> None:
         if hasattr(self, "sqlite"):
             self.sqlite.close()
-            shutil.rmtree(self.folder)
+            shutil.rmtree(self.directory)
 
 
 TestTwoStores = TwoStores.TestCase

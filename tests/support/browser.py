@@ -79,12 +79,12 @@ class Browser:
 
 
 @contextmanager
-def running_browser(folder: Path) -> Iterator[Browser]:
-    """Run Chromium with its files in ``folder``. With both programs named, selenium downloads nothing."""
+def running_browser(directory: Path) -> Iterator[Browser]:
+    """Run Chromium with its files in ``directory``. With both programs named, selenium downloads nothing."""
     assert CHROMIUM
     options = webdriver.ChromeOptions()
     options.binary_location = CHROMIUM
-    for flag in (*_FLAGS, f"--user-data-dir={folder / 'profile'}", *(["--no-sandbox"] if os.geteuid() == 0 else [])):
+    for flag in (*_FLAGS, f"--user-data-dir={directory / 'profile'}", *(["--no-sandbox"] if os.geteuid() == 0 else [])):
         options.add_argument(flag)
     options.add_argument("--disable-dev-shm-usage")  # it is small in containers
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})

@@ -40,8 +40,8 @@ class Shown:
         return grpc.ssl_channel_credentials(self.ca.read_bytes(), key, certificate)
 
 
-def new_ca(folder: Path, *, days: int = 100, at: datetime | None = None) -> Authority:
-    return Authority.create(folder, name="test CA", days=days, now=at or now())[0]
+def new_ca(directory: Path, *, days: int = 100, at: datetime | None = None) -> Authority:
+    return Authority.create(directory, name="test CA", days=days, now=at or now())[0]
 
 
 def node_of(authority: Authority, name: str, *, days: int = 30, at: datetime | None = None) -> Shown:
@@ -61,8 +61,8 @@ def expired_client_of(authority: Authority, name: str) -> Shown:
 
 
 def files_of(authority: Authority, name: str) -> Shown:
-    folder = authority.folder
-    return Shown(folder / "ca.crt", folder / f"{name}.crt", folder / f"{name}.key")
+    directory = authority.directory
+    return Shown(directory / "ca.crt", directory / f"{name}.crt", directory / f"{name}.key")
 
 
 def cas_like(certificate: Path, key: Path, *, count: int) -> list[bytes]:

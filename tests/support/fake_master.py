@@ -32,7 +32,7 @@ CLUSTER = "dev"  # as DevCluster names it
 
 def signer_of(node: DevNode) -> Signer:
     """Return the node's signing key."""
-    return signing_key.load_signer(node.folder / "key", node.name)
+    return signing_key.load_signer(node.directory / "key", node.name)
 
 
 def log_id_of(cluster: DevCluster) -> int:

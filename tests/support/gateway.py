@@ -138,13 +138,13 @@ def add_token(file: Path, name: str, *roles: Role, rate: int = 0) -> str:
 
 
 @contextmanager
-def running_gateway(folder: Path, env: Mapping[str, str], *options: str, **constants: float) -> Iterator[Gateway]:
+def running_gateway(directory: Path, env: Mapping[str, str], *options: str, **constants: float) -> Iterator[Gateway]:
     """Run a gateway for the cluster of ``env``. It must stop with 0, and log neither a token nor a bug.
 
     ``constants`` are named as ``module__NAME``.
     """
     [port] = free_ports(1)
-    place = DevNode("the gateway", "", f"127.0.0.1:{port}", folder)
+    place = DevNode("the gateway", "", f"127.0.0.1:{port}", directory)
     nodes = ("--address", env["REPLICAD_ADDRESS"], "--ca", env.get("REPLICAD_CA", ""))
     program = (sys.executable, "-m", __name__, json.dumps(constants))
     starting = process.launch(place, [*program, "--listen", place.address, *nodes, *options])

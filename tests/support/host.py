@@ -16,10 +16,10 @@ from tests.support.waiting import PATIENCE_S
 
 
 class Host:
-    """Programs run in ``folder``, with the environment ``env``."""
+    """Programs run in ``directory``, with the environment ``env``."""
 
-    def __init__(self, folder: Path, env: dict[str, str], client: Client) -> None:
-        self.folder, self.env, self._client = folder, env, client
+    def __init__(self, directory: Path, env: dict[str, str], client: Client) -> None:
+        self.directory, self.env, self._client = directory, env, client
         self._from_offset = client.post("the test begins").offset + 1
 
     def records(self) -> list[Record]:
@@ -31,17 +31,17 @@ class Host:
         # Python 3.12 warns of each fork in a program with threads.
         command = [sys.executable, "-W", "ignore::DeprecationWarning", *arguments]
         done = subprocess.run(
-            command, cwd=self.folder, env=self.env, capture_output=True, text=True, timeout=PATIENCE_S, check=False
+            command, cwd=self.directory, env=self.env, capture_output=True, text=True, timeout=PATIENCE_S, check=False
         )
         assert done.returncode == 0, done.stderr
         return done
 
 
 @contextmanager
-def host_of(cluster: DevCluster, folder: Path) -> Iterator[Host]:
-    env = programs_env(folder / "bin") | cluster.client_env()
+def host_of(cluster: DevCluster, directory: Path) -> Iterator[Host]:
+    env = programs_env(directory / "bin") | cluster.client_env()
     for name in (FORK_SUPPORT, "GRPC_EXPERIMENTS", "GRPC_VERBOSITY"):  # a user's program has gRPC's defaults
         env.pop(name, None)
     address, token, ca = env["REPLICAD_ADDRESS"], env["AUTH_TOKEN"], env.get("REPLICAD_CA", "")
     with Client(address, token=token, ca=ca, timeout_s=PATIENCE_S) as client:
-        yield Host(folder, env, client)
+        yield Host(directory, env, client)

@@ -18,7 +18,7 @@ import yaml
 from replicad.config.file import load_config
 from replicad.dev import DevCluster, DevNode, create
 from replicad.security.keyring import keyring_of
-from replicad.storage.verify import Report, verify_folder
+from replicad.storage.verify import Report, verify_directory
 from replicad.wire.records import Record
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.certificates import Shown
@@ -48,7 +48,7 @@ _PEM = re.compile(r"PRIVATE KEY-----\n(.+?)-----END", re.DOTALL)
 
 @contextmanager
 def running_cluster(
-    folder: Path,
+    directory: Path,
     *,
     nodes: int = 3,
     tls: bool = False,
@@ -58,7 +58,7 @@ def running_cluster(
     mark: bool = True,
     command: Sequence[str] = NODE_PROGRAM,
 ) -> Iterator[DevCluster]:
-    """A cluster of real processes in ``folder``. ``start`` are the nodes to start at once; None for all.
+    """A cluster of real processes in ``directory``. ``start`` are the nodes to start at once; None for all.
 
     ``settings`` are more keys for the configs; ``constants`` among them are for tests/support/tuned_node.py.
     Without ``mark``, no node has a data directory, and none begins a log.
@@ -67,7 +67,7 @@ def running_cluster(
     ports = free_ports(3 * nodes)
     keys, constants = without_constants(settings)
     made = create(
-        folder,
+        directory,
         ports=ports[:nodes],
         mutual_ports=ports[nodes : 2 * nodes] if tls else [],
         metrics_ports=ports[2 * nodes :] if metrics else [],
@@ -118,7 +118,7 @@ def events(node: DevNode) -> list[str]:
 def check_logs(cluster: DevCluster) -> None:
     """Check that a node's log has one line for each event, and no token, key, foreign output or traceback."""
     for node in cluster.nodes:
-        keys = [*node.folder.glob("key*"), *cluster.layout.pki.glob(f"{node.name}.key")]
+        keys = [*node.directory.glob("key*"), *cluster.layout.pki.glob(f"{node.name}.key")]
         secrets = [line for key in keys for block in _PEM.findall(key.read_text()) for line in block.split()]
         log = node.log_file.read_text() if node.log_file.exists() else ""
         for line in _PROTOBUF_ERROR.sub("", _GRPC_TRACEBACK.sub("", log)).splitlines():
@@ -189,6 +189,6 @@ def verified(cluster: DevCluster, node: DevNode) -> Report:
     """Verify a stopped node's data directory, which must have no error, and return the report."""
     config = load_config(node.config_file, env={})
     keyring = keyring_of(config)
-    report = verify_folder(node.data_dir, cluster=config.cluster, keyring=keyring)
-    assert report.ok, f"{node.name} of {cluster.layout.folder}: {report.fault}"
+    report = verify_directory(node.data_dir, cluster=config.cluster, keyring=keyring)
+    assert report.ok, f"{node.name} of {cluster.layout.directory}: {report.fault}"
     return report

@@ -14,13 +14,13 @@ _MODULES = {"replicad": "replicad", "replicad-cli": "replicad.cli"}
 _NOT_INHERITED = ("REPLICAD_ADDRESS", "AUTH_TOKEN", "REPLICAD_CA", "REPLICAD_CERTIFICATE", "REPLICAD_KEY")
 
 
-def programs_env(folder: Path) -> dict[str, str]:
-    """Write the programs to ``folder`` and return an environment whose PATH begins with it."""
-    folder.mkdir(exist_ok=True)
+def programs_env(directory: Path) -> dict[str, str]:
+    """Write the programs to ``directory`` and return an environment whose PATH begins with it."""
+    directory.mkdir(exist_ok=True)
     for name, module in _MODULES.items():
-        script = folder / name
+        script = directory / name
         script.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m {module} "$@"\n')
         script.chmod(0o755)
     env = {name: value for name, value in os.environ.items() if name not in _NOT_INHERITED}
-    path = f"{folder}{os.pathsep}{env.get('PATH', os.defpath)}"
+    path = f"{directory}{os.pathsep}{env.get('PATH', os.defpath)}"
     return env | {"PATH": path, "PYTHONPATH": str(ROOT)}

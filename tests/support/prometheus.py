@@ -41,15 +41,15 @@ def shortened(rules: str) -> str:
 class Prometheus:
     """The API of a running Prometheus, and its targets."""
 
-    def __init__(self, folder: Path, address: str) -> None:
-        self._folder, self._address = folder, address
+    def __init__(self, directory: Path, address: str) -> None:
+        self._directory, self._address = directory, address
         self._opener = build_opener(ProxyHandler({}))
 
     def scrape(self, job: str, targets: Sequence[str]) -> None:
         """Replace the targets of a job."""
-        new = self._folder / "new"
+        new = self._directory / "new"
         new.write_text(json.dumps([{"targets": targets, "labels": {"job": job}}]))
-        new.replace(self._folder / f"{job}.json")
+        new.replace(self._directory / f"{job}.json")
 
     def query(self, expression: str) -> list[dict[str, Any]]:
         """Return the current series of an expression, without those whose value is not a number."""
@@ -74,7 +74,7 @@ class Prometheus:
         """Wait until ``problems`` returns a false value. Raises AssertionError with the last one at the deadline."""
         deadline = time.monotonic() + PATIENCE_S
         while found := problems():
-            assert time.monotonic() < deadline, f"{found}\n{(self._folder / 'log').read_text()[-500:]}"
+            assert time.monotonic() < deadline, f"{found}\n{(self._directory / 'log').read_text()[-500:]}"
             time.sleep(LOOK_AGAIN_S)
 
     def _get(self, path: str, parameters: Mapping[str, str]) -> dict[str, Any]:
@@ -94,17 +94,17 @@ class Prometheus:
 
 
 @contextmanager
-def running_prometheus(folder: Path, jobs: Mapping[str, Sequence[str]]) -> Iterator[Prometheus]:
+def running_prometheus(directory: Path, jobs: Mapping[str, Sequence[str]]) -> Iterator[Prometheus]:
     """A Prometheus with the shortened rules, which has scraped the targets of these jobs."""
     config = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "500ms"},
         "rule_files": ["rules.yml"],
         "scrape_configs": [{"job_name": "files", "file_sd_configs": [{"files": ["*.json"], "refresh_interval": "1s"}]}],
     }
-    (folder / "prometheus.yml").write_text(yaml.safe_dump(config))
-    (folder / "rules.yml").write_text(shortened(RULES.read_text()))
+    (directory / "prometheus.yml").write_text(yaml.safe_dump(config))
+    (directory / "rules.yml").write_text(shortened(RULES.read_text()))
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    prometheus = Prometheus(folder, address)
+    prometheus = Prometheus(directory, address)
     for job, targets in jobs.items():
         prometheus.scrape(job, targets)
     count = sum(map(len, jobs.values()))
@@ -114,7 +114,10 @@ def running_prometheus(folder: Path, jobs: Mapping[str, Sequence[str]]) -> Itera
         "--storage.tsdb.path=data",
         f"--web.listen-address={address}",
     ]
-    with (folder / "log").open("wb") as log, subprocess.Popen(command, cwd=folder, stdout=log, stderr=log) as process:
+    with (
+        (directory / "log").open("wb") as log,
+        subprocess.Popen(command, cwd=directory, stdout=log, stderr=log) as process,
+    ):
         try:
             prometheus.wait_for_none(lambda: len(prometheus.query("up == 1")) < count and "not all targets are up")
             yield prometheus

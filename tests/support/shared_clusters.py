@@ -47,8 +47,8 @@ class SharedClusters:
     A cluster that cannot be reset is stopped, and the error is raised; the next test gets a new one.
     """
 
-    def __init__(self, new_folder: Callable[[], Path]) -> None:
-        self._new_folder = new_folder
+    def __init__(self, new_directory: Callable[[], Path]) -> None:
+        self._new_directory = new_directory
         self._shared: dict[tuple[int, bool], Shared] = {}  # by their number of nodes, and whether they use TLS
 
     def __enter__(self) -> Self:
@@ -82,14 +82,14 @@ class SharedClusters:
 
     def _start(self, *, nodes: int, tls: bool) -> Shared:
         end = ExitStack()
-        cluster = end.enter_context(verified_cluster(self._new_folder(), nodes=nodes, tls=tls))
+        cluster = end.enter_context(verified_cluster(self._new_directory(), nodes=nodes, tls=tls))
         return Shared(cluster, {node.name: node.config_file.read_text() for node in cluster.nodes}, end)
 
 
 @contextmanager
-def verified_cluster(folder: Path, *, nodes: int, tls: bool) -> Iterator[DevCluster]:
+def verified_cluster(directory: Path, *, nodes: int, tls: bool) -> Iterator[DevCluster]:
     """A cluster whose data directories must pass the verification at the end."""
-    with running_cluster(folder, nodes=nodes, tls=tls) as cluster:
+    with running_cluster(directory, nodes=nodes, tls=tls) as cluster:
         yield cluster
         cluster.stop(timeout_s=PATIENCE_S)
         for node in cluster.nodes:
@@ -114,7 +114,7 @@ def reset_cluster(cluster: DevCluster, configs: Mapping[str, str], settings: Map
                 _reload(cluster, node)
     if to_restart:  # together, which needs no switchover
         cluster.stop(*to_restart, timeout_s=PATIENCE_S)
-    eventually_true(lambda: _in_order(cluster), what=f"{cluster.layout.folder} is in order")
+    eventually_true(lambda: _in_order(cluster), what=f"{cluster.layout.directory} is in order")
 
 
 def _with_settings(config: str, settings: Mapping[str, object]) -> str:

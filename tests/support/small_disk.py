@@ -17,17 +17,17 @@ LEFT_BYTES = 1 << 20  # a disk with less than this is as good as full for large 
 
 
 @contextmanager
-def small_disk(folder: Path, size_bytes: int = DISK_BYTES) -> Iterator[None]:
-    """A file system of this size at ``folder``."""
-    folder.mkdir(mode=0o700)
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes},mode=700", "replicad-test", str(folder)]
+def small_disk(directory: Path, size_bytes: int = DISK_BYTES) -> Iterator[None]:
+    """A file system of this size at ``directory``."""
+    directory.mkdir(mode=0o700)
+    mount = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes},mode=700", "replicad-test", str(directory)]
     done = subprocess.run(mount, capture_output=True, text=True, check=False)
     if done.returncode:
         pytest.skip(f"no tmpfs can be mounted here: {done.stderr.strip()}")
     try:
         yield
     finally:
-        subprocess.run(["umount", "--lazy", str(folder)], check=True)
+        subprocess.run(["umount", "--lazy", str(directory)], check=True)
 
 
 def ballast(node: DevNode) -> Path:

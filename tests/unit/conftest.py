@@ -8,11 +8,11 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.support import folders
+from tests.support import directories
 
 
 @pytest.fixture
 def tmp_path() -> Iterator[Path]:
     """Like pytest's tmp_path, but in memory if there is space, and removed after each test."""
-    with TemporaryDirectory(prefix="replicad-test-", dir=folders.memory(), ignore_cleanup_errors=True) as folder:
-        yield Path(folder)
+    with TemporaryDirectory(prefix="replicad-test-", dir=directories.memory(), ignore_cleanup_errors=True) as directory:
+        yield Path(directory)

@@ -17,7 +17,7 @@ def test_a_wrong_owner_or_mode_is_reported_with_the_command_to_fix_it(tmp_path: 
     assert told == f"cannot be read by user {our_user()}; chown {our_user()} {key}"
 
 
-def test_a_folder_that_may_not_be_entered_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_directory_that_may_not_be_entered_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Root can enter any directory, so the test simulates the error."""
     shut = tmp_path / "shut"
     monkeypatch.setattr("os.access", lambda path, *_, **__: Path(path) not in (shut, shut / "inner"))

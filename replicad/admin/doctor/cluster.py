@@ -198,7 +198,7 @@ class Cluster:
         logs = _grouped({name: each.log_id for name, each in self._answers.items() if each.size})
         if len(logs) > 1:
             text = f"the nodes have different logs, with the ids {'; '.join(logs)}"
-            findings.append(failed("nodes", text, "delete nothing; choose one log: replicad-cli rebuild --help"))
+            findings.append(failed("nodes", text, "delete nothing; choose one log: replicad-cli reset --help"))
         return findings or [ok("nodes", f"the `nodes` of this config are in use on {', '.join(self._answers)}")]
 
     def _differing(self, status: Status) -> list[str]:

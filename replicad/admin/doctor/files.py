@@ -15,7 +15,7 @@ from pathlib import Path
 from replicad.admin.doctor.finding import Finding, Result, failed, from_error, ok, skipped, warning
 from replicad.config.file import load_config
 from replicad.config.model import Config, Tls
-from replicad.errors import ConfigError, DamagedError, DataFolderError, KeyFileError, StorageError
+from replicad.errors import ConfigError, DamagedError, DataDirectoryError, KeyFileError, StorageError
 from replicad.files import has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
 from replicad.security import certificates, signing_key, tokens_file
@@ -181,9 +181,9 @@ def _tokens(config: Config) -> list[Finding]:
 def _data(config: Config) -> Finding:
     data_dir = Path(config.data_dir)
     try:
-        lock.check_folder(data_dir)
+        lock.check_directory(data_dir)
         lock.check_one_instance(data_dir, config.node)
-    except DataFolderError as exc:
+    except DataDirectoryError as exc:
         return from_error("data", str(exc))
     if not data_dir.exists():
         return ok("data", f"{data_dir} does not exist yet; the node creates it")
@@ -222,7 +222,7 @@ def _log(config: Config) -> list[Finding]:
     try:
         with open_read_only(path) as connection:
             schema.check_meta(connection, path, cluster=config.cluster, node=config.node)
-    except DataFolderError as exc:
+    except DataDirectoryError as exc:
         return [from_error("log", str(exc))]
     except DamagedError as exc:
         return [failed("log", str(exc), "stop the node, and fetch the log from the others: replicad-cli rebuild")]

@@ -17,9 +17,9 @@ from replicad.address import is_loopback, split_address
 from replicad.admin.doctor.files import Site
 from replicad.admin.doctor.finding import Finding, failed, from_error, ok, skipped, warning
 from replicad.config.model import Config
-from replicad.errors import DataFolderError, FolderInUseError
+from replicad.errors import DataDirectoryError, DirectoryInUseError
 from replicad.net.dial import resolve, unresolved
-from replicad.storage.lock import FolderLock
+from replicad.storage.lock import DirectoryLock
 
 SERVICE_TIMEOUT_S = 30.0  # the minimum: two programs start, one after the other
 UNSYNCHRONIZED_US = 16_000_000  # the kernel's maximum error without synchronization; timedatectl(1) uses it too
@@ -104,11 +104,11 @@ def _bind_errors(targets: list[str] | ConnectionError) -> set[int]:
 
 def _is_locked(data_dir: Path) -> bool | None:
     try:
-        with closing(FolderLock(data_dir, shared=True)):
+        with closing(DirectoryLock(data_dir, shared=True)):
             return False
-    except FolderInUseError:
+    except DirectoryInUseError:
         return True
-    except DataFolderError:
+    except DataDirectoryError:
         return None
 
 

@@ -15,7 +15,7 @@ from replicad.log.batch import Batch
 from replicad.storage.quarantine import DIRECTORY_NAME, Manifest, read_manifest, read_quarantine, write_quarantine
 from replicad.storage.schema import database_path
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import verify_folder
+from replicad.storage.verify import verify_directory
 from replicad.wire.frames import decode_batch, encode_batch
 from tests.fuzz.registry import Target
 from tests.fuzz.scratch import scratch
@@ -26,12 +26,12 @@ COUNTS = (1, 3, 250, 10, 300)  # two full tiles, an edge, and headers: every tab
 
 @cache
 def _quarantine() -> tuple[Path, bytes, Manifest]:
-    """A data folder with two batches in quarantine: the folder, the batches' file, its manifest."""
-    folder = scratch() / "quarantined"
-    folder.mkdir()
+    """A data directory with two batches in quarantine: the directory, the batches' file, its manifest."""
+    directory = scratch() / "quarantined"
+    directory.mkdir()
     batches = [append.batch for append in LogMaker().appends(2, 1)]
     manifest = write_quarantine(
-        folder,
+        directory,
         batches,
         cluster=CLUSTER,
         node=NODE,
@@ -41,13 +41,13 @@ def _quarantine() -> tuple[Path, bytes, Manifest]:
         time_ms=1_700_000_000_000,
     )
     assert manifest is not None
-    return folder, (folder / DIRECTORY_NAME / manifest.file).read_bytes(), manifest
+    return directory, (directory / DIRECTORY_NAME / manifest.file).read_bytes(), manifest
 
 
 def manifests(data: bytes) -> None:
-    """A manifest that is accepted names a file in that very folder, and its numbers are such."""
-    folder, _, good = _quarantine()
-    path = folder / DIRECTORY_NAME / "9-9-9-0.json"
+    """A manifest that is accepted names a file in that very directory, and its numbers are such."""
+    directory, _, good = _quarantine()
+    path = directory / DIRECTORY_NAME / "9-9-9-0.json"
     path.write_bytes(data)
     try:
         found = read_manifest(path)
@@ -60,44 +60,44 @@ def manifests(data: bytes) -> None:
 
 def quarantined(data: bytes) -> None:
     """Fuzz the file of batches, with a forged manifest that matches it."""
-    folder, _, good = _quarantine()
-    path = folder / DIRECTORY_NAME / "changed.batches"
+    directory, _, good = _quarantine()
+    path = directory / DIRECTORY_NAME / "changed.batches"
     path.write_bytes(data)
     manifest = Manifest(**(asdict(good) | {"file": path.name, "sha256": sha256(data).hexdigest()}))
-    for batch in read_quarantine(folder, manifest, decode=decode_batch):
+    for batch in read_quarantine(directory, manifest, decode=decode_batch):
         assert decode_batch(encode_batch(batch)) == batch
 
 
 @cache
 def _database() -> tuple[bytes, list[Batch]]:
     """A good database file, and the batches in it."""
-    folder, log = scratch() / "good", LogMaker()
-    store = SqliteStore(folder, cluster=CLUSTER, node=NODE)
+    directory, log = scratch() / "good", LogMaker()
+    store = SqliteStore(directory, cluster=CLUSTER, node=NODE)
     store.set_promise(1, NODE)
     appends = [log.append(count, with_headers=number == 1) for number, count in enumerate(COUNTS)]
     store.append(appends, commit_size=log.size - 5)
     store.close()
-    return database_path(folder).read_bytes(), [append.batch for append in appends]
+    return database_path(directory).read_bytes(), [append.batch for append in appends]
 
 
 def _damaged(data: bytes) -> Path:
     """Open a data directory with a damaged database: each 4 bytes of ``data`` are a position (3) and a value to XOR."""
     good, _ = _database()
-    folder = scratch() / "damaged"
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(mode=0o700)
+    directory = scratch() / "damaged"
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(mode=0o700)
     damaged = bytearray(good)
     for at in range(0, len(data) - 3, 4):
         damaged[int.from_bytes(data[at : at + 3], "big") % len(good)] ^= data[at + 3]
-    database_path(folder).write_bytes(damaged)
-    return folder
+    database_path(directory).write_bytes(damaged)
+    return directory
 
 
 def fsck(data: bytes) -> None:
     """A log that passes the audit equals the log that was written."""
-    folder = _damaged(data)
+    directory = _damaged(data)
     _, batches = _database()
-    report = verify_folder(folder, cluster=CLUSTER, keyring=KeyPair().keyring)
+    report = verify_directory(directory, cluster=CLUSTER, keyring=KeyPair().keyring)
     assert report.records <= batches[-1].end
     if not report.ok:
         raise DamagedError(str(report.fault))
@@ -107,9 +107,9 @@ def fsck(data: bytes) -> None:
 
 def database(data: bytes) -> None:
     """A start and every read either return the signed data or report the damage."""
-    folder = _damaged(data)
+    directory = _damaged(data)
     _, batches = _database()
-    store = SqliteStore(folder, cluster=CLUSTER, node=NODE)
+    store = SqliteStore(directory, cluster=CLUSTER, node=NODE)
     try:
         state = store.load()
         assert state.size in {batch.end for batch in batches} | {0}

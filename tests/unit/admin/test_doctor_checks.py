@@ -55,11 +55,11 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> layout.Layout:
 @pytest.fixture
 def node(original: layout.Layout) -> Iterator[DevNode]:
     """A copy of node-1, in a directory that other users can enter."""
-    with tempfile.TemporaryDirectory() as folder:
-        shutil.copytree(original.folder, folder, dirs_exist_ok=True)
-        Path(folder).chmod(0o755)
+    with tempfile.TemporaryDirectory() as directory:
+        shutil.copytree(original.directory, directory, dirs_exist_ok=True)
+        Path(directory).chmod(0o755)
         first = original.nodes[0]
-        yield DevNode(first.name, first.role, first.address, Path(folder, first.name), first.mutual_address)
+        yield DevNode(first.name, first.role, first.address, Path(directory, first.name), first.mutual_address)
 
 
 def lines(findings: Iterable[Finding], *checks: str) -> list[str]:
@@ -71,19 +71,21 @@ def lines(findings: Iterable[Finding], *checks: str) -> list[str]:
 
 
 def wrong_key(node: DevNode) -> None:
-    (node.folder / "key").unlink()
-    signing_key.generate(node.name, node.folder / "key")
+    (node.directory / "key").unlink()
+    signing_key.generate(node.name, node.directory / "key")
 
 
 def issue(node: DevNode, *, days: int, ago: int) -> None:
-    pki = node.folder.with_name("pki")
+    pki = node.directory.with_name("pki")
     shutil.rmtree(pki)
     began = now() - timedelta(days=ago)
     node_of(new_ca(pki, at=began), node.name, days=days, at=began)
 
 
 def expired_token(node: DevNode) -> None:
-    tokens_file.add(node.folder / "t", Principal("shop", frozenset({Role.WRITER}), hash=hash_of("t"), expires_at=1.7e9))
+    tokens_file.add(
+        node.directory / "t", Principal("shop", frozenset({Role.WRITER}), hash=hash_of("t"), expires_at=1.7e9)
+    )
     edit(node, tokens_file="t")
 
 
@@ -96,7 +98,7 @@ FAULTS: dict[str, Callable[[DevNode], object]] = {
     "failed config: *no such file -> give the path with --config*": lambda node: node.config_file.unlink(),
     "failed config: *listen: * -> *": lambda node: edit(node, listen="nowhere"),
     "failed key: *but the config has * -> *restore the right key file": wrong_key,
-    "failed key: *(mode 0644) -> chmod 600 *": lambda node: (node.folder / "key").chmod(0o644),
+    "failed key: *(mode 0644) -> chmod 600 *": lambda node: (node.directory / "key").chmod(0o644),
     "failed certificate: *expired on * -> renew it: *": lambda node: issue(node, days=1, ago=3),
     "warning certificate: *which is soon -> renew it: *": lambda node: issue(node, days=5, ago=0),
     "failed tokens: *no such tokens file -> create it: *": lambda node: edit(node, tokens_file="none"),
@@ -118,7 +120,7 @@ def test_a_file_error_is_reported_with_its_remedy_and_fails_no_other_check(node:
 
 
 def give_to_nobody(node: DevNode) -> None:
-    subprocess.run(["chown", "-R", f"{NOBODY}:{NOBODY}", node.folder.parent], check=True)
+    subprocess.run(["chown", "-R", f"{NOBODY}:{NOBODY}", node.directory.parent], check=True)
 
 
 @root_only
@@ -137,18 +139,18 @@ def test_root_sees_the_data_directory_as_its_owner_does(node: DevNode) -> None:
 @pytest.fixture
 def store(node: DevNode, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Pretend that the unit replicad runs the node. Returns its directory of credentials."""
-    folder = node.folder.with_name("credstore")
-    folder.mkdir(mode=0o700)
-    monkeypatch.setattr(files, "SYSTEMD", folder)
-    monkeypatch.setattr(files, "CREDENTIAL_STORES", (str(folder),))
+    directory = node.directory.with_name("credstore")
+    directory.mkdir(mode=0o700)
+    monkeypatch.setattr(files, "SYSTEMD", directory)
+    monkeypatch.setattr(files, "CREDENTIAL_STORES", (str(directory),))
     monkeypatch.setattr(files, "unit_of", lambda _: "replicad")
-    return folder
+    return directory
 
 
 @root_only
 def test_a_root_only_key_is_an_error_only_without_systemd(node: DevNode, request: pytest.FixtureRequest) -> None:
     give_to_nobody(node)
-    os.chown(node.folder / "key", 0, 0)
+    os.chown(node.directory / "key", 0, 0)
 
     def as_daemon() -> list[str]:
         with as_owner_of(node.data_dir):
@@ -156,7 +158,7 @@ def test_a_root_only_key_is_an_error_only_without_systemd(node: DevNode, request
 
     pytest.LineMatcher(as_daemon()).fnmatch_lines(["failed key: *cannot be read by user nobody -> chown nobody *"])
     request.getfixturevalue("store")
-    assert as_daemon() == [f"skipped key: user nobody may not read {node.folder}/key -> run this command as root"]
+    assert as_daemon() == [f"skipped key: user nobody may not read {node.directory}/key -> run this command as root"]
 
 
 def test_keys_that_are_credentials_are_found_where_systemd_finds_them(node: DevNode, store: Path) -> None:
@@ -166,7 +168,7 @@ def test_keys_that_are_credentials_are_found_where_systemd_finds_them(node: DevN
     why = "the key is not in the config; systemd must pass it as a credential -> "
     assert lines(check_files(Site(node.config_file))) == [f"skipped key: {why}", f"skipped certificate: {why}"]
     for name, path in keys.items():
-        (node.folder / path).rename(store / name)
+        (node.directory / path).rename(store / name)
     assert lines(check_files(Site(node.config_file))) == []
 
 
@@ -206,7 +208,7 @@ async def test_a_file_that_hangs_and_a_silent_port_end_after_the_timeout(node: D
         probe = await Prober(Site(node.config_file), config, targets, timeout_s=0.05).probe(config.this_node)
     assert probe.closed == {node.address: "no answer", node.mutual_address: "no answer"}
 
-    os.mkfifo(fifo := node.folder / "fifo.yaml")
+    os.mkfifo(fifo := node.directory / "fifo.yaml")
     writer = os.open(fifo, os.O_RDWR)  # until it is closed, a read waits
     try:
         [line] = lines(await diagnose(fifo, timeout_s=0.05), "disk")

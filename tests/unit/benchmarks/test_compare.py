@@ -82,8 +82,8 @@ def test_a_figure_that_one_side_lacks_is_left_out() -> None:
 
 
 def test_a_checkout_directory_is_used_as_is() -> None:
-    with checkout(str(ROOT)) as folder:
-        assert folder == ROOT
+    with checkout(str(ROOT)) as directory:
+        assert directory == ROOT
 
 
 def test_an_unknown_checkout_or_revision_is_refused_with_a_message(tmp_path: Path) -> None:

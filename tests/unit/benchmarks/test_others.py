@@ -91,8 +91,8 @@ def test_each_installed_system_can_be_measured(system: System, monkeypatch: pyte
         pytest.skip(f"{missing} is not installed")
     monkeypatch.setattr(sys.modules[type(system).__module__], "free_ports", ports.free_ports)
     with (
-        tempfile.TemporaryDirectory() as folder,
-        system.running(Path(folder)) as measure,
+        tempfile.TemporaryDirectory() as directory,
+        system.running(Path(directory)) as measure,
     ):  # only root can enter pytest's directory
         found = measure(8, 0.5)
     assert found.msg_per_s > 0

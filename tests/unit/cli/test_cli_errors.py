@@ -16,7 +16,7 @@ from replicad.errors import (
     BadRequest,
     ConfigError,
     DamagedError,
-    DataFolderError,
+    DataDirectoryError,
     ExitCode,
     IdConflict,
     InvariantError,
@@ -61,7 +61,7 @@ def test_every_service_error_has_its_own_codes(kind: type[ServiceError]) -> None
     [
         (ConfigError(["a: 1", "b: 2"]), 3),
         (KeyFileError("no key"), 3),
-        (DataFolderError("in use"), 3),
+        (DataDirectoryError("in use"), 3),
         (DamagedError("no database"), 11),
         (PeerError("gap", "a record is missing"), 1),
     ],

@@ -39,8 +39,8 @@ nodes:
 """
 
 
-def write(folder: Path, text: str) -> Path:
-    path = folder / "replicad.yaml"
+def write(directory: Path, text: str) -> Path:
+    path = directory / "replicad.yaml"
     path.write_text(text, encoding="utf-8")
     return path
 
@@ -213,8 +213,8 @@ def test_errors_are_in_file_order_with_the_environment_last(tmp_path: Path) -> N
 def test_a_missing_file_or_a_directory_is_reported_with_a_remedy(tmp_path: Path) -> None:
     (missing,) = faults_in(tmp_path / "none.yaml")
     assert missing.startswith("none.yaml: no such file; give the path with --config")
-    (folder,) = faults_in(tmp_path)
-    assert "cannot be read (Is a directory); check the path" in folder
+    (directory,) = faults_in(tmp_path)
+    assert "cannot be read (Is a directory); check the path" in directory
 
 
 @pytest.mark.parametrize(
@@ -263,11 +263,11 @@ def test_any_edit_of_a_valid_file_raises_only_config_errors(tmp_path: Path, at: 
 # --- the example that ships -------------------------------------------------------------------------------------
 
 
-def example_with_keys(folder: Path, example: Path = EXAMPLE) -> str:
+def example_with_keys(directory: Path, example: Path = EXAMPLE) -> str:
     """Return the example with the public keys filled in."""
 
     def line(match: re.Match[str]) -> str:
-        return generate(match[1], folder / f"{match[1]}.key")
+        return generate(match[1], directory / f"{match[1]}.key")
 
     text, filled = re.subn(r"(node-\d)\+00000000\+PUT\S+", line, example.read_text(encoding="utf-8"))
     assert filled == 3

@@ -58,13 +58,13 @@ def config(tmp_path: Path) -> Path:
 
 def file_errors(config: Path) -> list[str]:
     """Return the relevant part of the errors about the missing files."""
-    folder = config.parent
+    directory = config.parent
     return [
-        f"key: {folder}/node.key: no such key file",
-        f"tls.certificate: {folder}/node-1.crt: no such file",
-        f"tls.key: {folder}/tls.key: no such key file",
-        f"tls.ca: {folder}/ca.crt: no such file",
-        f"tokens_file: {folder}/tokens.yaml: no such tokens file",
+        f"key: {directory}/node.key: no such key file",
+        f"tls.certificate: {directory}/node-1.crt: no such file",
+        f"tls.key: {directory}/tls.key: no such key file",
+        f"tls.ca: {directory}/ca.crt: no such file",
+        f"tokens_file: {directory}/tokens.yaml: no such tokens file",
     ]
 
 

@@ -26,7 +26,7 @@ def cluster(tmp_path: Path) -> Iterator[DevCluster]:
 
 
 def set_mode(node: DevNode, *modes: str) -> None:
-    (node.folder / "mode").write_text(" ".join(modes))
+    (node.directory / "mode").write_text(" ".join(modes))
 
 
 def test_started_nodes_are_ready_and_their_pid_files_name_them(cluster: DevCluster) -> None:

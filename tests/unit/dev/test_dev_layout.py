@@ -70,7 +70,7 @@ def test_secrets_are_readable_only_by_their_owner(tmp_path: Path) -> None:
 
 
 def test_sourcing_the_env_file_gives_a_shell_what_a_client_needs(tmp_path: Path) -> None:
-    made = layout.create(tmp_path / "it's a folder", ports=[6001, 6002])
+    made = layout.create(tmp_path / "it's a directory", ports=[6001, 6002])
     made.publish_env()
 
     shell = subprocess.run(

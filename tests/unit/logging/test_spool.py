@@ -48,7 +48,7 @@ def test_an_entry_may_be_larger_than_one_read(tmp_path: Path) -> None:
 
 def test_a_file_is_private_and_is_taken_over_only_after_its_owner_has_closed_it(spool: Spool) -> None:
     spool.append(MESSAGE)
-    (path,) = spool.folder.iterdir()
+    (path,) = spool.directory.iterdir()
     assert path.stat().st_mode & 0o777 == 0o600
     assert SpoolFile.take_over(path) is None
     spool.close()
@@ -70,7 +70,7 @@ def test_links_and_files_of_other_users_are_not_taken_over(tmp_path: Path, monke
 
 def test_a_full_file_shrinks_while_it_is_sent(spool: Spool) -> None:
     def sizes() -> list[int]:
-        return [path.stat().st_size // len(ENTRY) for path in spool.folder.iterdir()]
+        return [path.stat().st_size // len(ENTRY) for path in spool.directory.iterdir()]
 
     for _ in range(8):
         spool.append(MESSAGE)
@@ -98,4 +98,4 @@ def test_a_full_disk_leaves_no_partial_entry_and_does_not_stop_sending(spool: Sp
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     spool.append(MESSAGE)
-    assert (spool.next_lines(), len(list(spool.folder.iterdir()))) == (2 * [ENTRY], 1)
+    assert (spool.next_lines(), len(list(spool.directory.iterdir()))) == (2 * [ENTRY], 1)

@@ -18,7 +18,7 @@ from replicad.node.missing_keys import FILE_NAME, missing_keys, record_and_check
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import verify_folder
+from replicad.storage.verify import verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, signer
 
 
@@ -26,21 +26,21 @@ def line(node: str, generation: int = 1) -> str:
     return signer(node, generation).verifier.line
 
 
-def mapping(folder: Path, *nodes: str, **more: Any) -> dict[str, Any]:
+def mapping(directory: Path, *nodes: str, **more: Any) -> dict[str, Any]:
     entries = [
         {"name": name, "address": f"127.0.0.1:{5000 + index}", "public_key": line(name)}
         for index, name in enumerate(nodes)
     ]
     own = {"cluster": CLUSTER, "node": "n2", "role": "worker", "listen": "127.0.0.1:5001"}
-    return {**own, "data_dir": str(folder), "key": "n2.key", "nodes": entries, **more}
+    return {**own, "data_dir": str(directory), "key": "n2.key", "nodes": entries, **more}
 
 
-def config(folder: Path, *nodes: str, **more: Any) -> Config:
-    return parse(mapping(folder, *nodes, **more), env={})
+def config(directory: Path, *nodes: str, **more: Any) -> Config:
+    return parse(mapping(directory, *nodes, **more), env={})
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     """The log of n2: offsets 0 to 3 are signed by n1, 4 and 5 by n3, 6 to 8 by n1 with its next key, 9 by n2."""
     log = LogBuilder()
     log.add_epoch(1)
@@ -63,62 +63,62 @@ FORMER = [{"public_key": line("n1"), "until": 4}]
 NOW = {"name": "n1", "address": "127.0.0.1:5000", "public_key": line("n1", 2)}
 
 
-def with_next_key(folder: Path, **more: Any) -> Config:
+def with_next_key(directory: Path, **more: Any) -> Config:
     """Return the config in which n1 has its next key."""
-    nodes = [{**NOW, **more}, *mapping(folder, "n2", "n3")["nodes"]]
+    nodes = [{**NOW, **more}, *mapping(directory, "n2", "n3")["nodes"]]
     nodes[1]["address"], nodes[2]["address"] = "127.0.0.1:5001", "127.0.0.1:5002"
-    return config(folder, nodes=nodes)
+    return config(directory, nodes=nodes)
 
 
-def test_the_suggested_lines_for_a_former_node_make_the_log_verify(folder: Path) -> None:
-    record_and_check_keys(with_next_key(folder, former_keys=FORMER))  # the node has run with this
-    (missing,) = missing_keys(config(folder, "n2", "n3"))
+def test_the_suggested_lines_for_a_former_node_make_the_log_verify(directory: Path) -> None:
+    record_and_check_keys(with_next_key(directory, former_keys=FORMER))  # the node has run with this
+    (missing,) = missing_keys(config(directory, "n2", "n3"))
     assert "signed records below offset 9" in missing.fault
     assert "under `former_nodes` in every node's config" in missing.remedy
     entry = yaml.safe_load(missing.remedy.partition("nodes: ")[2])
     assert entry == [
         {"name": "n1", "keys": [{"public_key": line("n1", 2), "until": 9}, {"public_key": line("n1"), "until": 4}]}
     ]
-    cured = config(folder, "n2", "n3", former_nodes=entry)
+    cured = config(directory, "n2", "n3", former_nodes=entry)
     assert missing_keys(cured) == []
-    assert verify_folder(folder, cluster=CLUSTER, keyring=keyring_of(cured)).ok
+    assert verify_directory(directory, cluster=CLUSTER, keyring=keyring_of(cured)).ok
 
 
-def test_the_suggested_line_for_a_rotated_key_makes_the_log_verify(folder: Path) -> None:
-    record_and_check_keys(config(folder, "n1", "n2", "n3"))
-    (missing,) = missing_keys(with_next_key(folder))
+def test_the_suggested_line_for_a_rotated_key_makes_the_log_verify(directory: Path) -> None:
+    record_and_check_keys(config(directory, "n1", "n2", "n3"))
+    (missing,) = missing_keys(with_next_key(directory))
     assert "under `former_keys` of n1 in every node's config" in missing.remedy
     entry = yaml.safe_load(missing.remedy.partition("nodes: ")[2])
     assert entry == FORMER
-    cured = with_next_key(folder, former_keys=entry)
+    cured = with_next_key(directory, former_keys=entry)
     assert missing_keys(cured) == []
-    assert verify_folder(folder, cluster=CLUSTER, keyring=keyring_of(cured)).ok
+    assert verify_directory(directory, cluster=CLUSTER, keyring=keyring_of(cured)).ok
 
 
-def test_a_key_that_the_node_never_knew_must_be_looked_up_elsewhere(folder: Path) -> None:
-    (missing,) = missing_keys(config(folder, "n2", "n3"))
+def test_a_key_that_the_node_never_knew_must_be_looked_up_elsewhere(directory: Path) -> None:
+    (missing,) = missing_keys(config(directory, "n2", "n3"))
     assert "- {name: n1, keys: [{public_key: PUBLIC-LINE, until: 9}]}" in missing.remedy
     assert "PUBLIC-LINE: the former public_key of n1" in missing.remedy
 
 
-def test_a_key_that_the_config_has_withdrawn_is_not_missing(folder: Path) -> None:
-    assert missing_keys(with_next_key(folder, former_keys=[{"public_key": line("n1"), "until": 0}])) == []
+def test_a_key_that_the_config_has_withdrawn_is_not_missing(directory: Path) -> None:
+    assert missing_keys(with_next_key(directory, former_keys=[{"public_key": line("n1"), "until": 0}])) == []
 
 
-def test_invalid_entries_in_the_known_keys_file_are_ignored(folder: Path) -> None:
-    (folder / FILE_NAME).write_bytes(b"\xff\n")
-    assert len(record_and_check_keys(config(folder, "n2", "n3"))) == 1
-    assert (folder / FILE_NAME).read_text().splitlines() == [line("n2"), line("n3")]
+def test_invalid_entries_in_the_known_keys_file_are_ignored(directory: Path) -> None:
+    (directory / FILE_NAME).write_bytes(b"\xff\n")
+    assert len(record_and_check_keys(config(directory, "n2", "n3"))) == 1
+    assert (directory / FILE_NAME).read_text().splitlines() == [line("n2"), line("n3")]
 
 
 def test_check_config_reports_a_key_that_signed_the_log_of_this_host(
-    folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    directory: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for variable in ("AUTH_TOKEN", "PORT", "MACHINE_ID", "CREDENTIALS_DIRECTORY"):
         monkeypatch.delenv(variable, raising=False)
-    settings = mapping(folder, "n2", "n3")
-    settings["nodes"][0]["public_key"] = signing_key.generate("n2", folder.parent / "n2.key")
-    file = folder.parent / "replicad.yaml"
+    settings = mapping(directory, "n2", "n3")
+    settings["nodes"][0]["public_key"] = signing_key.generate("n2", directory.parent / "n2.key")
+    file = directory.parent / "replicad.yaml"
     file.write_text(yaml.safe_dump(settings))
     assert command.main(["--config", str(file), "--check-config"]) == ExitCode.CONFIG
     faults = capsys.readouterr().err.splitlines()
@@ -126,10 +126,10 @@ def test_check_config_reports_a_key_that_signed_the_log_of_this_host(
     assert "under `former_keys` of n2" in faults[1]
 
 
-def test_commands_do_not_report_a_missing_key_as_damage(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    record_and_check_keys(config(folder, "n1", "n2", "n3"))
-    file, copy = folder.parent / "replicad.yaml", folder.parent / "copy"
-    file.write_text(yaml.safe_dump(mapping(folder, "n2", "n3")))
+def test_commands_do_not_report_a_missing_key_as_damage(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    record_and_check_keys(config(directory, "n1", "n2", "n3"))
+    file, copy = directory.parent / "replicad.yaml", directory.parent / "copy"
+    file.write_text(yaml.safe_dump(mapping(directory, "n2", "n3")))
     assert main(["verify", "--config", str(file)]) == ExitCode.VERIFY_FAILED
     out, err = capsys.readouterr()
     assert out.startswith("not verified, a public key is missing: node n2 ")
@@ -140,10 +140,10 @@ def test_commands_do_not_report_a_missing_key_as_damage(folder: Path, capsys: py
     assert not copy.exists()
 
 
-def test_damage_is_reported_even_if_a_key_is_missing_too(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    file = folder.parent / "replicad.yaml"
-    file.write_text(yaml.safe_dump(mapping(folder, "n1", "n2")))
-    with closing(sqlite3.connect(folder / "log.db")) as database, database:
+def test_damage_is_reported_even_if_a_key_is_missing_too(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    file = directory.parent / "replicad.yaml"
+    file.write_text(yaml.safe_dump(mapping(directory, "n1", "n2")))
+    with closing(sqlite3.connect(directory / "log.db")) as database, database:
         database.execute("DELETE FROM batches WHERE first_offset = 0")
     assert main(["verify", "--config", str(file)]) == ExitCode.VERIFY_FAILED
     out, err = capsys.readouterr()

@@ -15,8 +15,8 @@ NEW, OLD = ("bmV3LW5ldy1uZXctbmV3LW5ldy1uZXctbmV3LW5ldy0=", "b2xkLW9sZC1vbGQtb2x
 BAD = "c2VjcmV0LXNlY3JldC1zZWNyZXQtc2VjcmV0LXNlY3J="  # as long as a key, but no 32 bytes
 
 
-def key_file(folder: Path, content: str, *, mode: int = 0o600) -> Path:
-    path = folder / "fernet.key"
+def key_file(directory: Path, content: str, *, mode: int = 0o600) -> Path:
+    path = directory / "fernet.key"
     path.write_text(content)
     path.chmod(mode)
     return path

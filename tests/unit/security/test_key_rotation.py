@@ -66,7 +66,7 @@ def test_an_interrupted_activation_leaves_a_usable_key_and_can_be_resumed(
         owner, name = {
             "link": (os, "link"),
             "replace": (Path, "replace"),
-            "sync": (key_rotation, "sync_folder"),
+            "sync": (key_rotation, "sync_directory"),
         }[call]
         patch.setattr(owner, name, die)
         with pytest.raises(Killed):

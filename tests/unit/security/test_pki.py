@@ -23,21 +23,21 @@ from tests.support.certificates import now
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     return tmp_path / "pki"
 
 
 @pytest.fixture
-def ca(folder: Path) -> Authority:
-    return Authority.create(folder, name="test CA", days=100, now=now())[0]
+def ca(directory: Path) -> Authority:
+    return Authority.create(directory, name="test CA", days=100, now=now())[0]
 
 
 def issue(ca: Authority, name: str = "node-1", *, kind: str = NODE, hosts: tuple[str, ...] = ("h",)) -> Entry:
     return ca.issue(name, kind=kind, hosts=hosts, days=30, now=now(), force=False)[0]
 
 
-def contents(folder: Path) -> dict[str, bytes]:
-    return {path.name: path.read_bytes() for path in folder.iterdir()}
+def contents(directory: Path) -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
 def value(certificate: x509.Certificate, kind: type[x509.ExtensionType]) -> tuple[object, bool]:
@@ -95,11 +95,11 @@ def test_an_invalid_name_is_refused(ca: Authority, name: str) -> None:
         issue(ca, name)
 
 
-def test_keys_are_readable_only_by_their_owner(ca: Authority, folder: Path) -> None:
+def test_keys_are_readable_only_by_their_owner(ca: Authority, directory: Path) -> None:
     issue(ca)
-    modes = {path.name: stat.S_IMODE(path.stat().st_mode) for path in folder.iterdir()}
+    modes = {path.name: stat.S_IMODE(path.stat().st_mode) for path in directory.iterdir()}
     assert modes == {".lock": 0o600, "ca.key": 0o600, "ca.crt": 0o644, "node-1.key": 0o600, "node-1.crt": 0o644}
-    assert stat.S_IMODE(folder.stat().st_mode) == 0o700
+    assert stat.S_IMODE(directory.stat().st_mode) == 0o700
 
 
 def test_a_leaf_never_outlives_its_ca(ca: Authority) -> None:
@@ -107,21 +107,21 @@ def test_a_leaf_never_outlives_its_ca(ca: Authority) -> None:
     assert entry.expires_s == certificates.not_after_s(ca.bundle[0])
 
 
-def test_every_step_is_idempotent(ca: Authority, folder: Path) -> None:
+def test_every_step_is_idempotent(ca: Authority, directory: Path) -> None:
     issue(ca)
-    before = contents(folder)
-    again, made = Authority.create(folder, name="another name", days=1, now=now())
+    before = contents(directory)
+    again, made = Authority.create(directory, name="another name", days=1, now=now())
     assert not made
     assert again.issue("node-1", kind=NODE, hosts=("h",), days=30, now=now(), force=False)[1] is False
-    assert contents(folder) == before
+    assert contents(directory) == before
 
 
-def test_concurrent_creation_yields_one_ca(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_creation_yields_one_ca(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise both would write their files, leaving the key of one and the bundle of the other."""
     new_ca, made = pki._new_ca, list[bool]()
 
     def create() -> None:
-        made.append(Authority.create(folder, name="test CA", days=100, now=now())[1])
+        made.append(Authority.create(directory, name="test CA", days=100, now=now())[1])
 
     def new_ca_while_another_comes(*arguments: Any, **named: Any) -> Any:
         monkeypatch.setattr(pki, "_new_ca", new_ca)
@@ -135,77 +135,77 @@ def test_concurrent_creation_yields_one_ca(folder: Path, monkeypatch: pytest.Mon
     create()
     other.join()
     assert sorted(made) == [False, True]  # the second may report first
-    assert len(Authority.open(folder).bundle) == 1
+    assert len(Authority.open(directory).bundle) == 1
 
 
-def test_opening_a_ca_for_a_change_waits_for_other_writers(ca: Authority, folder: Path) -> None:
+def test_opening_a_ca_for_a_change_waits_for_other_writers(ca: Authority, directory: Path) -> None:
     done: list[str] = []
 
     def renew() -> None:
-        with Authority.changing(folder) as ours:
+        with Authority.changing(directory) as ours:
             ours.add_ca(days=100, now=now(), force=False)
             done.append("renewed")
 
     other = Thread(target=renew)
-    with Authority.changing(folder) as authority:
+    with Authority.changing(directory) as authority:
         other.start()
         other.join(0.5)  # long enough for the unwanted event to occur
         assert done == []
         issue(authority)
     other.join()
     assert done == ["renewed"]
-    entry = Authority.open(folder).find("node-1")
+    entry = Authority.open(directory).find("node-1")
     assert entry is not None
     assert not entry.current
 
 
-def test_a_differing_certificate_is_replaced_only_with_force(ca: Authority, folder: Path) -> None:
+def test_a_differing_certificate_is_replaced_only_with_force(ca: Authority, directory: Path) -> None:
     issue(ca)
-    before = contents(folder)
+    before = contents(directory)
     for kind, hosts in ((NODE, ("other",)), (CLIENT, ())):
         with pytest.raises(OperatorError, match=r"node-1\.crt exists: node, names node-1, h, expires .*--force"):
             ca.issue("node-1", kind=kind, hosts=hosts, days=30, now=now(), force=False)
-    assert contents(folder) == before
+    assert contents(directory) == before
     entry, made = ca.issue("node-1", kind=NODE, hosts=("other",), days=30, now=now(), force=True)
     assert made
     assert entry.names == ["node-1", "other"]
-    assert (folder / "node-1.key").read_bytes() != before["node-1.key"]
+    assert (directory / "node-1.key").read_bytes() != before["node-1.key"]
 
 
-def test_an_interrupted_issue_resumes_with_its_key(ca: Authority, folder: Path) -> None:
+def test_an_interrupted_issue_resumes_with_its_key(ca: Authority, directory: Path) -> None:
     issue(ca)
-    key = (folder / "node-1.key").read_bytes()
-    (folder / "node-1.crt").unlink()
+    key = (directory / "node-1.key").read_bytes()
+    (directory / "node-1.crt").unlink()
     entry = issue(ca)
-    assert (folder / "node-1.key").read_bytes() == key
-    assert entry.certificate == certificates.parse_certificates((folder / "node-1.crt").read_bytes())[0]
+    assert (directory / "node-1.key").read_bytes() == key
+    assert entry.certificate == certificates.parse_certificates((directory / "node-1.crt").read_bytes())[0]
 
 
-def test_a_node_signing_key_is_never_reused_or_overwritten(ca: Authority, folder: Path) -> None:
-    generate("node-1", folder / "node-1.key")
-    before = contents(folder)
+def test_a_node_signing_key_is_never_reused_or_overwritten(ca: Authority, directory: Path) -> None:
+    generate("node-1", directory / "node-1.key")
+    before = contents(directory)
     with pytest.raises(OperatorError, match=r"node-1\.key exists and is not a key of this CA's directory"):
         issue(ca)
-    assert contents(folder) == before
+    assert contents(directory) == before
 
 
-def test_a_renewal_has_the_same_names_with_a_new_key_or_the_old_one(ca: Authority, folder: Path) -> None:
+def test_a_renewal_has_the_same_names_with_a_new_key_or_the_old_one(ca: Authority, directory: Path) -> None:
     entry = issue(ca, hosts=("192.0.2.1", "x.example"))
-    key = (folder / "node-1.key").read_bytes()
+    key = (directory / "node-1.key").read_bytes()
     kept = ca.renew(entry, days=60, now=now(), keep_key=True)
-    assert (folder / "node-1.key").read_bytes() == key
+    assert (directory / "node-1.key").read_bytes() == key
     renewed = ca.renew(entry, days=60, now=now())
-    assert (folder / "node-1.key").read_bytes() != key
+    assert (directory / "node-1.key").read_bytes() != key
     for each in (kept, renewed):
         assert (each.names, each.kind) == (entry.names, NODE)
         assert each.expires_s > entry.expires_s
         assert each.certificate.serial_number != entry.certificate.serial_number
 
 
-def test_the_old_ca_is_kept_until_no_local_certificate_depends_on_it(ca: Authority, folder: Path) -> None:
+def test_the_old_ca_is_kept_until_no_local_certificate_depends_on_it(ca: Authority, directory: Path) -> None:
     entry = issue(ca)
     ca.add_ca(days=100, now=now(), force=False)
-    ca = Authority.open(folder)
+    ca = Authority.open(directory)
     new, old = ca.bundle
     assert new.subject != old.subject
     found = ca.find("node-1")
@@ -220,33 +220,33 @@ def test_the_old_ca_is_kept_until_no_local_certificate_depends_on_it(ca: Authori
     renewed = ca.renew(entry, days=30, now=now())
     assert certificates.path_of([renewed.certificate], [new])
     assert ca.drop_old_cas(force=False) == 1
-    assert Authority.open(folder).bundle == (new,)
-    assert Authority.open(folder).drop_old_cas(force=False) == 0
+    assert Authority.open(directory).bundle == (new,)
+    assert Authority.open(directory).drop_old_cas(force=False) == 0
 
 
-def test_an_interrupted_ca_renewal_is_completed(ca: Authority, folder: Path) -> None:
-    bundle = (folder / "ca.crt").read_bytes()
+def test_an_interrupted_ca_renewal_is_completed(ca: Authority, directory: Path) -> None:
+    bundle = (directory / "ca.crt").read_bytes()
     ca.add_ca(days=100, now=now(), force=False)
-    both = (folder / "ca.crt").read_bytes()
-    (folder / "ca.crt").write_bytes(bundle)  # as it was: ca.key alone was written
-    assert len(Authority.open(folder).bundle) == 2
-    assert (folder / "ca.crt").read_bytes() == both
+    both = (directory / "ca.crt").read_bytes()
+    (directory / "ca.crt").write_bytes(bundle)  # as it was: ca.key alone was written
+    assert len(Authority.open(directory).bundle) == 2
+    assert (directory / "ca.crt").read_bytes() == both
 
 
-def test_a_damaged_or_missing_ca_is_reported_and_never_recreated(folder: Path, ca: Authority) -> None:
-    key = (folder / "ca.key").read_bytes()
-    (folder / "ca.key").write_bytes(key[:100])
+def test_a_damaged_or_missing_ca_is_reported_and_never_recreated(directory: Path, ca: Authority) -> None:
+    key = (directory / "ca.key").read_bytes()
+    (directory / "ca.key").write_bytes(key[:100])
     with pytest.raises(OperatorError, match="is damaged"):
-        Authority.open(folder)
-    (folder / "ca.key").unlink()
+        Authority.open(directory)
+    (directory / "ca.key").unlink()
     with pytest.raises(OperatorError, match="contains no CA; create one: replicad-cli pki init"):
-        Authority.open(folder)
+        Authority.open(directory)
     with pytest.raises(OperatorError, match=r"exists, but not its ca\.key"):
-        Authority.create(folder, name="x", days=1, now=now())
+        Authority.create(directory, name="x", days=1, now=now())
 
 
-def test_an_expired_ca_issues_nothing(folder: Path) -> None:
-    ca, _ = Authority.create(folder, name="test CA", days=1, now=now() - timedelta(days=5))
+def test_an_expired_ca_issues_nothing(directory: Path) -> None:
+    ca, _ = Authority.create(directory, name="test CA", days=1, now=now() - timedelta(days=5))
     with pytest.raises(OperatorError, match=r"the CA expired on .*pki renew ca"):
         issue(ca)
 
@@ -256,7 +256,7 @@ def test_usages_have_readable_names(ca: Authority) -> None:
     assert said == [["server", "client"], ["client"], ["issue"]]
 
 
-def test_a_folder_without_a_ca_gets_no_lock_file(tmp_path: Path) -> None:
+def test_a_directory_without_a_ca_gets_no_lock_file(tmp_path: Path) -> None:
     with pytest.raises(OperatorError, match="contains no CA"), Authority.changing(tmp_path):
         pass
     assert not list(tmp_path.iterdir())

@@ -139,7 +139,7 @@ def test_two_generated_keys_differ(tmp_path: Path) -> None:
     assert generate("node-1", tmp_path / "a") != generate("node-1", tmp_path / "b")
 
 
-@pytest.mark.parametrize("what", ["file", "dangling link", "folder"])
+@pytest.mark.parametrize("what", ["file", "dangling link", "directory"])
 def test_existing_files_are_never_overwritten(what: str, tmp_path: Path) -> None:
     path = tmp_path / "node.key"
     if what == "file":
@@ -244,10 +244,10 @@ def test_anything_but_an_unencrypted_ed25519_key_is_refused_with_a_remedy(tmp_pa
         assert "replicad-cli keys generate node-1" in text
 
 
-def test_a_folder_or_a_fifo_is_refused_at_once(tmp_path: Path) -> None:
-    (tmp_path / "folder").mkdir(mode=0o700)
+def test_a_directory_or_a_fifo_is_refused_at_once(tmp_path: Path) -> None:
+    (tmp_path / "directory").mkdir(mode=0o700)
     os.mkfifo(tmp_path / "fifo", 0o600)
-    for name in ("folder", "fifo"):
+    for name in ("directory", "fifo"):
         assert "is not a regular file" in refusal(lambda name=name: load_signer(tmp_path / name, "node-1", env={}))  # type: ignore[misc]
 
 

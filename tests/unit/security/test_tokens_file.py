@@ -114,10 +114,10 @@ def test_an_error_names_its_line(tmp_path: Path) -> None:
     assert [line.split(": ")[0] for line in caught.value.faults] == [f"{path}:3", f"{path}:4"]
 
 
-@pytest.mark.parametrize("what", ["missing", "folder", "fifo"])
+@pytest.mark.parametrize("what", ["missing", "directory", "fifo"])
 def test_a_path_that_is_not_a_file_is_reported_with_a_remedy(tmp_path: Path, what: str) -> None:
     path = tmp_path / "tokens.yaml"
-    if what == "folder":
+    if what == "directory":
         path.mkdir()
     elif what == "fifo":
         os.mkfifo(path)

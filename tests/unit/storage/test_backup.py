@@ -13,15 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, DataFolderError, DiskFullError
+from replicad.errors import DamagedError, DataDirectoryError, DiskFullError
 from replicad.log.state import Membership
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
-from replicad.storage.lock import FolderLock
+from replicad.storage.lock import DirectoryLock
 from replicad.storage.reader import LogReader
 from replicad.storage.restore import EPOCHS_SKIPPED
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import Report, verify_folder
+from replicad.storage.verify import Report, verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, keyring
 
 COMMITTED = 40
@@ -30,8 +30,8 @@ COMMITTED = 40
 class Node:
     """A node's data directory, log and writer, as in a daemon."""
 
-    def __init__(self, folder: Path) -> None:
-        self.data_dir = folder / "data"
+    def __init__(self, directory: Path) -> None:
+        self.data_dir = directory / "data"
         self.log = LogBuilder("n1")
         self.log.add_epoch(1)
         for _ in range(60):
@@ -57,9 +57,9 @@ def node(tmp_path: Path) -> Iterator[Node]:
 @pytest.fixture
 def outside(tmp_path: Path) -> Path:
     """The target directory for backups."""
-    folder = tmp_path / "backups"
-    folder.mkdir()
-    return folder
+    directory = tmp_path / "backups"
+    directory.mkdir()
+    return directory
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def backup_of(node: Node, target: Path, *, cluster: str = CLUSTER) -> Backup:
 
 
 def verify_report(path: Path) -> Report:
-    return verify_folder(path, cluster=CLUSTER, keyring=keyring())
+    return verify_directory(path, cluster=CLUSTER, keyring=keyring())
 
 
 def restored(file: Path, data_dir: Path, *, node: str = "n3", cluster: str = CLUSTER) -> Report:
@@ -95,8 +95,8 @@ def restored(file: Path, data_dir: Path, *, node: str = "n3", cluster: str = CLU
     )
 
 
-def names(folder: Path) -> list[str]:
-    return sorted(each.name for each in folder.iterdir())
+def names(directory: Path) -> list[str]:
+    return sorted(each.name for each in directory.iterdir())
 
 
 def test_a_live_backup_holds_the_whole_log_in_one_private_file(node: Node, outside: Path) -> None:
@@ -173,10 +173,10 @@ def test_truncation_and_appends_during_a_backup_are_not_reported_as_damage(
 
 def test_a_backup_overwrites_nothing(node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (outside / "one").write_text("precious")
-    with pytest.raises(DataFolderError, match="exists and is not overwritten"):
+    with pytest.raises(DataDirectoryError, match="exists and is not overwritten"):
         backup_of(node, outside / "one")
     monkeypatch.setattr(os.path, "lexists", lambda _: False)  # it appears after the check
-    with pytest.raises(DataFolderError, match="was created meanwhile"):
+    with pytest.raises(DataDirectoryError, match="was created meanwhile"):
         backup_of(node, outside / "one")
     assert names(outside) == ["one"]
     assert (outside / "one").read_text() == "precious"
@@ -202,7 +202,7 @@ def test_a_foreign_path_at_the_temporary_name_is_not_emptied(
     elsewhere.mkdir()
     (elsewhere / "one").write_text("precious")
     way.symlink_to(elsewhere) if kind == "link" else way.write_text("precious")
-    with pytest.raises(DataFolderError, match=r"unfinished exists and is not a directory of this user: remove it"):
+    with pytest.raises(DataDirectoryError, match=r"unfinished exists and is not a directory of this user: remove it"):
         backup_of(node, outside / "one")
     assert names(elsewhere) == ["one"]
     assert names(outside) == [way.name]
@@ -211,8 +211,8 @@ def test_a_foreign_path_at_the_temporary_name_is_not_emptied(
 def test_concurrent_backups_into_one_directory_are_refused(node: Node, outside: Path) -> None:
     running = outside / f".replicad-backup-{CLUSTER}-n2.unfinished"
     running.mkdir()
-    lock = FolderLock(running)
-    with pytest.raises(DataFolderError, match="in use by process"):
+    lock = DirectoryLock(running)
+    with pytest.raises(DataDirectoryError, match="in use by process"):
         backup_of(node, outside / "one")
     lock.close()
     assert names(outside) == [running.name]
@@ -228,16 +228,16 @@ def test_a_damaged_log_gives_no_backup(node: Node, outside: Path) -> None:
 
 
 def test_a_foreign_or_missing_log_is_reported(node: Node, outside: Path, tmp_path: Path) -> None:
-    with pytest.raises(DataFolderError, match="belongs to cluster 'test', not 'other'"):
+    with pytest.raises(DataDirectoryError, match="belongs to cluster 'test', not 'other'"):
         backup_of(node, outside / "one", cluster="other")
     shutil.rmtree(node.data_dir)
-    with pytest.raises(DataFolderError, match="has no log"):
+    with pytest.raises(DataDirectoryError, match="has no log"):
         backup_of(node, outside / "one")
     assert names(outside) == []
 
 
 def test_a_missing_directory_is_reported(node: Node, tmp_path: Path) -> None:
-    with pytest.raises(DataFolderError, match=r"nowhere does not exist"):
+    with pytest.raises(DataDirectoryError, match=r"nowhere does not exist"):
         backup_of(node, tmp_path / "nowhere" / "one")
 
 
@@ -273,43 +273,43 @@ def test_a_restored_node_owns_the_log_and_skips_far_ahead_in_epochs(node: Node, 
 
 def test_restore_accepts_only_an_empty_directory(node: Node, outside: Path, tmp_path: Path) -> None:
     backup_of(node, outside / "one")
-    folder = tmp_path / "new"
-    folder.mkdir(mode=0o700)
-    FolderLock(folder).close()  # as a daemon leaves it
-    (folder / "lost+found").mkdir()  # as a new disk has it
-    (folder / "log.db.restoring").write_bytes(b"half, of a run that was killed")
-    restored(outside / "one", folder)
-    before = (folder / "log.db").read_bytes()
-    with pytest.raises(DataFolderError, match=r"is not empty \(log.db\), and files are not overwritten"):
-        restored(outside / "one", folder)
-    assert (folder / "log.db").read_bytes() == before
-    assert names(folder) == ["lock", "log.db", "lost+found"]
+    directory = tmp_path / "new"
+    directory.mkdir(mode=0o700)
+    DirectoryLock(directory).close()  # as a daemon leaves it
+    (directory / "lost+found").mkdir()  # as a new disk has it
+    (directory / "log.db.restoring").write_bytes(b"half, of a run that was killed")
+    restored(outside / "one", directory)
+    before = (directory / "log.db").read_bytes()
+    with pytest.raises(DataDirectoryError, match=r"is not empty \(log.db\), and files are not overwritten"):
+        restored(outside / "one", directory)
+    assert (directory / "log.db").read_bytes() == before
+    assert names(directory) == ["lock", "log.db", "lost+found"]
 
 
 def test_leftovers_of_a_killed_restore_are_removed_by_the_next(
     node: Node, outside: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backup_of(node, outside / "one")
-    folder = tmp_path / "new"
+    directory = tmp_path / "new"
     child = os.fork()
     if not child:
         monkeypatch.setattr(restore, "intact_state", lambda *_: os.kill(os.getpid(), signal.SIGKILL))
         with suppress(BaseException):
-            restored(outside / "one", folder)
+            restored(outside / "one", directory)
         os._exit(1)
     assert os.WTERMSIG(os.waitpid(child, 0)[1]) == signal.SIGKILL
-    assert names(folder) == ["lock", "log.db.restoring", "log.db.restoring-shm", "log.db.restoring-wal"]
-    restored(outside / "one", folder)
-    assert names(folder) == ["lock", "log.db"]
+    assert names(directory) == ["lock", "log.db.restoring", "log.db.restoring-shm", "log.db.restoring-wal"]
+    restored(outside / "one", directory)
+    assert names(directory) == ["lock", "log.db"]
 
 
-def test_a_folder_that_a_daemon_holds_is_refused(node: Node, outside: Path, tmp_path: Path) -> None:
+def test_a_directory_that_a_daemon_holds_is_refused(node: Node, outside: Path, tmp_path: Path) -> None:
     backup_of(node, outside / "one")
-    with pytest.raises(DataFolderError, match="in use by process"):
+    with pytest.raises(DataDirectoryError, match="in use by process"):
         restored(outside / "one", node.data_dir)
 
 
-@pytest.mark.parametrize("spoil", ["garbage", "cut", "flipped", "folder", "missing"])
+@pytest.mark.parametrize("spoil", ["garbage", "cut", "flipped", "directory", "missing"])
 def test_an_invalid_backup_restores_nothing(node: Node, outside: Path, tmp_path: Path, spoil: str) -> None:
     file = outside / "one"
     backup_of(node, file)
@@ -322,7 +322,7 @@ def test_an_invalid_backup_restores_nothing(node: Node, outside: Path, tmp_path:
         case "flipped":
             at = whole.index(b"payload of m-000100")
             file.write_bytes(whole[:at] + b"q" + whole[at + 1 :])
-        case "folder":
+        case "directory":
             file = node.data_dir
         case "missing":
             file = outside / "none"
@@ -341,7 +341,7 @@ def test_a_file_with_a_wrong_header_is_reported_as_not_a_backup(
     else:
         file.write_bytes(content)
     for attempt in (verify_report, lambda file: restored(file, tmp_path / "new")):
-        with pytest.raises(DataFolderError, match="is not a backup of replicad"):
+        with pytest.raises(DataDirectoryError, match="is not a backup of replicad"):
             attempt(file)
 
 
@@ -358,20 +358,20 @@ def test_a_truncated_backup_is_reported_as_damaged(node: Node, outside: Path, tm
 def is_restored(file: Path, data_dir: Path) -> bool:
     try:
         return restored(file, data_dir).ok
-    except (DataFolderError, DamagedError):
+    except (DataDirectoryError, DamagedError):
         return False
 
 
 def test_a_backup_of_another_cluster_is_refused(node: Node, outside: Path, tmp_path: Path) -> None:
     backup_of(node, outside / "one")
-    with pytest.raises(DataFolderError, match="belongs to cluster 'test', not 'other'"):
+    with pytest.raises(DataDirectoryError, match="belongs to cluster 'test', not 'other'"):
         restored(outside / "one", tmp_path / "new", cluster="other")
     assert not (tmp_path / "new").exists()
 
 
 def test_a_live_database_is_not_accepted_as_a_backup(node: Node, tmp_path: Path) -> None:
     """Its newest records are in the WAL file."""
-    with pytest.raises(DataFolderError, match="is part of a data directory"):
+    with pytest.raises(DataDirectoryError, match="is part of a data directory"):
         restored(node.data_dir / "log.db", tmp_path / "new")
 
 
@@ -405,6 +405,6 @@ def test_a_full_disk_during_a_restore_leaves_the_directory_unchanged(
 def test_a_restore_refuses_the_log_id_of_the_original_cluster(node: Node, outside: Path) -> None:
     node.store.set_promise(4, "n1", Membership(log_id=7))
     backup_of(node, outside / "one")
-    with pytest.raises(DataFolderError, match="log id of the backup itself"):
+    with pytest.raises(DataDirectoryError, match="log id of the backup itself"):
         restored(outside / "one", outside / "data")
     assert names(outside) == ["one"]

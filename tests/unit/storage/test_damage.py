@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, DataFolderError, InvariantError, PromiseLostError
+from replicad.errors import DamagedError, DataDirectoryError, InvariantError, PromiseLostError
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring, NodeKey
@@ -20,7 +20,7 @@ from replicad.log.tree import Tree
 from replicad.storage.salvage import rebuilding
 from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import verify_folder
+from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker
 
 BATCHES, RECORDS = 6, 50
@@ -86,7 +86,7 @@ def test_a_corrupt_promise_is_not_used(data_dir: Path, statement: str) -> None:
         rebuilding(data_dir, cluster=CLUSTER, node=NODE),
     ):
         pass
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
+    report = verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert report.fault is not None
     assert (report.fault.offset, "checksum is wrong" in report.fault.reason) == (None, True)
 
@@ -151,7 +151,7 @@ def test_intact_batches_around_the_damage_are_readable(damaged: SqliteStore, dat
 
 def test_verify_names_the_damaged_batch(damaged: SqliteStore, data_dir: Path) -> None:
     damaged.close()
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
+    report = verify_directory(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
     assert report.fault is not None
     assert report.fault.offset is not None
     assert BAD <= report.fault.offset < BAD + RECORDS
@@ -198,7 +198,7 @@ def test_a_log_without_checksums_is_verified_by_its_signatures(data_dir: Path) -
     log = filled(data_dir)
     without_checksums(data_dir)
     before = (data_dir / "log.db").read_bytes()
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
+    report = verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert (report.fault, report.records, report.root) == (None, BATCHES * RECORDS, log.tree.root())
     assert (data_dir / "log.db").read_bytes() == before
 
@@ -208,10 +208,10 @@ def test_another_schema_version_is_refused_with_the_remedy(data_dir: Path, versi
     log = filled(data_dir)
     damage(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
     before = (data_dir / "log.db").read_bytes()
-    with pytest.raises(DataFolderError, match="run the release that wrote it"):
+    with pytest.raises(DataDirectoryError, match="run the release that wrote it"):
         opened(data_dir)
-    with pytest.raises(DataFolderError, match="run the release that wrote it"):
-        verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
+    with pytest.raises(DataDirectoryError, match="run the release that wrote it"):
+        verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert (data_dir / "log.db").read_bytes() == before
 
 
@@ -260,7 +260,7 @@ def test_a_scrub_finds_damage_and_a_copy_from_another_node_repairs_it(damaged: S
     damaged.replace(gap, verified_batches(log, damaged, gap))
     assert scrub_all(damaged).fault is None
     damaged.close()
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
+    report = verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert (report.fault, report.records) == (None, BATCHES * RECORDS)
 
 
@@ -284,7 +284,7 @@ def test_derived_data_is_rebuilt_from_the_log(data_dir: Path, statement: str) ->
         batch = fault.append.batch
         store.replace(Gap(batch.first_offset, batch.end, 1, None), [fault.append])
         assert scrub_all(store).fault is None
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
+    report = verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert report.fault is None
 
 
@@ -483,7 +483,7 @@ def test_an_undecodable_name_counts_as_damage_not_as_a_foreign_file(data_dir: Pa
     with pytest.raises(DamagedError, match="UTF-8"):
         opened(data_dir)
     with pytest.raises(DamagedError, match="UTF-8"):
-        verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
+        verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     with (
         pytest.raises(PromiseLostError, match="UTF-8"),
         rebuilding(data_dir, cluster=CLUSTER, node=NODE),
@@ -535,7 +535,7 @@ def test_a_flipped_bit_in_the_wal_never_drops_commits_silently(
     before = (data_dir / "log.db-wal").read_bytes()
     with pytest.raises(PromiseLostError, match="start the node with an empty data directory"):
         opened(data_dir)
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
+    report = verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert not report.ok
     with (
         pytest.raises(PromiseLostError),
@@ -644,5 +644,5 @@ def test_records_of_a_later_epoch_raise_the_promise(data_dir: Path) -> None:
         assert (state.promised_epoch, state.promised_to, state.commit_size) == (4, "node-2", BAD)
         assert state.size == BATCHES * RECORDS + RECORDS
     keyring = Keyring({"node-2": [NodeKey(other.key.key_id, other.key)]})
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=keyring)
+    report = verify_directory(data_dir, cluster=CLUSTER, keyring=keyring)
     assert report.fault is None

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DataFolderError
+from replicad.errors import DataDirectoryError
 from replicad.log.state import Membership, StoreState
 from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.sqlite import SqliteStore
@@ -38,7 +38,7 @@ def test_a_node_of_a_started_cluster_is_not_marked(tmp_path: Path, master: str, 
         store.set_promise(1, master)
         if records:
             store.append([LogMaker().append(records)], commit_size=records)
-    with pytest.raises(DataFolderError, match="init is only for a new cluster"):
+    with pytest.raises(DataDirectoryError, match="init is only for a new cluster"):
         mark_new_cluster(tmp_path, cluster=CLUSTER, node=NODE)
     assert not loaded(tmp_path).membership.bootstrap
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from replicad.core.messages import AppendBatch
-from replicad.errors import DamagedError, DataFolderError, InvariantError, StorageError
+from replicad.errors import DamagedError, DataDirectoryError, InvariantError, StorageError
 from replicad.log.batch import Batch
 from replicad.log.keyring import NodeKey
 from replicad.storage.quarantine import (
@@ -101,13 +101,13 @@ def test_quarantined_records_round_trip_and_the_manifest_describes_them(tmp_path
 
 def test_an_entry_has_two_files_that_only_the_daemon_can_read(tmp_path: Path, batches: list[Batch]) -> None:
     put(tmp_path, batches)
-    folder = tmp_path / DIRECTORY_NAME
-    assert stat.S_IMODE(folder.stat().st_mode) == 0o700
-    assert {path.name: stat.S_IMODE(path.stat().st_mode) for path in folder.iterdir()} == {
+    directory = tmp_path / DIRECTORY_NAME
+    assert stat.S_IMODE(directory.stat().st_mode) == 0o700
+    assert {path.name: stat.S_IMODE(path.stat().st_mode) for path in directory.iterdir()} == {
         "3-7-310-0.batches": 0o600,
         "3-7-310-0.json": 0o600,
     }
-    assert json.loads((folder / "3-7-310-0.json").read_text())["reason"] == "fork at 7"
+    assert json.loads((directory / "3-7-310-0.json").read_text())["reason"] == "fork at 7"
 
 
 def test_a_repeated_range_never_overwrites_an_entry(tmp_path: Path, batches: list[Batch]) -> None:
@@ -212,9 +212,9 @@ def test_a_missing_or_changed_file_is_reported_and_other_entries_are_listed(
 ) -> None:
     for _ in range(3):
         put(tmp_path, batches)
-    folder = tmp_path / DIRECTORY_NAME
-    (folder / "3-7-310-0.batches").unlink()
-    with (folder / "3-7-310-1.batches").open("ab") as file:
+    directory = tmp_path / DIRECTORY_NAME
+    (directory / "3-7-310-0.batches").unlink()
+    with (directory / "3-7-310-1.batches").open("ab") as file:
         file.write(b"x")
     assert [(entry.name, entry.state) for entry in found(tmp_path)] == [
         ("3-7-310-0", "damaged"),
@@ -237,7 +237,7 @@ def test_a_permission_error_names_the_user_with_access(tmp_path: Path, batches: 
     try:
         if was == 0:
             os.seteuid(65534)  # root can open every directory
-        with pytest.raises(DataFolderError, match="as root or as the daemon's user"):
+        with pytest.raises(DataDirectoryError, match="as root or as the daemon's user"):
             found(tmp_path)
     finally:
         os.seteuid(was)
@@ -246,9 +246,9 @@ def test_a_permission_error_names_the_user_with_access(tmp_path: Path, batches: 
 
 def test_an_unreadable_directory_is_not_treated_as_empty(tmp_path: Path, batches: list[Batch]) -> None:
     put(tmp_path, batches)
-    folder = tmp_path / DIRECTORY_NAME
-    moved = folder.rename(tmp_path / "moved")
-    folder.symlink_to(folder)  # a link loop, which even root cannot read
+    directory = tmp_path / DIRECTORY_NAME
+    moved = directory.rename(tmp_path / "moved")
+    directory.symlink_to(directory)  # a link loop, which even root cannot read
     with pytest.raises(StorageError):
         found(tmp_path)
     assert moved.exists()

@@ -9,18 +9,18 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, DataFolderError
+from replicad.errors import DamagedError, DataDirectoryError
 from replicad.log.keyring import Keyring
 from replicad.storage.schema import database_path
 from replicad.storage.signatures import last_signed
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import verify_folder
+from replicad.storage.verify import verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, node_key
 
 FIRST, SECOND, THIRD = (node_key("n1", generation).key_id for generation in (1, 2, 3))
 
 
-def write(folder: Path) -> SqliteStore:
+def write(directory: Path) -> SqliteStore:
     """Records 0-2 are by the first key of n1, 3-4 by n2, 5 and 6 by n1's first again, 7-9 by its second, 10 by its
     first, 11 by its second."""
     log = LogBuilder("n1")
@@ -32,30 +32,30 @@ def write(folder: Path) -> SqliteStore:
     for generation, count in ((2, 3), (1, 1), (2, 1)):
         log.generation = generation
         log.add(count)
-    store = SqliteStore(folder, cluster=CLUSTER, node="n1")
+    store = SqliteStore(directory, cluster=CLUSTER, node="n1")
     store.set_promise(3, "n1")
     store.append(log.appends, commit_size=log.size)
     return store
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Iterator[Path]:
+def directory(tmp_path: Path) -> Iterator[Path]:
     store = write(tmp_path)
     yield tmp_path
     store.close()
 
 
-def test_each_key_ends_at_its_last_batch_even_if_keys_alternate(folder: Path) -> None:
+def test_each_key_ends_at_its_last_batch_even_if_keys_alternate(directory: Path) -> None:
     keys = [node_key("n1", generation) for generation in (1, 2, 3)]
-    assert last_signed(folder, cluster=CLUSTER, node="n1", keys=keys) == {FIRST: 11, SECOND: 12, THIRD: 0}
-    assert last_signed(folder, cluster=CLUSTER, node="n1", keys=keys[:1]) == {FIRST: 11}
+    assert last_signed(directory, cluster=CLUSTER, node="n1", keys=keys) == {FIRST: 11, SECOND: 12, THIRD: 0}
+    assert last_signed(directory, cluster=CLUSTER, node="n1", keys=keys[:1]) == {FIRST: 11}
     n2 = node_key("n2")
-    assert last_signed(folder, cluster=CLUSTER, node="n2", keys=[n2]) == {n2.key_id: 5}
-    assert last_signed(folder, cluster="other", node="n1", keys=keys) == {FIRST: 0, SECOND: 0, THIRD: 0}
+    assert last_signed(directory, cluster=CLUSTER, node="n2", keys=[n2]) == {n2.key_id: 5}
+    assert last_signed(directory, cluster="other", node="n1", keys=keys) == {FIRST: 0, SECOND: 0, THIRD: 0}
 
 
 def test_a_directory_without_a_log_is_reported(tmp_path: Path) -> None:
-    with pytest.raises(DataFolderError, match="has no log"):
+    with pytest.raises(DataDirectoryError, match="has no log"):
         last_signed(tmp_path, cluster=CLUSTER, node="n1", keys=[])
 
 
@@ -81,7 +81,7 @@ def test_an_audit_names_the_first_batch_signed_by_an_invalid_key(
 ) -> None:
     write(tmp_path).close()
     ring = Keyring({"n1": [node_key("n1", 2), node_key("n1", until=until)], "n2": [node_key("n2")]})
-    report = verify_folder(tmp_path, cluster=CLUSTER, keyring=ring)
+    report = verify_directory(tmp_path, cluster=CLUSTER, keyring=ring)
     if offset is None:
         assert report.ok, report.fault
     else:
@@ -90,21 +90,21 @@ def test_an_audit_names_the_first_batch_signed_by_an_invalid_key(
         assert report.fault.reason.startswith(reason)
 
 
-def test_a_row_with_wrong_types_is_reported_as_damage(folder: Path) -> None:
+def test_a_row_with_wrong_types_is_reported_as_damage(directory: Path) -> None:
     for statement in (
         "UPDATE sqlite_schema SET sql = replace(sql, ') STRICT', ') ') WHERE name = 'batches'",
         "UPDATE batches SET root = 7 WHERE first_offset = 11",
     ):
-        with closing(sqlite3.connect(database_path(folder))) as connection, connection:
+        with closing(sqlite3.connect(database_path(directory))) as connection, connection:
             connection.execute("PRAGMA writable_schema = ON")
             connection.execute(statement)
     with pytest.raises(DamagedError, match="the table batches has a row of"):
-        last_signed(folder, cluster=CLUSTER, node="n1", keys=[node_key("n1")])
+        last_signed(directory, cluster=CLUSTER, node="n1", keys=[node_key("n1")])
 
 
 @pytest.mark.parametrize("column", ["epoch", "count", "time_ms"])
-def test_a_row_with_impossible_numbers_is_reported_as_damage(folder: Path, column: str) -> None:
-    with closing(sqlite3.connect(database_path(folder))) as connection, connection:
+def test_a_row_with_impossible_numbers_is_reported_as_damage(directory: Path, column: str) -> None:
+    with closing(sqlite3.connect(database_path(directory))) as connection, connection:
         connection.execute(f"UPDATE batches SET {column} = -1 WHERE first_offset = 11")  # noqa: S608
     with pytest.raises(DamagedError, match="the batch at offset 11 has invalid numbers"):
-        last_signed(folder, cluster=CLUSTER, node="n1", keys=[node_key("n1")])
+        last_signed(directory, cluster=CLUSTER, node="n1", keys=[node_key("n1")])

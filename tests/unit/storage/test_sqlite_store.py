@@ -19,15 +19,15 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, DataFolderError, DiskFullError
+from replicad.errors import DamagedError, DataDirectoryError, DiskFullError
 from replicad.files import our_user
 from replicad.log.body import decode_records
 from replicad.log.record import Records
 from replicad.storage import schema
-from replicad.storage.lock import FolderLock
+from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import READ_THREADS
-from replicad.storage.verify import verify_folder
+from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker, other_program_reading
 
 ROOT = Path(__file__).parents[3]
@@ -60,7 +60,7 @@ def start_writer(data_dir: Path, seed: int) -> subprocess.Popen[str]:
     )
 
 
-# --- the folder -------------------------------------------------------------------------------------------------
+# --- the directory -------------------------------------------------------------------------------------------------
 
 
 def test_the_directory_is_created_private_to_the_daemon(store: SqliteStore, data_dir: Path) -> None:
@@ -71,21 +71,21 @@ def test_the_directory_is_created_private_to_the_daemon(store: SqliteStore, data
 
 
 @pytest.mark.parametrize("mode", [0o770, 0o707, 0o722])
-def test_a_folder_that_others_may_write_to_is_refused_with_the_remedy(data_dir: Path, mode: int) -> None:
+def test_a_directory_that_others_may_write_to_is_refused_with_the_remedy(data_dir: Path, mode: int) -> None:
     data_dir.mkdir()
     data_dir.chmod(mode)
-    with pytest.raises(DataFolderError, match=f"chmod go-w {data_dir}"):
+    with pytest.raises(DataDirectoryError, match=f"chmod go-w {data_dir}"):
         open_store(data_dir)
     assert list(data_dir.iterdir()) == []
 
 
-def test_a_folder_whose_parent_is_missing_is_refused_by_name(tmp_path: Path) -> None:
-    with pytest.raises(DataFolderError, match=r"nowhere does not exist"):
+def test_a_directory_whose_parent_is_missing_is_refused_by_name(tmp_path: Path) -> None:
+    with pytest.raises(DataDirectoryError, match=r"nowhere does not exist"):
         open_store(tmp_path / "nowhere" / "data")
 
 
 @pytest.mark.parametrize("exists", [True, False])
-def test_a_folder_of_another_user_is_refused_with_the_command(
+def test_a_directory_of_another_user_is_refused_with_the_command(
     exists: bool, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Root can write to any directory, so the test simulates another user."""
@@ -93,18 +93,18 @@ def test_a_folder_of_another_user_is_refused_with_the_command(
         data_dir.mkdir(mode=0o700)
     monkeypatch.setattr("os.access", lambda *_, **__: False)
     command = f"chown -R {our_user()}: {data_dir}" if exists else f"install -d -m 0700 -o {our_user()} {data_dir}"
-    with pytest.raises(DataFolderError, match=re.escape(command)):
+    with pytest.raises(DataDirectoryError, match=re.escape(command)):
         open_store(data_dir)
 
 
 def test_a_file_in_place_of_the_directory_is_refused(data_dir: Path) -> None:
-    data_dir.write_text("not a folder")
-    with pytest.raises(DataFolderError, match="not a directory"):
+    data_dir.write_text("not a directory")
+    with pytest.raises(DataDirectoryError, match="not a directory"):
         open_store(data_dir)
 
 
 def test_a_second_daemon_is_refused_with_the_name_of_the_lock_holder(store: SqliteStore, data_dir: Path) -> None:
-    with pytest.raises(DataFolderError, match=f"{data_dir} is in use by process {os.getpid()}"):
+    with pytest.raises(DataDirectoryError, match=f"{data_dir} is in use by process {os.getpid()}"):
         open_store(data_dir)
     store.append([LogMaker().append()], commit_size=0)
     assert store.load().size == 1
@@ -115,7 +115,7 @@ def test_the_lock_names_the_daemon_pid_and_is_released_when_it_is_killed(data_di
     try:
         assert writer.stdout is not None
         writer.stdout.readline()
-        with pytest.raises(DataFolderError, match=f"process {writer.pid}"):
+        with pytest.raises(DataDirectoryError, match=f"process {writer.pid}"):
             open_store(data_dir)
     finally:
         writer.kill()
@@ -126,9 +126,9 @@ def test_the_lock_names_the_daemon_pid_and_is_released_when_it_is_killed(data_di
 def test_verify_locks_out_a_daemon_and_is_not_reported_as_the_last_daemon(data_dir: Path) -> None:
     open_store(data_dir).close()
     (data_dir / "lock").write_text("4194305\n")  # beyond the largest pid of Linux: of a daemon that is gone
-    reader = FolderLock(data_dir, shared=True)
-    FolderLock(data_dir, shared=True).close()
-    with pytest.raises(DataFolderError, match="a verify may be running"):
+    reader = DirectoryLock(data_dir, shared=True)
+    DirectoryLock(data_dir, shared=True).close()
+    with pytest.raises(DataDirectoryError, match="a verify may be running"):
         open_store(data_dir)
     reader.close()
     open_store(data_dir).close()
@@ -136,7 +136,7 @@ def test_verify_locks_out_a_daemon_and_is_not_reported_as_the_last_daemon(data_d
 
 def test_a_refused_open_releases_the_lock(data_dir: Path) -> None:
     open_store(data_dir).close()
-    with pytest.raises(DataFolderError):
+    with pytest.raises(DataDirectoryError):
         open_store(data_dir, node="node-9")
     open_store(data_dir).close()
 
@@ -155,25 +155,25 @@ def change(data_dir: Path, statement: str, *values: object) -> None:
 def test_a_schema_of_another_version_is_refused_naming_both(data_dir: Path, version: str) -> None:
     open_store(data_dir).close()
     change(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
-    with pytest.raises(DataFolderError, match=f"schema version {version}, but this release supports only 3"):
+    with pytest.raises(DataDirectoryError, match=f"schema version {version}, but this release supports only 3"):
         open_store(data_dir)
 
 
 @pytest.mark.parametrize(
     ("cluster", "node", "text"), [("other", NODE, "cluster 'test'"), (CLUSTER, "node-2", "node 'node-1'")]
 )
-def test_the_folder_of_another_cluster_or_node_is_refused_with_the_remedy(
+def test_the_directory_of_another_cluster_or_node_is_refused_with_the_remedy(
     data_dir: Path, cluster: str, node: str, text: str
 ) -> None:
     open_store(data_dir).close()
-    with pytest.raises(DataFolderError, match=f"belongs to {text}.*its own data_dir"):
+    with pytest.raises(DataDirectoryError, match=f"belongs to {text}.*its own data_dir"):
         open_store(data_dir, cluster=cluster, node=node)
 
 
 def test_a_database_of_another_program_is_refused(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o700)
     change(data_dir, "CREATE TABLE theirs (a)")
-    with pytest.raises(DataFolderError, match="not a log of replicad"):
+    with pytest.raises(DataDirectoryError, match="not a log of replicad"):
         open_store(data_dir)
 
 
@@ -185,7 +185,7 @@ def test_a_link_in_place_of_the_log_is_refused_with_a_remedy_and_kept(
     open_store(data_dir).close()
     (data_dir / "log.db").rename(tmp_path / "elsewhere")
     (data_dir / "log.db").symlink_to(tmp_path / ("elsewhere" if there else "missing"))
-    with pytest.raises(DataFolderError, match="is a symbolic link: move the whole directory instead"):
+    with pytest.raises(DataDirectoryError, match="is a symbolic link: move the whole directory instead"):
         open_store(data_dir)
     assert (data_dir / "log.db").is_symlink()
 
@@ -273,7 +273,7 @@ def test_acknowledged_writes_survive_a_kill_and_the_log_continues(data_dir: Path
         assert state.promised_epoch == seed + 1
         assert store.root_at(state.size) == state.tree.root()
         store.close()
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
+    report = verify_directory(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
     assert report.fault is None
     assert report.epochs == 5
     assert report.records >= answered
@@ -406,7 +406,7 @@ def test_a_log_copied_while_stopped_opens_under_another_path(data_dir: Path, tmp
     store = open_store(data_dir)
     store.append(log.appends(3, 300), commit_size=0)
     store.close()
-    moved = tmp_path / "a folder? with #odd %20 name"
+    moved = tmp_path / "a directory? with #odd %20 name"
     shutil.copytree(data_dir, moved)
     store = open_store(moved)
     assert store.load().tree.root() == log.tree.root()

@@ -24,7 +24,7 @@ from replicad.errors import (
 from replicad.storage.errors import from_os, from_sqlite
 from replicad.storage.quarantine import DIRECTORY_NAME, write_quarantine
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import verify_folder
+from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker, other_program_reading
 
 ROOT = Path(__file__).parents[3]
@@ -43,7 +43,7 @@ def repeated(call: Callable[[], None], times: int) -> None:
 
 
 def verifies(data_dir: Path, log: LogMaker) -> bool:
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
+    report = verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert report.fault is None
     return report.root == log.tree.root()
 
@@ -56,8 +56,8 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 
 @contextmanager
-def mounted(folder: Path, size: str) -> Iterator[Path]:
-    disk = folder / "disk"
+def mounted(directory: Path, size: str) -> Iterator[Path]:
+    disk = directory / "disk"
     disk.mkdir()
     mount = ["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", str(disk)]
     done = subprocess.run(mount, check=False, capture_output=True, text=True)
@@ -216,7 +216,7 @@ def test_a_disk_that_fails_a_write_stops_all_writing_until_the_next_start(tmp_pa
     store = open_store(data_dir)
     assert store.load().size >= lines[-1]
     store.close()
-    report = verify_folder(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
+    report = verify_directory(data_dir, cluster=CLUSTER, keyring=LogMaker().key.keyring)
     assert report.fault is None
 
 
@@ -283,8 +283,8 @@ def test_quarantine_on_a_full_disk_reports_it_and_leaves_no_files(small_disk: Pa
                 time_ms=1,
             )
         except DiskFullError:
-            folder = data_dir / DIRECTORY_NAME
-            assert not folder.exists() or list(folder.iterdir()) == []
+            directory = data_dir / DIRECTORY_NAME
+            assert not directory.exists() or list(directory.iterdir()) == []
         else:
             pytest.fail(f"{room} bytes are not enough")
         ballast.unlink()

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import DamagedError, DataFolderError, ReplicadError
+from replicad.errors import DamagedError, DataDirectoryError, ReplicadError
 from replicad.log.batch import Append, signed_bytes
 from replicad.log.body import decode_records, encode_records
 from replicad.log.record import Records, payload_digest
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import Report, Violation, verify_folder
+from replicad.storage.verify import Report, Violation, verify_directory
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 
 ROOT = Path(__file__).parents[3]
@@ -49,12 +49,12 @@ def good(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def folder(good: Path, tmp_path: Path) -> Path:
+def directory(good: Path, tmp_path: Path) -> Path:
     return Path(shutil.copytree(good, tmp_path / "data"))
 
 
 def verify(data_dir: Path, *, cluster: str = CLUSTER, key: KeyPair | None = None) -> Report:
-    return verify_folder(data_dir, cluster=cluster, keyring=(key or KeyPair()).keyring)
+    return verify_directory(data_dir, cluster=cluster, keyring=(key or KeyPair()).keyring)
 
 
 def change(data_dir: Path, statement: str, *values: object) -> None:
@@ -64,8 +64,8 @@ def change(data_dir: Path, statement: str, *values: object) -> None:
     connection.close()
 
 
-def test_a_valid_log_verifies_and_is_counted(folder: Path) -> None:
-    report = verify(folder)
+def test_a_valid_log_verifies_and_is_counted(directory: Path) -> None:
+    report = verify(directory)
     assert report.ok
     assert report == Report(
         cluster=CLUSTER,
@@ -78,7 +78,7 @@ def test_a_valid_log_verifies_and_is_counted(folder: Path) -> None:
         commit_size=565,
         fault=None,
     )
-    store = SqliteStore(folder, cluster=CLUSTER, node=NODE)
+    store = SqliteStore(directory, cluster=CLUSTER, node=NODE)
     assert report.root == store.load().tree.root()
     store.close()
 
@@ -150,48 +150,48 @@ def test_a_log_with_three_tile_levels_verifies(tmp_path: Path) -> None:
         ("DELETE FROM state", None),
     ],
 )
-def test_a_changed_row_is_found_and_the_offset_named(folder: Path, statement: str, offset: int | None) -> None:
-    change(folder, statement)
-    report = verify(folder)
+def test_a_changed_row_is_found_and_the_offset_named(directory: Path, statement: str, offset: int | None) -> None:
+    change(directory, statement)
+    report = verify(directory)
     assert report.fault is not None, statement
     assert report.fault.offset == offset, report.fault
     assert not report.ok
     assert report.records in BEGINS or report.records == 570
 
 
-def test_an_extra_batch_before_the_log_is_found(folder: Path) -> None:
+def test_an_extra_batch_before_the_log_is_found(directory: Path) -> None:
     change(
-        folder,
+        directory,
         "INSERT INTO batches SELECT -5, 1, epoch, time_ms, root, signer, signature, body, NULL FROM batches LIMIT 1",
     )
-    fault = verify(folder).fault
+    fault = verify(directory).fault
     assert fault is not None
     assert "8 batches" in fault.reason
 
 
-def test_the_first_of_several_faults_is_named(folder: Path) -> None:
-    change(folder, "UPDATE batches SET root = zeroblob(32) WHERE first_offset IN (4, 254, 565)")
-    change(folder, 'DELETE FROM ids WHERE "offset" IN (3, 560)')
-    fault = verify(folder).fault
+def test_the_first_of_several_faults_is_named(directory: Path) -> None:
+    change(directory, "UPDATE batches SET root = zeroblob(32) WHERE first_offset IN (4, 254, 565)")
+    change(directory, 'DELETE FROM ids WHERE "offset" IN (3, 560)')
+    fault = verify(directory).fault
     assert fault is not None
     assert fault.offset == 3
-    change(folder, "INSERT INTO ids VALUES ('nobody', 0)")
-    fault = verify(folder).fault
+    change(directory, "INSERT INTO ids VALUES ('nobody', 0)")
+    fault = verify(directory).fault
     assert fault is not None
     assert fault.offset == 0
 
 
-def test_the_counts_cover_only_the_verified_part(folder: Path) -> None:
-    change(folder, "UPDATE batches SET signature = zeroblob(64) WHERE first_offset = 564")
-    report = verify(folder)
+def test_the_counts_cover_only_the_verified_part(directory: Path) -> None:
+    change(directory, "UPDATE batches SET signature = zeroblob(64) WHERE first_offset = 564")
+    report = verify(directory)
     assert (report.records, report.batches, report.epochs, report.last_epoch) == (564, 5, 2, 2)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_any_flipped_bit_in_any_value_is_found(folder: Path, seed: int) -> None:
+def test_any_flipped_bit_in_any_value_is_found(directory: Path, seed: int) -> None:
     """For each column of each table, flip a random bit in one row."""
     rng = random.Random(seed)
-    connection = sqlite3.connect(folder / "log.db", isolation_level=None)
+    connection = sqlite3.connect(directory / "log.db", isolation_level=None)
     tables = [name for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")]
     flips = [
         (table, row[1])
@@ -214,14 +214,14 @@ def test_any_flipped_bit_in_any_value_is_found(folder: Path, seed: int) -> None:
             )
         except sqlite3.IntegrityError:
             continue  # a key that is taken: SQLite itself would not hold it
-        assert not _verifies(folder), (table, column, row[column], flipped)
+        assert not _verifies(directory), (table, column, row[column], flipped)
         row_now = {**row, column: flipped}
         connection.execute(
             f'UPDATE "{table}" SET "{column}" = ? WHERE {where}',  # noqa: S608
             (row[column], *row_now.values()),
         )
     connection.close()
-    assert verify(folder).ok
+    assert verify(directory).ok
 
 
 def _flip(value: object, rng: random.Random) -> object:
@@ -242,13 +242,13 @@ def _verifies(data_dir: Path) -> bool:
         return False
 
 
-def test_any_damaged_page_of_the_file_is_found(folder: Path, tmp_path: Path) -> None:
-    content = (folder / "log.db").read_bytes()
+def test_any_damaged_page_of_the_file_is_found(directory: Path, tmp_path: Path) -> None:
+    content = (directory / "log.db").read_bytes()
     for page in range(len(content) // 4096):
         damaged = bytearray(content)
         damaged[page * 4096 : (page + 1) * 4096] = random.Random(page).randbytes(4096)
-        (folder / "log.db").write_bytes(damaged)
-        assert not _verifies(folder), page
+        (directory / "log.db").write_bytes(damaged)
+        assert not _verifies(directory), page
 
 
 # --- a malicious master: invalid data with valid signatures ----------------------------------------------------
@@ -338,8 +338,8 @@ def test_a_fork_of_the_log_is_found_though_each_half_is_signed(tmp_path: Path) -
     assert (fault.offset, fault.reason.split(":")[0]) == (10, "root")
 
 
-def test_signatures_by_another_key_fail_verification(folder: Path) -> None:
-    report = verify(folder, key=KeyPair(2))
+def test_signatures_by_another_key_fail_verification(directory: Path) -> None:
+    report = verify(directory, key=KeyPair(2))
     assert report.fault is not None
     assert (report.fault.offset, report.records) == (0, 0)
     assert report.fault.reason.startswith("signature")
@@ -353,35 +353,35 @@ def test_a_payload_digest_is_salted() -> None:
     assert payload_digest(bytes(16), b"x") != payload_digest(b"\x01" * 16, b"x")
 
 
-def test_a_wrong_cluster_missing_directory_or_running_daemon_is_not_damage(folder: Path, tmp_path: Path) -> None:
-    with pytest.raises(DataFolderError, match="cluster 'test', not 'other'"):
-        verify(folder, cluster="other")
-    with pytest.raises(DataFolderError, match="has no log"):
+def test_a_wrong_cluster_missing_directory_or_running_daemon_is_not_damage(directory: Path, tmp_path: Path) -> None:
+    with pytest.raises(DataDirectoryError, match="cluster 'test', not 'other'"):
+        verify(directory, cluster="other")
+    with pytest.raises(DataDirectoryError, match="has no log"):
         verify(tmp_path / "nowhere")
-    store = SqliteStore(folder, cluster=CLUSTER, node=NODE)
-    with pytest.raises(DataFolderError, match=f"in use by process {os.getpid()}"):
-        verify(folder)
+    store = SqliteStore(directory, cluster=CLUSTER, node=NODE)
+    with pytest.raises(DataDirectoryError, match=f"in use by process {os.getpid()}"):
+        verify(directory)
     store.close()
 
 
-def test_a_file_that_is_not_a_database_is_reported_as_damaged(folder: Path) -> None:
-    (folder / "log.db").write_bytes(b"x" * 10_000)
+def test_a_file_that_is_not_a_database_is_reported_as_damaged(directory: Path) -> None:
+    (directory / "log.db").write_bytes(b"x" * 10_000)
     with pytest.raises(DamagedError):
-        verify(folder)
+        verify(directory)
 
 
-def test_another_schema_version_is_refused_and_an_altered_schema_fails(folder: Path) -> None:
-    change(folder, "UPDATE meta SET value = value || '.1' WHERE key = 'node'")
-    assert verify(folder).node == f"{NODE}.1"
-    connection = sqlite3.connect(folder / "log.db")
+def test_another_schema_version_is_refused_and_an_altered_schema_fails(directory: Path) -> None:
+    change(directory, "UPDATE meta SET value = value || '.1' WHERE key = 'node'")
+    assert verify(directory).node == f"{NODE}.1"
+    connection = sqlite3.connect(directory / "log.db")
     connection.execute("DROP INDEX batches_by_time")
     connection.close()
-    fault = verify(folder).fault
+    fault = verify(directory).fault
     assert fault is not None
     assert "batches_by_time" in fault.reason
-    change(folder, "UPDATE meta SET value = '4' WHERE key = 'schema_version'")
-    with pytest.raises(DataFolderError, match="schema version 4"):
-        verify(folder)
+    change(directory, "UPDATE meta SET value = '4' WHERE key = 'schema_version'")
+    with pytest.raises(DataDirectoryError, match="schema version 4"):
+        verify(directory)
 
 
 @pytest.fixture
@@ -428,11 +428,11 @@ def test_a_link_target_is_verified_with_its_wal(killed: tuple[Path, int], tmp_pa
     assert verify(link).records >= size
 
 
-def test_a_cleanly_closed_directory_is_verified_without_changes(folder: Path) -> None:
-    before = contents(folder)
-    assert verify(folder).ok
-    assert {path.name for path in folder.iterdir()} == set(before)
-    assert contents(folder) == before
+def test_a_cleanly_closed_directory_is_verified_without_changes(directory: Path) -> None:
+    before = contents(directory)
+    assert verify(directory).ok
+    assert {path.name for path in directory.iterdir()} == set(before)
+    assert contents(directory) == before
 
 
 @pytest.fixture
@@ -450,18 +450,18 @@ def read_only() -> Callable[[Path], None]:
 
 
 def test_a_read_only_directory_is_verified_or_the_error_is_explained(
-    folder: Path, killed: tuple[Path, int], read_only: Callable[[Path], None]
+    directory: Path, killed: tuple[Path, int], read_only: Callable[[Path], None]
 ) -> None:
     data_dir, size = killed
     (data_dir / "log.db-shm").unlink()
     try:
-        for path in (folder, data_dir):
+        for path in (directory, data_dir):
             read_only(path)
-        assert verify(folder).ok
-        with pytest.raises(DataFolderError, match="verify the copy"):
+        assert verify(directory).ok
+        with pytest.raises(DataDirectoryError, match="verify the copy"):
             verify(data_dir)
     finally:
-        for path in (folder, data_dir):
+        for path in (directory, data_dir):
             if os.geteuid() == 0:
                 subprocess.run(["umount", str(path)], check=False)
             else:

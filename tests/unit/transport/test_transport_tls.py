@@ -59,8 +59,8 @@ class Call:
 class Stage:
     """A node's files, its TLS state and a fake clock."""
 
-    def __init__(self, folder: Path) -> None:
-        self.ca = new_ca(folder / "pki")
+    def __init__(self, directory: Path) -> None:
+        self.ca = new_ca(directory / "pki")
         self.shown = node_of(self.ca, "node-1", days=40)
         self.now_s = time.time()
         self.log = RecordingLog()
@@ -251,7 +251,7 @@ def test_a_caller_gets_the_address_for_the_kind_of_port_that_it_called(stage: St
 
 async def test_a_renewed_ca_in_the_same_directory_is_loaded(stage: Stage) -> None:
     """As with `pki renew ca`: the bundle grows, then shrinks."""
-    ca = Authority.open(stage.ca.folder)
+    ca = Authority.open(stage.ca.directory)
     ca.add_ca(days=100, now=now(), force=False)
     await stage.reload(stage.config())
     assert "2 CAs in the bundle" in stage.log.events[-1][1]

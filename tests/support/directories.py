@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 
-_MEMORY = "/dev/shm"  # noqa: S108 - each test makes a folder of its own in it
+_MEMORY = "/dev/shm"  # noqa: S108 - each test makes a directory of its own in it
 _ROOM_BYTES = 1 << 30
 
 
