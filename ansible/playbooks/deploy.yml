@@ -1,6 +1,6 @@
 ---
 # Deploy a cluster, or apply changed variables to one. If a run fails, run it again.
-- name: Check all hosts
+- name: Check all hosts, and create the signing keys, which every node's configuration lists
   hosts: replicad
   any_errors_fatal: true
   gather_facts: true
@@ -20,16 +20,10 @@
       ansible.builtin.include_role:
         name: replicad.cluster.replicad_pki
 
-- name: Create the signing keys, which every node's configuration lists
-  hosts: replicad
-  any_errors_fatal: true
-  gather_facts: false
-  become: true
-  tasks:
     - name: Install the packages and create the signing key
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: identity
+        tasks_from: install_with_key
 
 - name: Deploy the workers one at a time
   hosts: workers

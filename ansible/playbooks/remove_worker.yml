@@ -2,25 +2,25 @@
 # Remove a worker: ansible-playbook replicad.cluster.remove_worker -e worker=log-2. Its host may be down. Its log stays
 # there. If a run fails, run it again. Afterwards remove the host from the inventory.
 - name: Check which hosts are reachable
-  ansible.builtin.import_playbook: parts/reach.yml
+  ansible.builtin.import_playbook: parts/check_reachable.yml
 
 - name: Check the remaining nodes before any change
   hosts: "replicad:!{{ worker | default('none') }}"
   any_errors_fatal: true
-  gather_facts: false # reach.yml gathers them
+  gather_facts: false # check_reachable.yml gathers them
   become: true
   tasks:
     - name: Check that the worker can be removed now
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: leave_look
+        tasks_from: leave_check
 
     - name: Check the variables
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
         tasks_from: preflight
 
-# The master's list of voters is the one in force. So one node gets the shorter list first and leads while the others
+# The master's list of voters is the one in force. So one node gets the shorter list first and is the master while the others
 # restart: with the old list, a lost worker and a restarting one could be too many.
 - name: Remove the worker from the master's configuration
   hosts: master
@@ -28,12 +28,12 @@
   gather_facts: false
   become: true
   vars:
-    replicad_roll_leads: true
+    replicad_roll_keeps_master: true
   tasks:
-    - name: Make the inventory's master the leader
+    - name: Switch over to the inventory's master
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: lead
+        tasks_from: make_master
 
     - name: Remove the worker's vote
       ansible.builtin.include_role:
@@ -45,7 +45,7 @@
     - name: Apply the change to the master
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: roll
+        tasks_from: rolling_change
 
     - name: Stop the node and remove it from the cluster
       ansible.builtin.include_role:
@@ -57,7 +57,7 @@
     - name: Apply the removal to the master
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: roll
+        tasks_from: rolling_change
 
 - name: Apply the change to the workers
   ansible.builtin.import_playbook: parts/rolling.yml
@@ -65,7 +65,7 @@
     replicad_roll_pattern: "workers:!{{ worker }}"
 
 - name: Check that the cluster replicates
-  ansible.builtin.import_playbook: parts/prove.yml
+  ansible.builtin.import_playbook: parts/check_replication.yml
 
 - name: Remove the node from the gateways' settings
   ansible.builtin.import_playbook: parts/gateways.yml

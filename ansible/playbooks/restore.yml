@@ -22,13 +22,13 @@
     - name: Check that the log can be restored
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: restore_look
+        tasks_from: restore_check
 
     - name: Create the CA on the controller
       ansible.builtin.include_role:
         name: replicad.cluster.replicad_pki
 
-- name: Create the signing keys, which every node's configuration lists
+- name: Create the signing keys, and restore the log on every node
   hosts: replicad
   any_errors_fatal: true
   gather_facts: false
@@ -37,16 +37,10 @@
     - name: Install the packages and create the signing key
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: identity
+        tasks_from: install_with_key
       vars:
-        replicad_keys_keep: restore_keep
+        replicad_store_key_tasks: restore_store_key
 
-- name: Restore the log on every node
-  hosts: replicad
-  any_errors_fatal: true
-  gather_facts: false
-  become: true
-  tasks:
     - name: Restore the log
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
@@ -80,7 +74,7 @@
     - name: Mark the restore as complete
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: restore_done
+        tasks_from: restore_finish
 
 - name: Deploy the gateways
   ansible.builtin.import_playbook: parts/gateways.yml

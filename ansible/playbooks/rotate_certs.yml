@@ -20,7 +20,7 @@
     - name: Check that the certificates can be renewed
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: tls_renew_look
+        tasks_from: tls_renew_check
 
     - name: Run the CA stage on the controller
       ansible.builtin.include_role:
@@ -40,10 +40,10 @@
     - name: Renew this node's certificate
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: tls_turn
+        tasks_from: tls_rotate
 
 - name: Check that the cluster replicates
-  ansible.builtin.import_playbook: parts/prove.yml
+  ansible.builtin.import_playbook: parts/check_replication.yml
 
 - name: Renew the gateways' certificates
   ansible.builtin.import_playbook: parts/gateways.yml
@@ -61,5 +61,5 @@
     - name: Show the next step
       ansible.builtin.include_role:
         name: replicad.cluster.replicad_pki
-        tasks_from: renew_next
+        tasks_from: renew_finish
       when: replicad_pki_ca_stage | default('') | length > 0

@@ -1,5 +1,5 @@
 ---
-# Replace the signing keys of all nodes, or with -e node=log-2 of one node, while the cluster takes posts. If a run
+# Replace the signing keys of all nodes, or with -e node=log-2 of one node, while the cluster accepts posts. If a run
 # fails, run it again; it finishes the interrupted rotation first.
 - name: Check all nodes before any change
   hosts: replicad
@@ -20,14 +20,14 @@
     - name: Choose the keys to replace
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: keys_rotate_look
+        tasks_from: keys_rotate_select
 
     - name: Check that the cluster keeps a majority during restarts
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: roll_whole
+        tasks_from: check_first_restart
 
-- name: Create the new keys
+- name: Create the new keys, and add their public keys to all configurations
   hosts: replicad
   any_errors_fatal: true
   gather_facts: false
@@ -39,26 +39,20 @@
         tasks_from: keys_rotate_step
       vars:
         replicad_rotate_step: prepare
-      when: replicad_roll_needed
+      when: replicad_restart_needed
 
-- name: Add the new public keys to all configurations
-  hosts: replicad
-  any_errors_fatal: true
-  gather_facts: false
-  become: true
-  tasks:
     - name: Reload the configuration of this node
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: roll_look
+        tasks_from: update_config
 
 - name: Activate the new keys one node at a time
   ansible.builtin.import_playbook: parts/rolling.yml
   vars:
-    replicad_roll_look: keys_rotate_turn
+    replicad_roll_check: keys_rotate_check
     replicad_roll_change: [keys_rotate_activate]
 
-- name: Retire the old keys
+- name: Retire the old keys, and add their last offsets to all configurations
   hosts: replicad
   any_errors_fatal: true
   gather_facts: false
@@ -69,16 +63,10 @@
         name: replicad.cluster.replicad
         tasks_from: keys_rotate_retire
 
-- name: Add the old keys' last offsets to all configurations
-  hosts: replicad
-  any_errors_fatal: true
-  gather_facts: false
-  become: true
-  tasks:
     - name: Reload the configuration of this node
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: roll_look
+        tasks_from: update_config
 
 - name: Check that the cluster replicates
-  ansible.builtin.import_playbook: parts/prove.yml
+  ansible.builtin.import_playbook: parts/check_replication.yml

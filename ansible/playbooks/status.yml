@@ -1,7 +1,7 @@
 ---
 # Show the status of all hosts and nodes. Changes nothing, and fails if there is a problem.
 - name: Check which hosts are reachable
-  ansible.builtin.import_playbook: parts/reach.yml
+  ansible.builtin.import_playbook: parts/check_reachable.yml
 
 - name: Read the state of each host
   hosts: replicad
@@ -12,21 +12,21 @@
     - name: Read the state of this host
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: host_account
-      when: replicad_reached
+        tasks_from: host_state
+      when: replicad_reachable
 
 # Prefer a host with an active unit: it has replicad-cli.
 - name: Read the status of the cluster from a reachable host
   hosts: >-
-    {{ hostvars | dict2items | selectattr('value.replicad_host_account', 'defined')
-       | sort(attribute='value.replicad_host_account.unit,key') | map(attribute='key') | first | default('localhost') }}
+    {{ hostvars | dict2items | selectattr('value.replicad_host_state', 'defined')
+       | sort(attribute='value.replicad_host_state.unit,key') | map(attribute='key') | first | default('localhost') }}
   any_errors_fatal: true
   gather_facts: false
   become: true
   tasks:
     - name: Check that a host is reachable
       ansible.builtin.assert:
-        that: replicad_host_account is defined
+        that: replicad_host_state is defined
         fail_msg: >-
           SSH reaches none of the hosts {{ groups['replicad'] | join(', ') }}. Check that they run and that the
           inventory has their addresses
@@ -35,15 +35,15 @@
     - name: Read the status of the cluster
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: account
+        tasks_from: status_report
         public: true
 
     - name: Show the status
       ansible.builtin.debug:
-        msg: "{{ replicad_account.lines }}"
+        msg: "{{ replicad_report.lines }}"
 
     - name: Check that there is no problem
       ansible.builtin.assert:
-        that: replicad_account.faults == []
-        fail_msg: "{{ replicad_account.faults | join('\n') }}"
+        that: replicad_report.problems == []
+        fail_msg: "{{ replicad_report.problems | join('\n') }}"
         success_msg: no problems found

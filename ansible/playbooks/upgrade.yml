@@ -1,5 +1,5 @@
 ---
-# Upgrade one node at a time while the cluster takes posts. The packages come from replicad_deb_dir or
+# Upgrade one node at a time while the cluster accepts posts. The packages come from replicad_deb_dir or
 # apt, as in replicad.cluster.deploy. If a run fails, run it again.
 - name: Check all nodes before any change
   hosts: replicad
@@ -15,17 +15,23 @@
     - name: Compare the installed with the wanted version
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: upgrade_look
+        tasks_from: upgrade_check
+
+    - name: Check that the new release accepts the configuration
+      ansible.builtin.include_role:
+        name: replicad.cluster.replicad
+        tasks_from: upgrade_check_config
+      when: replicad_restart_needed
 
     - name: Check that the cluster keeps a majority during restarts
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: roll_whole
+        tasks_from: check_first_restart
 
 - name: Upgrade the nodes one at a time
   ansible.builtin.import_playbook: parts/rolling.yml
   vars:
-    replicad_roll_look: upgrade_look
+    replicad_roll_check: upgrade_check
     replicad_roll_change: [upgrade]
     # All packages of a host must have the same version.
     replicad_more_packages: "{{ ['replicad-gateway'] if 'gateways' in group_names else [] }}"

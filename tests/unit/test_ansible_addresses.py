@@ -7,7 +7,7 @@ import socket
 from pathlib import Path
 
 MODULE = runpy.run_path(str(Path(__file__).parents[2] / "ansible/plugins/modules/addresses.py"))
-addresses_of, source_of, bare = (MODULE[name] for name in ("addresses_of", "source_of", "bare"))
+addresses_of, source_of, plain_addresses = (MODULE[name] for name in ("addresses_of", "source_of", "plain_addresses"))
 
 
 def test_the_source_is_what_the_kernel_takes_and_not_the_address_that_is_called() -> None:
@@ -25,4 +25,4 @@ def test_names_and_addresses_of_both_kinds_are_looked_up() -> None:
 
 
 def test_a_link_local_address_has_no_link_in_the_firewall() -> None:
-    assert bare(["fe80::1%eth0", None, "198.51.100.1", "198.51.100.1"]) == ["198.51.100.1", "fe80::1"]
+    assert plain_addresses(["fe80::1%eth0", None, "198.51.100.1", "198.51.100.1"]) == ["198.51.100.1", "fe80::1"]

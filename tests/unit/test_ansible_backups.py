@@ -10,7 +10,7 @@ import pytest
 
 PLUGIN = Path(__file__).parents[2] / "ansible/plugins/filter/backups.py"
 FILTERS = runpy.run_path(str(PLUGIN))["FilterModule"]().filters()
-backup_from, backups_beyond = FILTERS["backup_from"], FILTERS["backups_beyond"]
+backup_source, old_backups = FILTERS["backup_source"], FILTERS["old_backups"]
 
 PEERS = [{"name": f"log-{n}", "host": f"h{n}"} for n in (1, 2, 3)]
 ALL = ["h1", "h2", "h3"]
@@ -43,7 +43,7 @@ def rows(**sizes: int | None) -> list[dict[str, Any]]:
 def test_the_worker_that_has_most_is_backed_up(
     hosts: list[str], sizes: dict[str, int | None], node: str, chosen: str | None
 ) -> None:
-    assert backup_from(PEERS, hosts, rows(**sizes), node).get("name") == chosen
+    assert backup_source(PEERS, hosts, rows(**sizes), node).get("name") == chosen
 
 
 def test_the_newest_backups_of_this_cluster_stay_and_all_of_others(tmp_path: Path) -> None:
@@ -56,7 +56,7 @@ def test_the_newest_backups_of_this_cluster_stay_and_all_of_others(tmp_path: Pat
     for name in (*mine, *others):
         (tmp_path / name).touch()
     nodes = ["log-1", "log-2", "log-3"]
-    assert backups_beyond(tmp_path, "prod", nodes, 1) == [str(tmp_path / name) for name in (mine[1], mine[0])]
-    assert backups_beyond(tmp_path, "prod", nodes, 3) == []
-    assert backups_beyond(tmp_path, "prod", nodes, 0) == []
-    assert backups_beyond(tmp_path / "none", "prod", nodes, 1) == []
+    assert old_backups(tmp_path, "prod", nodes, 1) == [str(tmp_path / name) for name in (mine[1], mine[0])]
+    assert old_backups(tmp_path, "prod", nodes, 3) == []
+    assert old_backups(tmp_path, "prod", nodes, 0) == []
+    assert old_backups(tmp_path / "none", "prod", nodes, 1) == []

@@ -43,7 +43,7 @@ def know(fleet: Path, name: str, **what: object) -> None:
     (fleet / "nodes" / f"{name}.yml").write_text(yaml.safe_dump(what))
 
 
-def test_the_master_is_first_and_a_node_is_called_and_reached_as_its_host_unless_it_says_otherwise(
+def test_the_master_is_first_and_name_and_address_default_to_the_host(
     tmp_path: Path,
 ) -> None:
     found = peers(
@@ -73,37 +73,37 @@ def test_only_metrics_that_listen_on_the_network_are_targets(tmp_path: Path) -> 
     assert [each["metrics_address"] for each in found] == ["", "", "log-3:9500"]
 
 
-def test_a_node_is_known_by_the_fleets_folder_and_not_by_its_host(tmp_path: Path) -> None:
+def test_public_keys_come_from_the_fleet_directory(tmp_path: Path) -> None:
     know(tmp_path, "log-3", public_key="log-3+1+A", former_keys=[{"public_key": "log-3+2+B", "until": 7}])
-    found = filters.entries(peers(tmp_path))
+    found = filters.config_entries(peers(tmp_path))
     assert found[2]["public_key"] == "log-3+1+A"
     assert found[2]["former_keys"] == [{"public_key": "log-3+2+B", "until": 7}]
     assert found[0]["public_key"] == ""
     assert "former_keys" not in found[0]
 
 
-def test_a_vote_stands_in_the_config_only_where_there_is_none(tmp_path: Path) -> None:
-    found = filters.entries(peers(tmp_path, log_2={"replicad_voter": "false"}, log_3={"replicad_voter": True}))
+def test_voter_is_in_the_config_only_if_it_is_false(tmp_path: Path) -> None:
+    found = filters.config_entries(peers(tmp_path, log_2={"replicad_voter": "false"}, log_3={"replicad_voter": True}))
     assert [each.get("voter") for each in found] == [None, False, None]
 
 
 def test_a_priority_is_in_the_config_unless_it_is_the_default(tmp_path: Path) -> None:
-    found = filters.entries(peers(tmp_path, log_2={"replicad_priority": "0"}, log_3={"replicad_priority": 5}))
+    found = filters.config_entries(peers(tmp_path, log_2={"replicad_priority": "0"}, log_3={"replicad_priority": 5}))
     assert [each.get("priority") for each in found] == [None, 0, 5]
 
 
-def test_what_always_stands_in_the_config_is_what_the_daemon_reads(tmp_path: Path) -> None:
-    assert set(filters.entries(peers(tmp_path))[0]) <= {key.name for key in keys_of(Node)}
+def test_an_entry_has_the_keys_that_the_daemon_requires(tmp_path: Path) -> None:
+    assert set(filters.config_entries(peers(tmp_path))[0]) <= {key.name for key in keys_of(Node)}
 
 
 @pytest.mark.parametrize("example", ["master", "worker", "replicad"])
-def test_the_packages_example_is_no_list_of_nodes_that_run(example: str) -> None:
+def test_the_packaged_example_lists_no_nodes(example: str) -> None:
     text = (ROOT / f"packaging/examples/{example}.yaml").read_text()
     assert filters.node_names(text) == []
     assert filters.node_names(text.replace("PUT-THE-LINE", "AcYA")) == ["node-1", "node-2", "node-3"]
 
 
-def test_a_config_that_is_none_lists_no_nodes() -> None:
+def test_an_invalid_config_lists_no_nodes() -> None:
     assert filters.node_names("") == []
     assert filters.node_names("- nodes") == []
 
@@ -127,42 +127,42 @@ def test_every_variable_of_the_role_has_a_default_and_is_documented() -> None:
             assert option["default"] == defaults[name], name
 
 
-def test_a_node_that_comes_or_goes_has_no_vote_whatever_the_inventory_says(tmp_path: Path) -> None:
+def test_a_joining_or_leaving_node_has_no_vote(tmp_path: Path) -> None:
     know(tmp_path, "log-2", public_key="log-2+1+A", stage="joining")
     know(tmp_path, "log-3", public_key="log-3+1+A", stage="leaving", left_at=5)
     found = peers(tmp_path, log_2={"replicad_voter": True})
-    assert [each.get("voter") for each in filters.entries(found)] == [None, False, False]
+    assert [each.get("voter") for each in filters.config_entries(found)] == [None, False, False]
     assert [each["stage"] for each in found] == ["", "joining", "leaving"]
 
 
-def test_who_has_left_is_no_peer_and_is_believed_up_to_then(tmp_path: Path) -> None:
+def test_a_removed_node_is_no_peer_and_its_keys_are_valid_until_its_removal(tmp_path: Path) -> None:
     know(tmp_path, "log-2", public_key="log-2+1+A", former_keys=[])
     former = [{"public_key": "log-3+1+A", "until": 7}]
     know(tmp_path, "log-3", public_key="log-3+2+B", former_keys=former, stage="left", left_at=90)
     assert [each["name"] for each in peers(tmp_path)] == ["log-1", "log-2"]
     keys = [{"public_key": "log-3+2+B", "until": 90}, *former]
-    assert filters.left_nodes(tmp_path) == [{"name": "log-3", "keys": keys}]
+    assert filters.removed_nodes(tmp_path) == [{"name": "log-3", "keys": keys}]
 
 
-def test_who_comes_back_with_another_key_is_believed_with_the_old_one_until_it_left() -> None:
+def test_a_node_that_returns_with_a_new_key_keeps_the_old_one_until_its_removal() -> None:
     left = {"public_key": "log-3+1+A", "former_keys": [], "stage": "left", "left_at": 90}
-    back = filters.joining(left, "log-3+2+B")
+    back = filters.joining_record(left, "log-3+2+B")
     assert back["former_keys"] == [{"public_key": "log-3+1+A", "until": 90}]
     assert (back["public_key"], back["stage"]) == ("log-3+2+B", "joining")
-    assert filters.joining(left, "log-3+1+A")["former_keys"] == []
+    assert filters.joining_record(left, "log-3+1+A")["former_keys"] == []
     # One that broke off, was never a node, and lost its disk has signed nothing.
     begun = {"public_key": "log-3+1+A", "former_keys": [], "stage": "joining"}
-    assert filters.joining(begun, "log-3+2+B")["former_keys"] == []
+    assert filters.joining_record(begun, "log-3+2+B")["former_keys"] == []
 
 
-def test_what_a_rotation_tells_is_kept_until_the_old_key_is_retired() -> None:
+def test_a_node_is_marked_as_rotating_until_the_old_key_is_retired() -> None:
     known = {"public_key": "log-3+1+A", "former_keys": [], "rotating": True}
-    begun = filters.rotated(
+    begun = filters.with_rotated_keys(
         known, {"public_key": "log-3+2+B", "former_keys": [{"public_key": "log-3+1+A", "until": None}]}
     )
     assert begun == {"public_key": "log-3+2+B", "former_keys": [{"public_key": "log-3+1+A"}], "rotating": True}
     ended = {"public_key": "log-3+2+B", "former_keys": [{"public_key": "log-3+1+A", "until": 0}]}
-    assert filters.rotated(begun, ended, is_over=True) == ended
+    assert filters.with_rotated_keys(begun, ended, is_over=True) == ended
 
 
 @pytest.mark.parametrize(
@@ -183,11 +183,11 @@ def test_a_new_ca_is_trusted_before_it_issues_and_issues_before_the_old_one_is_d
     assert stage(stats)["possible"] == possible
 
 
-def test_who_lost_its_key_is_believed_with_the_old_one_as_far_as_the_backup_goes() -> None:
+def test_a_lost_key_is_valid_up_to_the_end_of_the_backup() -> None:
     known = {"public_key": "log-3+2+B", "former_keys": [{"public_key": "log-3+1+A", "until": 7}]}
-    lost = filters.rekeyed(known, "log-3+3+C")
+    lost = filters.with_new_key(known, "log-3+3+C")
     assert lost["former_keys"] == [{"public_key": "log-3+2+B"}, {"public_key": "log-3+1+A", "until": 7}]
-    assert [each["until"] for each in filters.closed(lost, 90)["former_keys"]] == [90, 7]
+    assert [each["until"] for each in filters.with_former_keys_until(lost, 90)["former_keys"]] == [90, 7]
     assert lost["public_key"] == "log-3+3+C"
 
 
@@ -204,9 +204,9 @@ def test_a_wait_that_failed_names_the_addresses_that_a_firewall_refused() -> Non
         {"replicad_wait_host": "log-3", "stdout": "elements = { fd77::1 timeout 1h expires 59m59s324ms }"},
         {"replicad_wait_host": "log-4", "unreachable": True},
     ]
-    assert filters.refused(tables, 50152) == (
+    assert filters.firewall_hint(tables, 50152) == (
         "replicad-firewall.service refused calls to port 50152: on log-2 from 10.77.0.1, 10.77.0.9; on log-3"
         " from fd77::1. If one of these addresses is a node's, add it to replicad_node_networks and run the same"
         " playbook again"
     )
-    assert filters.refused(tables[:1], 50152).startswith("Check that the nodes reach each other on port 50152")
+    assert filters.firewall_hint(tables[:1], 50152).startswith("Check that the nodes reach each other on port 50152")

@@ -36,13 +36,13 @@
 
     - name: Check that the next run removed the leftovers
       ansible.builtin.find:
-        paths: "{{ item.folder }}"
+        paths: "{{ item.directory }}"
         patterns: "{{ item.pattern }}"
         file_type: any
       delegate_to: "{{ item.host }}"
       loop:
-        - {host: log-3, folder: /var/tmp, pattern: replicad-backup-*}
-        - {host: localhost, folder: "{{ replicad_backup_dir }}", pattern: "*.part"}
+        - {host: log-3, directory: /var/tmp, pattern: replicad-backup-*}
+        - {host: localhost, directory: "{{ replicad_backup_dir }}", pattern: "*.part"}
       register: leavings
       failed_when: leavings.matched > 0
 

@@ -43,4 +43,4 @@
   gather_facts: false
   tasks:
     - name: Verify the log
-      ansible.builtin.include_tasks: ../shared/tasks/prove_log.yml
+      ansible.builtin.include_tasks: ../shared/tasks/verify_log.yml

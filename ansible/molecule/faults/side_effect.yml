@@ -25,7 +25,7 @@
         playbook: deploy
         playbook_arguments:
           - --extra-vars=replicad_tls_days=20
-          - "--inventory={{ lookup('ansible.builtin.env', 'MOLECULE_SCENARIO_DIRECTORY') }}/fleets/placeless.yml"
+          - "--inventory={{ lookup('ansible.builtin.env', 'MOLECULE_SCENARIO_DIRECTORY') }}/fleets/ungrouped.yml"
         playbook_fails: true
 
     - name: Check that both are reported
@@ -80,7 +80,7 @@
       delay: 1
 
     - name: Wait until the node has caught up
-      ansible.builtin.include_tasks: ../shared/tasks/back.yml
+      ansible.builtin.include_tasks: ../shared/tasks/wait_recovered.yml
 
 - name: Wait for a slow node
   hosts: log-3
@@ -97,7 +97,7 @@
     - name: Wait until the paused node has caught up
       ansible.builtin.include_role:
         name: replicad.cluster.replicad
-        tasks_from: level
+        tasks_from: wait_in_sync
       vars:
         replicad_cli_addresses: ["{{ ansible_host }}:50052"]
 
@@ -109,7 +109,7 @@
       ansible.builtin.include_tasks: ../shared/tasks/power_off.yml
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
     - name: Run status
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
@@ -131,7 +131,7 @@
       ansible.builtin.include_tasks: ../shared/tasks/boot.yml
 
     - name: Wait until the node has caught up
-      ansible.builtin.include_tasks: ../shared/tasks/back.yml
+      ansible.builtin.include_tasks: ../shared/tasks/wait_recovered.yml
 
 - name: Reboot hosts one at a time
   hosts: log-3:master
@@ -142,10 +142,10 @@
       ansible.builtin.include_tasks: ../shared/tasks/reboot.yml
 
     - name: Wait until the node has caught up
-      ansible.builtin.include_tasks: ../shared/tasks/back.yml
+      ansible.builtin.include_tasks: ../shared/tasks/wait_recovered.yml
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
 - name: Lose the disk of the inventory's master
   hosts: master

@@ -32,7 +32,7 @@
   gather_facts: false
   tasks:
     - name: Verify the log
-      ansible.builtin.include_tasks: ../shared/tasks/prove_log.yml
+      ansible.builtin.include_tasks: ../shared/tasks/verify_log.yml
 
 - name: Decommission the cluster
   hosts: master

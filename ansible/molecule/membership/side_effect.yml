@@ -16,7 +16,7 @@
         playbook: deploy
         fleet: four
         playbook_fails: true
-        told:
+        expected_texts:
           - "Use replicad.cluster.add_worker or replicad.cluster.remove_worker"
 
     - name: Add a host that is not in the inventory
@@ -26,7 +26,7 @@
         fleet: four
         worker: log-9
         playbook_fails: true
-        told:
+        expected_texts:
           - "log-9 is not in the inventory's group workers"
 
     - name: Remove the master
@@ -36,7 +36,7 @@
         fleet: first
         worker: log-1
         playbook_fails: true
-        told:
+        expected_texts:
           - "log-1 is the master"
 
 - name: Remove a failed worker
@@ -67,7 +67,7 @@
         playbook: remove_worker
         fleet: first
         worker: log-2
-        told:
+        expected_texts:
           - "is on log-1, log-3"
           - "Take it out of the inventory now"
 
@@ -77,7 +77,7 @@
         nodes: {log-1: true, log-3: true}
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
 - name: Add a new host
   hosts: log-4
@@ -95,7 +95,7 @@
         fleet: moved
         worker: log-4
         playbook_fails: true
-        told:
+        expected_texts:
           - "log-4 reaches no master at 198.18.70.11:50052, 198.18.70.13:50052"
           - "so it gets no vote yet"
 
@@ -105,7 +105,7 @@
         nodes: {log-1: true, log-3: true, log-4: false}
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
     - name: Restore the connections to the other nodes
       ansible.builtin.command: ip route del blackhole {{ hostvars[item].ansible_host }}
@@ -118,7 +118,7 @@
         playbook: add_worker
         fleet: moved
         worker: log-4
-        told:
+        expected_texts:
           - "is on log-1, log-3, log-4"
 
     - name: Check that it has a vote
@@ -134,7 +134,7 @@
       ansible.builtin.include_tasks: ../shared/tasks/boot.yml
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
     - name: Check that the others do not list it
       ansible.builtin.include_tasks: tasks/nodes.yml
@@ -147,7 +147,7 @@
         playbook: add_worker
         fleet: four
         worker: log-2
-        told:
+        expected_texts:
           - "is on log-1, log-2, log-3, log-4"
 
 - name: Kill a node's process
@@ -164,17 +164,17 @@
       changed_when: true
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
     - name: Wait until the node has caught up
-      ansible.builtin.include_tasks: ../shared/tasks/back.yml
+      ansible.builtin.include_tasks: ../shared/tasks/wait_recovered.yml
 
     - name: Check that all four have a vote
       ansible.builtin.include_tasks: tasks/nodes.yml
       vars:
         nodes: {log-1: true, log-2: true, log-3: true, log-4: true}
 
-- name: Remove a running worker while another node leads than the inventory says
+- name: Remove a running worker while the master is not the one in the inventory
   hosts: log-1
   gather_facts: false
   tasks:

@@ -7,4 +7,4 @@
   gather_facts: false
   tasks:
     - name: Verify the log
-      ansible.builtin.include_tasks: ../shared/tasks/prove_log.yml
+      ansible.builtin.include_tasks: ../shared/tasks/verify_log.yml

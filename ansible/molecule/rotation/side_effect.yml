@@ -42,7 +42,7 @@
         quiet: true
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
     - name: Repair the unit
       ansible.builtin.file:
@@ -173,7 +173,7 @@
         playbook_killed_time: 2
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
     - name: Run the stage issue
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
@@ -190,7 +190,7 @@
         playbook_killed_time: 2
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
     - name: Run the stage drop
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
@@ -199,7 +199,7 @@
         playbook_arguments: [--extra-vars=replicad_pki_ca_stage=drop]
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
     - name: Check that no post failed and every acknowledged post is in every log once
       ansible.builtin.include_tasks: ../shared/tasks/load_stop.yml
@@ -214,9 +214,9 @@
     - name: Check that a certificate of the old CA is refused and one of the new CA is accepted
       ansible.builtin.command: "{{ attempt }} --address {{ item[0] }}:50152 --ca /etc/replicad/ca.crt"
       environment:
-        REPLICAD_CERTIFICATE: "{{ item[1].folder }}/tls.crt"
-        REPLICAD_KEY: "{{ item[1].folder }}/tls.key"
-      loop: "{{ nodes | product([{'folder': '/root/before', 'rc': 7}, {'folder': '/etc/replicad', 'rc': 4}]) }}"
+        REPLICAD_CERTIFICATE: "{{ item[1].directory }}/tls.crt"
+        REPLICAD_KEY: "{{ item[1].directory }}/tls.key"
+      loop: "{{ nodes | product([{'directory': '/root/before', 'rc': 7}, {'directory': '/etc/replicad', 'rc': 4}]) }}"
       changed_when: false
       register: stranger
       failed_when: stranger.rc != item[1].rc

@@ -80,7 +80,7 @@
         arguments: [status]
         addresses: "{{ verify_addresses }}"
         read_only: true
-        good: [0]
+        success_codes: [0]
       register: verify_status
 
     - name: Check that a worker refuses a post and names the master
@@ -98,7 +98,7 @@
       register: verify_refused
       failed_when: >-
         verify_refused.stdout is search('^OK')
-        or (verify_status.objects | replicad.cluster.votes).master not in verify_refused.stdout
+        or verify_status.objects[0].master not in verify_refused.stdout
 
     - name: Check that a missing or wrong token is refused
       replicad.cluster.cli:
@@ -106,7 +106,7 @@
         addresses: ["{{ item[0] }}"]
         token: "{{ item[1] }}"
         read_only: true
-        good: [4]
+        success_codes: [4]
       loop: "{{ verify_addresses | product(['', 'wrong']) }}"
       register: verify_stranger
       failed_when: verify_stranger.rc != 4
@@ -116,7 +116,7 @@
         arguments: [post, --timeout, 2s, refused]
         addresses: "{{ verify_addresses }}"
         ca: /etc/ssl/certs/ca-certificates.crt
-        good: [7]
+        success_codes: [7]
       register: verify_ca
       failed_when: verify_ca.rc != 7
 

@@ -15,6 +15,37 @@
     - name: Start a client
       ansible.builtin.include_tasks: ../shared/tasks/load_start.yml
 
+- name: Refuse keys that the previous release ignores
+  hosts: replicad
+  gather_facts: false
+  tasks:
+    - name: Add two such keys on the host that is upgraded last
+      ansible.builtin.lineinfile:
+        path: /etc/replicad.yaml
+        line: &removed_keys "limits: {batch: 2MiB, queue: 8MiB}"
+      when: inventory_hostname == 'log-1'
+
+    - name: Upgrade
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: upgrade
+        playbook_fails: true
+
+    - name: Check that both keys are reported and no host was changed
+      ansible.builtin.assert:
+        that:
+          - "'Nothing was changed: the configuration of log-1 has keys that the new release refuses' in played.words"
+          - "'limits.batch' in played.words and 'limits.queue' in played.words"
+          - played.changes == [0, 0, 0]
+        fail_msg: "{{ played.text }}"
+        quiet: true
+
+    - name: Remove the keys
+      ansible.builtin.lineinfile:
+        path: /etc/replicad.yaml
+        line: *removed_keys
+        state: absent
+
 - name: Run the upgrade in check mode
   hosts: replicad
   gather_facts: false
@@ -87,7 +118,7 @@
   gather_facts: false
   tasks:
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
 - name: Refuse to restart a worker while another one is down
   hosts: log-2
@@ -97,12 +128,12 @@
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: upgrade
-        playbook_arguments: ["--limit=log-1,log-3"]
+        playbook_arguments: ["--limit=log-1,log-3", --extra-vars=replicad_majority_timeout=2]
         playbook_fails: true
 
     - name: Check that nothing was changed by it
       ansible.builtin.assert:
-        that: "'Nothing was changed: during a restart, fewer than 2 of the cluster' in played.words"
+        that: "'Nothing was changed: log-3 cannot be restarted now, because no majority would remain' in played.words"
         fail_msg: "{{ played.text }}"
         quiet: true
 
@@ -182,7 +213,7 @@
         quiet: true
 
     - name: Check that posts continue
-      ansible.builtin.include_tasks: ../shared/tasks/load_goes_on.yml
+      ansible.builtin.include_tasks: ../shared/tasks/load_continues.yml
 
     - name: Check that no post failed and every acknowledged post is in every log once
       ansible.builtin.include_tasks: ../shared/tasks/load_stop.yml

@@ -6,7 +6,7 @@
   hosts: master
   gather_facts: false
   tasks:
-    - name: Deploy, which turns the metrics on and posts a new message
+    - name: Deploy, which posts a new message
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
         playbook: deploy
@@ -28,4 +28,4 @@
   serial: 1
   tasks:
     - name: Verify the log
-      ansible.builtin.include_tasks: ../shared/tasks/prove_log.yml
+      ansible.builtin.include_tasks: ../shared/tasks/verify_log.yml

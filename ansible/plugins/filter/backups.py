@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 
-def backup_from(peers, hosts, rows, node=""):
+def backup_source(peers, hosts, rows, node=""):
     """Return the node to back up: ``node``, or the worker with the most records; {} if none is possible.
 
     ``hosts`` are the reachable hosts, ``rows`` the output of `replicad-cli status`. The master is chosen only if no
@@ -21,7 +21,7 @@ def backup_from(peers, hosts, rows, node=""):
     return order[0] if order else {}
 
 
-def backups_beyond(directory, cluster, nodes, keep):
+def old_backups(directory, cluster, nodes, keep):
     """Return the backups of a cluster in a directory except for the newest ``keep``; with 0, none.
 
     The files are named CLUSTER-NODE-TIME.backup. ``nodes`` are all current and former nodes: without them, backups of
@@ -36,4 +36,4 @@ class FilterModule:
     """Loaded by Ansible."""
 
     def filters(self):
-        return {"backup_from": backup_from, "backups_beyond": backups_beyond}
+        return {"backup_source": backup_source, "old_backups": old_backups}

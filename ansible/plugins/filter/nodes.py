@@ -60,7 +60,7 @@ def fleet_node(fleet_dir, name):
     return (yaml.safe_load(path.read_text(encoding="utf-8")) or {}) if path.exists() else {}
 
 
-def left_nodes(fleet_dir):
+def removed_nodes(fleet_dir):
     """Return the removed nodes for the section ``former_nodes`` of the configuration."""
     found = []
     for path in sorted((Path(fleet_dir) / "nodes").glob("*.yml")):
@@ -71,28 +71,28 @@ def left_nodes(fleet_dir):
     return found
 
 
-def rotated(known, told, is_over=False):
-    """Return the node's record after a step of `keys rotate`, whose output is ``told``."""
-    former = [{key: value for key, value in each.items() if value is not None} for each in told["former_keys"]]
-    kept = {**known, "public_key": told["public_key"], "former_keys": former, "rotating": not is_over}
+def with_rotated_keys(known, result, is_over=False):
+    """Return the node's record after a step of `keys rotate`, whose output is ``result``."""
+    former = [{key: value for key, value in each.items() if value is not None} for each in result["former_keys"]]
+    kept = {**known, "public_key": result["public_key"], "former_keys": former, "rotating": not is_over}
     return kept if kept["rotating"] else {key: value for key, value in kept.items() if key != "rotating"}
 
 
-def rekeyed(known, public_key):
-    """Return the record of a node that lost its key and has a new one. `closed` adds the old key's last offset."""
+def with_new_key(known, public_key):
+    """Return the record of a node that lost its key and has a new one. The old key has no last offset yet."""
     former = [{"public_key": known["public_key"]}, *known.get("former_keys", [])]
     return {**known, "public_key": public_key, "former_keys": former}
 
 
-def closed(known, until):
+def with_former_keys_until(known, until):
     """Return the record with ``until`` as the last offset of each former key that had none."""
     return {**known, "former_keys": [{"until": until, **each} for each in known["former_keys"]]}
 
 
-def joining(known, public_key):
+def joining_record(known, public_key):
     """Return the record of a joining node. A removed node keeps its old key as a former one."""
     if "left_at" in known and known["public_key"] != public_key:
-        known = closed(rekeyed(known, public_key), known["left_at"])
+        known = with_former_keys_until(with_new_key(known, public_key), known["left_at"])
     return {"public_key": public_key, "former_keys": known.get("former_keys", []), "stage": "joining"}
 
 
@@ -103,7 +103,7 @@ def node_names(text):
     return [] if EXAMPLE in text else [node["name"] for node in nodes if isinstance(node, dict) and "name" in node]
 
 
-def entries(peers_list):
+def config_entries(peers_list):
     """Return the peers for the section ``nodes`` of the configuration, without default values."""
     made = []
     for peer in peers_list:
@@ -150,11 +150,11 @@ def alternative_names(hosts):
     return found
 
 
-def refused(tables, port):
+def firewall_hint(tables, port):
     """Return what to check if nodes do not connect, from the output of `nft list table` on each host."""
     callers = {
-        told["replicad_wait_host"]: re.findall(r"([0-9a-f.:]+) (?:timeout \S+ )?expires", told.get("stdout", ""))
-        for told in tables
+        result["replicad_wait_host"]: re.findall(r"([0-9a-f.:]+) (?:timeout \S+ )?expires", result.get("stdout", ""))
+        for result in tables
     }
     found = [f"on {host} from {', '.join(addresses)}" for host, addresses in callers.items() if addresses]
     if not found:
@@ -175,17 +175,17 @@ class FilterModule:
     def filters(self):
         return {
             "peers": peers,
-            "entries": entries,
+            "config_entries": config_entries,
             "node_names": node_names,
             "fleet_node": fleet_node,
-            "left_nodes": left_nodes,
-            "joining": joining,
-            "rotated": rotated,
-            "rekeyed": rekeyed,
-            "closed": closed,
+            "removed_nodes": removed_nodes,
+            "joining_record": joining_record,
+            "with_rotated_keys": with_rotated_keys,
+            "with_new_key": with_new_key,
+            "with_former_keys_until": with_former_keys_until,
             "bracketed": bracketed,
             "on_network": on_network,
             "debs": debs,
-            "refused": refused,
+            "firewall_hint": firewall_hint,
             "alternative_names": alternative_names,
         }

@@ -56,7 +56,7 @@ def source_of(family, address):
         return probe.getsockname()[0]
 
 
-def bare(addresses):
+def plain_addresses(addresses):
     """Sort and deduplicate addresses, without the interface name of link-local ones."""
     return sorted({address.split("%")[0] for address in addresses if address})
 
@@ -75,8 +75,8 @@ def main():
             )
     module.exit_json(
         changed=False,
-        addresses=bare(address[0] for _, address in found),
-        sources=bare(source_of(family, address) for family, address in found),
+        addresses=plain_addresses(address[0] for _, address in found),
+        sources=plain_addresses(source_of(family, address) for family, address in found),
     )
 
 

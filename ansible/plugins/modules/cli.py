@@ -37,10 +37,10 @@ options:
     description: Whether the command changes nothing.
     type: bool
     default: false
-  good:
+  success_codes:
     description:
       - Exit codes that count as success.
-      - C(status) exits with 12 if the nodes answer but no master takes posts; RV(objects) has their status.
+      - C(status) exits with 12 if the nodes answer but posts cannot commit; RV(objects) has their status.
     type: list
     elements: int
     default: [0, 12]
@@ -74,7 +74,7 @@ OPTIONS = {
     "ca": {"type": "str", "default": ""},
     "token": {"type": "str", "default": "", "no_log": True},
     "read_only": {"type": "bool", "default": False},
-    "good": {"type": "list", "elements": "int", "default": [0, 12]},
+    "success_codes": {"type": "list", "elements": "int", "default": [0, 12]},
 }
 
 
@@ -108,7 +108,7 @@ def main():
     found, errors = objects(out), objects(err)
     error = errors[-1] if errors else {}
     result = {"changed": not params["read_only"], "rc": rc, "objects": found, "error": error}
-    if rc not in params["good"]:
+    if rc not in params["success_codes"]:
         reason = error.get("message") or err.strip() or f"exit code {rc}"
         remedy = error.get("remedy")
         module.fail_json(

@@ -22,17 +22,13 @@ options:
     description: The wanted version. Default is the newest version in apt.
     type: str
     default: ""
-  unit:
-    description: Name of the systemd unit.
-    type: str
-    default: replicad.service
 author: replicad maintainers
 """
 EXAMPLES = r"""
 - name: Read the state of the packages
   replicad.cluster.installed:
     packages: [python3-replicad, replicad, replicad-cli]
-    wanted: 0.2.0
+    wanted: 0.4.0
   register: here
 """
 RETURN = r"""
@@ -45,7 +41,7 @@ wanted:
 newer:
   description: Whether the installed version is newer than the wanted one.
   type: bool
-whole:
+complete:
   description: Whether all packages are completely installed in one version.
   type: bool
 stale:
@@ -54,7 +50,7 @@ stale:
 active:
   description: Whether the node runs.
   type: bool
-as_wanted:
+up_to_date:
   description: Whether nothing needs to be changed.
   type: bool
 """
@@ -86,7 +82,7 @@ def is_newer(module, version, wanted):
 def unit(module):
     """Return whether the unit is active and its start time in seconds, 0 if it never started."""
     names = "--property=ActiveState,ExecMainStartTimestamp"
-    _, out, _ = module.run_command(["systemctl", "show", "--timestamp=unix", names, module.params["unit"]])
+    _, out, _ = module.run_command(["systemctl", "show", "--timestamp=unix", names, "replicad.service"])
     shown = dict(line.split("=", 1) for line in out.splitlines() if "=" in line)
     began = shown.get("ExecMainStartTimestamp", "").lstrip("@")
     return shown.get("ActiveState") in ("active", "reloading"), int(began) if began.isdigit() else 0
@@ -102,7 +98,6 @@ def main():
     options = {
         "packages": {"type": "list", "elements": "str", "required": True},
         "wanted": {"type": "str", "default": ""},
-        "unit": {"type": "str", "default": "replicad.service"},
     }
     module = AnsibleModule(options, supports_check_mode=True)
     found = statuses(module)
@@ -110,7 +105,7 @@ def main():
     wanted = module.params["wanted"] or candidate(module)
     installed = [name for name, (status, _) in found.items() if status == "installed"]
     interrupted = any(JOURNAL.iterdir()) or len(installed) < len(module.params["packages"])
-    whole = not interrupted and " " not in version
+    complete = not interrupted and " " not in version
     active, began = unit(module)
     stale = active and began < unpacked(installed)
     module.exit_json(
@@ -118,10 +113,10 @@ def main():
         version=version,
         wanted=wanted,
         newer=is_newer(module, version, wanted),
-        whole=whole,
+        complete=complete,
         stale=stale,
         active=active,
-        as_wanted=whole and active and not stale and version == wanted,
+        up_to_date=complete and active and not stale and version == wanted,
     )
 
 

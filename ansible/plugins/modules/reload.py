@@ -16,23 +16,11 @@ description:
   - Reloads the unit and reads the result from the journal, because the daemon reloads after systemctl has returned.
   - Always reloads, so that a change is applied even if an earlier run ended between writing a file and this step.
 options:
-  unit:
-    description: Name of the systemd unit.
-    type: str
-    default: replicad.service
-  program:
-    description: The daemon's program, to check whether a refused configuration is valid after a restart.
-    type: str
-    default: replicad
   files:
     description: The configuration file and other files that the daemon reads at its start.
     type: list
     elements: str
     required: true
-  timeout:
-    description: Seconds to wait for the result.
-    type: int
-    default: 30
 author: replicad maintainers
 """
 EXAMPLES = r"""
@@ -48,13 +36,14 @@ restart:
 reasons:
   description: Why a restart is needed.
   type: list
-taken:
+applied:
   description: Number of changes that the reload applied.
   type: int
 """
 
 ENDS = ("reloaded", "reload_refused")
-AGAIN_S = 0.1
+TIMEOUT_S = 30
+POLL_INTERVAL_S = 0.1
 SILENT_S = 2.0  # how long to wait if log.level hides the event of a successful reload
 
 
@@ -62,7 +51,7 @@ class Unit:
     """The unit's state in systemd and its events in the journal."""
 
     def __init__(self, module):
-        self.module, self.name = module, module.params["unit"]
+        self.module, self.name = module, "replicad.service"
 
     def run(self, *command):
         return self.module.run_command(list(command), check_rc=True)[1]
@@ -90,7 +79,7 @@ def newer_files(files, started):
 
 def reload(module, unit):
     """Reload the unit. Return the number of applied changes, the reasons for a restart, and the errors."""
-    cursor, deadline = unit.cursor(), time.monotonic() + module.params["timeout"]
+    cursor, deadline = unit.cursor(), time.monotonic() + TIMEOUT_S
     unit.run("systemctl", "reload", unit.name)
     silent = time.monotonic() + SILENT_S
     while True:
@@ -102,16 +91,16 @@ def reload(module, unit):
             break
         if time.monotonic() > deadline:
             module.fail_json(
-                msg=f"{unit.name} did not finish the reload within {module.params['timeout']} s;"
+                msg=f"{unit.name} did not finish the reload within {TIMEOUT_S} s;"
                 f" check journalctl -u {unit.name} on this host"
             )
-        time.sleep(AGAIN_S)
+        time.sleep(POLL_INTERVAL_S)
     unit.run("journalctl", "--sync")
     events = unit.events(cursor)
     faults = [entry["MESSAGE"] for entry in events if entry["EVENT"] == "reload_refused"]
     keys = [entry.get("KEY", "") for entry in events if entry["EVENT"] == "needs_restart"]
-    taken = sum(int(entry.get("TAKEN", 0)) for entry in events if entry["EVENT"] == "reloaded")
-    return taken, [f"{key} needs a restart" for key in dict.fromkeys(keys)], faults
+    applied = sum(int(entry.get("TAKEN", 0)) for entry in events if entry["EVENT"] == "reloaded")
+    return applied, [f"{key} needs a restart" for key in dict.fromkeys(keys)], faults
 
 
 def hides_info(module):
@@ -121,16 +110,11 @@ def hides_info(module):
 
 
 def main():
-    options = {
-        "unit": {"type": "str", "default": "replicad.service"},
-        "program": {"type": "str", "default": "replicad"},
-        "files": {"type": "list", "elements": "str", "required": True},
-        "timeout": {"type": "int", "default": 30},
-    }
+    options = {"files": {"type": "list", "elements": "str", "required": True}}
     module = AnsibleModule(options, supports_check_mode=True)
     unit = Unit(module)
     shown = unit.show()
-    result = {"changed": False, "restart": False, "reasons": [], "taken": 0}
+    result = {"changed": False, "restart": False, "reasons": [], "applied": 0}
     if module.check_mode or shown["ActiveState"] not in ("active", "reloading", "activating"):
         module.exit_json(**result)
     reasons = ["the systemd unit has changed"] if shown["NeedDaemonReload"] == "yes" else []
@@ -141,11 +125,11 @@ def main():
             f"{name} changed while the node was starting" for name in newer_files(module.params["files"], started)
         ]
     else:
-        result["taken"], more, faults = reload(module, unit)
+        result["applied"], more, faults = reload(module, unit)
         reasons += more
         if faults:
             config = module.params["files"][0]
-            rc, _, _ = module.run_command([module.params["program"], "--config", config, "--check-config"])
+            rc, _, _ = module.run_command(["replicad", "--config", config, "--check-config"])
             if rc != 0:
                 module.fail_json(
                     msg=f"the node keeps its old configuration, because the new one has errors: {'; '.join(faults)}",
@@ -153,7 +137,7 @@ def main():
                     **result,
                 )
             reasons += faults
-    result.update(changed=bool(reasons or result["taken"]), restart=bool(reasons), reasons=reasons)
+    result.update(changed=bool(reasons or result["applied"]), restart=bool(reasons), reasons=reasons)
     module.exit_json(**result)
 
 

@@ -1,5 +1,5 @@
 ---
-# Run `playbook` with the cluster of fleets/`fleet`.yml, and check its output for each text in `told`. Optional:
+# Run `playbook` with the cluster of fleets/`fleet`.yml, and check its output for each text in `expected_texts`. Optional:
 # `worker`, `more` (arguments), `unchanged` (the run must change nothing), playbook_fails, playbook_killed_at.
 - name: Run the playbook
   ansible.builtin.include_tasks: ../../shared/tasks/playbook.yml
@@ -12,7 +12,7 @@
     that: part in played.words
     fail_msg: "{{ part }} is not in: {{ played.text }}"
     quiet: true
-  loop: "{{ told | default([]) }}"
+  loop: "{{ expected_texts | default([]) }}"
   loop_control:
     loop_var: part
   run_once: true

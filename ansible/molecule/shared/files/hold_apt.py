@@ -1,4 +1,4 @@
-"""Hold the lock of apt's folder of downloads, as unattended-upgrades does, until an apt-get install has met it."""
+"""Hold the lock of apt's directory of downloads, as unattended-upgrades does, until an apt-get install has met it."""
 
 import fcntl
 import time

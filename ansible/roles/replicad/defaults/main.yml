@@ -59,12 +59,12 @@ replicad_metrics_networks: []
 
 # Timeouts in seconds.
 replicad_ready_timeout: 120
-replicad_level_timeout: 600
+replicad_sync_timeout: 600
 
 # Rolling changes.
 replicad_downgrade: false
 replicad_roll_anyway: false
-replicad_spare_timeout: 60
+replicad_majority_timeout: 60
 
 # Monitoring.
 replicad_metrics_listen_address: 127.0.0.1

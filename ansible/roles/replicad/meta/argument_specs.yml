@@ -177,7 +177,7 @@ argument_specs:
             type: str
             required: true
           roles:
-            description: Roles of the client. Use monitor only after all nodes were upgraded from release 0.2.
+            description: Roles of the client.
             type: list
             elements: str
             choices: [reader, writer, admin, monitor]
@@ -234,9 +234,7 @@ argument_specs:
         type: bool
         default: false
       replicad_audit_events:
-        description: >-
-          Events that the nodes record in the log; see the section audit in replicad.yaml(5). Set this only after all
-          nodes were upgraded from release 0.2.
+        description: Events that the nodes record in the log; see the section audit in replicad.yaml(5).
         type: list
         elements: str
         choices: [master, nodes, keys, tokens, logins]
@@ -244,7 +242,7 @@ argument_specs:
       replicad_metrics_listen_address:
         description: >-
           Address on which the node serves /metrics, /livez and /readyz; empty for none. On an address other than
-          loopback, the node uses TLS, and /metrics needs the role monitor. Release 0.2 has no metrics.
+          loopback, the node uses TLS, and /metrics needs the role monitor.
         type: str
         default: 127.0.0.1
       replicad_metrics_port:
@@ -282,7 +280,7 @@ argument_specs:
         description: Seconds to wait for a node to become ready after a start, and for the cluster to have a master.
         type: int
         default: 120
-      replicad_level_timeout:
+      replicad_sync_timeout:
         description: Seconds to wait for a worker to catch up before the next node is changed.
         type: int
         default: 600
@@ -296,7 +294,7 @@ argument_specs:
         description: Whether to restart a node even if that leaves no majority. Posts then wait for the restart.
         type: bool
         default: false
-      replicad_spare_timeout:
+      replicad_majority_timeout:
         description: Seconds to wait for a majority of the other nodes before a restart.
         type: int
         default: 60

@@ -5,13 +5,13 @@
       - "{{ replicad_config_file }}"
       - "{{ replicad_tokens_file }}"
   register: replicad_reload
-  when: not (replicad_is_bare or replicad_started | default(false))
+  when: not (replicad_lacks_packages or replicad_started | default(false))
 
 - name: Restart the node if a change requires it
   ansible.builtin.include_tasks: "{{ replicad_apply_step }}.yml"
-  loop: "{{ ([] if replicad_roll_needed | default(false) else ['status', 'roll_hand_over']) + ['restart'] }}"
+  loop: "{{ ([] if replicad_restart_needed | default(false) else ['status', 'switchover']) + ['restart'] }}"
   loop_control:
     loop_var: replicad_apply_step
   when: replicad_reload.restart | default(false)
   vars:
-    replicad_status_good: "{{ range(13) | list }}" # the change may be a new address
+    replicad_status_optional: true # the change may be a new address

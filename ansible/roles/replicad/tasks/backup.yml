@@ -9,20 +9,20 @@
   when: not ansible_check_mode
   block:
     - name: Remove leftovers of interrupted runs
-      ansible.builtin.include_tasks: leavings.yml
+      ansible.builtin.include_tasks: remove_temp_copies.yml
 
     - name: Create a temporary directory
       ansible.builtin.tempfile:
         state: directory
         path: "{{ replicad_backup_space }}"
         prefix: replicad-backup-
-      register: replicad_backup_folder
+      register: replicad_backup_temp_dir
       changed_when: false
 
     - name: Copy and verify the log
       replicad.cluster.cli:
-        arguments: [backup, --out, "{{ replicad_backup_folder.path }}"]
-      register: replicad_backup_made
+        arguments: [backup, --out, "{{ replicad_backup_temp_dir.path }}"]
+      register: replicad_backup_result
 
     - name: Read the id of the login user
       ansible.builtin.command: id --user
@@ -35,7 +35,7 @@
     # Ansible fetches a file in chunks only as the login user; with become it loads the whole file into memory.
     - name: Give the copy to the login user
       ansible.builtin.file:
-        path: "{{ replicad_backup_folder.path }}"
+        path: "{{ replicad_backup_temp_dir.path }}"
         state: directory
         owner: "{{ replicad_backup_login.stdout }}"
         recurse: true
@@ -70,14 +70,14 @@
       ansible.builtin.stat:
         path: "{{ replicad_backup_part }}"
         checksum_algorithm: sha256
-      register: replicad_backup_come
+      register: replicad_backup_received
       delegate_to: localhost
       become: false
       vars: *controller
 
     - name: Check that the file is complete
       ansible.builtin.assert:
-        that: replicad_backup_come.stat.checksum == replicad_backup_sent.stat.checksum
+        that: replicad_backup_received.stat.checksum == replicad_backup_sent.stat.checksum
         quiet: true
         fail_msg: >-
           {{ replicad_backup_part }} differs from the copy on {{ inventory_hostname }}. Run
@@ -85,7 +85,7 @@
 
     - name: Give the file its final name
       ansible.builtin.command:
-        argv: [sh, -ec, 'chmod 600 "$1"; sync "$1"; mv "$1" "$2"', sh, "{{ replicad_backup_part }}", "{{ replicad_backup_kept }}"]
+        argv: [sh, -ec, 'chmod 600 "$1"; sync "$1"; mv "$1" "$2"', sh, "{{ replicad_backup_part }}", "{{ replicad_backup_destination }}"]
       delegate_to: localhost
       become: false
       changed_when: true
@@ -93,16 +93,16 @@
   always:
     - name: Remove the temporary directory
       ansible.builtin.file:
-        path: "{{ replicad_backup_folder.path }}"
+        path: "{{ replicad_backup_temp_dir.path }}"
         state: absent
-      when: replicad_backup_folder.path is defined
+      when: replicad_backup_temp_dir.path is defined
       changed_when: false
 
 - name: Remove old backups
   ansible.builtin.file:
     path: "{{ replicad_backup_old }}"
     state: absent
-  loop: "{{ replicad_backup_dir | replicad.cluster.backups_beyond(replicad_cluster, replicad_fleet_nodes, replicad_backup_keep | int) }}"
+  loop: "{{ replicad_backup_dir | replicad.cluster.old_backups(replicad_cluster, replicad_fleet_nodes, replicad_backup_keep | int) }}"
   loop_control:
     loop_var: replicad_backup_old
   delegate_to: localhost
@@ -113,7 +113,7 @@
 - name: Show the backup
   ansible.builtin.debug:
     msg: >-
-      {{ replicad_backup_kept }}: {{ replicad_backup_told.size }} records of {{ replicad_node }},
-      {{ replicad_backup_told.bytes }} bytes, root {{ replicad_backup_told.root }}. Back up {{ replicad_fleet_dir }}
+      {{ replicad_backup_destination }}: {{ replicad_backup_info.size }} records of {{ replicad_node }},
+      {{ replicad_backup_info.bytes }} bytes, root {{ replicad_backup_info.root }}. Back up {{ replicad_fleet_dir }}
       too; replicad.cluster.restore needs it
   when: not ansible_check_mode

@@ -1,13 +1,13 @@
 ---
 - name: Report the configuration in check mode
-  ansible.builtin.include_tasks: bare.yml
+  ansible.builtin.include_tasks: check_mode_new_host.yml
   vars:
-    replicad_bare_message: >-
+    replicad_check_mode_message: >-
       would write {{ replicad_config_file }} with the nodes {{ replicad_peers | map(attribute='name') | join(', ') }}
-  when: replicad_is_bare or (ansible_check_mode and replicad_peers_unknown != [])
+  when: replicad_lacks_packages or (ansible_check_mode and replicad_peers_unknown != [])
 
 - name: Write the configuration
-  when: not (replicad_is_bare or (ansible_check_mode and replicad_peers_unknown != []))
+  when: not (replicad_lacks_packages or (ansible_check_mode and replicad_peers_unknown != []))
   block:
     - name: Check that all public keys are known
       ansible.builtin.assert:

@@ -45,14 +45,14 @@
 
 - name: Delete the log, the keys and the configuration
   ansible.builtin.file:
-    path: "{{ replicad_leave_folder }}"
+    path: "{{ replicad_purge_path }}"
     state: absent
   loop:
     - "{{ replicad_data_dir }}"
     - /etc/replicad
     - "{{ replicad_config_file }}"
   loop_control:
-    loop_var: replicad_leave_folder
+    loop_var: replicad_purge_path
   when: replicad_decommission_purge | length > 0
 
 - name: Show what is left on the host

@@ -1,6 +1,6 @@
 ---
 - name: Read the installed versions
-  ansible.builtin.include_tasks: installed.yml
+  ansible.builtin.include_tasks: package_versions.yml
 
 - name: Install the packages from the controller
   ansible.builtin.include_tasks: install_deb.yml
@@ -11,5 +11,5 @@
   when: replicad_deb_dir | length == 0
 
 - name: Read the installed versions again
-  ansible.builtin.include_tasks: installed.yml
+  ansible.builtin.include_tasks: package_versions.yml
   when: not ansible_check_mode

@@ -22,7 +22,7 @@
   when: replicad_apt_uri | length > 0
 
 - name: Install the packages
-  when: replicad_absent != [] or replicad_package_state == 'latest'
+  when: replicad_missing_packages != [] or replicad_package_state == 'latest'
   block:
     - name: Update the package lists
       ansible.builtin.apt:
@@ -32,7 +32,7 @@
       when: not ansible_check_mode
 
     - name: Install the packages or explain where they can come from
-      when: not replicad_is_bare
+      when: not replicad_lacks_packages
       block:
         - name: Install the packages with apt
           ansible.builtin.apt:
@@ -56,6 +56,6 @@
 
     - name: Report the installation in check mode
       ansible.builtin.debug:
-        msg: "would install {{ replicad_absent | join(', ') }}"
-      when: replicad_is_bare
+        msg: "would install {{ replicad_missing_packages | join(', ') }}"
+      when: replicad_lacks_packages
       changed_when: true

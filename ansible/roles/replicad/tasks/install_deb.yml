@@ -22,13 +22,13 @@
       replicad {{ replicad_installed_version }} stays installed although replicad_deb_dir contains
       {{ replicad_deb_version }}. Run replicad.cluster.upgrade to change the version
   when:
-    - replicad_absent == []
+    - replicad_missing_packages == []
     - replicad_package_state == 'present'
     - replicad_installed_version != replicad_deb_version
 
 - name: Install the files
   when: >-
-    replicad_absent != []
+    replicad_missing_packages != []
     or (replicad_package_state == 'latest' and replicad_installed_version != replicad_deb_version)
   block:
     - name: Create a directory for the files

@@ -1,6 +1,6 @@
 ---
 - name: Activate the new key
-  when: replicad_roll_needed
+  when: replicad_restart_needed
   block:
     - name: Replace the key
       ansible.builtin.include_tasks: keys_rotate_step.yml

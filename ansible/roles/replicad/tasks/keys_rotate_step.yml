@@ -8,11 +8,11 @@
     ca: "{{ replicad_ca_file }}"
     token: "{{ replicad_operator_token }}"
     read_only: "{{ replicad_rotate_step == 'status' }}"
-  register: replicad_rotate_answer
+  register: replicad_rotate_result
 
 - name: Store the result
   ansible.builtin.set_fact:
-    replicad_rotate: "{{ replicad_rotate_answer.objects | first | default({}) }}"
+    replicad_rotate: "{{ replicad_rotate_result.objects | first | default({}) }}"
 
 - name: Store the node's public keys
   ansible.builtin.include_tasks: node_file.yml
@@ -21,4 +21,4 @@
     - not ansible_check_mode
   vars:
     replicad_node_record: >-
-      {{ replicad_known | replicad.cluster.rotated(replicad_rotate, is_over=replicad_rotate_step == 'retire') }}
+      {{ replicad_node_info | replicad.cluster.with_rotated_keys(replicad_rotate, is_over=replicad_rotate_step == 'retire') }}

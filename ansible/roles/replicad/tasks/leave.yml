@@ -10,7 +10,7 @@
   register: replicad_leave_unit
   when:
     - replicad_leave_stage == 'left'
-    - hostvars[worker].replicad_reached
+    - hostvars[worker].replicad_reachable
 
 - name: Stop and disable the node
   ansible.builtin.systemd_service:
@@ -23,12 +23,12 @@
     - replicad_leave_unit.status.LoadState | default('not-found') == 'loaded'
 
 - name: Read the size of the master's log
-  ansible.builtin.include_tasks: wait_master.yml
+  ansible.builtin.include_tasks: wait_for_master.yml
 
 - name: Store the stage
   ansible.builtin.include_tasks: node_file.yml
-  when: replicad_stages.index(replicad_known.stage | default('')) < replicad_stages.index(replicad_leave_stage)
+  when: replicad_stages.index(replicad_node_info.stage | default('')) < replicad_stages.index(replicad_leave_stage)
   vars:
     replicad_node: "{{ replicad_change_node }}"
     replicad_stages: ["joining", "", "leaving", "left"]
-    replicad_node_record: "{{ replicad_known | combine({'stage': replicad_leave_stage, 'left_at': replicad_votes.size}) }}"
+    replicad_node_record: "{{ replicad_node_info | combine({'stage': replicad_leave_stage, 'left_at': replicad_current_master.size}) }}"

@@ -4,6 +4,6 @@
   ansible.builtin.include_tasks: "{{ replicad_step }}.yml"
   loop: >-
     {{ ([] if replicad_in_this_run | default(false) else ['preflight', 'install', 'keys'])
-       + ['tls', 'tokens', 'config', 'firewall', 'service', 'apply', 'ready'] }}
+       + ['tls', 'tokens', 'config', 'firewall', 'service', 'apply', 'wait_ready'] }}
   loop_control:
     loop_var: replicad_step

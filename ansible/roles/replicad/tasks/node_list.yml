@@ -15,7 +15,7 @@
 - name: Read the current configuration
   ansible.builtin.slurp:
     src: "{{ replicad_config_file }}"
-  register: replicad_running
+  register: replicad_own_config
   failed_when: false
   check_mode: false
 
@@ -25,7 +25,7 @@
   ansible.builtin.wait_for_connection:
     timeout: 5
   delegate_to: "{{ groups['master'] | first }}"
-  register: replicad_master_called
+  register: replicad_master_connection
   failed_when: false
   check_mode: false
   run_once: true
@@ -34,22 +34,22 @@
   ansible.builtin.slurp:
     src: "{{ replicad_config_file }}"
   delegate_to: "{{ groups['master'] | first }}"
-  register: replicad_running_master
+  register: replicad_master_config
   failed_when: false
   check_mode: false
   run_once: true
-  when: replicad_master_called.msg is not defined
+  when: replicad_master_connection.msg is not defined
 
 - name: Compare the configured nodes with the inventory
   ansible.builtin.assert:
-    that: replicad_listed == [] or replicad_listed | sort == replicad_wanted | sort
+    that: replicad_configured_nodes == [] or replicad_configured_nodes | sort == replicad_inventory_nodes | sort
     quiet: true
     fail_msg: >-
-      The cluster has the nodes {{ replicad_listed | sort | join(', ') }}, but the inventory has
-      {{ replicad_wanted | sort | join(', ') }}. Use replicad.cluster.add_worker or replicad.cluster.remove_worker to
+      The cluster has the nodes {{ replicad_configured_nodes | sort | join(', ') }}, but the inventory has
+      {{ replicad_inventory_nodes | sort | join(', ') }}. Use replicad.cluster.add_worker or replicad.cluster.remove_worker to
       change the nodes; docs/operate/nodes.md has the manual steps
   vars:
-    replicad_wanted: "{{ replicad_peers | map(attribute='name') }}"
-    replicad_listed: >-
-      {{ [replicad_running, replicad_running_master] | selectattr('content', 'defined') | map(attribute='content')
+    replicad_inventory_nodes: "{{ replicad_peers | map(attribute='name') }}"
+    replicad_configured_nodes: >-
+      {{ [replicad_own_config, replicad_master_config] | selectattr('content', 'defined') | map(attribute='content')
          | map('b64decode') | map('replicad.cluster.node_names') | select | first | default([]) }}

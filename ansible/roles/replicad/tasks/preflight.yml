@@ -9,9 +9,9 @@
       fail_msg: >-
         The inventory's group master must have one host. It has
         {{ groups['master'] | default([]) | join(', ') | default('none', true) }}
-    - that: "{{ replicad_placeless == [] }}"
+    - that: "{{ replicad_ungrouped_hosts == [] }}"
       fail_msg: >-
-        {{ replicad_placeless | join(', ') }} is in the group replicad but not in master or workers. Add it to one of
+        {{ replicad_ungrouped_hosts | join(', ') }} is in the group replicad but not in master or workers. Add it to one of
         them
     - that: "{{ groups['master'] | default([]) | intersect(groups['workers'] | default([])) == [] }}"
       fail_msg: >-
@@ -47,9 +47,9 @@
       fail_msg: >-
         The token of {{ replicad_weak_tokens | join(', ') }} in replicad_tokens has fewer than 32 characters. Create a
         random one with echo "rpcd_$(openssl rand -hex 32)"
-    - that: "{{ replicad_gone == [] }}"
+    - that: "{{ replicad_removed_hosts == [] }}"
       fail_msg: >-
-        {{ replicad_gone | join(', ') }} was removed from the cluster. Take it out of the inventory, or add it again
+        {{ replicad_removed_hosts | join(', ') }} was removed from the cluster. Take it out of the inventory, or add it again
         with replicad.cluster.add_worker
   loop_control:
     loop_var: replicad_rule
@@ -57,10 +57,10 @@
   vars:
     replicad_fleet_ignored: "{{ replicad_fleet_dir | basename is search(replicad_ignored | join('|') | default('^$', true)) }}"
     replicad_ignored: "{{ lookup('ansible.builtin.config', 'INVENTORY_IGNORE_PATTERNS') }}"
-    replicad_placed: "{{ groups['master'] | default([]) + groups['workers'] | default([]) }}"
-    replicad_placeless: "{{ groups['replicad'] | difference(replicad_placed) }}"
-    replicad_gone: >-
-      {{ groups['replicad'] | intersect(replicad_placed) | difference(replicad_peers | map(attribute='host'))
+    replicad_grouped_hosts: "{{ groups['master'] | default([]) + groups['workers'] | default([]) }}"
+    replicad_ungrouped_hosts: "{{ groups['replicad'] | difference(replicad_grouped_hosts) }}"
+    replicad_removed_hosts: >-
+      {{ groups['replicad'] | intersect(replicad_grouped_hosts) | difference(replicad_peers | map(attribute='host'))
          | difference([worker | default('')]) }}
     replicad_weak_tokens: >-
       {{ replicad_tokens | selectattr('token', 'defined') | rejectattr('token', 'match', '.{32}') | map(attribute='name') }}

@@ -8,4 +8,4 @@
         daemon_reload: true
   rescue:
     - name: Report why the node did not start
-      ansible.builtin.include_tasks: not_ready.yml
+      ansible.builtin.include_tasks: fail_not_ready.yml

@@ -6,7 +6,7 @@
     loop_var: replicad_step
 
 - name: Remove leftovers of interrupted runs
-  ansible.builtin.include_tasks: leavings.yml
+  ansible.builtin.include_tasks: remove_temp_copies.yml
 
 - name: Restore the log
   when: not replicad_restore_log.stat.exists and not ansible_check_mode
@@ -21,50 +21,50 @@
         state: directory
         path: "{{ replicad_backup_space }}"
         prefix: replicad-restore-
-      register: replicad_restore_folder
+      register: replicad_restore_temp_dir
 
     - name: Copy the backup to the host
       ansible.builtin.copy:
         src: "{{ backup }}"
-        dest: "{{ replicad_restore_folder.path }}/backup"
+        dest: "{{ replicad_restore_temp_dir.path }}/backup"
         mode: "0600"
 
     # The log appears in one step after it is complete. This file tells the next run that the log comes from this
     # backup.
     - name: Record which backup is restored
       ansible.builtin.copy:
-        content: "{{ replicad_restore_sum }} {{ replicad_restore_log_id }}\n"
-        dest: "{{ replicad_restore_mark }}"
+        content: "{{ replicad_restore_checksum }} {{ replicad_restore_log_id }}\n"
+        dest: "{{ replicad_restore_marker }}"
         owner: root
         group: root
         mode: "0600"
 
     - name: Verify the backup and restore the log
       replicad.cluster.cli:
-        arguments: [restore, --yes, --log-id, "{{ replicad_restore_log_id }}", "{{ replicad_restore_folder.path }}/backup"]
-      register: replicad_restore_made
+        arguments: [restore, --yes, --log-id, "{{ replicad_restore_log_id }}", "{{ replicad_restore_temp_dir.path }}/backup"]
+      register: replicad_restore_result
   always:
     - name: Remove the copy of the backup
       ansible.builtin.file:
-        path: "{{ replicad_restore_folder.path }}"
+        path: "{{ replicad_restore_temp_dir.path }}"
         state: absent
-      when: replicad_restore_folder.path is defined
+      when: replicad_restore_temp_dir.path is defined
 
 - name: Limit the validity of a lost key
   when:
     - not ansible_check_mode
-    - not replicad_known.rotating | default(false)
-    - replicad_known.former_keys | default([]) | rejectattr('until', 'defined') | length > 0
+    - not replicad_node_info.rotating | default(false)
+    - replicad_node_info.former_keys | default([]) | rejectattr('until', 'defined') | length > 0
   block:
     - name: Count the records that an earlier run restored
       replicad.cluster.cli:
         arguments: [verify, --config, "{{ replicad_config_file }}"]
         read_only: true
-      register: replicad_restore_counted
-      when: replicad_restore_made is skipped
+      register: replicad_restore_verified
+      when: replicad_restore_result is skipped
 
     - name: Store the last offset of the old key
       ansible.builtin.include_tasks: node_file.yml
       vars:
-        replicad_node_record: "{{ replicad_known | replicad.cluster.closed(replicad_restore_count.objects[0].size) }}"
-        replicad_restore_count: "{{ replicad_restore_counted if replicad_restore_made is skipped else replicad_restore_made }}"
+        replicad_node_record: "{{ replicad_node_info | replicad.cluster.with_former_keys_until(replicad_restore_count.objects[0].size) }}"
+        replicad_restore_count: "{{ replicad_restore_verified if replicad_restore_result is skipped else replicad_restore_result }}"

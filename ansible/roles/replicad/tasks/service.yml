@@ -1,12 +1,12 @@
 ---
 - name: Report the service in check mode
-  ansible.builtin.include_tasks: bare.yml
+  ansible.builtin.include_tasks: check_mode_new_host.yml
   vars:
-    replicad_bare_message: would enable and start replicad.service
-  when: replicad_is_bare
+    replicad_check_mode_message: would enable and start replicad.service
+  when: replicad_lacks_packages
 
 - name: Start the service and report a failure
-  when: not replicad_is_bare
+  when: not replicad_lacks_packages
   block:
     - name: Enable and start the service
       ansible.builtin.systemd_service:
@@ -17,7 +17,7 @@
       register: replicad_service
   rescue:
     - name: Report why the node did not start
-      ansible.builtin.include_tasks: not_ready.yml
+      ansible.builtin.include_tasks: fail_not_ready.yml
 
 - name: Store whether the service was started now
   ansible.builtin.set_fact:

@@ -1,4 +1,10 @@
 ---
+# Set replicad_status. Optional: repeat until replicad_status_until is true, for at most replicad_status_timeout seconds.
+# With replicad_status_optional, it is no error if no node answers.
+- name: Store the deadline
+  ansible.builtin.set_fact:
+    replicad_status_deadline: "{{ now().timestamp() + replicad_status_timeout | default(0) | int }}" # a call may take seconds
+
 - name: Read the status of the cluster
   replicad.cluster.cli:
     arguments: [status]
@@ -6,13 +12,12 @@
     ca: "{{ replicad_ca_file }}"
     token: "{{ replicad_operator_token }}"
     read_only: true
-    good: "{{ replicad_status_good | default(omit) }}"
-  register: replicad_status_answer
-  until: replicad_status_answer.rc | default(0) != 7 or replicad_status_good is defined # 7: no node answered
-  retries: "{{ replicad_status_retries | default(0) }}"
+    success_codes: "{{ range(13) | list if replicad_status_optional | default(false) else omit }}"
+  register: replicad_status_result
+  until: replicad_status_until | default(true) or now().timestamp() > replicad_status_deadline | float
+  retries: "{{ replicad_status_timeout | default(0) | int + 1 }}"
   delay: 1
-  changed_when: false
 
 - name: Store the status
   ansible.builtin.set_fact:
-    replicad_status: "{{ replicad_status_answer.objects }}"
+    replicad_status: "{{ replicad_nodes }}"

@@ -3,12 +3,12 @@
   ansible.builtin.include_tasks: tokens_operator.yml
 
 - name: Report the tokens file in check mode
-  ansible.builtin.include_tasks: bare.yml
+  ansible.builtin.include_tasks: check_mode_new_host.yml
   vars:
-    replicad_bare_message: >-
+    replicad_check_mode_message: >-
       would write {{ replicad_tokens_file }} with
       {{ (['operator'] + (replicad_tokens | map(attribute='name'))) | unique | join(', ') }}
-  when: replicad_is_bare or replicad_operator_token_made is changed and ansible_check_mode
+  when: replicad_lacks_packages or replicad_operator_token_result is changed and ansible_check_mode
 
 - name: Write the tokens file
   ansible.builtin.template:
@@ -18,4 +18,4 @@
     group: replicad
     mode: "0640"
     validate: replicad-cli tokens list --file %s
-  when: not (replicad_is_bare or replicad_operator_token_made is changed and ansible_check_mode)
+  when: not (replicad_lacks_packages or replicad_operator_token_result is changed and ansible_check_mode)

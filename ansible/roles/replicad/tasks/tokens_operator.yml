@@ -12,4 +12,4 @@
   vars:
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
     ansible_become: false # an inventory variable would override the keyword
-  register: replicad_operator_token_made
+  register: replicad_operator_token_result

@@ -1,7 +1,7 @@
 ---
 # Upgrade the packages of one node. The package restarts a running node itself.
 - name: Repair an interrupted installation
-  when: not replicad_upgrade_here.whole
+  when: not replicad_upgrade_before.complete
   environment:
     DEBIAN_FRONTEND: noninteractive
     LC_ALL: C.UTF-8
@@ -30,8 +30,8 @@
           - --quiet
           - --option=Dpkg::Options::=--force-confold
           - --option=DPkg::Lock::Timeout=60
-      register: replicad_upgrade_mended
-      until: "'Could not get lock' not in replicad_upgrade_mended.stderr" # see install_deb.yml
+      register: replicad_upgrade_repair
+      until: "'Could not get lock' not in replicad_upgrade_repair.stderr" # see install_deb.yml
       retries: 60
       delay: 1
       changed_when: true
@@ -45,9 +45,9 @@
 - name: Check that the node runs the installed version
   replicad.cluster.installed:
     packages: "{{ replicad_packages }}"
-    wanted: "{{ replicad_upgrade_here.wanted }}"
-  register: replicad_upgrade_done
+    wanted: "{{ replicad_upgrade_before.wanted }}"
+  register: replicad_upgrade_after
 
 - name: Restart a node that still runs the old version
   ansible.builtin.include_tasks: restart.yml
-  when: replicad_upgrade_done.stale
+  when: replicad_upgrade_after.stale

@@ -14,7 +14,7 @@
 - name: Read the installed version, and load the variables of the role replicad
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
-    tasks_from: installed
+    tasks_from: package_versions
     public: true
 
 # Another version would upgrade the node too, without the checks of upgrade.yml.
@@ -34,11 +34,11 @@
   ansible.builtin.debug:
     msg: would configure and start replicad-gateway.service
   changed_when: true
-  when: replicad_is_bare
+  when: replicad_lacks_packages
 
 - name: Configure and start the gateway
   ansible.builtin.include_tasks: "{{ replicad_gateway_step }}.yml"
   loop: "{{ ([] if replicad_gateway_plain_http | bool else ['tls']) + ['service'] }}"
   loop_control:
     loop_var: replicad_gateway_step
-  when: not replicad_is_bare
+  when: not replicad_lacks_packages

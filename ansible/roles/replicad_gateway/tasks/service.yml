@@ -34,12 +34,14 @@
       replicad_gateway_port }}/readyz
     validate_certs: false # your own certificate need not have this address, and the call has no secret
     use_proxy: false
+    status_code: [200, 503] # it is not ready either while the cluster cannot commit
+    return_content: true
   vars:
     replicad_gateway_host: >-
       {{ {'0.0.0.0': '127.0.0.1', '::': '::1'}.get(replicad_gateway_listen_address, replicad_gateway_listen_address)
          | replicad.cluster.bracketed }}
   register: replicad_gateway_ready
-  until: replicad_gateway_ready is succeeded
+  until: replicad_gateway_ready is succeeded and 'no node answers' not in replicad_gateway_ready.content
   retries: "{{ replicad_ready_timeout }}"
   delay: 1
   when: not ansible_check_mode

@@ -2,7 +2,7 @@
 - name: Issue a certificate with the cluster's CA
   ansible.builtin.include_role:
     name: replicad.cluster.replicad
-    tasks_from: "{{ 'tls_renew' if replicad_gateway_renews | default(false) else 'tls_fleet' }}"
+    tasks_from: "{{ 'tls_renew' if replicad_gateway_renews | default(false) else 'tls_issue' }}"
   vars:
     replicad_tls_key_file: "{{ replicad_gateway_dir }}/tls.key"
     replicad_tls_certificate_file: "{{ replicad_gateway_dir }}/tls.crt"

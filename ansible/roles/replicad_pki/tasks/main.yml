@@ -27,11 +27,11 @@
       loop: [ca.key, ca.crt]
       loop_control:
         loop_var: replicad_pki_file
-      register: replicad_pki_there
+      register: replicad_pki_existing
 
     - name: Check that the CA's key exists
       ansible.builtin.assert:
-        that: replicad_pki_there.results[0].stat.exists or not replicad_pki_there.results[1].stat.exists
+        that: replicad_pki_existing.results[0].stat.exists or not replicad_pki_existing.results[1].stat.exists
         quiet: true
         fail_msg: >-
           {{ replicad_pki_dir }}/ca.crt exists but ca.key is missing. Restore ca.key from a backup. If your own PKI
@@ -44,4 +44,4 @@
         replicad_pki_ca_path: "{{ replicad_pki_dir }}/ca"
       when:
         - replicad_pki_ca_certificate | length == 0
-        - not replicad_pki_there.results[1].stat.exists
+        - not replicad_pki_existing.results[1].stat.exists

@@ -29,7 +29,7 @@
         quiet: true
         fail_msg: >-
           Nothing was changed: replicad_pki_ca_stage cannot be {{ replicad_pki_ca_stage }} now, because
-          {{ replicad_pki_stage.told }}. Set it to
+          {{ replicad_pki_stage.description }}. Set it to
           {{ replicad_pki_possible | join(' or ') | default('nothing', true) }}
       vars:
         replicad_pki_possible: "{{ replicad_pki_stage.possible }}"

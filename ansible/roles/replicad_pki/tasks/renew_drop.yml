@@ -15,13 +15,13 @@
 
 - name: Check that no node still uses the old CA
   ansible.builtin.assert:
-    that: replicad_pki_cut_off == []
+    that: replicad_pki_nodes_with_old_ca == []
     quiet: true
     fail_msg: >-
-      Nothing was changed: the old CA issued the certificate of {{ replicad_pki_cut_off | join(', ') }}. Repeat the
+      Nothing was changed: the old CA issued the certificate of {{ replicad_pki_nodes_with_old_ca | join(', ') }}. Repeat the
       stage issue first
   vars:
-    replicad_pki_cut_off: >-
+    replicad_pki_nodes_with_old_ca: >-
       {{ replicad_pki_issued.results | rejectattr('authority_key_identifier', 'eq', replicad_pki_new.subject_key_identifier)
          | map(attribute='replicad_pki_node.node') }}
 

@@ -20,7 +20,7 @@
     - name: Sign the request
       community.crypto.x509_certificate_pipe:
         content: "{{ replicad_pki_present if replicad_pki_readable else omit }}"
-        force: "{{ not replicad_pki_lasts }}"
+        force: "{{ not replicad_pki_is_valid_long_enough }}"
         csr_content: "{{ replicad_pki_csr }}"
         provider: ownca
         ownca_path: "{{ replicad_pki_dir }}/ca.crt"
@@ -29,7 +29,7 @@
         ownca_not_after: "+{{ replicad_pki_days }}d"
       vars:
         replicad_pki_readable: "{{ replicad_pki_present_info.valid_at is defined }}"
-        replicad_pki_lasts: "{{ replicad_pki_present_info.valid_at.renewal | default(false) }}"
+        replicad_pki_is_valid_long_enough: "{{ replicad_pki_present_info.valid_at.renewal | default(false) }}"
       register: replicad_pki_signed
       changed_when: false # the caller installs it
       check_mode: false

@@ -1,13 +1,13 @@
 ---
 - name: Check that the nodes serve their metrics on the network
   ansible.builtin.assert:
-    that: replicad_prometheus_closed == []
+    that: replicad_prometheus_unreachable == []
     quiet: true
     fail_msg: >-
-      Prometheus cannot reach the metrics of {{ replicad_prometheus_closed | join(', ') }}. Set
+      Prometheus cannot reach the metrics of {{ replicad_prometheus_unreachable | join(', ') }}. Set
       replicad_metrics_listen_address to 0.0.0.0 in the inventory, and run replicad.cluster.deploy
   vars:
-    replicad_prometheus_closed: "{{ replicad_prometheus_nodes | rejectattr('metrics_address') | map(attribute='name') }}"
+    replicad_prometheus_unreachable: "{{ replicad_prometheus_nodes | rejectattr('metrics_address') | map(attribute='name') }}"
 
 - name: Check that Prometheus has a token
   ansible.builtin.assert:

@@ -1,0 +1,59 @@
+"""The filter of replicad.cluster.status: the state of the hosts beside the output of `replicad-cli status`."""
+
+from __future__ import annotations
+
+import datetime
+
+NODE_COLUMNS = ("role", "state", "version", "size", "lag", "health")
+
+
+def status_report(peers, hosts, nodes, *, disk_free_percent, error=""):
+    """Return ``lines``, a table with a row for each node, and ``problems``, each with its remedy.
+
+    ``hosts`` has for each reachable host ``unit`` (ActiveState), ``status_text`` and ``free`` (of the data disk, in
+    percent). ``nodes`` is the output of `replicad-cli status`, and ``error`` its message if there is none.
+    """
+    by_name = {node["node"]: node for node in nodes}
+    table, problems = [("node", *NODE_COLUMNS, "unit", "disk free", "certificate until", "note")], []
+    for peer in peers:
+        name, host, node = peer["name"], hosts.get(peer["host"], {}), by_name.get(peer["name"], {})
+        table.append((name, *_cells(host, node)))
+        problems += [f"{name}: {problem}" for problem in _host_problems(host, node, disk_free_percent)]
+        if nodes and not node:
+            problems.append(f"{name}: it is not in the cluster's configuration; run replicad.cluster.add_worker")
+    if not nodes:
+        problems.append(f"cluster: {error or 'no node answers'}")
+    elif (verdict := nodes[0]["verdict"])["condition"] != "ok":
+        problems.append(f"cluster: {verdict['summary']}; {verdict['remedy']}")
+    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+    return {"lines": ["  ".join(map(str.ljust, row, widths)).rstrip() for row in table], "problems": problems}
+
+
+def _cells(host, node):
+    node = {**node, "state": node.get("state") or "does not answer"}
+    expires_s = (node.get("certificate_expires_ms") or 0) / 1000
+    return (
+        *("" if node.get(column) is None else str(node[column]) for column in NODE_COLUMNS),
+        host.get("unit", "not reached"),
+        f"{host['free']} %" if "free" in host else "",
+        f"{datetime.datetime.fromtimestamp(expires_s, datetime.UTC):%Y-%m-%d}" if expires_s else "",
+        node.get("note", ""),
+    )
+
+
+def _host_problems(host, node, disk_free_percent):
+    if not host:
+        also = "" if node.get("reachable", True) else " and the node does not answer; start the host"
+        yield f"SSH does not reach its host{also}"
+    elif host["unit"] != "active":
+        text = f" ({host['status_text']})" if host.get("status_text") else ""
+        yield f"replicad.service is {host['unit']}{text}; on its host, check journalctl -u replicad and start it"
+    if host.get("free", 100) < disk_free_percent:
+        yield f"{host['free']} % of its data disk is free; delete other files or enlarge the disk"
+
+
+class FilterModule:
+    """Loaded by Ansible."""
+
+    def filters(self):
+        return {"status_report": status_report}

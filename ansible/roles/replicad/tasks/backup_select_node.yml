@@ -1,0 +1,36 @@
+---
+- name: Check that a host is reachable
+  ansible.builtin.assert:
+    that: replicad_reachable is defined
+    quiet: true
+    fail_msg: >-
+      SSH reaches none of the hosts {{ groups['replicad'] | join(', ') }}. Check that they run and that the inventory
+      has their addresses
+
+- name: Read the status of the cluster
+  ansible.builtin.include_tasks: status.yml
+  vars:
+    replicad_status_optional: true
+
+- name: Select a reachable node
+  ansible.builtin.set_fact:
+    replicad_backup_source: >-
+      {{ replicad_peers | replicad.cluster.backup_source(replicad_backup_hosts, replicad_status, node | default('')) }}
+  vars:
+    replicad_backup_hosts: >-
+      {{ hostvars | dict2items | selectattr('value.replicad_reachable', 'defined') | selectattr('value.replicad_reachable')
+         | map(attribute='key') }}
+
+- name: Check that a node was selected
+  ansible.builtin.assert:
+    that: replicad_backup_source != {}
+    quiet: true
+    fail_msg: >-
+      Nothing to back up: {{ node ~ ' is not in the inventory, not reachable, or was removed from the cluster' if node
+      is defined else 'no node is reachable' }}. Check with replicad.cluster.status
+
+- name: Store the host for the next play
+  ansible.builtin.set_fact:
+    replicad_backup_host: "{{ replicad_backup_source.host }}"
+  delegate_to: localhost
+  delegate_facts: true

@@ -1,0 +1,73 @@
+---
+- name: Check that the backup exists
+  ansible.builtin.assert:
+    that: backup is defined and backup is file
+    quiet: true
+    fail_msg: >-
+      Nothing was changed: {{ 'there is no file ' ~ backup if backup is defined else 'no backup was given' }}. Give a
+      backup file on the controller with -e backup={{ replicad_backup_dir }}/FILE
+
+- name: Check the confirmation
+  ansible.builtin.assert:
+    that: replicad_restore_confirm == replicad_cluster
+    quiet: true
+    fail_msg: >-
+      Nothing was changed: the confirmation is {{ replicad_restore_confirm | default('empty', true) }}, not the
+      cluster's name. Run again with -e replicad_restore_confirm={{ replicad_cluster }}
+
+- name: Look for an existing log
+  ansible.builtin.stat:
+    path: "{{ replicad_data_dir }}/log.db"
+    get_checksum: false
+  register: replicad_restore_log
+
+- name: Read which backup an earlier run restored
+  ansible.builtin.slurp:
+    src: "{{ replicad_restore_marker }}"
+  register: replicad_restore_marked
+  failed_when: false
+
+- name: Compute the checksum of the backup
+  ansible.builtin.stat:
+    path: "{{ backup }}"
+    checksum_algorithm: sha256
+  register: replicad_restore_file
+  delegate_to: localhost
+  become: false
+  run_once: true
+  vars:
+    ansible_python_interpreter: "{{ ansible_playbook_python }}"
+    ansible_become: false # an inventory variable would override the keyword
+
+- name: Store the checksum and the log id of a log that an earlier run restored
+  ansible.builtin.set_fact:
+    replicad_restored: "{{ replicad_restore_marked.content | default('') | b64decode | split if replicad_restore_log.stat.exists else [] }}"
+
+- name: Check that no log is replaced
+  ansible.builtin.assert:
+    that: not replicad_restore_log.stat.exists or replicad_restored[:-1] == [replicad_restore_checksum]
+    quiet: true
+    fail_msg: >-
+      Nothing was changed: {{ inventory_hostname }} already has a log in {{ replicad_data_dir }}. If only one node lost
+      its log, run replicad.cluster.deploy: the node copies the log from the others. To give up this log, stop
+      replicad.service on the host and move the directory away
+
+# Nodes with different log ids never follow each other.
+- name: Choose one log id for all nodes
+  ansible.builtin.set_fact:
+    replicad_restore_log_id: >-
+      {{ ansible_play_hosts | map('extract', hostvars, 'replicad_restored') | select | map('last') | first
+         | default('%016x' | format((2 ** 63) | random(start=1))) }}
+  run_once: true
+
+- name: Check that earlier runs used this log id
+  ansible.builtin.assert:
+    that: replicad_restored[1:] in [[], [replicad_restore_log_id]]
+    quiet: true
+    fail_msg: >-
+      Nothing was changed: separate runs with --limit gave {{ inventory_hostname }} another log id than other hosts. Stop
+      replicad.service on all hosts, move {{ replicad_data_dir }} away, and restore all hosts in one run
+
+- name: Mark the host as part of this run
+  ansible.builtin.set_fact:
+    replicad_in_this_run: true

@@ -1,0 +1,75 @@
+"""The table and the problems that the playbook status shows."""
+
+from __future__ import annotations
+
+import runpy
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+PLUGIN = Path(__file__).parents[2] / "ansible/plugins/filter/status_report.py"
+status_report = runpy.run_path(str(PLUGIN))["FilterModule"]().filters()["status_report"]
+
+NAMES = ("log-1", "log-2", "log-3")
+PEERS = [{"name": name, "host": name} for name in NAMES]
+HOSTS: dict[str, dict[str, Any]] = {name: {"unit": "active", "status_text": "", "free": 60} for name in NAMES}
+
+
+def node(name: str, **changes: Any) -> dict[str, Any]:
+    role, state = ("master", "open") if name == "log-1" else ("worker", "following")
+    fields = {"version": "0.4.0", "size": 7, "lag": 0, "health": "HEALTHY", "certificate_expires_ms": 1_789_920_000_000}
+    return (
+        {"node": name, "reachable": True, "role": role, "state": state, "verdict": {"condition": "ok"}}
+        | fields
+        | changes
+    )
+
+
+def report(hosts: dict[str, dict[str, Any]], nodes: list[dict[str, Any]], error: str = "") -> dict[str, list[str]]:
+    found: dict[str, list[str]] = status_report(PEERS, HOSTS | hosts, nodes, disk_free_percent=10, error=error)
+    return found
+
+
+def test_a_healthy_cluster_has_a_line_for_each_node_and_no_problem() -> None:
+    assert report({}, [node("log-1"), node("log-2"), node("log-3", note="not a voter")]) == {
+        "lines": [
+            "node   role    state      version  size  lag  health   unit    disk free  certificate until  note",
+            "log-1  master  open       0.4.0    7     0    HEALTHY  active  60 %       2026-09-20",
+            "log-2  worker  following  0.4.0    7     0    HEALTHY  active  60 %       2026-09-20",
+            "log-3  worker  following  0.4.0    7     0    HEALTHY  active  60 %       2026-09-20         not a voter",
+        ],
+        "problems": [],
+    }
+
+
+@pytest.mark.parametrize(
+    ("host", "reachable", "problem"),
+    [
+        ({"unit": "failed", "status_text": "no key"}, True, "replicad.service is failed (no key); on its host, *"),
+        ({"unit": "active", "free": 9}, True, "9 % of its data disk is free; *"),
+        ({}, True, "SSH does not reach its host"),
+        ({}, False, "SSH does not reach its host and the node does not answer; start the host"),
+    ],
+)
+def test_a_problem_of_a_host_is_reported(host: dict[str, Any], reachable: bool, problem: str) -> None:
+    [found] = report({"log-3": host}, [node("log-1"), node("log-2"), node("log-3", reachable=reachable)])["problems"]
+    pytest.LineMatcher([found]).fnmatch_lines([f"log-3: {problem}"])
+
+
+@pytest.mark.parametrize("condition", ["warning", "critical"])
+def test_the_verdict_of_the_cli_is_the_only_problem_of_the_cluster(condition: str) -> None:
+    verdict = {"condition": condition, "summary": "Why", "remedy": "do this"}
+    nodes = [node(name, verdict=verdict, health="UNHEALTHY") for name in NAMES]
+    assert report({}, nodes)["problems"] == ["cluster: Why; do this"]
+
+
+def test_a_cluster_that_does_not_answer_is_one_problem_with_the_reason() -> None:
+    found = report({}, [], "the token is unknown")
+    assert found["problems"] == ["cluster: the token is unknown"]
+    assert "does not answer" in found["lines"][1]
+
+
+def test_a_node_that_the_cluster_does_not_list_is_reported() -> None:
+    problem = "log-3: it is not in the cluster's configuration; run replicad.cluster.add_worker"
+    assert report({}, [node("log-1"), node("log-2")])["problems"] == [problem]
