@@ -67,7 +67,7 @@ class FaultCluster:
                 node = self.nodes[name]
                 self.disks[name] = Disk(self.directory / f"{name}.img", node.data_dir, megabytes=DISK_MB)
                 stack.callback(self.disks[name].unmount)
-            if self._code[layout.FIRST_NODE] == ROOT and (error := self.cli(layout.FIRST_NODE, "init")):
+            if error := self.cli(layout.FIRST_NODE, "init"):
                 raise RuntimeError(error)
             stack.callback(self.kill_all)
             self._stack = stack.pop_all()
@@ -170,12 +170,13 @@ class FaultCluster:
             )
 
     def cli(self, name: str, *arguments: str, offline: bool = False) -> str:
-        """Run replicad-cli with the node's config, on its host or without a network. Returns its error or ""."""
+        """Run the node's replicad-cli with its config, on its host or without a network. Returns its error or ""."""
         command = [sys.executable, "-m", "replicad.cli", *arguments, "--config", str(self.nodes[name].config_file)]
         done = subprocess.run(
             ["unshare", "--net", *command] if offline else self.network.command(name, *command),
             process_group=0,
-            env=os.environ | {"PYTHONPATH": str(ROOT), "AUTH_TOKEN": TOKEN},
+            cwd=self.nodes[name].directory,
+            env=os.environ | {"PYTHONPATH": str(self._code[name]), "AUTH_TOKEN": TOKEN},
             capture_output=True,
             text=True,
             timeout=COMMAND_S,
