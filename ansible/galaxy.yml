@@ -1,5 +1,5 @@
 ---
-# packaging/build-collection.sh builds the archive. tests/unit/test_packaging.py checks the version.
+# packaging/build-collection.sh builds the archive. tests/unit/packaging/test_packaging.py checks the version.
 namespace: replicad
 name: cluster
 version: 0.4.0

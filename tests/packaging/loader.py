@@ -1,10 +1,10 @@
 """Post messages while a cluster is changed, and compare the acknowledged posts with every node's log:
 
-    python -m tests.packaging.loader post --addresses A,B,C --ca FILE --token-file FILE --folder FOLDER
-    python -m tests.packaging.loader check --addresses A,B,C --ca FILE --token-file FILE --folder FOLDER
+    python -m tests.packaging.loader post --addresses A,B,C --ca FILE --token-file FILE --directory DIRECTORY
+    python -m tests.packaging.loader check --addresses A,B,C --ca FILE --token-file FILE --directory DIRECTORY
 
-post ends when FOLDER/enough exists, FOLDER is removed, or SECONDS are over. A post that fails after the library's
-retries is an error. FOLDER/acknowledged has a line for each post: id, offset and time in seconds. Needs replicad's
+post ends when DIRECTORY/enough exists, DIRECTORY is removed, or SECONDS are over. A post that fails after the library's
+retries is an error. DIRECTORY/acknowledged has a line for each post: id, offset and time in seconds. Needs replicad's
 Python environment.
 """
 
@@ -51,12 +51,12 @@ class Failed(Exception):
     """The logs do not match the acknowledged posts."""
 
 
-def is_enough(folder: Path) -> bool:
+def is_enough(directory: Path) -> bool:
     """Return whether the client must stop."""
-    return not folder.exists() or (folder / "enough").exists()
+    return not directory.exists() or (directory / "enough").exists()
 
 
-async def post(fleet: Fleet, folder: Path, *, run: str, write_concern: str, seconds: float) -> int:
+async def post(fleet: Fleet, directory: Path, *, run: str, write_concern: str, seconds: float) -> int:
     """Post until the client is stopped and return the number of acknowledged posts. A failed post raises the library's
     error.
     """
@@ -66,23 +66,23 @@ async def post(fleet: Fleet, folder: Path, *, run: str, write_concern: str, seco
     async def lane(client: AsyncClient, number: int) -> None:
         nonlocal count
         turn = 0
-        while not is_enough(folder) and time.monotonic() < deadline:
+        while not is_enough(directory) and time.monotonic() < deadline:
             id = f"{run}-{number}-{turn}"
             posted = await client.post(f"message {id}", id=id, write_concern=write_concern)
             answers.write(f"{id} {posted.offset} {time.time():.3f}\n")
             count, turn = count + 1, turn + 1
             await asyncio.sleep(PAUSE_S)
 
-    with (folder / "acknowledged").open("a", buffering=1) as answers:
+    with (directory / "acknowledged").open("a", buffering=1) as answers:
         async with fleet.client() as client, asyncio.TaskGroup() as lanes:
             for number in range(LANES):
                 lanes.create_task(lane(client, number))
     return count
 
 
-def acknowledged(folder: Path) -> list[Acknowledged]:
+def acknowledged(directory: Path) -> list[Acknowledged]:
     """Return the acknowledged posts by offset."""
-    lines = (line.split() for line in (folder / "acknowledged").read_text().splitlines())
+    lines = (line.split() for line in (directory / "acknowledged").read_text().splitlines())
     return sorted((Acknowledged(id, int(at), float(s)) for id, at, s in lines), key=lambda each: each.offset)
 
 
@@ -102,9 +102,9 @@ def longest_pause_s(answers: list[Acknowledged]) -> float:
     return max((later - earlier for earlier, later in pairwise(times)), default=0.0)
 
 
-async def check(fleet: Fleet, folder: Path) -> str:
+async def check(fleet: Fleet, directory: Path) -> str:
     """Compare every node's log with the acknowledged posts and return their number. Raises Failed."""
-    answers = acknowledged(folder)
+    answers = acknowledged(directory)
     if not answers:
         raise Failed("nothing was acknowledged")
     logs: dict[str, dict[int, str]] = {}
@@ -129,21 +129,21 @@ def main() -> None:
     parser.add_argument("--addresses", required=True, type=lambda text: tuple(text.split(",")), help="HOST:PORT,...")
     parser.add_argument("--ca", required=True)
     parser.add_argument("--token-file", required=True, type=Path)
-    parser.add_argument("--folder", required=True, type=Path, help="where the answers are kept")
+    parser.add_argument("--directory", required=True, type=Path, help="where the answers are kept")
     parser.add_argument("--write-concern", default="majority")
     parser.add_argument("--seconds", type=float, default=SECONDS)
     given = parser.parse_args()
     fleet = Fleet(given.addresses, given.ca, given.token_file.read_text().strip())
-    given.folder.mkdir(parents=True, exist_ok=True)
+    given.directory.mkdir(parents=True, exist_ok=True)
     if given.command == "check":
         try:
-            print(asyncio.run(check(fleet, given.folder)))
+            print(asyncio.run(check(fleet, given.directory)))
         except Failed as exc:
             raise SystemExit(str(exc)) from exc
     else:
         run = f"load-{time.time_ns()}"
         count = asyncio.run(
-            post(fleet, given.folder, run=run, write_concern=given.write_concern, seconds=given.seconds)
+            post(fleet, given.directory, run=run, write_concern=given.write_concern, seconds=given.seconds)
         )
         print(f"{count} acknowledged")
 

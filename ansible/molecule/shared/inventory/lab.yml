@@ -30,4 +30,4 @@ all:
       - --addresses={{ load_addresses | join(',') }}
       - --ca={{ replicad_fleet_dir }}/ca.crt
       - --token-file={{ replicad_fleet_dir }}/operator.token
-      - --folder={{ load_dir }}
+      - --directory={{ load_dir }}

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-PLUGIN = Path(__file__).parents[2] / "ansible/plugins/filter/status_report.py"
+PLUGIN = Path(__file__).parents[3] / "ansible/plugins/filter/status_report.py"
 status_report = runpy.run_path(str(PLUGIN))["FilterModule"]().filters()["status_report"]
 
 NAMES = ("log-1", "log-2", "log-3")

@@ -6,7 +6,7 @@ import os
 import subprocess
 from pathlib import Path
 
-SCRIPT = Path(__file__).parents[2] / "scripts" / "test_molecule.sh"
+SCRIPT = Path(__file__).parents[3] / "scripts" / "test_molecule.sh"
 
 LOG = """PLAY [Deploy] ****
 

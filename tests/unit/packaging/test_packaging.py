@@ -13,7 +13,7 @@ import yaml
 from replicad import __version__
 from replicad.errors import ExitCode
 
-PACKAGING = Path(__file__).parents[2] / "packaging"
+PACKAGING = Path(__file__).parents[3] / "packaging"
 UNIT = (PACKAGING / "systemd/replicad.service").read_text()
 TEMPLATE = (PACKAGING / "systemd/replicad@.service").read_text()
 

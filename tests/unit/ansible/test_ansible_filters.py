@@ -14,7 +14,7 @@ import yaml
 from replicad.config.model import Node
 from replicad.config.sections import keys_of
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 ROLE = ROOT / "ansible/roles/replicad"
 FILTERS = ROOT / "ansible/plugins/filter"
 GROUPS = {"workers": ["log-2", "log-3"], "master": ["log-1"], "replicad": ["log-2", "log-3", "log-1"]}

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-PLUGIN = Path(__file__).parents[2] / "ansible/plugins/filter/backups.py"
+PLUGIN = Path(__file__).parents[3] / "ansible/plugins/filter/backups.py"
 FILTERS = runpy.run_path(str(PLUGIN))["FilterModule"]().filters()
 backup_source, old_backups = FILTERS["backup_source"], FILTERS["old_backups"]
 

@@ -11,7 +11,7 @@ import pytest
 
 from replicad.admin.maintenance import Maintenance
 
-PLUGIN = Path(__file__).parents[2] / "ansible/plugins/filter/release_0_3.py"
+PLUGIN = Path(__file__).parents[3] / "ansible/plugins/filter/release_0_3.py"
 complete = runpy.run_path(str(PLUGIN))["FilterModule"]().filters()["complete_0_3"]
 
 DOWN = {"reachable": False, "health": "UNHEALTHY", "size": None, "epoch": None}

@@ -6,7 +6,7 @@ import runpy
 import socket
 from pathlib import Path
 
-MODULE = runpy.run_path(str(Path(__file__).parents[2] / "ansible/plugins/modules/addresses.py"))
+MODULE = runpy.run_path(str(Path(__file__).parents[3] / "ansible/plugins/modules/addresses.py"))
 addresses_of, source_of, plain_addresses = (MODULE[name] for name in ("addresses_of", "source_of", "plain_addresses"))
 
 
