@@ -189,7 +189,7 @@ async def test_the_status_lists_all_nodes_and_does_not_wait_for_a_hanging_one(
     cluster: DevCluster, tmp_path: Path
 ) -> None:
     env = cluster.client_env() | {"REPLICAD_ADDRESS": cluster.node("node-2").address}
-    with running_gateway(tmp_path, env, cluster__SILENT_S=3600, cluster__AUTH_DELAY_S=3600) as gateway:
+    with running_gateway(tmp_path, env, cluster__CHECK_TIMEOUT_S=3600, cluster__AUTH_DELAY_S=3600) as gateway:
         async with gateway.client() as http:
 
             async def has(*states: str) -> bool:

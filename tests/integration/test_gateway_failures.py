@@ -107,7 +107,7 @@ async def test_a_flood_of_wrong_tokens_locks_out_no_other_client(cluster: DevClu
             async with RawLog(cluster.node(name).address, token=TOKEN) as log:
                 assert (await PublicLog(log).call("Status")).node == name
 
-    with running_gateway(tmp_path, cluster.client_env(), service__STOP_S=0.1) as gateway:
+    with running_gateway(tmp_path, cluster.client_env(), service__STOP_TIMEOUT_S=0.1) as gateway:
         await gateway.connected(3)
         async with gateway.client("127.0.0.9") as stranger:
             assert (await stranger.post()).status == 201  # this token is now proven at the stranger's address

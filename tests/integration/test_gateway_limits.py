@@ -59,10 +59,10 @@ def gateway(cluster: DevCluster, tmp_path_factory: pytest.TempPathFactory) -> It
         "--trusted-proxy=127.0.0.3",
         api__TOKEN_BODIES_BYTES=1500,
         api__TOKEN_STREAMS=2,
-        api__BODY_S=LONG_S,
+        api__BODY_TIMEOUT_S=LONG_S,
         connections__ADDRESS_CONNECTIONS=8,
-        connections__HEAD_S=LONG_S,
-        connections__IDLE_S=LONG_S,
+        connections__HEAD_TIMEOUT_S=LONG_S,
+        connections__IDLE_TIMEOUT_S=LONG_S,
     ) as running:
         yield running
 
@@ -107,8 +107,8 @@ async def test_streams_are_limited(gateway: Gateway) -> None:
 
 
 async def test_slow_clients_are_dropped(cluster: DevCluster, tmp_path: Path) -> None:
-    short = dict.fromkeys(("api__BODY_S", "api__SEND_S", "connections__HEAD_S", "connections__IDLE_S"), 1.0)
-    with running_gateway(tmp_path, cluster.client_env(), api__STREAMS=1, **short) as gateway:
+    short = {f"{name}_TIMEOUT_S": 1.0 for name in ("api__BODY", "api__SEND", "connections__HEAD", "connections__IDLE")}
+    with running_gateway(tmp_path, cluster.client_env(), api__MAX_STREAMS=1, **short) as gateway:
 
         async def until_closed(data: str, *, trickle: bytes = b"") -> bytes:
             async with gateway.raw(data) as (reader, writer):
@@ -132,7 +132,9 @@ async def test_slow_clients_are_dropped(cluster: DevCluster, tmp_path: Path) -> 
 
 
 async def test_a_stop_ends_streams_and_completes_posts(cluster: DevCluster, tmp_path: Path) -> None:
-    with running_gateway(tmp_path, cluster.client_env(), service__STOP_S=LONG_S, api__BODY_S=LONG_S) as gateway:
+    with running_gateway(
+        tmp_path, cluster.client_env(), service__STOP_TIMEOUT_S=LONG_S, api__BODY_TIMEOUT_S=LONG_S
+    ) as gateway:
         async with (
             gateway.client() as http,
             http.stream("id=none") as events,

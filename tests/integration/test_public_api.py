@@ -83,7 +83,11 @@ async def test_a_post_is_listed_with_its_fields_and_applied_once(log: PublicLog,
         assert (record.committed, page.next_offset, page.has_more) == (True, posted.offset + 1, False)
         assert record.time == (await logs["node-1"].outcome(record.id)).time
         found = await log.call("Outcome", id=record.id)
-        assert found == pb.OutcomeResponse(offset=posted.offset, time=record.time, committed=True)
+        assert (found.offset, found.time, found.committed) == (posted.offset, record.time, True)
+        assert (found.epoch, found.nodes) == (
+            record.epoch,
+            3 if (await log.call("Status")).role == pb.ROLE_MASTER else 1,
+        )
     assert await verdict(log.call("Outcome", id=new_id())) == "NOT_FOUND NOT_FOUND APPLIED_UNSPECIFIED"
 
 
