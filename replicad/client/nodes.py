@@ -136,7 +136,7 @@ class Nodes:
                 connection = await first_ready(candidates, connect_s)
                 address = self.route.current = connection.address
                 with connection.stream(cursor.method, cursor.request(), token=token) as stream:
-                    while True:
+                    while not cursor.is_done:
                         left_s = give_up_at - loop.time()
                         wait_s = self._wait_s(endless=cursor.waits_forever, heard=heard, tries=tries, left_s=left_s)
                         if (data := await _response(stream, address, wait_s)) is None:

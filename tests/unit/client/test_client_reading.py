@@ -505,3 +505,15 @@ async def test_a_search_that_goes_backwards_is_an_error(a: ScriptedServer, clien
         a.scripts += [[listing(commit_size=9)], [wrong]]
         with pytest.raises(PeerError, match="the next record is"):
             await offsets(client.list(5, author="anna"))
+
+
+async def test_a_list_ends_at_its_limit_although_the_node_sends_more(a: ScriptedServer, client: AsyncClient) -> None:
+    """The node cannot apply a limit that does not count replicad's own records."""
+
+    async def endless(_: object) -> AsyncIterator[bytes | ServiceError]:
+        yield listing(*log(3))
+        await forever()
+
+    a.scripts.append(endless)
+    async with asyncio.timeout(5):  # less than the client's timeout
+        assert await offsets(client.list(limit=2, include_system=False)) == [0, 1]
