@@ -58,6 +58,10 @@ BOTH = ("Log/PostStream", "Replication/Replicate")
 METHODS = (*UNARY, *DOWN, *BOTH)
 
 
+def not_applied(method: str) -> Applied:
+    return Applied.NOT_A_POST if method == "Log/Outcome" else Applied.NO
+
+
 def path_to(method: str) -> str:
     service, _, name = method.partition("/")
     return path_of(name) if service == "Log" else f"/replicad.wire.v1.{method}"
@@ -127,7 +131,7 @@ async def test_without_the_right_token_every_method_of_log_and_replication_is_re
         fault = error_of_call(caught.value)
         assert caught.value.code() is grpc.StatusCode.UNAUTHENTICATED, (method, metadata)
         assert isinstance(fault, Unauthorized)
-        assert (fault.code, fault.applied) == (401, Applied.NO)
+        assert (fault.code, fault.applied) == (401, not_applied(method))
         assert TOKEN not in (caught.value.details() or "")
 
 
@@ -172,7 +176,7 @@ async def test_garbage_is_a_bad_request_for_every_method(cluster: DevCluster) ->
         fault = error_of_call(caught.value)
         assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT, (method, garbage)
         assert isinstance(fault, BadRequest)
-        assert (fault.code, fault.applied) == (400, Applied.NO)
+        assert (fault.code, fault.applied) == (400, not_applied(method))
 
 
 @pytest.mark.parametrize("service", ["grpc.health.v1.Health/Check", "grpc.health.v1.Health/Watch"])

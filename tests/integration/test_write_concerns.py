@@ -158,10 +158,11 @@ async def test_the_maximum_timeout_does_not_delay_the_answer(logs: Logs) -> None
     assert posted.nodes == 3
 
 
-async def test_a_worker_refuses_posts_and_names_the_master(cluster: DevCluster, logs: Logs) -> None:
+async def test_a_worker_refuses_bulk_posts_and_names_the_master(cluster: DevCluster, logs: Logs) -> None:
     for worker in ("node-2", "node-3"):
-        with pytest.raises(ServiceError) as caught:
-            await logs[worker].post(b"to the wrong one")
+        async with logs[worker].post_stream() as stream:
+            with pytest.raises(ServiceError) as caught:
+                await stream.result()
         error = caught.value
         assert (error.code, error.name, error.applied) == (421, "NOT_MASTER", Applied.NO)
         assert (error.master, error.master_address) == ("node-1", cluster.master.address)
