@@ -202,7 +202,12 @@ class Authority:
         return self._make(name, kind, names, days=days, now=now, keep_key=old is None), True
 
     def renew(self, entry: Entry, *, days: int, now: datetime, keep_key: bool = False) -> Entry:
-        """Issue a certificate with the same names and kind by the newest CA, with a new key unless ``keep_key``."""
+        """Issue a certificate with the same names and kind by the newest CA, with a new key unless ``keep_key``.
+
+        Raises OperatorError if the certificate has no names.
+        """
+        if not entry.names:
+            raise OperatorError(f"{entry.file} has no subject alternative names; issue a new certificate with --force")
         san = entry.certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         return self._make(entry.name, entry.kind, list(san), days=days, now=now, keep_key=keep_key)
 

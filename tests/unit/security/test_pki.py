@@ -269,3 +269,11 @@ def test_a_lock_created_by_root_gets_the_directory_owner(tmp_path: Path) -> None
     found = (tmp_path / ".lock").stat()
     assert (found.st_uid, found.st_gid, found.st_mode & 0o777) == (65534, 65534, 0o600)
     os.close(take_lock(tmp_path / ".lock"))
+
+
+def test_a_certificate_without_names_is_not_renewed(ca: Authority, directory: Path) -> None:
+    (directory / "foreign.crt").write_bytes((directory / "ca.crt").read_bytes())
+    entry = ca.find("foreign")
+    assert entry is not None
+    with pytest.raises(OperatorError, match="has no subject alternative names"):
+        ca.renew(entry, days=30, now=now())
