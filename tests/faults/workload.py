@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import count
 
 from replicad.client import AsyncClient
-from replicad.client.connection import LIST, Connections, read_response
+from replicad.client.connection import LIST_STORED, Connections, read_response
 from replicad.errors import ServiceError
 from replicad.wire.records import decode_list_response
 from replicad.wire.v1.log_pb2 import ListRequest
@@ -124,7 +124,7 @@ class Workload:
                 ids: dict[int, str] = {}
                 async with asyncio.timeout_at(next_at):
                     connection = await connections.to(address).ready()
-                    with connection.stream(LIST, request) as stream:
+                    with connection.stream(LIST_STORED, request) as stream:
                         while (response := await read_response(stream, address)) is not None:
                             _, bodies = decode_list_response(response)
                             ids |= {record.offset: record.id for records in bodies for record in records}
