@@ -121,8 +121,8 @@ def checked_concern(write_concern: str | int | None) -> str:
 
 def checked_number(name: str, value: N) -> N:
     """Return the offset, count or time. Raises BadRequest if it is out of range."""
-    if value is not None and not 0 <= value <= MAX_INT64:
-        raise BadRequest(f"{name} is {value}; give a number from 0 to 2**63 - 1")
+    if value is not None and not (isinstance(value, int) and 0 <= value <= MAX_INT64):
+        raise BadRequest(f"{name} is {value!r}; give a whole number from 0 to 2**63 - 1")
     return value
 
 

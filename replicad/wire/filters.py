@@ -43,6 +43,8 @@ class Filter:
         """Return the filter for a caller's arguments. Raises BadRequest."""
         if "" in (id, author):  # probably an unset variable; it would match all records
             raise BadRequest(f"the filter {'id' if id == '' else 'author'} is empty; give a value, or omit it")
+        if not isinstance(include_system, bool):
+            raise BadRequest(f"include_system is {include_system!r}; give True or False")
         start, end = _timestamp("since", since), _timestamp("until", until)
         try:
             message = pb.Filter(

@@ -16,6 +16,7 @@ from replicad.client.post.messages import (
     Part,
     iter_frames,
     parts_of,
+    snapshot,
 )
 from replicad.client.types import NewMessage, Posted, PostResult
 from replicad.errors import BadRequest, IdConflict, TooLarge
@@ -89,7 +90,7 @@ async def post_async_iterable(
         nonlocal ahead_bytes
         try:
             async for message in messages:
-                ahead.append(message)
+                ahead.append(snapshot(message))
                 payload = message.payload if isinstance(message, NewMessage) else message
                 ahead_bytes += len(payload) if isinstance(payload, Sized) else 0  # content_of() refuses other types
                 progress.set()

@@ -16,6 +16,8 @@ FRAME_BYTES = 512 << 10  # of payloads and headers; larger frames only delay the
 FRAME_MESSAGES = 4096  # the server needs about 1 us for each message, and other clients wait meanwhile
 FIRST_READ = 64  # messages that are read before their size is known
 
+_BUFFERS = (bytearray, memoryview)
+
 BulkMessage = bytes | str | NewMessage
 
 
@@ -45,7 +47,7 @@ def payload_bytes(payload: object) -> bytes:
 
 def checked_id(message_id: str) -> str:
     """Return the id. Raises BadRequest if the log would refuse it."""
-    fault = id_fault(message_id)
+    fault = id_fault(message_id) if isinstance(message_id, str) else f"id is {type(message_id).__name__}; give a str"
     if fault is not None:
         raise BadRequest(fault)
     return message_id
@@ -71,11 +73,30 @@ def record_headers_bytes(headers: Mapping[str, str] | None) -> bytes:
         raise BadRequest(f"headers is {headers!r:.100}; use a mapping of text to text, such as a dict") from exc
 
 
+def snapshot(message: BulkMessage) -> BulkMessage:
+    """Copy what can change in a message: the caller may reuse a buffer or a dict before the message is encoded."""
+    if type(message) is bytes:
+        return message
+    if isinstance(message, NewMessage):
+        payload, message_id, headers = message
+        payload = bytes(payload) if isinstance(payload, _BUFFERS) else payload
+        return NewMessage(payload, message_id, dict(headers) if isinstance(headers, Mapping) else headers)
+    return bytes(message) if isinstance(message, _BUFFERS) else message
+
+
 def iter_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Part]:
-    """Yield the messages in frames, reading about one frame ahead."""
-    iterator = iter(messages)
+    """Yield the messages in frames, reading about one frame ahead. An error of the input is raised after them."""
+    iterator = map(snapshot, messages)
     want = FIRST_READ
-    while messages_read := list(islice(iterator, want)):
+    while True:
+        messages_read: list[BulkMessage] = []
+        try:
+            messages_read.extend(islice(iterator, want))
+        except Exception:  # the input may be a queue, which cannot be read again
+            yield from parts_of(messages_read, ids) if messages_read else ()
+            raise
+        if not messages_read:
+            return
         parts = parts_of(messages_read, ids)
         yield from parts
         if (size_bytes := sum(part.size_bytes for part in parts if isinstance(part, Content))) > FRAME_BYTES:
@@ -91,7 +112,7 @@ def parts_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> list[Part]:
     except BadRequest as error:
         if half := len(messages) // 2:
             return parts_of(messages[:half], ids) + parts_of(messages[half:], ids)
-        error.id = getattr(messages[0], "id", None) or ""
+        error.id = str(getattr(messages[0], "id", None) or "")
         return [error]
 
 

@@ -50,6 +50,9 @@ WRONG: dict[str, tuple[Callable[[Any], Any], type[Exception], str]] = {
     "id filter": (lambda client: client.tail(id=""), BadRequest, "the filter id is empty"),
     "headers filter": (lambda client: client.list(headers={"k": 1}), BadRequest, "a filter is invalid"),
     "expected_size": (lambda client: client.post(b"", expected_size=-1), BadRequest, "expected_size is -1"),
+    "id's type": (lambda client: client.post("x", id=7), BadRequest, "id is int"),
+    "number's type": (lambda client: client.post("x", expected_size="3"), BadRequest, "expected_size is '3'"),
+    "include_system": (lambda client: client.list(include_system=None), BadRequest, "include_system is None"),
     "until": (lambda client: client.list(until=5), BadRequest, "until is 5"),
     "level": (lambda client: client.list(level="strict"), BadRequest, "read level 'strict'"),
     "tail's level": (lambda client: client.tail_batches(level="linearizable"), BadRequest, "read level 'linearizable'"),
@@ -67,7 +70,6 @@ WRONG: dict[str, tuple[Callable[[Any], Any], type[Exception], str]] = {
 
 #: Values of a wrong type, which Python or protobuf refuses. Sent as something else, they would do harm.
 WRONG_TYPES: dict[str, Callable[[Any], Any]] = {
-    "id": lambda client: client.post("x", id=7),
     "accept_data_loss": lambda client: client.promote("a:1", accept_data_loss="no"),
     "to": lambda client: client.switchover(7, address="a:1"),
     "record": lambda client: client.repost("x"),

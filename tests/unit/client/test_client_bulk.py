@@ -1,6 +1,8 @@
 """AsyncClient.post_many against a real gRPC server with scripted answers."""
 
 from __future__ import annotations
+from typing import Any
+from replicad.log.record import decode_headers
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
@@ -261,7 +263,7 @@ async def test_an_error_of_a_plain_iterable_is_raised_after_the_results(log: Log
 
     with pytest.raises(OSError, match="disk gone"):
         await post()
-    assert 0 < sum(sizes) == log.size
+    assert sum(sizes) == log.size == FRAME_MESSAGES
 
 
 async def test_closing_makes_the_outcome_of_in_flight_posts_unknown(server: ScriptedServer) -> None:
@@ -275,3 +277,28 @@ async def test_closing_makes_the_outcome_of_in_flight_posts_unknown(server: Scri
     assert [type(each) for each in await anext(posting)] == [OutcomeUnknown]
     with pytest.raises(OutcomeUnknown):
         await anext(posting)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_the_input_may_reuse_its_buffer_and_its_dict(log: Log, client: AsyncClient, is_async: bool) -> None:
+    def reusing() -> Iterator[Any]:
+        buffer, headers = bytearray(1), {}
+        for number in range(3):
+            buffer[0], headers["n"] = number, str(number)
+            yield buffer
+            yield NewMessage(buffer, headers=headers)  # type: ignore[arg-type]
+
+    async def as_stream() -> AsyncIterator[Any]:
+        for message in reusing():
+            yield message
+
+    await all_posted_async(client.post_many(as_stream() if is_async else reusing()))
+    assert log.payloads == [bytes([number]) for number in (0, 0, 1, 1, 2, 2)]
+    sent = [decode_headers(each) for frame in log.frames for each in frame.messages.headers if each]
+    assert sent == [{"n": "0"}, {"n": "1"}, {"n": "2"}]
+
+
+async def test_an_id_of_another_type_fails_only_its_message(log: Log, client: AsyncClient) -> None:
+    messages = [b"before", NewMessage(b"", id=7), b"after"]  # type: ignore[arg-type]
+    results = [each async for some in client.post_many(messages) for each in some]  # type: ignore[arg-type]
+    assert ([type(each) for each in results], log.payloads) == ([Posted, BadRequest, Posted], [b"before", b"after"])
