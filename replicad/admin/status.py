@@ -350,7 +350,7 @@ def _obstacle_of_0_3(master: Status, rows: Sequence[Row]) -> Obstacle | None:
         return Obstacle.MIN_NODES
     if master.state != "open" or master.refusal:
         return Obstacle.NOT_OPEN
-    counted = sum(row.voter and row.health != "UNHEALTHY" and not row.partial for row in rows)
+    counted = sum(row.voter and row.health == "HEALTHY" and not row.partial for row in rows)
     return Obstacle.NO_MAJORITY if counted < master.commit_quorum else None
 
 

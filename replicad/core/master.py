@@ -68,7 +68,7 @@ from replicad.core.messages import (
 )
 from replicad.core.opening import Opening
 from replicad.core.ownlog import OwnLog
-from replicad.core.progress import Phase, Progress
+from replicad.core.progress import Health, Phase, Progress
 from replicad.core.read_index import ReadIndex
 from replicad.core.replication import Replication
 from replicad.core.settings import CoreSettings
@@ -293,7 +293,8 @@ class Master:
         if self.reachable < settings.min_nodes:
             return Obstacle.MIN_NODES
         # A worker that refuses batches reconnects repeatedly; its fault stays set meanwhile.
-        storing = 1 + sum(worker.is_reachable and not worker.fault for worker in self._replication.voting)
+        healthy = (worker for worker in self._replication.voting if worker.health is Health.HEALTHY)
+        storing = 1 + sum(worker.is_reachable and not worker.fault for worker in healthy)
         if storing < settings.commit_quorum:
             return Obstacle.NO_MAJORITY
         return Obstacle.WRITE_CONCERN if storing < settings.default_nodes else None

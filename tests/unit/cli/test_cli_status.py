@@ -344,8 +344,8 @@ def with_nodes(status: Status, **changes: Any) -> Status:
         ),
         (
             whole(n1=with_nodes(node_status("n1", role="master"), health="SUSPECTED")),
-            "warning: ok warning warning",
-            "n2, n3 need attention",
+            "critical: ok warning warning",
+            "The master has no majority",
         ),
         (whole(n1=node_status("n1", role="master")._replace(spare=0)), "warning: ok ok ok", "There is no failover"),
         (

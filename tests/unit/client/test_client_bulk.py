@@ -1,11 +1,10 @@
 """AsyncClient.post_many against a real gRPC server with scripted answers."""
 
 from __future__ import annotations
-from typing import Any
-from replicad.log.record import decode_headers
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
+from typing import Any
 
 import pytest
 
@@ -13,6 +12,7 @@ from replicad.client import AsyncClient, NewMessage, Posted
 from replicad.client.post.bulk import MAX_FRAMES_IN_FLIGHT
 from replicad.client.post.messages import FRAME_BYTES, FRAME_MESSAGES
 from replicad.errors import BadRequest, IdConflict, OutcomeUnknown, StorageFull, TooLarge, Unavailable
+from replicad.log.record import decode_headers
 from replicad.log.results import FrameResult, Run
 from replicad.wire.posts import PostFrame
 from tests.support.results import all_posted_async

@@ -420,6 +420,13 @@ def test_the_master_knows_why_a_default_post_cannot_commit(
     assert script.machine.obstacle is obstacle
 
 
+def test_workers_that_are_suspected_do_not_count_for_a_default_post() -> None:
+    script = opened()
+    script.tick(script.machine.settings.suspect_s + 0.1)
+    assert {worker.health.value for worker in script.machine.workers.values()} == {"SUSPECTED"}
+    assert script.machine.obstacle is Obstacle.NO_MAJORITY
+
+
 def test_a_worker_that_refuses_batches_does_not_count_while_it_reconnects() -> None:
     script = opened(voters=2)
     script.post("a")
