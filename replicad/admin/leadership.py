@@ -57,7 +57,7 @@ def plan_promotion(rows: Sequence[Row], name: str, *, accept_data_loss: bool = F
         raise _refused(
             f"{name} needs the votes of {needed} of {len(voters)} voters; reachable: {_names(sizes)}; "
             f"unreachable: {_names(missing)}",
-            "start one of the unreachable nodes, or repair its network; if they are lost for good, see "
+            "start one of the unreachable nodes, or repair its network; if they are lost permanently, see "
             "--accept-data-loss in replicad-cli promote --help",
         )
     size, most = row.own.size, max(sizes.values())
@@ -82,7 +82,7 @@ def _data_loss_text(voters: Sequence[Row], missing: Sequence[str]) -> str:
         raise _refused(
             "--accept-data-loss requires all voters in the config, because any of them may have the most records; "
             f"unreachable: {_names(missing)}",
-            "start them; if they are lost for good, remove them from `nodes` in the config of every remaining node, "
+            "start them; if they are lost permanently, remove them from `nodes` in the config of every remaining node, "
             "restart the remaining nodes, and run this command again",
         )
     statuses = [each.own for each in voters if each.own is not None]

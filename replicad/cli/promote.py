@@ -28,7 +28,7 @@ Examples:
   # Replace a failed master
   replicad-cli promote log-2 --address 10.0.0.12:50052,10.0.0.13:50052
 
-  # Most voters are lost for good: show what can be lost
+  # Most voters are lost permanently: show what can be lost
   replicad-cli promote log-2 --accept-data-loss --dry-run""",
     ),
 )

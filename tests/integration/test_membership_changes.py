@@ -157,7 +157,7 @@ async def test_workers_are_added_and_removed_under_load_without_loss(cluster: De
             assert (await logs["node-1"].post(w=4, timeout_s=PATIENCE_S)).nodes == 4
             assert await last_lists(logs["node-1"]) == EpochLists(four, (three,))
 
-            await asyncio.to_thread(cluster.kill, "node-2")  # dead for good, and taken out
+            await asyncio.to_thread(cluster.kill, "node-2")  # lost permanently, and removed
             left = ("node-1", "node-3", "node-4")
             configure(cluster, *left, on=left)
             await restart(cluster, "node-3", "node-4", "node-1")
