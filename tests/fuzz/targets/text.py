@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
 from typing import Any
 
 import click
@@ -174,6 +175,7 @@ def cli_options(data: bytes) -> None:
         return
     kind, text = _OPTIONS[data[0] % len(_OPTIONS)], _text(data[1:])
     value = kind(text)
+    value = value.timestamp() if isinstance(value, datetime) else value
     assert isinstance(value, str) or (isinstance(value, int | float) and 0 <= value < 1 << 63)
 
 
