@@ -5,11 +5,7 @@ import sys
 from celery import Celery
 
 app = Celery(broker="filesystem://")
-app.conf.broker_transport_options = {
-    "data_directory_in": "queue",
-    "data_directory_out": "queue",
-    "polling_interval": 0.05,
-}
+app.conf.broker_transport_options = {"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.05}
 
 if __name__ == "__main__":
     for text in sys.argv[1:]:
