@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import fcntl
+import grp
 import os
 import pwd
 import re
@@ -34,11 +35,11 @@ def replace_atomically(
         draft.replace(path)
 
 
-def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = None) -> None:
-    """Create a new file atomically, with mode 0600 and the user and group ``owner``. Raises OSError."""
+def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = None, mode: int = 0o600) -> None:
+    """Create a new file atomically, with ``mode`` and the user and group ``owner``. Raises OSError."""
     if not path.name:  # "." or "/"
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
-    with _draft(path, content, mode=0o600, owner=owner, must_own=True) as draft:
+    with _draft(path, content, mode=mode, owner=owner, must_own=True) as draft:
         os.link(draft, path, follow_symlinks=False)  # unlike rename, link does not replace an existing file
 
 
@@ -102,6 +103,38 @@ def read_with_stat(path: Path, *, at_most: int) -> tuple[os.stat_result, bytes]:
         return found, os.read(descriptor, at_most) if stat.S_ISREG(found.st_mode) else b""
     finally:
         os.close(descriptor)
+
+
+def access_of_others(path: Path, found: os.stat_result) -> int:
+    """Return the permission bits that a file gives to other users than its owner, root and the user of this process.
+
+    The bits of the group do not count if it is this process's own, as in a volume of Kubernetes with ``fsGroup``.
+    """
+    is_private = found.st_mode & stat.S_IRWXG and _is_own_group(found.st_gid) and not _has_acl(path)
+    return found.st_mode & (stat.S_IRWXO if is_private else stat.S_IRWXG | stat.S_IRWXO)
+
+
+def _is_own_group(gid: int) -> bool:
+    """Return whether this process is in the group, and no other user but root is.
+
+    Root runs the tools for the daemon's user, so for root the group of any one user counts, too.
+    """
+    try:
+        members = grp.getgrgid(gid).gr_mem
+    except KeyError:
+        members = []
+    users = {each.pw_uid for each in pwd.getpwall() if each.pw_gid == gid or each.pw_name in members}
+    if gid not in (os.getegid(), *os.getgroups()) and not (os.geteuid() == 0 and users):
+        return False
+    return len({*users, os.geteuid()} - {0}) <= 1
+
+
+def _has_acl(path: Path) -> bool:
+    """Return whether the file has an access control list. The bits of its group are then those of all its entries."""
+    try:
+        return "system.posix_acl_access" in os.listxattr(path)
+    except OSError:
+        return False
 
 
 def unreadable(path: Path, exc: OSError, *, remedy: str) -> str:

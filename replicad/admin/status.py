@@ -25,6 +25,7 @@ from replicad.errors import Forbidden, ServiceError, Unauthorized, Unavailable
 NOTICE_DAYS = 30  # the default of tls.notice_days
 NORMAL_STATES = ("open", "following")
 NO_VOTER = "not a voter"  # the only note that is not a problem
+PROXY_ROUNDS = 4  # questions to a proxy for each node: it may choose nodes at random
 POLL_INTERVAL_S = 0.05  # a worker lags by milliseconds
 
 Answer = Status | ServiceError
@@ -37,6 +38,10 @@ class Condition(StrEnum):
     CRITICAL = "critical"  # of the cluster: a post with the default write concern cannot commit
 
 
+class OutOfReach(Unavailable):
+    """Stands for the answer of a node that runs, as other nodes report, but that this host cannot call."""
+
+
 # --- the survey -----------------------------------------------------------------------------------------------------
 
 
@@ -44,7 +49,8 @@ async def survey(ask: Ask, addresses: Iterable[str], *, straggler_s: float = mat
     """Return the answers of these addresses, in their order, and then those of the other nodes that they name.
 
     ``straggler_s`` limits the wait after the first status, and the wait for the other nodes. Raises ServiceError if no
-    node answers; a refusal of the credentials is more useful to know than a lost connection.
+    node answers (a refusal of the credentials is more useful to know than a lost connection), or if the master is
+    behind a proxy that does not lead to it.
     """
     answers = await ask_all(ask, addresses, straggler_s=straggler_s)
     found = [each for each in answers.values() if isinstance(each, Status)]
@@ -55,7 +61,39 @@ async def survey(ask: Ask, addresses: Iterable[str], *, straggler_s: float = mat
         raise next(refusals, Unavailable(text, retry_after_s=1))
     asked = {each.node for each in found}
     named = [node.address for each in found for node in each.nodes if node.name not in asked]
-    return answers | await ask_all(ask, [each for each in named if each not in answers], within_s=straggler_s)
+    given = [address for address, each in answers.items() if isinstance(each, Status)]
+    own = {node.address for each in found for node in each.nodes}
+    # A node that has answered only at another address is asked at its own, too: that shows whether this host can.
+    again = [node.address for node in found[0].nodes if node.name in asked] if named and own.isdisjoint(given) else []
+    more = await ask_all(ask, [each for each in (*named, *again) if each not in answers], within_s=straggler_s)
+    if again and not any(isinstance(each, Status) for each in more.values()):
+        return await _through_proxy(ask, given[0], answers | more, within_s=straggler_s)
+    return answers | {address: each for address, each in more.items() if address not in again}
+
+
+async def _through_proxy(ask: Ask, proxy: str, answers: Mapping[str, Answer], *, within_s: float) -> dict[str, Answer]:
+    """Return the answers for a host that reaches no node at its own address, so that silence there proves nothing."""
+    found = {each.node: each for each in answers.values() if isinstance(each, Status)}
+    addresses = {node.name: node.address for each in found.values() for node in each.nodes}
+    with suppress(TimeoutError, ServiceError):
+        async with asyncio.timeout(None if within_s == math.inf else within_s):
+            for _ in range(PROXY_ROUNDS * len(addresses)):
+                if addresses.keys() - found.keys():
+                    status = await ask(proxy)
+                    found[status.node] = status
+    masters = [each for each in found.values() if each.role == "master"]
+    followed = [each.master for each in found.values() if each.state == "following" and each.master]
+    if followed and not masters:
+        raise Unavailable(
+            f"cannot tell from here: {proxy} leads to {', '.join(sorted(found))}, and the master {followed[0]} cannot"
+            " be called from this host; ask from a host that reaches the nodes' own addresses"
+        )
+    running = [node for master in masters for node in master.nodes if node.health == "HEALTHY"]
+    return {
+        **answers,
+        **{node.address: OutOfReach(f"{node.address} cannot be called from this host") for node in running},
+        **{address: found[name] for name, address in addresses.items() if name in found},
+    }
 
 
 async def ask_all(
@@ -109,6 +147,7 @@ class Row:
     seen_by_master: bool
     lag: int | None  # records; None if unknown
     links_down: tuple[str, ...] = ()  # nodes that answer, and to which this node has no connection
+    is_out_of_reach: bool = False  # it does not answer only because this host is behind a proxy
 
     @property
     def voter(self) -> bool:
@@ -163,7 +202,7 @@ class Row:
 
     @property
     def condition(self) -> Condition:
-        if self.own is None or self.health == "UNHEALTHY":
+        if (self.own is None and not self.is_out_of_reach) or self.health == "UNHEALTHY":
             return Condition.CRITICAL
         return Condition.OK if self.health == "HEALTHY" and self.note in ("", NO_VOTER) else Condition.WARNING
 
@@ -208,6 +247,7 @@ def rows_of(by_address: Mapping[str, Answer]) -> list[Row]:
                 links_down=tuple(each.name for each in answer.nodes if each.link_down and each.name in own)
                 if answer
                 else (),
+                is_out_of_reach=isinstance(failed, OutOfReach),
             )
         )
     known = {node.address for node in reporter.nodes}
@@ -361,6 +401,13 @@ def _node_unreachable(_: Status, rows: Sequence[Row]) -> Verdict | None:
     return Verdict(Condition.WARNING, "node_unreachable", summary, f"start {silent}")
 
 
+def _partial_view(_: Status, rows: Sequence[Row]) -> Verdict | None:
+    if not (names := ", ".join(row.name for row in rows if row.is_out_of_reach)):
+        return None
+    summary = f"Cannot tell everything from here: only the master reports on {names}; the cluster accepts posts"
+    return Verdict(Condition.WARNING, "partial_view", summary, "ask from a host that reaches the nodes' own addresses")
+
+
 def _node_needs_attention(_: Status, rows: Sequence[Row]) -> Verdict | None:
     if not (names := [row.name for row in rows if row.condition is not Condition.OK]):
         return None
@@ -384,9 +431,16 @@ def _mixed_versions(_: Status, rows: Sequence[Row]) -> Verdict | None:
 
 
 #: The checks of a cluster with a master. The first problem is the verdict, so causes come before their effects.
-_CHECKS = (_master_cannot_commit, _node_unreachable, _node_needs_attention, _no_failover, _mixed_versions)
+_CHECKS = (
+    _master_cannot_commit,
+    _node_unreachable,
+    _partial_view,
+    _node_needs_attention,
+    _no_failover,
+    _mixed_versions,
+)
 
 
 def _unreachable(rows: Sequence[Row]) -> str:
     """Return the names of the nodes that do not answer; the address, if no node knows it."""
-    return ", ".join(row.name if row.seen else row.address for row in rows if row.own is None)
+    return ", ".join(row.name if row.seen else row.address for row in rows if not (row.own or row.is_out_of_reach))

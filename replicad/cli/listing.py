@@ -52,7 +52,7 @@ def filter_options(command: Callable[..., None]) -> Callable[..., None]:
             "--since",
             type=timestamp,
             metavar="TIME",
-            help="Print records from this time on: ISO 8601 in UTC, or ms since 1970.",
+            help="Print records from this time on: ISO 8601 (default: UTC), an age such as 2h or 7d, or Unix time.",
         ),
         click.option("--until", type=timestamp, metavar="TIME", help="Print records before this time."),
         click.option(
@@ -80,6 +80,9 @@ Examples:
 
   # Show the records of one hour
   replicad-cli list --since 2026-01-31T12:00:00Z --until 2026-01-31T13:00:00Z
+
+  # Show the records of the last two hours
+  replicad-cli list --since 2h
 
   # After a post at offset 12: include it, whichever node answers
   replicad-cli list --min-offset 12 -n 1

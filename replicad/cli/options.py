@@ -6,14 +6,14 @@ import os
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 
 from replicad.address import DEFAULT_ADDRESS
-from replicad.config.units import DAY_S, parse_duration, parse_size, parse_time
+from replicad.config.units import DAY_S, parse_duration, parse_filter_time, parse_size
 from replicad.files import DEFAULT_CONFIG
 from replicad.log.limits import MAX_INT64, MAX_PAYLOAD_BYTES
 
@@ -186,15 +186,11 @@ def count(text: str) -> int:
 
 
 def timestamp(text: str) -> datetime:
-    """Return a time: see :func:`replicad.config.units.parse_time`. A number is in ms since 1970."""
-    start = datetime(1970, 1, 1, tzinfo=UTC)
+    """Return a time: see :func:`replicad.config.units.parse_filter_time`."""
     try:
-        time = start + timedelta(milliseconds=int(text)) if text.isascii() and text.isdigit() else parse_time(text)
-    except (ValueError, OverflowError) as exc:
-        raise click.BadParameter(f"{text!r} is not a time; write 2027-01-31T12:00:00Z, or ms since 1970") from exc
-    if time < start:
-        raise click.BadParameter(f"{text!r} is before 1970")
-    return time
+        return parse_filter_time(text, now=datetime.now(UTC))
+    except ValueError as exc:
+        raise click.BadParameter(f"{text!r} is not a time; {exc}") from exc
 
 
 def write_concern(text: str) -> str:

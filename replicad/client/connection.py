@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Awaitable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final, Protocol, Self, TypeVar, cast
@@ -289,12 +290,17 @@ class Connections:
 _BY_STATUS: dict[grpc.StatusCode, type[ServiceError]] = {
     grpc.StatusCode.UNAVAILABLE: Unavailable,
     grpc.StatusCode.DEADLINE_EXCEEDED: Unavailable,
+    grpc.StatusCode.CANCELLED: Unavailable,
     grpc.StatusCode.RESOURCE_EXHAUSTED: Unavailable,
     grpc.StatusCode.UNAUTHENTICATED: Unauthorized,
     grpc.StatusCode.PERMISSION_DENIED: Forbidden,
     grpc.StatusCode.INVALID_ARGUMENT: BadRequest,
     grpc.StatusCode.UNIMPLEMENTED: BadRequest,
 }
+
+
+#: How gRPC reports a call that a proxy has ended, with a status that would mean a bug in the node.
+_FROM_PROXY = re.compile("Internal error from Core|RST_STREAM|Stream removed|header with status: (413|500)", re.I)
 
 
 def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
@@ -309,4 +315,6 @@ def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
         status is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in text
     ):  # gRPC's limit on the size of a message
         return TooLarge(text)
+    if status not in _BY_STATUS and _FROM_PROXY.search(text):
+        return Unavailable(f"{text}; if a proxy has ended the call, see its log")
     return _BY_STATUS.get(status, InternalError)(text)

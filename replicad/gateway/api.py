@@ -17,6 +17,7 @@ from replicad.core.settings import READ_BYTES
 from replicad.errors import BadRequest, InternalError, NotFound, RateLimited, ServiceError, TooLarge, Unavailable
 from replicad.gateway import requests
 from replicad.gateway.cluster import TIMEOUT_S, Cluster
+from replicad.gateway.encoding import Gunzip, is_gzip
 from replicad.gateway.logins import Logins
 from replicad.gateway.page import page_files
 from replicad.gateway.problems import HEADERS, MethodNotAllowed, RequestTimeout, json_response, problem, problem_json
@@ -40,6 +41,8 @@ MAX_STREAMS = 256  # a stream whose client does not read holds about 5 MiB
 TOKEN_STREAMS = MAX_STREAMS // 4
 
 _RECORD = "/v1/records/"
+_GET = ("GET", "HEAD")
+_PROBE = (*_GET, "OPTIONS")  # the default method of HAProxy's checks
 
 Endpoint = Callable[[web.BaseRequest, str], Awaitable[web.StreamResponse]]
 
@@ -61,16 +64,16 @@ class Api:
         document["info"]["version"] = __version__
         self._document = to_json(document)
         self._files = page_files()
-        self._routes: dict[str, tuple[str, Endpoint]] = {
-            **dict.fromkeys(self._files, ("GET", self._page)),
-            "/v1/messages": ("POST", self._post),
-            "/v1/records": ("GET", self._list),
-            _RECORD: ("GET", self._record),
-            "/v1/stream": ("GET", self._stream),
-            "/v1/status": ("GET", self._status),
-            "/livez": ("GET", self._live),
-            "/readyz": ("GET", self._ready),
-            "/openapi.json": ("GET", self._openapi),
+        self._routes: dict[str, tuple[tuple[str, ...], Endpoint]] = {
+            **dict.fromkeys(self._files, (_GET, self._page)),
+            "/v1/messages": (("POST",), self._post),
+            "/v1/records": (_GET, self._list),
+            _RECORD: (_GET, self._record),
+            "/v1/stream": (_GET, self._stream),
+            "/v1/status": (_GET, self._status),
+            "/livez": (_PROBE, self._live),
+            "/readyz": (_PROBE, self._ready),
+            "/openapi.json": (_GET, self._openapi),
         }
 
     async def handle(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
@@ -79,9 +82,9 @@ class Api:
         try:
             if (route := self._routes.get(_RECORD if path.startswith(_RECORD) else path)) is None:
                 raise NotFound("the gateway does not have this path; see /openapi.json")
-            method, endpoint = route
-            if request.method != method:
-                raise MethodNotAllowed(method)
+            methods, endpoint = route
+            if request.method not in methods:
+                raise MethodNotAllowed(", ".join(methods))
             return await endpoint(request, peer)
         except Exception as exc:
             return await _send(request, problem(_service_error(exc), is_post=path == "/v1/messages"))
@@ -92,8 +95,10 @@ class Api:
             token, post = requests.token_of(request), requests.post_request(request, message_id)
             size_bytes = self._payload_bytes if request.content_length is None else request.content_length
             self._check_size(size_bytes)
+            if gunzip := Gunzip() if is_gzip(request) else None:
+                size_bytes = self._payload_bytes
             async with self._admitted(token, peer, size_bytes, timeout_s=post.timeout_ms / 1000 or TIMEOUT_S):
-                post.payload = await self._body(request)
+                post.payload = await self._body(request, gunzip)
                 posted = await self._cluster.post(token, post)
         except Exception as exc:
             error = _service_error(exc)
@@ -102,20 +107,25 @@ class Api:
         fields = {"id": message_id, "offset": posted.offset, "duplicate": posted.duplicate, "nodes": posted.nodes}
         return await _send(request, json_response(to_json(fields), status=200 if posted.duplicate else 201))
 
-    async def _body(self, request: web.BaseRequest) -> bytes:
+    async def _body(self, request: web.BaseRequest, gunzip: Gunzip | None) -> bytes:
         if request.headers.get("Expect", "").lower() == "100-continue" and request.version == HttpVersion11:
             with suppress(ConnectionError):
                 await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        body = bytearray()
+        body, received_bytes = bytearray(), 0
         try:
             async with asyncio.timeout(BODY_TIMEOUT_S):
                 while part := await request.content.readany():
-                    self._check_size(len(body) + len(part))
+                    received_bytes += len(part)
+                    if gunzip:
+                        part = gunzip.decode(part, at_most_bytes=self._payload_bytes - len(body) + 1)
+                    self._check_size(max(received_bytes, len(body) + len(part)))
                     body += part
         except TimeoutError as exc:
             raise RequestTimeout(f"the body did not arrive within {BODY_TIMEOUT_S:g} s; post it again") from exc
         except (OSError, HttpProcessingError, web.RequestPayloadError) as exc:
             raise BadRequest("the body is incomplete or malformed; post it again") from exc
+        if gunzip:
+            gunzip.finish()
         return bytes(body)
 
     def _check_size(self, size_bytes: int) -> None:
@@ -152,6 +162,8 @@ class Api:
             async with self._admitted(token, peer), aclosing(self._cluster.tail(token, query)) as pages:
                 with self._counted_stream(token):
                     async for records in pages:
+                        if request.method == "HEAD":  # aiohttp 3.8 would send the last chunk of a StreamResponse
+                            return await _send(request, web.Response(headers=response.headers))
                         if not await _write(request, response, _events(records)) or self.stopping:
                             break
         except Exception as exc:

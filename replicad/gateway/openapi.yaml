@@ -5,7 +5,7 @@ info:
   version: set by the gateway
   description: >-
     replicad is a replicated, append-only log. You post messages. Each becomes a record with an offset: 0, 1, 2, and so
-    on. Unknown query parameters and unknown Replicad-* headers are errors.
+    on. Unknown query parameters and unknown Replicad-* headers are errors. Each path with GET also has HEAD.
   license: {name: Apache-2.0}
 security: [{bearer: []}, {basic: []}]
 
@@ -44,7 +44,9 @@ paths:
           description: Append only if the log has exactly this many records; otherwise answer 412.
           schema: {$ref: "#/components/schemas/Offset"}
       requestBody:
-        description: The payload, stored byte for byte whatever its Content-Type. At most 1 MiB by default.
+        description: >-
+          The payload, stored byte for byte whatever its Content-Type. At most 1 MiB by default. A body with
+          `Content-Encoding: gzip` is decoded first.
         content:
           application/octet-stream:
             schema: {type: string, format: binary}
@@ -58,7 +60,7 @@ paths:
         "4XX":
           description: >-
             This request appended nothing. 409: the log has this id with other content. 412: the log does not have the
-            expected size. 413: too large. 408, 429: try again.
+            expected size. 413: too large. 415: an unknown Content-Encoding. 408, 429: try again.
           content: {application/problem+json: {schema: {$ref: "#/components/schemas/PostProblem"}}}
         "5XX":
           description: Read `applied`, and post the same id again.
@@ -182,13 +184,15 @@ components:
     since:
       name: since
       in: query
-      description: Only records with this time or a later one, in ISO 8601; UTC unless it has an offset.
+      description: >-
+        Only records with this time or a later one. ISO 8601, in UTC unless it has an offset; an age such as 2h or 7d;
+        or a Unix time of 10 digits (seconds) or 13 (milliseconds).
       schema: {type: string}
       example: "2026-01-31T12:00:00Z"
     until:
       name: until
       in: query
-      description: Only records with an earlier time.
+      description: Only records with an earlier time, written as for `since`.
       schema: {type: string}
       example: "2126-01-31"
     include_system:

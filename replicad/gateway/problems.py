@@ -26,6 +26,10 @@ class RequestTimeout(BadRequest):
     code, name = 408, "REQUEST_TIMEOUT"
 
 
+class UnsupportedEncoding(BadRequest):
+    code, name = 415, "UNSUPPORTED_ENCODING"
+
+
 def json_response(text: str, *, status: int = 200, content_type: str = "application/json") -> web.Response:
     """Return a response with this JSON text."""
     return web.Response(body=f"{text}\n".encode(), status=status, content_type=content_type, headers=HEADERS)
@@ -57,6 +61,8 @@ def problem(error: ServiceError, *, is_post: bool = False) -> web.Response:
         response.headers["Retry-After"] = str(math.ceil(error.retry_after_s or 1))
     if isinstance(error, MethodNotAllowed):
         response.headers["Allow"] = error.allowed
+    if isinstance(error, UnsupportedEncoding):
+        response.headers["Accept-Encoding"] = "gzip"  # RFC 9110, section 12.5.3
     if isinstance(error, Unauthorized):
         response.headers["WWW-Authenticate"] = 'Bearer realm="replicad"'
     return response

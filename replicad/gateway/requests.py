@@ -8,7 +8,7 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Iterable, Mapping
-from datetime import datetime
+from datetime import UTC, datetime
 from urllib.parse import unquote
 
 from aiohttp import web
@@ -16,7 +16,7 @@ from aiohttp import web
 from replicad.client.cursors import Range
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.settings import checked_concern
-from replicad.config.units import parse_time
+from replicad.config.units import parse_filter_time
 from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.logins import REFUSAL
 from replicad.log.limits import MAX_INT64
@@ -159,6 +159,6 @@ def _filter(options: Mapping[str, str], headers: Iterable[str]) -> Filter:
 
 def _time(options: Mapping[str, str], name: str) -> datetime | None:
     try:
-        return parse_time(options[name]) if name in options else None
+        return parse_filter_time(options[name], now=datetime.now(UTC)) if name in options else None
     except ValueError as exc:
         raise BadRequest(f"{name} {options[name][:32]!r} is not a time; {exc}") from exc

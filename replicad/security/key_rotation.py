@@ -56,12 +56,12 @@ class KeyFiles:
         return load_signer(path, self.name)
 
     def prepare(self) -> Signer:
-        """Create the next key with the owner of the current one, unless it exists, and return it."""
+        """Create the next key with the owner and mode of the current one, unless it exists, and return it."""
         self.current()  # raises if the key file is not valid
         if not self.next_path.exists():
             status = self.path.stat()
             try:
-                generate(self.name, self.next_path, owner=(status.st_uid, status.st_gid))
+                generate(self.name, self.next_path, owner=(status.st_uid, status.st_gid), mode=status.st_mode & 0o660)
             except KeyFileError:
                 if not self.next_path.exists():
                     raise  # otherwise another process has created it at the same time

@@ -25,11 +25,10 @@ from cryptography.hazmat.primitives.serialization import (
 
 from replicad.config.values import is_name
 from replicad.errors import KeyFileError
-from replicad.files import read_with_stat, unreadable, write_new
+from replicad.files import access_of_others, read_with_stat, unreadable, write_new
 from replicad.log.public_key import make_verifier, parse_vkey
 
 FILE_BYTES = 16 << 10  # a key file has less than 700; a larger file is not one
-_OTHERS_BITS = 0o077
 
 
 class Signer:
@@ -58,10 +57,10 @@ class Signer:
         return self._private.sign(statement)
 
 
-def generate(name: str, path: str | Path, *, owner: tuple[int, int] | None = None) -> str:
+def generate(name: str, path: str | Path, *, owner: tuple[int, int] | None = None, mode: int = 0o600) -> str:
     """Create a key for node ``name``, write the private key to ``path``, and return the public key as a vkey line.
 
-    The file is created atomically, with mode 0600 and the user and group ``owner`` (default: those of the process).
+    The file is created atomically, with ``mode`` and the user and group ``owner`` (default: those of the process).
     Raises KeyFileError if ``name`` is not a node name, or if the file cannot be written or exists: an overwritten key
     would be lost.
     """
@@ -71,14 +70,16 @@ def generate(name: str, path: str | Path, *, owner: tuple[int, int] | None = Non
     private = Ed25519PrivateKey.generate()
     pem = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     line = Signer(name, private).verifier.line
-    write_private(path, f"{line}\n".encode() + pem, if_exists="move the file away", owner=owner)
+    write_private(path, f"{line}\n".encode() + pem, if_exists="move the file away", owner=owner, mode=mode)
     return line
 
 
-def write_private(path: Path, content: bytes, *, if_exists: str, owner: tuple[int, int] | None = None) -> None:
-    """Create a new key file with mode 0600. ``if_exists`` is a remedy if it exists. Raises KeyFileError."""
+def write_private(
+    path: Path, content: bytes, *, if_exists: str, owner: tuple[int, int] | None = None, mode: int = 0o600
+) -> None:
+    """Create a new key file. ``if_exists`` is a remedy if it exists. Raises KeyFileError."""
     try:
-        write_new(path, content, owner=owner)
+        write_new(path, content, owner=owner, mode=mode)
     except FileExistsError as exc:
         raise KeyFileError(f"{path} exists and is not overwritten; use another path, or {if_exists}") from exc
     except FileNotFoundError as exc:
@@ -110,17 +111,16 @@ def _name_in(path: Path, pem: bytes) -> str:
 def read_private(
     path: Path, *, if_missing: str, at_most: int = FILE_BYTES, env: Mapping[str, str] = os.environ
 ) -> bytes:
-    """Return the content of a key file that only its owner may read. ``if_missing`` is the remedy if there is none.
+    """Return the content of a key file that no other user may read. ``if_missing`` is the remedy if there is none.
 
     A systemd credential may appear as readable by its group, because of its access control list, but only the service
     can read it. Raises KeyFileError.
     """
     remedy = "chown {user} {path}"
     found, content = read_file(path, "key file", at_most=at_most, if_missing=if_missing, if_denied=remedy)
-    mode = found.st_mode
-    if mode & (_OTHERS_BITS & ~stat.S_IRGRP if _is_credential(path, env) else _OTHERS_BITS):
+    if access_of_others(path, found) & ~(stat.S_IRGRP if _is_credential(path, env) else 0):
         raise KeyFileError(
-            f"{path}: group or others have permissions for it (mode {stat.S_IMODE(mode):04o});"
+            f"{path}: group or others have permissions for it (mode {stat.S_IMODE(found.st_mode):04o});"
             f" chmod 600 {path}, and create a new key if others could read this one"
         )
     return content

@@ -19,7 +19,7 @@ from replicad.config.file import FILE_BYTES, parse_yaml, text_of
 from replicad.config.model import Config
 from replicad.config.principals import Principal, Role, parse_tokens, time_text
 from replicad.errors import ConfigError, KeyFileError, OperatorError
-from replicad.files import replace_atomically, take_lock
+from replicad.files import access_of_others, replace_atomically, take_lock
 from replicad.security.signing_key import read_file
 
 MODE = 0o640  # root writes it, the daemon's group reads it
@@ -63,7 +63,7 @@ def _read(path: Path) -> str:
 
 
 def _check_rights(path: Path, found: os.stat_result) -> None:
-    if found.st_mode & _FORBIDDEN:
+    if access_of_others(path, found) & _FORBIDDEN:
         mode = f"{stat.S_IMODE(found.st_mode):04o}"
         raise ConfigError(
             [f"{path}: its group can write it, or others have permissions for it (mode {mode}); chmod 640 {path}"]

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from replicad.errors import DataDirectoryError, DirectoryInUseError
-from replicad.files import our_user, sync_directory
+from replicad.files import access_of_others, our_user, sync_directory
 
 LOCK_NAME = "lock"
 ANOTHER_INSTANCE_NAME = "another-instance"  # created by a node that stops because it is a second instance
@@ -43,7 +43,7 @@ def check_directory(directory: Path) -> None:
     Raises DataDirectoryError, with the remedy.
     """
     try:
-        mode = directory.stat().st_mode
+        found = directory.stat()
     except FileNotFoundError:
         if not directory.parent.exists():
             raise DataDirectoryError(
@@ -55,11 +55,11 @@ def check_directory(directory: Path) -> None:
         raise DataDirectoryError(
             f"data directory {directory} cannot be read ({exc.strerror}): correct data_dir"
         ) from exc
-    if not stat.S_ISDIR(mode):
+    if not stat.S_ISDIR(found.st_mode):
         raise DataDirectoryError(f"data directory {directory} is not a directory: correct data_dir")
-    if mode & (stat.S_IWGRP | stat.S_IWOTH):
+    if access_of_others(directory, found) & (stat.S_IWGRP | stat.S_IWOTH):
         raise DataDirectoryError(
-            f"data directory {directory} has mode {stat.S_IMODE(mode):04o}, so others may write to it: "
+            f"data directory {directory} has mode {stat.S_IMODE(found.st_mode):04o}, so others may write to it: "
             f"chmod go-w {directory}"
         )
     _check_writable(directory, f"chown -R {our_user()}: {directory}")

@@ -46,6 +46,8 @@ class Filter:
         if not isinstance(include_system, bool):
             raise BadRequest(f"include_system is {include_system!r}; give True or False")
         start, end = _timestamp("since", since), _timestamp("until", until)
+        if since and until and since > until:  # as with "since 1h, until 2h"; it would match no record
+            raise BadRequest(f"since ({since.isoformat()}) is later than until ({until.isoformat()}); swap them")
         try:
             message = pb.Filter(
                 id=id, author=author, headers=headers, since=start, until=end, include_system=include_system

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import shlex
 import shutil
 import signal
@@ -188,6 +189,14 @@ def test_an_invalid_key_is_reported_with_a_remedy(worker: DevNode, check: list[s
     assert "chmod 600" in err
     assert "Traceback" not in err
     assert not worker.data_dir.exists()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="the group of another user may have more members")
+def test_files_may_be_accessible_to_the_own_group_as_kubernetes_mounts_them(worker: DevNode) -> None:
+    worker.data_dir.mkdir(exist_ok=True)
+    worker.data_dir.chmod(0o2770)
+    (worker.directory / "key").chmod(0o440)
+    assert run("--config", str(worker.config_file), "--check-config")[0] == EXIT_OK
 
 
 def test_the_key_defaults_to_the_systemd_credential(worker: DevNode, tmp_path: Path) -> None:

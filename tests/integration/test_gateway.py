@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import gzip
 import json
 import shutil
 import signal
 import ssl
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
 from urllib.parse import quote
@@ -62,7 +64,7 @@ def basic(password: str) -> Mapping[str, str]:
 
 async def test_a_post_is_applied_once_and_found_by_any_id(http: Http) -> None:
     key = f'{new_id()}/a//b ?#%2F+"\\'
-    headers = {"Idempotency-Key": key, "Replicad-Headers": "a=b=c, gr%C3%B6%C3%9Fe=1%2C2", "Content-Encoding": "gzip"}
+    headers = {"Idempotency-Key": key, "Replicad-Headers": "a=b=c, gr%C3%B6%C3%9Fe=1%2C2"}
     posted = await http.post(b'{"a": 1}', headers | {"Replicad-Write-Concern": "all"})
     offset = posted.json["offset"]
     assert posted[:2] == (201, {"id": key, "offset": offset, "duplicate": False, "nodes": 3})
@@ -113,9 +115,10 @@ async def test_pages_and_streams_have_filters(http: Http) -> None:
         return texts
 
     assert await listed("author=token&since=2001-01-01&until=9000-01-01T00:00:00%2B01:00") == "01234"
+    assert await listed(f"since=1h&until={int(time.time()) + 60}") == "01234"
     assert await listed(f"header=run={run}&header=odd=1") == "13"
     assert await listed(f"id={posted[2]['id']}") == "2"
-    for query in ("author=nobody", "since=9000-01-01", "until=2001-01-01"):
+    for query in ("author=nobody", "since=9000-01-01", "until=2001-01-01", "since=1999010100000", "until=1d"):
         assert await listed(query) == ""
 
     async with http.stream(f"from={first}&header=odd=0") as events:
@@ -126,8 +129,33 @@ async def test_pages_and_streams_have_filters(http: Http) -> None:
         assert (await events.record())["text"] == "two\n\nlines"
 
 
+async def test_a_gzip_body_is_decoded_within_the_size_limit(http: Http) -> None:
+    zipped, key = {"Content-Encoding": "gzip"}, {"Idempotency-Key": new_id()}
+    assert (await http.post(gzip.compress(b"two ") + gzip.compress(b"members"), zipped | key)).status == 201
+    assert (await http.post(b"two members", key)).json["duplicate"]
+    assert (await http.post(gzip.compress(bytes(1 << 20)), zipped)).status == 201
+    for size in (1 << 20) + 1, 16 << 20:
+        assert (await http.post(gzip.compress(bytes(size)), zipped)).verdict == "413 TOO_LARGE no"
+    whole = gzip.compress(b"text")
+    for body in b"", b"plain text", whole[:-1], whole + b"more text", whole * 2000:
+        assert (await http.post(body, zipped)).verdict == "400 BAD_REQUEST no"
+    for encoding in "br", "zstd", "gzip, gzip":
+        refused = await http.post(whole, {"Content-Encoding": encoding})
+        assert (refused.verdict, refused.headers["Accept-Encoding"]) == ("415 UNSUPPORTED_ENCODING no", "gzip")
+
+
+async def test_head_gets_the_status_of_get_and_no_body(gateway: Gateway) -> None:
+    paths = ("/", "/livez", "/readyz", "/openapi.json", "/v1/status", "/v1/records", "/v1/stream", "/v1/records/none")
+    await gateway.connected(1)
+    async with gateway.raw() as (reader, writer):  # on one connection, a body would be taken for the next response
+        for line in (*(f"HEAD {path}" for path in paths), "OPTIONS /readyz"):
+            writer.write(f"{line} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {TOKEN}\r\n\r\n".encode())
+            head = await reader.readuntil(b"\r\n\r\n")
+            assert head.startswith(b"HTTP/1.1 404 " if line.endswith("none") else b"HTTP/1.1 200 "), line
+
+
 async def test_invalid_requests_get_problem_details(http: Http) -> None:
-    queries = "from=-1 from=1&from=2 form=1 limit=0 limit=1001 level=x since=x header=a id= include_system=1"
+    queries = "from=-1 from=1&from=2 form=1 limit=0 limit=1001 level=x since=0 header=a id= include_system=1"
     for path in [*(f"/v1/records?{each}" for each in queries.split()), "/v1/stream?limit=1", "/v1/records/%FF"]:
         assert (await http.get(path)).verdict == "400 BAD_REQUEST -", path
     for name, value in {

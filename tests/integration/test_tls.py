@@ -212,7 +212,7 @@ def test_invalid_tls_files_fail_check_config_and_the_start(tmp_path: Path) -> No
         assert (code, out.split(": ")[1]) == (0, "valid")
         files = files_of(ca, "node-1")
         assert files.key
-        files.key.chmod(0o640)
+        files.key.chmod(0o644)
         for arguments in (("--check-config",), ()):
             code, out, err = run("--config", str(config), *arguments)
             assert (code, out) == (3, "")
@@ -220,7 +220,7 @@ def test_invalid_tls_files_fail_check_config_and_the_start(tmp_path: Path) -> No
             place, _, fault = line.partition(": ")
             assert place == str(config), line
             assert re.match(
-                r"tls\.key: .*/node-1\.key: group or others have permissions for it \(mode 0640\); chmod 600 ", fault
+                r"tls\.key: .*/node-1\.key: group or others have permissions for it \(mode 0644\); chmod 600 ", fault
             )
 
 

@@ -2,13 +2,16 @@
 
 import errno
 import os
+import struct
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from replicad.files import our_user, unreadable
+from replicad.files import access_of_others, our_user, unreadable
 
 DENIED = PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+DAEMON, NOGROUP = 1, 65534  # groups of Debian with one user, and with several
 
 
 def test_a_wrong_owner_or_mode_is_reported_with_the_command_to_fix_it(tmp_path: Path) -> None:
@@ -28,3 +31,44 @@ def test_a_directory_that_may_not_be_entered_is_named(tmp_path: Path, monkeypatc
 def test_other_errors_are_reported_unchanged() -> None:
     told = unreadable(Path("/etc"), IsADirectoryError(errno.EISDIR, "Is a directory"), remedy="chmod a+r {path}")
     assert told == "cannot be read (Is a directory); check the path"
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.parametrize(
+    ("uid", "groups", "gid", "mode", "expected"),
+    [
+        (61000, [], 61000, 0o440, 0),
+        (61000, [61001], 61001, 0o2770, 0),  # fsGroup is a supplementary group
+        (61000, [], 61000, 0o444, 0o004),
+        (61000, [], 61001, 0o440, 0o040),
+        (61000, [NOGROUP], NOGROUP, 0o440, 0o040),
+        (0, [], 61001, 0o440, 0o040),
+        (0, [], DAEMON, 0o440, 0),  # root checks the files of a service
+    ],
+)
+def test_only_a_group_without_other_users_is_private(
+    tmp_path: Path, *, uid: int, groups: list[int], gid: int, mode: int, expected: int
+) -> None:
+    (file := tmp_path / "key").touch()
+    os.chown(file, 0, gid)
+    file.chmod(mode)
+    found = file.stat()
+    with ExitStack() as stack:
+        stack.callback(os.setgroups, os.getgroups())
+        os.setgroups(groups)
+        for change in os.setegid, os.seteuid:
+            stack.callback(change, 0)
+            change(uid)
+        assert access_of_others(file, found) == expected
+
+
+def test_an_access_control_list_is_not_taken_for_the_own_group(tmp_path: Path) -> None:
+    (file := tmp_path / "key").touch(0o600)
+    # As `setfacl -m u:61000:r` writes it: the owner, that user, the group, the mask and others; see acl(5).
+    entries = ((0x01, 6, -1), (0x02, 4, 61000), (0x04, 0, -1), (0x10, 4, -1), (0x20, 0, -1))
+    acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *each) for each in entries)
+    try:
+        os.setxattr(file, "system.posix_acl_access", acl)
+    except OSError:
+        pytest.skip("the file system has no access control lists")
+    assert access_of_others(file, file.stat()) == 0o040

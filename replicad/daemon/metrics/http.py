@@ -34,7 +34,7 @@ ACCEPT_RETRY_S = 0.1  # after the process had no free file descriptor
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A GET or HEAD request."""
+    """A GET, HEAD or OPTIONS request."""
 
     path: str  # without the query
     peer: str  # the caller's address as gRPC names it, with port 0
@@ -130,11 +130,14 @@ class _Handler(BaseHTTPRequestHandler):
         if response.status == HTTPStatus.UNAUTHORIZED:
             self.send_header("WWW-Authenticate", "Bearer")
         self.end_headers()
-        if self.command == "GET":
+        if self.command != "HEAD":
             self.wfile.write(response.body)
 
     def do_HEAD(self) -> None:
         self.do_GET()
+
+    def do_OPTIONS(self) -> None:
+        self.do_GET()  # the default method of HAProxy's checks
 
     def version_string(self) -> str:
         return "replicad"

@@ -291,7 +291,7 @@ TARGETS = (
         ("security.fernet_keys.from_text", "files.read_with_stat"),
         lambda: [b",".join([b"A" * 43 + b"=", b"B" * 42 + b"A="])],
     ),
-    Target("text.cli_options", cli_options, (click.UsageError,), (), _options),
+    Target("text.cli_options", cli_options, (click.UsageError,), ("config.units.parse_filter_time",), _options),
     Target(
         "text.cli_first_id",
         cli_first_id,

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from itertools import cycle
 
 import pytest
 
 from replicad.admin.maintenance import Maintenance, maintenance_of
-from replicad.admin.status import Answer, Ask, rows_of, survey
+from replicad.admin.status import Answer, Ask, rows_of, survey, verdict_of
 from replicad.client import NodeStatus, Status
 from replicad.errors import ServiceError, Unauthorized, Unavailable
 
@@ -47,6 +48,42 @@ async def test_one_address_is_enough_and_its_answer_comes_first() -> None:
 async def test_a_straggler_counts_as_unreachable(addresses: list[str]) -> None:
     answers = await survey(asking({"n1": ALL["n1"], "n2": ALL["n2"]}), addresses, straggler_s=0.05)
     assert [row.error for row in rows_of(answers)] == ["", "", "n3: no answer in time"]
+
+
+def behind_proxy(*answers: Status) -> Ask:
+    """Return a function for which only the address "proxy" answers, with these answers in turn."""
+    turns = cycle(answers)
+
+    async def ask(address: str) -> Status:
+        if address != "proxy":
+            raise Unavailable(f"{address}: no answer")
+        return next(turns)
+
+    return ask
+
+
+@pytest.mark.parametrize(
+    ("answers", "reason", "remedy"),
+    [
+        ([status("n2"), status("n3"), status("n1")], "", ""),
+        ([status("n2"), status("n1", health="UNHEALTHY")], "node_unreachable", "start n3"),
+        ([status("n1")], "partial_view", "ask from a host that reaches the nodes' own addresses"),
+        ([status("n1", health="UNHEALTHY")], "node_unreachable", "start n3"),
+    ],
+)
+async def test_the_verdict_behind_a_proxy_is_true(answers: list[Status], reason: str, remedy: str) -> None:
+    verdict = verdict_of(rows_of(await survey(behind_proxy(*answers), ["proxy"])))
+    assert (verdict.reason, verdict.remedy) == (reason, remedy)
+
+
+async def test_there_is_no_verdict_if_a_proxy_leads_only_to_a_worker_that_has_a_master() -> None:
+    with pytest.raises(Unavailable, match="cannot tell from here: proxy leads to n2, and the master n1 "):
+        await survey(behind_proxy(status("n2")), ["proxy"])
+
+
+async def test_another_name_of_a_node_is_not_taken_for_a_proxy() -> None:
+    answers = ALL | {"localhost": ALL["n2"], "n1": Unavailable("gone"), "n3": Unavailable("gone")}
+    assert verdict_of(rows_of(await survey(asking(answers), ["localhost"]))).reason == "no_master"
 
 
 async def test_if_no_node_answers_a_refusal_is_reported_rather_than_a_lost_connection() -> None:

@@ -1,6 +1,7 @@
 """Parsing of option values, and the errors for invalid ones."""
 
 import json
+from datetime import UTC, datetime, timedelta
 
 import click
 import pytest
@@ -32,14 +33,37 @@ def test_an_invalid_duration_is_refused(text: str) -> None:
         ("1970-01-02", 86_400_000),
         ("1700000000123", 1_700_000_000_123),
         ("2023-11-14T22:13:20.123Z", 1_700_000_000_123),
-        ("0", 0),
+        ("1700000000", 1_700_000_000_000),
+        ("@1700000000.5", 1_700_000_000_500),
+        ("19700102", 86_400_000),
+        ("19700101T000001Z", 1000),
+        ("1970-01-01 00:01 UTC", 60_000),
+        ("1970-01-01t00:00:01z", 1000),
+        ("1970-01-01 01:00:01 +0100", 1000),
+        ("1970-01-01T01:00:01,500000000+01:00", 1500),
+        ("1970-01-01T01:00:01 01:00", 1000),  # from a URL
+        ("1970-01-01T00:00:00-01:00", 3_600_000),
     ],
 )
-def test_a_time_is_iso_8601_with_utc_as_default_or_milliseconds(text: str, ms: int) -> None:
+def test_a_time_is_iso_8601_with_utc_as_default_or_unix_time(text: str, ms: int) -> None:
     assert timestamp(text).timestamp() == ms / 1000
 
 
-@pytest.mark.parametrize("text", ["", "yesterday", "1969-12-31", "2026-13-01", "-5", "12:00"])
+@pytest.mark.parametrize(
+    ("text", "age_s"), [("now", 0), ("90s", 90), ("-30m", 1800), ("1.5h", 5400), ("2h ago", 7200), ("7d", 604_800)]
+)
+def test_a_duration_is_an_age(text: str, age_s: int) -> None:
+    before, time, after = datetime.now(UTC), timestamp(text), datetime.now(UTC)
+    assert before <= time + timedelta(seconds=age_s) <= after
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("", "yesterday", "1969-12-31", "2026-13-01", "2026-01-31+01:00", "12:00", "2M", "9999999999999w"),
+        *("0", "-5", "3600", "2026", "170000000", "202601311200", "20260131120000", "1700000000123456"),
+    ],
+)
 def test_an_invalid_time_is_refused(text: str) -> None:
     with pytest.raises(click.BadParameter):
         timestamp(text)

@@ -53,6 +53,11 @@ WRONG: dict[str, tuple[Callable[[Any], Any], type[Exception], str]] = {
     "id's type": (lambda client: client.post("x", id=7), BadRequest, "id is int"),
     "number's type": (lambda client: client.post("x", expected_size="3"), BadRequest, "expected_size is '3'"),
     "include_system": (lambda client: client.list(include_system=None), BadRequest, "include_system is None"),
+    "times in the wrong order": (
+        lambda client: client.list(since=datetime(2027, 1, 2, tzinfo=UTC), until=datetime(2027, 1, 1, tzinfo=UTC)),
+        BadRequest,
+        "since (2027-01-02T00:00:00+00:00) is later than until",
+    ),
     "until": (lambda client: client.list(until=5), BadRequest, "until is 5"),
     "level": (lambda client: client.list(level="strict"), BadRequest, "read level 'strict'"),
     "tail's level": (lambda client: client.tail_batches(level="linearizable"), BadRequest, "read level 'linearizable'"),

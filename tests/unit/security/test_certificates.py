@@ -20,6 +20,7 @@ from replicad.security import certificates
 from replicad.security.certificates import Files
 from tests.support.certificates import Shown, client_of, files_of, new_ca, node_of, now
 from tests.support.commandline import CommandLine
+from tests.support.directories import share_with_group
 
 NOW = datetime.now(UTC)
 
@@ -157,7 +158,7 @@ def certificate(
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o666])
 def test_a_key_readable_by_others_is_refused_unless_it_is_a_credential(shown: Shown, mode: int) -> None:
     key = paths(shown)[1]
-    key.chmod(mode)
+    share_with_group(key, mode)
     (fault,) = faults(shown)
     assert f"mode {mode:04o}); chmod 600 {key}" in fault
     if mode == 0o640:

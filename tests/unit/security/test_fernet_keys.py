@@ -10,6 +10,7 @@ from cryptography.fernet import Fernet
 
 from replicad.errors import KeyFileError
 from replicad.security import fernet_keys
+from tests.support.directories import share_with_group
 
 NEW, OLD = ("bmV3LW5ldy1uZXctbmV3LW5ldy1uZXctbmV3LW5ldy0=", "b2xkLW9sZC1vbGQtb2xkLW9sZC1vbGQtb2xkLW9sZC0=")
 BAD = "c2VjcmV0LXNlY3JldC1zZWNyZXQtc2VjcmV0LXNlY3J="  # as long as a key, but no 32 bytes
@@ -51,7 +52,8 @@ def test_a_malformed_key_is_reported_by_line_with_a_remedy_and_not_shown(tmp_pat
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o601])
 def test_a_file_accessible_to_others_is_refused(tmp_path: Path, mode: int) -> None:
-    text = refusal(key_file(tmp_path, NEW, mode=mode))
+    share_with_group(path := key_file(tmp_path, NEW), mode)
+    text = refusal(path)
     assert f"mode {mode:04o}" in text
     assert f"chmod 600 {tmp_path / 'fernet.key'}" in text
 

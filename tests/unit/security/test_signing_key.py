@@ -24,6 +24,7 @@ from hypothesis import strategies as st
 from replicad.errors import KeyFileError
 from replicad.log.public_key import make_verifier, parse_vkey
 from replicad.security.signing_key import Signer, check_matches, generate, load_signer
+from tests.support.directories import share_with_group
 
 # The example from the documentation of golang.org/x/mod/sumdb/note, which implements C2SP's signed-note.
 NOTE_VKEY = "PeterNeumann+c74f20a3+ARpc2QcUPDhMQegwxbzhKqiBfsVkmqq/LDE4izWy10TW"
@@ -192,7 +193,7 @@ def test_a_missing_key_is_reported_with_the_command_to_create_it(tmp_path: Path)
 def test_a_key_accessible_to_others_is_refused(mode: int, tmp_path: Path) -> None:
     path = tmp_path / "node.key"
     generate("node-1", path)
-    path.chmod(mode)
+    share_with_group(path, mode)
     text = refusal(lambda: load_signer(path, "node-1", env={}))
     assert f"(mode {mode:04o}); chmod 600 {path}, and create a new key if others could read this one" in text
 
@@ -209,7 +210,7 @@ def test_a_systemd_credential_may_be_group_readable_but_no_more(tmp_path: Path) 
     path = tmp_path / "node.key"
     line = generate("node-1", path)
     env = {"CREDENTIALS_DIRECTORY": str(tmp_path)}
-    path.chmod(0o440)
+    share_with_group(path, 0o440)
     assert load_signer(path, "node-1", env=env).verifier.line == line
     for mode in (0o444, 0o460):
         path.chmod(mode)
@@ -220,7 +221,7 @@ def test_a_file_beside_the_credentials_directory_is_not_a_credential(tmp_path: P
     (tmp_path / "credentials").mkdir()
     path = tmp_path / "node.key"
     generate("node-1", path)
-    path.chmod(0o440)
+    share_with_group(path, 0o440)
     (tmp_path / "credentials" / "link").symlink_to(path)
     env = {"CREDENTIALS_DIRECTORY": str(tmp_path / "credentials")}
     for way in (path, tmp_path / "credentials" / ".." / "node.key", tmp_path / "credentials" / "link"):

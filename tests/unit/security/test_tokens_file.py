@@ -16,6 +16,7 @@ from replicad.config.sections import keys_of
 from replicad.errors import ConfigError, OperatorError
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of
+from tests.support.directories import share_with_group
 
 
 def principal(name: str, number: int = 0, **more: object) -> Principal:
@@ -91,7 +92,7 @@ def test_removing_may_keep_the_newest(tmp_path: Path) -> None:
 def test_a_file_that_others_read_or_the_group_writes_is_refused(tmp_path: Path, mode: int) -> None:
     path = tmp_path / "tokens.yaml"
     tokens_file.add(path, principal("a"))
-    path.chmod(mode)
+    share_with_group(path, mode)
     with pytest.raises(ConfigError, match="chmod 640"):
         tokens_file.load(path)
 

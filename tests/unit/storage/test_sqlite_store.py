@@ -29,6 +29,7 @@ from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import READ_THREADS
 from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker, other_program_reading
+from tests.support.directories import share_with_group
 
 ROOT = Path(__file__).parents[3]
 
@@ -73,7 +74,7 @@ def test_the_directory_is_created_private_to_the_daemon(store: SqliteStore, data
 @pytest.mark.parametrize("mode", [0o770, 0o707, 0o722])
 def test_a_directory_that_others_may_write_to_is_refused_with_the_remedy(data_dir: Path, mode: int) -> None:
     data_dir.mkdir()
-    data_dir.chmod(mode)
+    share_with_group(data_dir, mode)
     with pytest.raises(DataDirectoryError, match=f"chmod go-w {data_dir}"):
         open_store(data_dir)
     assert list(data_dir.iterdir()) == []

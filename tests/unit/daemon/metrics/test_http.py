@@ -72,6 +72,7 @@ def test_get_and_head_are_answered_and_nothing_is_logged(serve: Serve, capfd: py
     head, _, body = ask(address).partition(b"\r\n\r\n")
     assert (head.split()[1], body) == (b"200", b"/path ipv4:127.0.0.1:0")
     assert ask(address, GET.replace(b"GET", b"HEAD")) == head + b"\r\n\r\n"
+    assert ask(address, GET.replace(b"GET", b"OPTIONS")) == ask(address)
     assert ask(address, GET.replace(b"GET", b"POST")).split()[1] == b"501"
     many_headers = b"GET / HTTP/1.1\r\n" + b"a: b\r\n" * 200 + b"\r\n"
     for garbage in (b"\r\n\r\n", b"\xff\x00 \xfe\n\n", b"GET / HTTP/\xb2.\xb2\n\n", many_headers):
