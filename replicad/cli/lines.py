@@ -6,6 +6,8 @@ interrupted run, the same lines are posted again with the same first id, and the
 
 After a failure, a file can be posted again, but a pipe, a terminal or a socket cannot be read twice. Their lines
 therefore wait without limit until the cluster accepts them. Meanwhile only a few frames of lines are read.
+
+Another writer can predict the ids, and take one. That line is then posted under a new id, after the lines in flight.
 """
 
 from __future__ import annotations
@@ -35,6 +37,8 @@ from replicad.cli.output import Output, count_text, posted_json
 from replicad.client import AsyncClient, Encryption, NewMessage, Posted
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import headers_bytes
+from replicad.client.substitutes import substitute_id
+from replicad.client.types import PostResult
 from replicad.errors import Applied, BadRequest, IdConflict, ServiceError, TooLarge
 
 _COUNTER_MASK = (1 << 48) - 1
@@ -62,8 +66,8 @@ def post_lines(
     is_file = stat.S_ISREG(os.fstat(descriptor).st_mode)
     if timeout_s is None:
         timeout_s = DEFAULT_TIMEOUT_S if is_file else math.inf
-    posting = _Lines(ids, headers, line_max, write_concern, is_file)
     output = Output(session)
+    posting = _Lines(ids, headers, line_max, write_concern, is_file, note=output.note)
     began = time.monotonic()
 
     async def work() -> None:
@@ -113,6 +117,15 @@ class LineIds:
                 "one. To create one, run `uuidgen`."
             ) from exc
         self._prefix, self._low = self.first[:24], int(self.first[24:], 16)
+        self._is_given = first_id is not None
+
+    def is_taken(self, conflict: IdConflict, *, after_new_lines: bool) -> bool:
+        """Return whether a conflict shows that another writer took the id, and not that an earlier run had other input.
+
+        ``after_new_lines``: an earlier line was not in the log yet, so no earlier run came this far.
+        """
+        del conflict
+        return after_new_lines or not self._is_given
 
     def of(self, line: int) -> str:
         """Return the id of line number ``line``."""
@@ -143,6 +156,11 @@ class TextIds:
     def __init__(self, headers: Mapping[str, str]) -> None:
         encoded = headers_bytes(headers)
         self._headers = sha256(len(encoded).to_bytes(8) + encoded)
+
+    def is_taken(self, conflict: IdConflict, *, after_new_lines: bool) -> bool:
+        """Return whether a conflict shows that another writer took the id; not known for all encrypted lines."""
+        del after_new_lines
+        return conflict.applied is Applied.NO
 
     def of_lines(self, line: int, payloads: Sequence[bytes]) -> list[str]:
         """Return the ids of these lines, of which the first has number ``line``."""
@@ -183,6 +201,7 @@ class _Lines:
     line_max: int | None
     write_concern: str | None
     is_file: bool
+    note: Callable[[str], None]
     split: int = 0  # number of lines that became several messages
     confirmed: int = 0
     confirmed_bytes: int = 0
@@ -191,6 +210,7 @@ class _Lines:
     _progress_at: float = 0.0  # when a line was last confirmed; if none was in flight, when the next was read
     _read: int = 0
     _duplicates: int = 0
+    _has_new_lines: bool = False  # a line was not a duplicate
     _first_offset: int = -1
     _last_offset: int = -1
     _line_refused: bool = False  # line ``confirmed`` + 1 caused the error; later lines may be in the log
@@ -210,7 +230,8 @@ class _Lines:
     async def post(self, client: AsyncClient, descriptor: int) -> AsyncIterator[list[Posted]]:
         """Post all lines and yield the results. Raises ServiceError, or Failure for a line that is too long."""
         async with aclosing(client.post_many(self._messages(descriptor), write_concern=self.write_concern)) as lists:
-            async for results in lists:
+            async for answered in lists:
+                results = await self._with_substitutes(client, answered)
                 posted = cast(list[Posted], list(takewhile(lambda each: isinstance(each, Posted), results)))
                 self._confirm(posted)
                 yield posted
@@ -218,6 +239,27 @@ class _Lines:
                     error = cast(ServiceError, results[len(posted)])
                     self._line_refused = isinstance(error, BadRequest | TooLarge | IdConflict)
                     raise error
+
+    async def _with_substitutes(self, client: AsyncClient, results: list[PostResult]) -> list[PostResult]:
+        """Return the results of the oldest messages in flight, after posting those with taken ids under new ones."""
+        taken: dict[int, NewMessage] = {}
+        for index, (result, message) in enumerate(zip(results, self._in_flight, strict=False)):
+            if isinstance(result, Posted):
+                self._has_new_lines = self._has_new_lines or not result.duplicate
+            elif isinstance(result, IdConflict) and self.ids.is_taken(result, after_new_lines=self._has_new_lines):
+                taken[index] = message._replace(id=substitute_id(result.id))
+            else:
+                break
+        if not taken:
+            return results
+        first = cast(IdConflict, results[min(taken)])
+        self.note(
+            f"another writer took the id of {count_text(len(taken), 'line')}, first {first.id} at offset "
+            f"{first.offset}; posting under new ids"
+        )
+        lists = client.post_many(taken.values(), write_concern=self.write_concern)
+        again = dict(zip(taken, [each async for some in lists for each in some], strict=True))
+        return [again.get(index, result) for index, result in enumerate(results)]
 
     async def _messages(self, descriptor: int) -> AsyncIterator[NewMessage]:
         line = 1

@@ -11,6 +11,7 @@ from itertools import chain
 
 from replicad.client import Client, NewMessage
 from replicad.client.retry import may_retry
+from replicad.client.substitutes import substitute_id
 from replicad.errors import IdConflict, ServiceError, SpoolError, TooLarge
 from replicad.logging.spool import SUFFIX, Spool, SpoolFile, decode_entry
 
@@ -31,6 +32,7 @@ class Sender:
     1. An entry leaves the spool only if it is in the log, is damaged, or is too large. ``lost`` reports the last two.
     2. After any other error the entry is sent again. ``stalled`` reports such an error, once until a post succeeds,
        unless it is an outage of the cluster, which the client logs.
+    3. An entry whose id another message has is posted under a new id. ``stalled`` reports that, too.
     """
 
     def __init__(self, spool: Spool, client: Client, *, lost: Report, stalled: Report) -> None:
@@ -123,8 +125,9 @@ class Sender:
                 self._lost(repr(line))
         return sum(map(len, lines))
 
-    def _post(self, messages: Sequence[NewMessage]) -> None:
+    def _post(self, messages: Sequence[NewMessage], *, are_substitutes: bool = False) -> None:
         results = list(chain.from_iterable(self._client.post_many(messages)))
+        substitutes = []
         for message, result in zip(messages, results, strict=True):
             try:
                 if isinstance(result, ServiceError):
@@ -132,4 +135,10 @@ class Sender:
             except TooLarge:
                 self._lost(str(message.payload))
             except IdConflict:
-                pass  # the same message, posted before with other credentials
+                if are_substitutes:
+                    self._lost(str(message.payload))
+                else:
+                    substitutes.append(message._replace(id=substitute_id(str(message.id))))
+                    self._stalled(f"another message has the id {message.id}; posting as {substitutes[-1].id}")
+        if substitutes:
+            self._post(substitutes, are_substitutes=True)

@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from replicad.client import Applied, NewMessage, TooLarge, Unauthorized, Unavailable
+from replicad.client import Applied, Client, IdConflict, NewMessage, TooLarge, Unauthorized, Unavailable
+from replicad.client.ids import PROCESS_IDS
 from replicad.dev import DevCluster
 from replicad.logging import AuditHandler, SpoolError, sender
 from replicad.logging.spool import decode_entry, encode_entry
@@ -123,6 +124,19 @@ def test_a_wrong_token_is_reported_and_loses_nothing(
     assert ([kind for kind, _ in handler.errors], handler.dropped) == ([Unauthorized], 0)
     assert b'"kept"' in spooled(spool)
     assert f"were not posted yet, and stay in {spool} " in caplog.text
+
+
+def test_a_record_whose_id_another_writer_took_gets_a_new_id(host: Host, new_handler: NewHandler, spool: Path) -> None:
+    taken = PROCESS_IDS.one()
+    with Client(host.env["REPLICAD_ADDRESS"], token=host.env["AUTH_TOKEN"], timeout_s=PATIENCE_S) as thief:
+        thief.post("thief", id=taken)
+    spool.mkdir()
+    (spool / "left.spool").write_bytes(2 * encode_entry(NewMessage("evidence", taken, {})))  # as if it is retried
+    handler = new_handler()
+    wait_until_sent(spool)
+    _, record = host.records()
+    assert (record.text, handler.dropped) == ("evidence", 0)
+    assert set(handler.errors) == {(IdConflict, f"another message has the id {taken}; posting as {record.id}")}
 
 
 def test_a_strict_handler_waits_and_raises(host: Host, new_handler: NewHandler) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from replicad.cli.lines import LineIds, TextIds
 from replicad.dev import DevCluster
 from tests.support.commandline import PROGRAM, CommandLine, lines_from
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -130,6 +131,23 @@ def test_other_content_under_a_lines_id_is_a_conflict_of_that_line(cli: CommandL
     assert told.code == 6
     assert (told.error["name"], told.error["line"], told.error["lines_confirmed"]) == ("ID_CONFLICT", 3, 2)
     assert [each["duplicate"] for each in told.objects] == [True, True]
+
+
+@pytest.mark.parametrize("options", [[], ["--id", FIRST_ID.format(0xB000)], ["--unique"]], ids=["new", "id", "unique"])
+def test_a_line_whose_id_another_writer_took_gets_a_new_id(cli: CommandLine, options: list[str]) -> None:
+    with cli.started("post", "--lines", "--output", "json", *options) as process:
+        assert process.stdin
+        process.stdin.write(b"before the theft\n")
+        process.stdin.flush()
+        first = json.loads(lines_from(process.stdout, 1)[0])
+        ids = TextIds({}) if "--unique" in options else LineIds(first["id"])
+        [taken] = ids.of_lines(2, [b"its id is taken"])
+        cli.good("post", "--id", taken, "thief")
+        out, err = process.communicate(b"its id is taken\nafter the theft\n")
+    assert process.returncode == 0
+    assert json.loads(out.splitlines()[0])["id"].startswith(f"{taken}.")
+    assert f"another writer took the id of 1 line, first {taken} at offset {first['offset'] + 1}" in err.decode()
+    assert sorted(payloads(cli, since=first["offset"] + 1)) == [b"after the theft", b"its id is taken", b"thief"]
 
 
 def test_ctrl_c_reports_the_progress_and_how_to_resume(cli: CommandLine) -> None:

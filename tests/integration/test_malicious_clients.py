@@ -32,7 +32,7 @@ from tests.support.waiting import PATIENCE_S, eventually
 
 RATE, BURST_S, FRAME = 20, 2, 10
 CLIENT = (Role.READER, Role.WRITER)
-TOKENS = {name: new_token() for name in ("alice", "mallory", "flooder", "stolen")}
+TOKENS = {name: new_token() for name in ("alice", "mallory", "flooder", "stolen", "guesser")}
 ENCRYPTION = Encryption.from_keys([fernet_keys.generate()])
 SECRET = b"pay 100 to bob"
 
@@ -42,7 +42,8 @@ def tokens(tmp_path_factory: pytest.TempPathFactory) -> Path:
     file = tmp_path_factory.mktemp("people") / "tokens.yaml"
     for name, token in TOKENS.items():
         rate = RATE if name == "flooder" else 0
-        tokens_file.add(file, Principal(name, frozenset(CLIENT), hash=hash_of(token), rate=rate))
+        roles = [Role.WRITER] if name == "guesser" else CLIENT
+        tokens_file.add(file, Principal(name, frozenset(roles), hash=hash_of(token), rate=rate))
     return file
 
 
@@ -96,6 +97,14 @@ async def test_a_client_cannot_forge_the_author_or_write_reserved_records(cluste
         for log in logs.values():
             [record] = (await log.list(posted.offset, limit=1, min_offset=posted.offset)).records
             assert record.author == "mallory"
+
+
+async def test_a_writer_can_confirm_a_guess_of_a_record_whose_id_it_knows(cluster: DevCluster, alice: RawLog) -> None:
+    await alice.post(SECRET, id=(known := new_id()))
+    async with log_of(cluster, "guesser") as guesser:
+        with pytest.raises(IdConflict):
+            await guesser.post(b"pay 99 to bob", id=known)
+        assert (await guesser.post(SECRET, id=known)).duplicate
 
 
 async def test_a_flood_on_many_connections_is_limited_per_principal_and_delays_no_other(

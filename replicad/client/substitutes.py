@@ -1,0 +1,16 @@
+"""New ids for messages whose id another writer has taken: all writers share the ids, and can predict some."""
+
+from __future__ import annotations
+
+import secrets
+from hashlib import blake2s
+
+_KEY = secrets.token_bytes(32)
+
+
+def substitute_id(taken: str) -> str:
+    """Return an id that begins with ``taken``, and that no other program can predict.
+
+    It is the same each time in this process, so that a retry is a duplicate.
+    """
+    return f"{taken}.{blake2s(taken.encode(), key=_KEY, digest_size=12).hexdigest()}"
