@@ -32,6 +32,8 @@ RELEASE_READY := $(RELEASE_VENV)/.ready
 RELEASE_TESTS := test-thorough test-fuzz test-faults test-debian test-hosts test-containers test-dist test-molecule
 # The integration tests that depend most on the release of gRPC.
 GRPC_TESTS := tests/integration/test_public_api.py tests/integration/test_compressed_requests.py
+# The limits for one caller, also at their full size.
+CALLER_TESTS := -m 'not packaging' tests/integration/test_one_caller.py
 # The tests of the packages on hosts with systemd, and those of them that need only one host at a time.
 HOST_TESTS := tests/packaging/test_?_*.py
 ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
@@ -103,6 +105,7 @@ test-faults: $(READY)  ## test real nodes under real faults with fixed seeds; ne
 test-debian: $(DEBIAN_READY)  ## run the quick tests, or those in ARGS, with Debian's own Python libraries
 	$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native $(ARGS)
 	$(if $(ARGS),,$(DEBIAN_VENV)/bin/python $(PYTEST) --tb=native $(GRPC_TESTS))
+	$(if $(ARGS),,$(DEBIAN_VENV)/bin/python -m pytest --tb=native $(CALLER_TESTS))
 
 test-hosts: $(READY) dist  ## test the Debian packages on hosts with Debian 12 and 13; needs root
 	packaging/make-test-images.sh $(RELEASES)

@@ -102,9 +102,10 @@ limits:
   # Records sent to a worker and not yet acknowledged. Fast links with a long round trip need more: the data that the
   # link transfers in two round trips. Default: 8MiB.
   window: 8MiB
-  # Connections with open calls. Default: 1024.
+  # Connections with open calls. One principal gets three quarters of those that the others leave. Default: 1024.
   connections: 1024
-  # Open connections, with or without calls. gRPC 1.67 and later closes further connections at once. Default: 4096.
+  # Open connections, with or without calls. gRPC 1.67 and later closes further connections at once. Above three
+  # quarters of it, the node closes idle ones. Set at least twice limits.connections. Default: 4096.
   sockets: 4096
   # Concurrent calls of one principal, on all its connections. Default: 4096.
   principal_calls: 4096

@@ -46,6 +46,7 @@ def _as_is(data: bytes) -> bytes:
 
 
 POST: Final = "/replicad.v1.Log/Post"
+POST_FORWARDED: Final = "/replicad.v1.Log/PostStream"
 LIST: Final = "/replicad.v1.Log/List"
 TAIL: Final = "/replicad.v1.Log/Tail"
 OUTCOME: Final = "/replicad.v1.Log/Outcome"

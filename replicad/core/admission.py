@@ -7,7 +7,7 @@ A *post* is one request of a client with one or more messages. It passes these s
    held until the disk has answered; posts of other streams do not wait for it.
 2. Queue. The new messages have their offsets, and wait for the next batch.
 3. Write concern. The post waits until as many voters as it asks for have all its records on disk.
-4. Answer. Each post gets exactly one.
+4. Answer. Each post gets exactly one, unless its caller has left and it is withdrawn.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from hashlib import sha256
 
 from replicad.core.effects import Answer, Effect, FindIds, ReadContent, SaltedLeaf, Submit
 from replicad.core.recent_ids import RecentIds
+from replicad.core.shares import Shares
 from replicad.core.write_concern import Waiting
 from replicad.errors import (
     IdConflict,
@@ -32,6 +33,10 @@ from replicad.errors import (
 from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, is_marked_encrypted
 from replicad.log.results import FrameResult, Run
 from replicad.log.seal import Part
+
+# Beyond payloads and headers, a message and a post take the nodes as long as so many bytes.
+MESSAGE_BYTES, POST_BYTES = 1 << 10, 32 << 10
+EXPIRED_MESSAGES = 2048  # answered in one step, beyond one post: each gets an error of its own
 
 _NO_MESSAGES = Messages([], [], [], 0)
 _OUTCOME_UNKNOWN = "a message with this id is being written; post it again, or ask for the outcome of the id"
@@ -69,6 +74,8 @@ class Posts:
         self.ids = RecentIds(limit=recent_ids, greatest_id=greatest_id)
         self.next_offset = next_offset
         self._queued_bytes = self._held_bytes = 0  # of messages
+        self.backlog = Shares()  # the cost of each author's messages that are not committed yet, in bytes
+        self._uncommitted: deque[tuple[int, str, int]] = deque()  # of posts in batches: end offset, author and cost
         self._queue: deque[tuple[Part, int]] = deque()
         self._held: dict[int, Post] = {}  # waiting for an answer from disk
         self._unstored: list[tuple[int, Post]] = []  # waiting until that size is on disk, to compare with a record
@@ -89,6 +96,7 @@ class Posts:
             return []
         self.ids.hold(submit.ticket, stored_size=stored_size)
         self._held_bytes += submit.messages.size_bytes
+        self.backlog.take(post.author, _cost_bytes(post.messages))
         return self._resolve(post, stored_size)
 
     def _admit_all(self, post: Post) -> None:
@@ -102,6 +110,7 @@ class Posts:
         self.next_offset += len(messages)
         self._queue.append((Part(messages, author), messages.size_bytes))
         self._queued_bytes += messages.size_bytes
+        self.backlog.take(author, _cost_bytes(messages))
 
     def _await_concern(self, post: Post) -> None:
         post.end = max(run.first_offset + run.count for run in post.runs)
@@ -134,6 +143,7 @@ class Posts:
         """Release what is kept for a post with possible duplicates."""
         self.ids.release(post.ticket)
         self._held_bytes -= post.messages.size_bytes
+        self.backlog.give(post.author, _cost_bytes(post.messages))
 
     def _offset(self, post: Post, message_id: str) -> int | None:
         """Return the id's offset; None for a new id. Check memory first: it has ids added since the look-up."""
@@ -219,8 +229,11 @@ class Posts:
         """The size of all messages that are not in a batch yet."""
         return self._queued_bytes + self._held_bytes
 
-    def take(self, *, max_bytes: int, max_records: int) -> list[Part]:
-        """Remove and return the messages of the next batch: at least one whole post, and more while they fit."""
+    def take(self, *, max_bytes: int, max_records: int, tip: int = 0) -> list[Part]:
+        """Remove and return the messages of the next batch: at least one whole post, and more while they fit.
+
+        ``tip`` is the offset of the first one.
+        """
         parts: list[Part] = []
         size = records = 0
         while self._queue:
@@ -231,8 +244,15 @@ class Posts:
             parts.append(part)
             size += part_bytes
             records += len(part.messages)
+            self._uncommitted.append((tip + records, part.author, _cost_bytes(part.messages)))
         self._queued_bytes -= size
         return parts
+
+    def committed(self, size: int) -> None:
+        """Remove the records below ``size`` from their authors' backlogs."""
+        while self._uncommitted and self._uncommitted[0][0] <= size:
+            _, author, cost_bytes = self._uncommitted.popleft()
+            self.backlog.give(author, cost_bytes)
 
     def stored(self, size: int) -> list[Effect]:
         """Resume the posts that wait to be compared with records below ``size``, which are on disk now."""
@@ -257,10 +277,15 @@ class Posts:
         return answers
 
     def expired(self, now: float, sizes: Sequence[int]) -> list[Effect]:
-        """Answer the posts whose deadline has passed, with the outcome of each message as far as it is known."""
+        """Answer the posts whose deadline has passed, with the outcome of each message as far as it is known.
+
+        If they have very many messages, the next call answers the rest.
+        """
         answers: list[Effect] = []
-        for ticket in self._waiting.expired(now):
-            post = self._admitted.pop(ticket)
+        messages = 0
+        while messages < EXPIRED_MESSAGES and (due := self._waiting.expired(now, at_most=1)):
+            post = self._admitted.pop(ticket := due[0])
+            messages += sum(run.count for run in post.runs)
             wanted, errors, met = post.nodes, list(post.errors), list[Run]()
             for run in post.runs:
                 good = min(max(0, sizes[wanted - 1] - run.first_offset), run.count)
@@ -279,6 +304,21 @@ class Posts:
             answers.append(Answer(post.ticket, FrameResult(error=OutcomeUnknown(_OUTCOME_UNKNOWN))))
         return answers
 
+    def withdraw(self, tickets: Sequence[int]) -> list[Effect]:
+        """Stop waiting for the write concern of these posts. Their messages stay in the log, or on their way to it."""
+        self._waiting.discard(tickets)
+        for ticket in tickets:
+            self._admitted.pop(ticket, None)
+        if undecided := {ticket for ticket in tickets if self.ids.is_held(ticket)}:
+            for post in (*self._held.values(), *(post for _, post in self._unstored)):
+                if post.ticket in undecided:
+                    post.deadline = 0.0  # it expires as soon as the disk has answered
+        return []
+
+    def author_of(self, ticket: int) -> str:
+        """Return the author of a post that waits for an answer from disk; "" for another ticket."""
+        return self._held[ticket].author if ticket in self._held else ""
+
     def next_deadline(self) -> float:
         return min(self._waiting.next_deadline(), self._unstored_due)
 
@@ -290,6 +330,8 @@ class Posts:
         """Refuse the queued messages. They are in no batch, so they were not written or sent, and are not applied."""
         lost = [message_id for part, _ in self._queue for message_id in part.messages.ids]
         self.ids.remove(lost)
+        for part, _ in self._queue:
+            self.backlog.give(part.author, _cost_bytes(part.messages))
         self._queue.clear()
         self._queued_bytes, self.next_offset = 0, tip
         refused = [t for t, post in self._admitted.items() if post.end > tip]
@@ -338,8 +380,13 @@ class Posts:
         self._admitted.clear()
         self._held.clear()
         self._keep_unstored([])
-        self._held_bytes = 0
+        self._uncommitted.clear()
+        self._held_bytes, self.backlog = 0, Shares()
         return [Answer(ticket, FrameResult(error=error)) for ticket in tickets]
+
+
+def _cost_bytes(messages: Messages) -> int:
+    return messages.size_bytes + MESSAGE_BYTES * len(messages.ids) + POST_BYTES
 
 
 def _nodes_with(end: int, sizes: Sequence[int]) -> int:

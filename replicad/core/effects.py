@@ -238,6 +238,13 @@ class Submit:
 
 
 @dataclass(frozen=True, slots=True)
+class Withdraw:
+    """The caller of these posts has left, so they need no :class:`Answer`."""
+
+    tickets: Sequence[int]
+
+
+@dataclass(frozen=True, slots=True)
 class Confirm:
     """Check, for a linearizable read, that this node is still the master; answered by :class:`Confirmed`."""
 
@@ -382,6 +389,7 @@ class Reconfigured:
 
 Event = (
     Submit
+    | Withdraw
     | Confirm
     | Promote
     | Unfit

@@ -58,6 +58,7 @@ from replicad.core.effects import (
     TailDropped,
     Tick,
     Unfit,
+    Withdraw,
 )
 from replicad.core.messages import (
     Prepare,
@@ -131,6 +132,7 @@ class Master:
         self._has_ended = False
         self._handlers: dict[type, Callable[..., list[Effect]]] = {
             Submit: self._submit,
+            Withdraw: lambda event: self.posts.withdraw(event.tickets),
             Stored: self._stored,
             FrameArrived: self._frame,
             Tick: self._tick,
@@ -169,6 +171,7 @@ class Master:
             return effects
         if self._opening is not None:
             return effects + self._open(self._opening, event)
+        self._shrink_backlog()
         if self._gather_until <= now:
             self._gather_until = float("inf")
         if self.posts.queued and self._gather_until == float("inf"):
@@ -299,11 +302,19 @@ class Master:
             return Obstacle.NO_MAJORITY
         return Obstacle.WRITE_CONCERN if storing < settings.default_nodes else None
 
+    def _shrink_backlog(self) -> None:
+        """Count records for their authors until they are committed or, without a majority, until they are stored."""
+        self.posts.committed(self.log.commit_size)
+        if self.posts.backlog.total > self.settings.batch_bytes and self.obstacle is Obstacle.NO_MAJORITY:
+            self.posts.committed(self.log.stored_size)
+
     def _build_batches(self, effects: list[Effect]) -> None:
         """Build batches from queued messages, until the limit of unstored batches is reached."""
         settings = self.settings
         while self.posts.queued and len(self._unstored) < settings.unstored_batches and self.state is State.OPEN:
-            parts = self.posts.take(max_bytes=settings.batch_bytes, max_records=settings.batch_records)
+            parts = self.posts.take(
+                max_bytes=settings.batch_bytes, max_records=settings.batch_records, tip=self.log.tip
+            )
             effects += self._append(parts)
 
     def _append(self, parts: list[Part], lists: EpochLists | None = None) -> list[Effect]:

@@ -10,7 +10,7 @@ from replicad.log.voters import VoterList, commit_quorum
 
 BATCH_BYTES = 1 << 20  # a batch is closed at this payload size; larger batches only add delay
 BATCH_RECORDS = 8192  # a batch is closed at this many records; hashing it blocks each node for about 8 ms
-WAITING_FRAMES = 100_000  # posts that wait for their write concern, with about 1 KiB of memory each
+WAITING_FRAMES = 32_000  # posts that wait for their write concern; each makes a garbage collection take longer
 READ_BYTES = 1 << 20  # of records that are read from disk at a time
 
 

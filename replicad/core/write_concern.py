@@ -56,10 +56,10 @@ class Waiting:
                     done.append(ticket)
         return done
 
-    def expired(self, now: float) -> list[int]:
-        """Remove and return the tickets whose deadline has passed."""
-        late = []
-        while self._deadlines and self._deadlines[0][0] <= now:
+    def expired(self, now: float, *, at_most: float = float("inf")) -> list[int]:
+        """Remove and return the tickets whose deadline has passed, the earliest first."""
+        late: list[int] = []
+        while self._deadlines and self._deadlines[0][0] <= now and len(late) < at_most:
             ticket = heapq.heappop(self._deadlines)[1]
             if ticket in self._open:
                 self._open.remove(ticket)
@@ -76,6 +76,7 @@ class Waiting:
     def discard(self, tickets: Iterable[int]) -> None:
         """Remove these tickets."""
         self._open.difference_update(tickets)
+        self._compact_heaps()
 
     def clear(self) -> list[int]:
         """Remove all tickets."""

@@ -241,6 +241,7 @@ class Node:
             self._supervision.run(),
             self._reloader.run(),
             listening.watch(_log, besides=self._monitoring.listener),
+            self._server.sockets.run(),
         ]
         running += [self._audit.run(), self._server.auditing.run()]
         if self._tls is not None:

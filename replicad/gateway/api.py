@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from contextlib import aclosing, asynccontextmanager, closing, contextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
 from importlib.resources import files
+from itertools import chain
 
 import yaml
 from aiohttp import HttpVersion11, web
@@ -14,31 +14,27 @@ from aiohttp.http import HttpProcessingError
 
 from replicad import __version__
 from replicad.core.settings import READ_BYTES
-from replicad.errors import BadRequest, InternalError, NotFound, RateLimited, ServiceError, TooLarge, Unavailable
+from replicad.errors import BadRequest, InternalError, NotFound, ServiceError, TooLarge, Unavailable
 from replicad.gateway import requests
 from replicad.gateway.cluster import TIMEOUT_S, Cluster
+from replicad.gateway.connections import while_connected
 from replicad.gateway.encoding import Gunzip, is_gzip
+from replicad.gateway.limits import TokenLimits
 from replicad.gateway.logins import Logins
 from replicad.gateway.page import page_files
 from replicad.gateway.problems import HEADERS, MethodNotAllowed, RequestTimeout, json_response, problem, problem_json
 from replicad.gateway.settings import Settings
 from replicad.gateway.status import status_fields
-from replicad.net.quota import Quota
 from replicad.process.logger import get_logger
-from replicad.security.roles import hash_of
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.json_text import record_json, to_json
+from replicad.wire.json_text import record_parts, to_json
 from replicad.wire.public import record_of
 from replicad.wire.records import Record
 
 BODY_TIMEOUT_S = 20.0  # for a body to arrive: the largest payload of 64 MiB at 30 Mbit/s
 SEND_TIMEOUT_S = 60.0  # for the client to read a response, or a part of a stream
 STATUS_TIMEOUT_S = 3.0  # to verify a token for the status, which must report an outage quickly
-WRITE_BYTES = 64 << 10  # of a stream at a time: aiohttp and the transport keep copies
-BODIES_BYTES = 64 << 20  # of all posts and pages in flight; in memory they take several times as much
-TOKEN_BODIES_BYTES = BODIES_BYTES // 4
-MAX_STREAMS = 256  # a stream whose client does not read holds about 5 MiB
-TOKEN_STREAMS = MAX_STREAMS // 4
+WRITE_BYTES = 64 << 10  # of a response that are encoded and sent at a time
 
 _RECORD = "/v1/records/"
 _GET = ("GET", "HEAD")
@@ -58,8 +54,7 @@ class Api:
     def __init__(self, cluster: Cluster, settings: Settings) -> None:
         self.stopping = False  # streams end
         self._cluster, self._logins, self._payload_bytes = cluster, Logins(cluster), settings.payload_bytes
-        self._memory, self._token_memory = Quota(BODIES_BYTES), Quota(TOKEN_BODIES_BYTES)
-        self._streams: Counter[str] = Counter()  # by the hash of the token
+        self._limits = TokenLimits(settings.payload_bytes)
         document = yaml.safe_load(files("replicad.gateway").joinpath("openapi.yaml").read_text())
         document["info"]["version"] = __version__
         self._document = to_json(document)
@@ -97,7 +92,8 @@ class Api:
             self._check_size(size_bytes)
             if gunzip := Gunzip() if is_gzip(request) else None:
                 size_bytes = self._payload_bytes
-            async with self._admitted(token, peer, size_bytes, timeout_s=post.timeout_ms / 1000 or TIMEOUT_S):
+            timeout_s = post.timeout_ms / 1000 or TIMEOUT_S
+            async with self._admitted(request, token, peer, size_bytes, timeout_s=timeout_s):
                 post.payload = await self._body(request, gunzip)
                 posted = await self._cluster.post(token, post)
         except Exception as exc:
@@ -134,22 +130,23 @@ class Api:
 
     async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token, query = requests.token_of(request), requests.list_request(request)
-        async with self._admitted(token, peer, max(READ_BYTES, self._payload_bytes)):
-            page = await self._cluster.list_records(token, query)
-            records = ",".join(record_json(record_of(each)) for each in page.records)
-            text = f'{{"records":[{records}],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)}}}'
-            return await _send(request, json_response(text))
+
+        async def send_page() -> web.StreamResponse:
+            return await _send_json(request, _page_parts(await self._cluster.list_records(token, query)))
+
+        async with self._admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
+            return await self._limits.turn(token).run(send_page())
 
     async def _record(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token = requests.token_of(request)
         requests.no_query(request)
         if not (wanted := requests.percent_decoded(request.rel_url.raw_path.removeprefix(_RECORD))):
             raise BadRequest("the id is empty; use /v1/records/ID")
-        async with self._admitted(token, peer, max(READ_BYTES, self._payload_bytes)):
+        async with self._admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
             for level in (pb.LEVEL_COMMITTED, pb.LEVEL_LINEARIZABLE):  # the node may be behind the master
                 query = pb.ListRequest(level=level, filter=pb.Filter(id=wanted, include_system=True))
                 for record in (await self._cluster.list_records(token, query)).records:
-                    return await _send(request, json_response(record_json(record_of(record))))
+                    return await self._limits.turn(token).run(_send_json(request, record_parts(record_of(record))))
         raise NotFound("the log has no committed record with this id; a post that is on its way may still add it")
 
     async def _stream(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
@@ -158,36 +155,29 @@ class Api:
         response = web.StreamResponse(
             headers={**HEADERS, "Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
         )
+
+        async def send_events() -> None:
+            async with aclosing(self._cluster.tail(token, query)) as pages:
+                async for records in pages:
+                    if request.method == "HEAD" or not await _write_all(request, response, _chunks(_events(records))):
+                        return
+                    if self.stopping:
+                        return
+
         try:
-            async with self._admitted(token, peer), aclosing(self._cluster.tail(token, query)) as pages:
-                with self._counted_stream(token):
-                    async for records in pages:
-                        if request.method == "HEAD":  # aiohttp 3.8 would send the last chunk of a StreamResponse
-                            return await _send(request, web.Response(headers=response.headers))
-                        if not await _write(request, response, _events(records)) or self.stopping:
-                            break
+            async with self._admitted(request, token, peer):
+                with self._limits.stream(token, peer):
+                    await self._limits.turn(token).run(send_events())
         except Exception as exc:
             if not response.prepared:
                 raise
             await _write(request, response, f"event: problem\ndata: {problem_json(_service_error(exc))}\n\n".encode())
-        return await _send(request, response)
-
-    @contextmanager
-    def _counted_stream(self, token: str) -> Iterator[None]:
-        own = Counter([hash_of(token)])
-        if self._streams.total() >= MAX_STREAMS or self._streams[hash_of(token)] >= TOKEN_STREAMS:
-            text = f"too many streams: the limits are {TOKEN_STREAMS} for a token and {MAX_STREAMS} in all; close one"
-            raise RateLimited(text, retry_after_s=1)
-        self._streams += own
-        try:
-            yield
-        finally:
-            self._streams -= own
+        return await _end_stream(request, response)
 
     async def _status(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token = requests.token_of(request)
         requests.no_query(request)
-        async with self._admitted(token, peer, timeout_s=STATUS_TIMEOUT_S):
+        async with self._admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
             answers = await self._cluster.survey(token)
         return await _send(request, json_response(to_json(status_fields(answers))))
 
@@ -207,18 +197,40 @@ class Api:
 
     @asynccontextmanager
     async def _admitted(
-        self, token: str, peer: str, size_bytes: int = 0, *, timeout_s: float = TIMEOUT_S
+        self, request: web.BaseRequest, token: str, peer: str, size_bytes: int = 0, *, timeout_s: float = TIMEOUT_S
     ) -> AsyncIterator[None]:
         """Enter when the token is verified, and ``size_bytes`` of memory are reserved. Raises ServiceError."""
-        async with self._logins.verified(token, peer, timeout_s=timeout_s):
-            with closing(self._token_memory.share(hash_of(token))) as own, closing(self._memory.share("")) as common:
-                try:
-                    async with asyncio.timeout(timeout_s):
-                        for share in (own, common) if size_bytes else ():
-                            await share.take(size_bytes)
-                except TimeoutError as exc:
-                    raise RateLimited("too many large requests are in flight; try again", retry_after_s=1) from exc
-                yield
+        async with (
+            self._logins.verified(token, peer, timeout_s=timeout_s),
+            while_connected(request),
+            self._limits.request(token, peer, size_bytes, timeout_s=timeout_s),
+        ):
+            yield
+
+
+async def _send_json(request: web.BaseRequest, parts: Iterable[str]) -> web.StreamResponse:
+    """Send a JSON text. A large one is encoded only as fast as the client reads it."""
+    chunks = _chunks(parts)
+    if len(first := next(chunks)) < WRITE_BYTES:
+        return await _send(request, json_response(first.decode()))
+    response = web.StreamResponse(headers={**HEADERS, "Content-Type": "application/json"})
+    if request.method != "HEAD":
+        await _write_all(request, response, chain([first], chunks, [b"\n"]))
+    return await _end_stream(request, response)
+
+
+async def _end_stream(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
+    # For HEAD, aiohttp 3.8 would send the last chunk of a StreamResponse.
+    return await _send(request, web.Response(headers=response.headers) if request.method == "HEAD" else response)
+
+
+async def _write_all(request: web.BaseRequest, response: web.StreamResponse, chunks: Iterable[bytes]) -> bool:
+    """Send parts of a response. Return False if the client has left or does not read."""
+    for chunk in chunks:
+        if not await _write(request, response, chunk):
+            return False
+        await asyncio.sleep(0)  # a write to a fast client never waits
+    return True
 
 
 async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
@@ -243,8 +255,7 @@ async def _write(request: web.BaseRequest, response: web.StreamResponse, data: b
             if data is None:
                 await response.write_eof()
             else:
-                for start in range(0, len(data), WRITE_BYTES):
-                    await response.write(data[start : start + WRITE_BYTES])
+                await response.write(data)
     except OSError:  # also TimeoutError
         transport.abort()
         return False
@@ -258,6 +269,32 @@ def _service_error(exc: Exception) -> ServiceError:
     return InternalError("internal error of the gateway; see its log")
 
 
-def _events(records: Iterable[Record]) -> bytes:
-    """Return the records as server-sent events; without any, a comment."""
-    return "".join([f"id: {each.offset}\ndata: {record_json(each)}\n\n" for each in records]).encode() or b":\n\n"
+def _chunks(parts: Iterable[str]) -> Iterator[bytes]:
+    """Yield the ASCII text in chunks of at least WRITE_BYTES; only the last one may be smaller."""
+    pending: list[str] = []
+    size_bytes = 0
+    for part in parts:
+        pending.append(part)
+        if (size_bytes := size_bytes + len(part)) >= WRITE_BYTES:
+            yield "".join(pending).encode()
+            pending, size_bytes = [], 0
+    if pending:
+        yield "".join(pending).encode()
+
+
+def _page_parts(page: pb.ListResponse) -> Iterator[str]:
+    yield '{"records":['
+    for index, record in enumerate(page.records):
+        yield "," if index else ""
+        yield from record_parts(record_of(record))
+    yield f'],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)}}}'
+
+
+def _events(records: Sequence[Record]) -> Iterator[str]:
+    """Yield the records as server-sent events; without any, a comment."""
+    if not records:
+        yield ":\n\n"
+    for record in records:
+        yield f"id: {record.offset}\ndata: "
+        yield from record_parts(record)
+        yield "\n\n"

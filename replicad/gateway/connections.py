@@ -12,15 +12,15 @@ import logging
 import socket
 import ssl
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import cast
 
 from aiohttp import StreamReader, web
 
 from replicad.address import join_address
 from replicad.errors import BadRequest, InternalError
-from replicad.gateway.problems import problem
+from replicad.gateway.problems import RequestTimeout, problem
 from replicad.gateway.settings import Network
 from replicad.net.guard import host_of
 from replicad.process.logger import get_logger
@@ -32,6 +32,7 @@ IDLE_TIMEOUT_S = 75.0  # between two requests: longer than the 60 s after which 
 HEAD_BYTES = 32 << 10  # of an incomplete head; aiohttp alone would keep 1 MiB
 MAX_PIPELINED = 16  # queued requests; aiohttp 3.8 has no limit
 BUFFER_BYTES = 16 << 10  # aiohttp stops reading a body that has twice as many unread bytes
+LEFT_S = 1.0  # for which a request goes on without its client: some send a post, and wait for no answer
 ACCEPT_RETRY_S = 0.1
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
@@ -58,6 +59,11 @@ def _address(text: str) -> Address:
 
 def _peer_name(address: Address) -> str:
     return f"ipv{address.version}:{join_address(str(address), 0)}"
+
+
+def while_connected(request: web.BaseRequest) -> AbstractAsyncContextManager[None]:
+    """Return a context that ends with RequestTimeout, LEFT_S after the request's client has left."""
+    return cast(_Connection, request.protocol).while_connected()
 
 
 class Listener:
@@ -135,6 +141,7 @@ class _Connection(web.RequestHandler):
         self._finishing = False
         self._body: StreamReader | None = None  # of the newest request
         self._head_bytes = 0
+        self._request_timeout: asyncio.Timeout | None = None
 
     async def serve(self, accepted: socket.socket, tls: ssl.SSLContext | None) -> None:
         """Return when the connection is closed, and its request has ended."""
@@ -158,6 +165,22 @@ class _Connection(web.RequestHandler):
         if self._finishing:
             self.finish()
 
+    @asynccontextmanager
+    async def while_connected(self) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(None) as self._request_timeout:
+                if self._disconnected.is_set():
+                    self._end_request_soon()
+                yield
+        except TimeoutError as exc:
+            raise RequestTimeout("the client has left") from exc
+        finally:
+            self._request_timeout = None
+
+    def _end_request_soon(self) -> None:
+        if self._request_timeout is not None and self._request_timeout.when() is None:
+            self._request_timeout.reschedule(asyncio.get_running_loop().time() + LEFT_S)
+
     def finish(self) -> None:
         """Close the connection, after its current request."""
         self._finishing = True
@@ -173,6 +196,7 @@ class _Connection(web.RequestHandler):
         self._link = None
         self._drop_in(None)
         self._disconnected.set()
+        self._end_request_soon()
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:

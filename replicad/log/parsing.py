@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import warnings
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from google.protobuf.internal import api_implementation
 from google.protobuf.message import DecodeError, Message
 
-from replicad.errors import BadRequest, PeerError
+from replicad.errors import BadRequest, PeerError, TooLarge
 
 M = TypeVar("M", bound=Message)
 
@@ -19,8 +19,13 @@ warnings.filterwarnings("ignore", "Unexpected end-group tag", RuntimeWarning, mo
 
 
 _STOPS_EARLY = api_implementation.Type() == "cpp"
-_END_GROUP = 4  # a wire type
+_VARINT, _LENGTH_DELIMITED, _END_GROUP = 0, 2, 4  # wire types
+_FIXED_BYTES = {1: 8, 3: 0, _END_GROUP: 0, 5: 4}  # the size of a value of the other wire types
+_FIELD_NUMBER_MASK = (1 << 29) - 1  # some parsers ignore the higher bits of a tag
 _PROBE = b"\xc0\x3e\x00"  # field 1000, which no message has; appended to test whether the parser stops early
+
+REQUEST_FIELDS = 256  # of a request that is not a frame; each of its 64 headers has three
+SMALL_BYTES = 2048  # so few bytes are parsed quickly, whatever they are
 
 
 class ParseError(ValueError):
@@ -51,12 +56,52 @@ def parse_peer(kind: type[M], data: bytes) -> M:
         raise malformed(str(exc)) from exc
 
 
-def parse_request(kind: type[M], data: bytes) -> M:
-    """Parse a client's request. Raises BadRequest."""
+def parse_request(kind: type[M], data: bytes, *, fields: int = REQUEST_FIELDS, small_bytes: int = SMALL_BYTES) -> M:
+    """Parse a client's request. Raises BadRequest, or TooLarge if it has more than ``fields`` fields at all depths.
+
+    The cost of parsing depends on the number of fields, and millions fit into a request. So they are counted first,
+    unless the request has at most ``small_bytes``.
+    """
     try:
+        if len(data) > small_bytes and _fields_left(kind.DESCRIPTOR, memoryview(data), fields) < 0:
+            raise TooLarge(f"the {kind.DESCRIPTOR.name} has more than {fields} fields; send fewer messages or headers")
         return parse(kind, data)
     except ParseError as exc:
         raise BadRequest(f"{exc}; see {kind.DESCRIPTOR.file.name}") from exc
+
+
+def _fields_left(kind: Any, data: memoryview, left: int) -> int:
+    """Return ``left`` less the fields of a message with the descriptor ``kind``; stop below 0. Raises ParseError."""
+    at, known = 0, kind.fields_by_number
+    try:
+        while at < len(data) and left >= 0:
+            tag, at = varint_at(data, at)
+            left -= 1
+            if tag & 7 == _LENGTH_DELIMITED:
+                length, at = varint_at(data, at)
+                field = known.get(tag >> 3 & _FIELD_NUMBER_MASK)
+                if field is not None and field.message_type is not None:
+                    left = _fields_left(field.message_type, data[at : at + length], left)
+                at += length
+            elif tag & 7 == _VARINT:
+                _, at = varint_at(data, at)
+            else:
+                at += _FIXED_BYTES[tag & 7]
+        if at > len(data):
+            raise IndexError(at)
+    except LookupError as exc:
+        raise ParseError(f"{len(data)} bytes are not a valid {kind.name} message") from exc
+    return left
+
+
+def varint_at(data: bytes | memoryview, at: int) -> tuple[int, int]:
+    """Return the integer that begins at index ``at``, and the index after it. Raises IndexError."""
+    value = shift = 0
+    while (byte := data[at]) & 0x80:
+        value, shift, at = value | (byte & 0x7F) << shift, shift + 7, at + 1
+        if shift >= 64:
+            raise IndexError(at)
+    return value | byte << shift, at + 1
 
 
 def malformed(text: str) -> PeerError:

@@ -126,19 +126,19 @@ def decode_headers(encoded: bytes) -> dict[str, str]:
             raise ValueError(f"headers are not sorted by key, or have a duplicate key, at byte {at}")
         headers[key.decode("utf-8")] = value.decode("utf-8")
         at, last = value_end, key
-    if len(headers) > MAX_HEADERS:
-        raise ValueError(f"{len(headers)} headers, at most {MAX_HEADERS} are allowed")
+        if len(headers) > MAX_HEADERS:
+            raise ValueError(f"{len(headers)} headers or more, at most {MAX_HEADERS} are allowed")
     return headers
 
 
-def check_encoded_headers(encoded: bytes) -> None:
+def check_encoded_headers(encoded: bytes) -> int:
     """Check the headers of a posted message: canonical encoding, and no reserved key except a valid ENCRYPTION_HEADER.
 
-    Raises ValueError.
+    Return their number. Raises ValueError.
     """
     headers = decode_headers(encoded)
     if _RESERVED_HEADER_BYTES not in encoded:
-        return
+        return len(headers)
     for key, value in headers.items():
         if key == ENCRYPTION_HEADER:
             if _ENCRYPTION_VALUE.fullmatch(value) is None:
@@ -147,6 +147,7 @@ def check_encoded_headers(encoded: bytes) -> None:
                 )
         elif (fault := header_key_fault(key)) is not None:
             raise ValueError(fault)
+    return len(headers)
 
 
 def header_key_fault(key: str) -> str | None:

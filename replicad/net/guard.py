@@ -50,12 +50,12 @@ class Guard:
         self._log, self._clock = log, clock
         self._failures: OrderedDict[str, _Failures] = OrderedDict()
         self._waiting: Counter[str] = Counter()
-        self._trusted: OrderedDict[str, None] = OrderedDict()
+        self.trusted: OrderedDict[str, str] = OrderedDict()  # the principal of each connection's last call
         self.refused: Counter[str] = Counter()  # by reason, since the start
 
     def check(self, peer: str) -> None:
         """Check whether a token from this peer may be verified. Raises RateLimited."""
-        if not self._waiting or peer in self._trusted:
+        if not self._waiting or peer in self.trusted:
             return
         address = host_of(peer)
         full = self._waiting.total() >= WAITING and address in self._failures
@@ -67,17 +67,17 @@ class Guard:
         known = self._failures.get(host_of(peer))
         return known is not None and self._clock() - known.last <= FORGET_S
 
-    def succeeded(self, peer: str) -> None:
+    def succeeded(self, peer: str, principal: str = "") -> None:
         """Record that this connection has presented a valid token."""
-        self._trusted[peer] = None
-        self._trusted.move_to_end(peer)
-        if len(self._trusted) > TRUSTED:
-            self._trusted.popitem(last=False)
+        self.trusted[peer] = principal
+        self.trusted.move_to_end(peer)
+        if len(self.trusted) > TRUSTED:
+            self.trusted.popitem(last=False)
 
     async def failed(self, peer: str, refused: Refused) -> None:
         """Log a failure, and return when it may be answered."""
         self.refused[refused.reason] += 1
-        self._trusted.pop(peer, None)
+        self.trusted.pop(peer, None)
         address = host_of(peer)
         delay_s = self._delay_s(address)
         self._log.warning(

@@ -30,14 +30,14 @@ class Quota:
 
     def share(self, name: str) -> Share:
         """Return the share of a new call of the principal ``name``. Close it when the call ends."""
-        return Share(self._principals.setdefault(name, Memory()), self._limit_bytes)
+        return Share(name, self._principals.setdefault(name, Memory()), self._limit_bytes)
 
 
 class Share:
     """The memory that one call holds."""
 
-    def __init__(self, memory: Memory, limit_bytes: int) -> None:
-        self._memory, self._limit_bytes = memory, limit_bytes
+    def __init__(self, principal: str, memory: Memory, limit_bytes: int) -> None:
+        self.principal, self._memory, self._limit_bytes = principal, memory, limit_bytes
         self.held_bytes = 0
         self._closed = False
 

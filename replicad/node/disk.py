@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 
 from replicad.errors import DiskFullError, DuplicateIdError
 from replicad.log.batch import Append
+from replicad.net.turns import FairThreads
 from replicad.process.histogram import Histogram
 from replicad.storage.store import READ_THREADS, Store, StoreState
 
@@ -75,6 +76,7 @@ class Disk:
         self._dead = False
         self.syncs, self.written_bytes = Histogram(), 0  # of appends; only the writing thread changes them
         self._readers = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="replicad-read")
+        self._fair_readers = FairThreads(self._readers)
         self._writer = threading.Thread(target=self._run, name="replicad-write", daemon=True)
         self._writer.start()
 
@@ -101,8 +103,10 @@ class Disk:
             raise result
         return result
 
-    def read(self, function: Callable[[], T]) -> asyncio.Future[T]:
-        """Run ``function`` in a reading thread."""
+    def read(self, function: Callable[[], T], principal: str = "") -> asyncio.Future[T]:
+        """Run ``function`` in a reading thread. The reads for one ``principal`` use one thread at a time."""
+        if principal:
+            return self._fair_readers.run(principal, function)
         return self._loop.run_in_executor(self._readers, function)
 
     def stalled_s(self) -> float:

@@ -9,7 +9,7 @@ from collections import OrderedDict
 from dataclasses import dataclass
 
 BURST_S = 2.0  # the burst size, in seconds of the rate: a client that posts every second may be a second late
-MAX_BUCKETS = 8192  # twice the largest number of principals; the least recently used are dropped
+MAX_BUCKETS = 16_384  # four times the largest number of principals; the least recently used are dropped
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,28 +53,43 @@ class Rates:
         self._buckets: OrderedDict[tuple[str, str], tuple[float, float, Bucket]] = OrderedDict()
 
     def admit(
-        self, name: str, *, own: Rate, total: Rate, burst_s: float, messages: int, size_bytes: int, now: float
+        self,
+        name: str,
+        *,
+        own: Rate,
+        total: Rate,
+        burst_s: float,
+        messages: int,
+        size_bytes: int,
+        now: float,
+        writers: int = 1,
+        take: bool = True,
     ) -> tuple[float, str]:
         """Take a frame from the buckets of the principal ``name`` and from those of all principals together.
 
-        Return (0, "") if it was taken, else the seconds to wait and the name of the limit that was reached.
+        Return (0, "") if it was taken, else the seconds to wait and the name of the limit that was reached. Each of the
+        ``writers`` may use an equal part of ``total``, even if others have emptied that bucket: they then wait longer.
+        Without ``take``, only check.
         """
-        limits = (
-            (own.messages, name, "messages", messages),
-            (own.size_bytes, name, "bytes", size_bytes),
-            (total.messages, "", "messages", messages),
-            (total.size_bytes, "", "bytes", size_bytes),
-        )
-        buckets = [
-            (self._bucket(who, unit, rate, burst_s, now), amount, who, unit)
-            for rate, who, unit, amount in limits
-            if rate
-        ]
-        waits = [(bucket.wait_s(amount, now), who, unit) for bucket, amount, who, unit in buckets]
-        longest, who, unit = max(waits, default=(0.0, "", ""))
-        if longest > 0:
-            return longest, f"{unit} per second of {who or 'all principals together'}"
-        for bucket, amount, _, _ in buckets:
+        buckets: list[tuple[Bucket, int]] = []
+        waits = [(0.0, "")]
+        for unit, amount, own_rate, total_rate in (
+            ("messages", messages, own.messages, total.messages),
+            ("bytes", size_bytes, own.size_bytes, total.size_bytes),
+        ):
+            if own_rate:
+                bucket = self._bucket(name, unit, own_rate, burst_s, now)
+                buckets.append((bucket, amount))
+                waits.append((bucket.wait_s(amount, now), f"{unit} per second of {name}"))
+            if total_rate:
+                common = self._bucket("", unit, total_rate, burst_s, now)
+                part = self._bucket(name, f"part of {unit}", total_rate / writers, burst_s, now)
+                common_s, part_s = common.wait_s(amount, now), part.wait_s(amount, now)
+                buckets += [(common, amount), (part, 0 if part_s else amount)]
+                waits.append((min(common_s, part_s), f"{unit} per second of all principals together"))
+        if (longest := max(waits))[0] > 0:
+            return longest
+        for bucket, amount in buckets if take else ():
             bucket.take(amount)
         return 0.0, ""
 

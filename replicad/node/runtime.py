@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, TypeVar, cast
 
+from replicad.core.admission import Posts
 from replicad.core.effects import (
     Answer,
     BatchesRead,
@@ -55,6 +56,7 @@ from replicad.core.effects import (
     TailDropped,
     Tick,
     Unfit,
+    Withdraw,
 )
 from replicad.core.instances import Instances
 from replicad.core.master import Master
@@ -66,6 +68,7 @@ from replicad.log.body import decode_records
 from replicad.log.record import SALT_BYTES, Messages, Records
 from replicad.log.results import FrameResult
 from replicad.net.event_loop import TICK_S
+from replicad.net.turns import Turns
 from replicad.node.disk import Disk
 from replicad.node.rate_limit import Bucket
 from replicad.process.logger import Logger
@@ -152,6 +155,7 @@ class Runtime:
         )
         self.links: dict[str, Link] = {}
         self.sizes = SizeWatch()
+        self.turns = Turns()  # of the principals
         self._commit_on_disk = machine.log.commit_size
         self._commit_write: asyncio.Future[bool] | None = None
         self._tickets = itertools.count(1)
@@ -323,12 +327,18 @@ class Runtime:
         self.feed(Submit(ticket, messages, author, nodes, deadline, expected_size, more_until))
         return ticket
 
-    async def wait_for_admission(self, ticket: int, *, queue_bytes: int) -> None:
-        """Wait until the frame has its offsets or its answer, and at most ``queue_bytes`` are not yet in a batch."""
+    def withdraw(self, tickets: Sequence[int]) -> None:
+        """Forget these frames, whose caller has left. Their messages may still be stored."""
+        for ticket in tickets:
+            self._answers.pop(ticket, None)
+        self._check_drained()
+        if isinstance(self.machine, Master):
+            self.feed(Withdraw(tickets))
+
+    async def wait_for_posts(self, is_ready: Callable[[Posts], bool]) -> None:
+        """Wait until the master's pending posts are as wanted, or until it refuses further frames at once."""
         while isinstance(master := self.machine, Master) and not self.is_changing_role:
-            if master.state is State.READ_ONLY:  # it refuses further frames at once
-                return
-            if master.posts.queue_bytes <= queue_bytes and not master.posts.ids.is_held(ticket):
+            if master.state is State.READ_ONLY or is_ready(master.posts):
                 return
             self._queue_changed.clear()
             await self._queue_changed.wait()
@@ -337,6 +347,9 @@ class Runtime:
         answered = self._answers.pop(effect.ticket, None)
         if answered is not None:  # else it was answered when the node began to stop
             answered(effect.result)
+        self._check_drained()
+
+    def _check_drained(self) -> None:
         if not self._answers and self._drained is not None:
             self._drained.set()
 
@@ -364,10 +377,10 @@ class Runtime:
 
     # --- readers --------------------------------------------------------------------------------------------------
 
-    async def read(self, function: Callable[[], T]) -> T:
+    async def read(self, function: Callable[[], T], principal: str = "") -> T:
         """Read from the store in a thread. Raises Unavailable if the records are damaged; other nodes may have them."""
         try:
-            return await self.disk.read(function)
+            return await self.disk.read(function, principal)
         except DamagedError as exc:
             raise self.damaged(exc) from exc
 
@@ -563,8 +576,11 @@ class Runtime:
                     self._damaged_since.pop(effect.ticket, None)
                 if self._catch_up is not None and isinstance(event, BatchesRead):
                     self._catch_up.take(sum(len(batch.body) for batch in event.batches))
+                if author:  # the comparison of a frame with the log takes a step for each message
+                    await self.turns.of(author).wait()
                 if self._is_current(machine):
-                    self.feed(event)
+                    with self.turns.of(author) if author else contextlib.nullcontext():
+                        self.feed(event)
             except DamagedError as exc:
                 self._damaged(exc)
                 self._read_again(machine, effect, exc)
@@ -572,7 +588,10 @@ class Runtime:
                 if self._is_current(machine):
                     self._stop_with_error(exc)
 
-        task = self._loop.create_task(run(self.disk.read(function)))
+        author = ""
+        if isinstance(effect, FindIds | ReadContent) and isinstance(machine, Master):
+            author = machine.posts.author_of(effect.ticket)
+        task = self._loop.create_task(run(self.disk.read(function, author)))
         self._reads.add(task)
         task.add_done_callback(self._reads.discard)
 

@@ -227,6 +227,11 @@ EVENTS: dict[str, EventKind] = {
         "The node ended an open stream because its token was revoked, has expired or has lost the role.",
         repeats=True,
     ),
+    "limit_reached": EventKind(
+        "28b0688ff05b477294164665bf0e1368",
+        "A caller was refused, slowed or disconnected. It is PRINCIPAL, or the address PEER; REASON names the limit.",
+        repeats=True,
+    ),
     "stalled": EventKind(
         "8854e5895baa4a7da4e9207e0f0ca834",
         "The node ended a stream because its client read nothing from it for a minute.",

@@ -19,17 +19,18 @@ ALL_ROLES = frozenset(Role)
 Rule = tuple[Role, ...] | None  # a principal needs one of these roles
 OPEN = None  # the rule of a method that needs no token
 NODES = (Role.NODE,)
+WRITERS = (Role.WRITER,)
 METRICS_RULE = (Role.MONITOR,)  # of /metrics, unless its port is on loopback
 
 #: The rule of each method. The server refuses to serve a method without one.
 RULES: Mapping[str, Rule] = {
-    "/replicad.v1.Log/Post": (Role.WRITER,),
-    "/replicad.v1.Log/PostStream": (Role.WRITER,),
+    "/replicad.v1.Log/Post": WRITERS,
+    "/replicad.v1.Log/PostStream": WRITERS,
     "/replicad.v1.Log/List": (Role.READER,),
     "/replicad.v1.Log/Tail": (Role.READER,),
     "/replicad.v1.Log/Outcome": (Role.READER,),
     "/replicad.v1.Log/Status": (Role.READER, Role.ADMIN, Role.MONITOR),
-    "/replicad.wire.v1.Log/PostStream": (Role.WRITER,),
+    "/replicad.wire.v1.Log/PostStream": WRITERS,
     "/replicad.wire.v1.Log/List": (Role.READER,),
     "/replicad.wire.v1.Log/Tail": (Role.READER,),
     # An admin checks the nodes before and after a change of the master.

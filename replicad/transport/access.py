@@ -43,6 +43,7 @@ class Access:
         config = self._live.config
         nodes, is_open = [node.name for node in config.nodes], not config.tokens_file
         self.principals = Principals(config.principals, nodes=nodes, shared_token=config.auth_token, is_open=is_open)
+        self.writers = max(1, sum(Role.WRITER in each.roles for each in self.principals.names.values()))
 
     def caller(self, context: Context, roles: tuple[Role, ...]) -> Caller:
         """Return the caller if it has one of ``roles``. Raises Refused (401) or Forbidden (403)."""

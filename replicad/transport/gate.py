@@ -10,34 +10,42 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import aclosing, contextmanager, suppress
 from contextvars import ContextVar
-from typing import Any
+from typing import Any, TypeVar
 
 from grpc import aio
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.principals import Role
-from replicad.errors import BadRequest, InternalError, RateLimited, ServiceError
+from replicad.core.shares import Shares
+from replicad.errors import BadRequest, InternalError, ServiceError, TooLarge
 from replicad.net.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
 from replicad.net.listening import max_connections
+from replicad.net.turns import Turns
 from replicad.process.logger import Logger
-from replicad.security.roles import ANONYMOUS, NODES, OPEN, Refused, Rule
+from replicad.security.roles import ANONYMOUS, NODES, OPEN, WRITERS, Refused, Rule
 from replicad.transport.access import Access, Caller, peer_pem
+from replicad.transport.limit_log import Limit, LimitLog
 from replicad.transport.open_streams import OpenStream, OpenStreams
+from replicad.transport.sockets import Callers
 from replicad.wire.errors import STATUS_TRAILER, Failure, failure
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
-UnaryMethod = Callable[[bytes, str], Awaitable[bytes]]
+UnaryMethod = Callable[[bytes, str], Coroutine[Any, Any, bytes]]
 StreamingMethod = Callable[[Any, Context, str], AsyncGenerator[bytes, None]]
+T = TypeVar("T")
 ErrorEncoder = Callable[[ServiceError], Failure]
 
 #: The metadata of the call that this task handles.
 call_metadata: ContextVar[Any] = ContextVar("call_metadata")
 
 CALLS = 1024  # open at a time on one connection
+PENDING_CALLS = 16_384  # that gRPC has not given us yet; it cancels further ones, whoever calls
+ADMIN_CALLS = 32  # of each admin, for status and commands, if the limits refuse them
+QUERY_BYTES = 512 << 10  # of a request that is not a post, which its call keeps: the largest filter has 280 KiB
 OPEN_CALLS = 16  # of each method without a token: each may need memory for one largest message, 11 MiB by default
 METADATA_BYTES = 16 << 10  # of a call: a token of at most 4096 characters, and the metadata of proxies and tracing
 REQUEST_S = 20.0  # for the request of a call to arrive: the largest payload of 64 MiB at 30 Mbit/s
@@ -54,12 +62,14 @@ OPEN_SHARE = 2  # one address gets at most half of the unauthenticated calls, so
 class Gate:
     """Accepts or refuses calls.
 
-    The limits: CALLS calls at a time per connection, ``limits.connections`` connections with calls,
-    ``limits.principal_calls`` calls per principal; and for each method that needs no authentication OPEN_CALLS calls,
-    at most half of them from one address.
+    The limits: CALLS calls at a time per connection; per principal ``limits.principal_calls`` calls and a share of the
+    ``limits.connections`` connections with calls; and for each method that needs no authentication OPEN_CALLS calls, at
+    most half of them from one address. An admin has ADMIN_CALLS more, beyond all these limits.
     """
 
-    def __init__(self, live: LiveConfig, *, log: Logger, admit: Callable[[Context], object] = lambda _: None) -> None:
+    def __init__(
+        self, live: LiveConfig, turns: Turns, *, log: Logger, admit: Callable[[Context], object] = lambda _: None
+    ) -> None:
         """``admit`` checks a call's connection before anything else, and raises Unauthorized."""
         self._live = live
         self._admit = admit
@@ -70,7 +80,13 @@ class Gate:
         self._calls: Counter[Any] = Counter()  # by connection
         self._of_principal: Counter[Any] = Counter()
         self._open_calls: Counter[Any] = Counter()  # by method, and by method and address
+        self._connections = Shares()
+        self._owners: dict[str, str] = {}  # by connection: the principal for which it counts
+        self._exempt: Counter[Any] = Counter()  # calls of nodes, and ADMIN_CALLS, by connection
+        self._of_admin: Counter[Any] = Counter()
         self._log = log
+        self.limit_log = LimitLog(log)
+        self.turns, turns.slowed = turns, self.limit_log.slowed
 
     @property
     def refused_logins(self) -> Counter[str]:
@@ -81,6 +97,10 @@ class Gate:
     def connections(self) -> int:
         """The number of clients' connections with open calls."""
         return len(self._calls)
+
+    def callers(self) -> Callers:
+        """Return what is known of the connections."""
+        return Callers(busy=[*self._calls, *self._exempt], principals=self._guard.trusted)
 
     def end_untrusted(self, trusts: Callable[[bytes], bool]) -> None:
         """End the streams on connections whose certificate is no longer trusted."""
@@ -112,54 +132,65 @@ class Gate:
                 self._guard.check(peer)
             await self._guard.failed(peer, exc)
             raise
-        self._guard.succeeded(peer)
+        self._guard.succeeded(peer, caller.principal.name)
         call_metadata.set(context.invocation_metadata() or ())
         return caller
 
     @contextmanager
     def _counted(self, context: Context, caller: Caller, rule: Rule, method: str) -> Iterator[None]:
-        """Count the call while it is open. Raises RateLimited.
-
-        Nodes are not counted: clients must not lock out the master.
-        """
-        if rule == NODES:
-            yield
-            return
+        """Count the call while it is open. Raises RateLimited."""
         peer, name = context.peer(), caller.principal.name
-        counts: tuple[tuple[Counter[Any], Any], ...]
-        if rule is OPEN:
+        if rule == NODES:  # no limit: clients must not lock out the master
+            with _held((self._exempt, peer)):
+                yield
+        elif rule is OPEN:
             self._check_open_calls(method, host_of(peer))
-            counts = ((self._open_calls, method), (self._open_calls, (method, host_of(peer))))
+            with _held((self._open_calls, method), (self._open_calls, (method, host_of(peer)))):
+                yield
+        elif (reached := self._limit_reached(peer, name)) is None:
+            if peer not in self._calls:
+                self._owners[peer] = name
+                self._connections.take(name)
+            try:
+                with _held((self._calls, peer), (self._of_principal, name)):
+                    yield
+            finally:
+                if peer not in self._calls:
+                    self._connections.give(self._owners.pop(peer))
+        elif _is_admin_call(caller, rule) and self._of_admin[name] < ADMIN_CALLS:
+            with _held((self._exempt, peer), (self._of_admin, name)):
+                yield
         else:
-            self._check_calls(peer, name)
-            counts = ((self._calls, peer), (self._of_principal, name))
-        for counter, key in counts:
-            counter[key] += 1
-        try:
-            yield
-        finally:
-            for counter, key in counts:
-                counter[key] -= 1
-                if not counter[key]:
-                    del counter[key]  # the keys come from unauthenticated callers
+            raise self.limit_log.refusal(*reached, principal=name)
 
-    def _check_calls(self, peer: str, principal: str) -> None:
-        limits = self._live.config.limits
+    def _limit_reached(self, peer: str, principal: str) -> tuple[Limit, str] | None:
+        """Return the limit that refuses a new call, and the error message."""
+        limits, connections = self._live.config.limits, self._connections
         if self._calls[peer] >= CALLS:
-            raise RateLimited(f"this connection has {CALLS} open calls, the maximum", retry_after_s=1)
+            return "calls", f"this connection has {CALLS} open calls, the maximum"
         if self._of_principal[principal] >= limits.principal_calls:
-            text = f"{principal} has {limits.principal_calls} open calls (limits.principal_calls)"
-            raise RateLimited(text, retry_after_s=1)
-        if not self._calls[peer] and len(self._calls) >= limits.connections:
-            text = f"{limits.connections} connections have open calls (limits.connections)"
-            raise RateLimited(text, retry_after_s=1)
+            return "calls", f"{principal} has {limits.principal_calls} open calls (limits.principal_calls)"
+        if peer not in self._calls and not connections.has_room(principal, limits.connections):
+            return "connections", (
+                f"{principal} has its share of the connections with open calls: {connections.of(principal)} of "
+                f"{connections.total}, and limits.connections is {limits.connections}"
+            )
+        return None
 
     def _check_open_calls(self, method: str, address: str) -> None:
         if self._open_calls[method] >= OPEN_CALLS:
-            raise RateLimited(f"this method has {OPEN_CALLS} open calls, the maximum", retry_after_s=1)
-        if self._open_calls[method, address] * OPEN_SHARE >= OPEN_CALLS:
+            text = f"this method has {OPEN_CALLS} open calls, the maximum"
+        elif self._open_calls[method, address] * OPEN_SHARE >= OPEN_CALLS:
             text = f"this address has half of the {OPEN_CALLS} open calls that this method allows"
-            raise RateLimited(text, retry_after_s=1)
+        else:
+            return
+        raise self.limit_log.refusal("calls", text, peer=address)
+
+    def _in_turn(self, work: Coroutine[Any, Any, T], caller: Caller, rule: Rule) -> Awaitable[T]:
+        """Return ``work``, limited to its principal's share of the processor. Posts take their turns by frame."""
+        if rule is OPEN or rule in (NODES, WRITERS) or _is_admin_call(caller, rule):
+            return work
+        return self.turns.of(caller.principal.name).run(work)
 
     # --- handlers ---------------------------------------------------------------------------------------------
 
@@ -185,7 +216,8 @@ class Gate:
                 with self._counted(context, caller, rule, method.__qualname__):
                     if began is not None:
                         began()
-                    return await method(await self._request(context, caller, rule), caller.principal.name)
+                    request = await self._request(context, caller, rule)
+                    return await self._in_turn(method(request, caller.principal.name), caller, rule)
             except Exception as exc:  # the text of an unexpected error is for the log, not for the caller
                 await self.fail(context, exc, failed)
             return None
@@ -219,7 +251,8 @@ class Gate:
                     if rule is not OPEN:
                         self._open_streams.add(stream)
                     try:
-                        await self._answer(method(request, context, caller.principal.name), context, stream)
+                        responses = method(request, context, caller.principal.name)
+                        await self._in_turn(self._answer(responses, context, stream), caller, rule)
                     finally:
                         self._open_streams.discard(stream)
             except asyncio.CancelledError:
@@ -246,7 +279,7 @@ class Gate:
                 del response  # free the memory: the next response may come much later
 
     async def _request(self, context: Context, caller: Caller, rule: Rule) -> bytes:
-        """Return the request of a unary call. Raises BadRequest.
+        """Return the request of a unary call. Raises BadRequest or TooLarge.
 
         The request may come late, so the caller's rights are checked again afterwards.
         """
@@ -258,6 +291,11 @@ class Gate:
             raise BadRequest(f"no request arrived within {wait_s:g} s") from exc
         if data is aio.EOF:
             raise BadRequest("the call ended without a request")
+        if len(data) > QUERY_BYTES and rule not in (NODES, WRITERS):
+            text = f"the request has {len(data)} bytes, the limit is {QUERY_BYTES}; send a smaller one"
+            name = "" if rule is OPEN else caller.principal.name
+            self.limit_log.reached("size", text, principal=name, peer=host_of(context.peer()))
+            raise TooLarge(text)
         if rule is not OPEN:
             self.access.recheck(caller, rule)
             if caller.certificate:
@@ -289,6 +327,24 @@ class Gate:
         await context.abort(code, text)
 
 
+def _is_admin_call(caller: Caller, rule: tuple[Role, ...]) -> bool:
+    return Role.ADMIN in rule and Role.ADMIN in caller.principal.roles
+
+
+@contextmanager
+def _held(*counts: tuple[Counter[Any], Any]) -> Iterator[None]:
+    """Add one to each counter's key during the block."""
+    for counter, key in counts:
+        counter[key] += 1
+    try:
+        yield
+    finally:
+        for counter, key in counts:
+            counter[key] -= 1
+            if not counter[key]:
+                del counter[key]  # the keys come from callers
+
+
 def options(config: Config, *, message_bytes: int) -> list[tuple[str, Any]]:
     """Return the channel arguments of the server: https://grpc.github.io/grpc/core/group__grpc__arg__keys.html.
 
@@ -302,6 +358,8 @@ def options(config: Config, *, message_bytes: int) -> list[tuple[str, Any]]:
         ("grpc.compression_enabled_algorithms_bitset", 1),
         ("grpc.max_concurrent_streams", CALLS),
         ("grpc.max_allowed_incoming_connections", max_connections(limits.sockets)),
+        ("grpc.server.max_pending_requests", PENDING_CALLS),
+        ("grpc.server.max_pending_requests_hard_limit", PENDING_CALLS),
         ("grpc.max_metadata_size", METADATA_BYTES),
         ("grpc.absolute_max_metadata_size", METADATA_BYTES),
         ("grpc.server_handshake_timeout_ms", int(HANDSHAKE_S * 1000)),

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, closing
 
 from replicad.config.live import LiveConfig
-from replicad.core.settings import BATCH_RECORDS, READ_BYTES
+from replicad.core.settings import READ_BYTES
 from replicad.errors import NotMaster, OutcomeUnknown, ServiceError, SizeMismatch, Unavailable
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_request
+from replicad.log.results import FrameResult
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
 from replicad.transport.forwarding import ACCEPTED, RETRY_S, Forwarder
 from replicad.transport.gate import Context
-from replicad.transport.posting import FRAME_BYTES, PostMethods
+from replicad.transport.posting import PostMethods
 from replicad.transport.reading import READ_WAIT_S, TAIL_HEARTBEAT_S, ReadMethods, confirm_master, cut_bodies
 from replicad.transport.status import StatusMethods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import public
-from replicad.wire.posts import PostFrame
+from replicad.wire.posts import Admit, PostFrame
 from replicad.wire.records import stored_records
 
 PUBLIC = "/replicad.v1.Log"
@@ -42,9 +42,6 @@ class PublicMethods:
     ) -> None:
         self._runtime, self._live, self._forwarder = runtime, live, forwarder
         self._posting, self._reading, self._status = posting, reading, status
-        # A page takes Python steps for each record. On the event loop, many readers would delay the heartbeats.
-        self._page_thread = ThreadPoolExecutor(1, "pages")
-        self._page_lock = asyncio.Lock()  # in the thread's own queue, cancelled calls would keep their memory
 
     async def post(self, request: bytes, author: str) -> bytes:
         """Handle Post."""
@@ -79,25 +76,22 @@ class PublicMethods:
         await context.send_initial_metadata((ACCEPTED,))
         has_results = False
         try:
-            async with aclosing(self._posting.results_of(context, author, self._next_frame)) as results:
-                async for ready in results:
+            responses = self._posting.responses(context, author, self._next_frame, _encode_results)
+            async with aclosing(responses):
+                async for response in responses:
                     has_results = True
-                    for result in ready:
-                        yield public.encode_post_stream(result)
+                    yield response
         except ServiceError as exc:
             if has_results:  # some libraries report the status before the last responses
                 raise OutcomeUnknown(exc.message) from exc
             raise
 
-    def _next_frame(self, request: bytes) -> PostFrame:
+    def _next_frame(self, request: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit) -> PostFrame:
         try:
             self._posting.check_master()
         except NotMaster as exc:
             raise Unavailable("the master has changed; open a new stream", retry_after_s=RETRY_S) from exc
-        payload_bytes = self._live.config.limits.payload_bytes
-        return public.decode_post_stream(
-            request, payload_bytes=payload_bytes, frame_bytes=FRAME_BYTES, records=BATCH_RECORDS
-        )
+        return public.decode_post_stream(request, payload_bytes=payload_bytes, frame_bytes=frame_bytes, admit=admit)
 
     async def list_records(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
         """Handle List as a stream of one response, which counts for the caller's quota until it is sent."""
@@ -142,7 +136,9 @@ class PublicMethods:
         if start >= stop:
             return
         if wanted.id:
-            found = (await runtime.read(lambda: runtime.store.find_ids([wanted.id]))).get(wanted.id, stop)
+            found = (await runtime.read(lambda: runtime.store.find_ids([wanted.id]), share.principal)).get(
+                wanted.id, stop
+            )
             start, end = max(start, found), min(stop, found + 1)
         commit_size = await runtime.visible_size("committed")
         batches = await self._reading.read(share, start, end, wanted.since_ms, wanted.until_ms)
@@ -153,20 +149,15 @@ class PublicMethods:
                 raise await self._reading.missing(share, end - 1)
             page.next_offset = stop
             return
-
-        def fill() -> None:
-            bodies, _ = cut_bodies(batches, start, end, MAX_INT64)
-            public.fill_page(page, (each for body in bodies for each in stored_records(body, commit_size)), query)
-
-        async with self._page_lock:
-            await asyncio.get_running_loop().run_in_executor(self._page_thread, fill)
+        bodies, _ = cut_bodies(batches, start, end, MAX_INT64)
+        public.fill_page(page, (each for body in bodies for each in stored_records(body, commit_size)), query)
         if page.next_offset == end:  # no later record can match
             page.next_offset = stop
 
     async def outcome(self, request: bytes, author: str) -> bytes:
         """Handle Outcome."""
         try:
-            return (await self._status.find(parse_request(pb.OutcomeRequest, request).id)).SerializeToString()
+            return (await self._status.find(parse_request(pb.OutcomeRequest, request).id, author)).SerializeToString()
         except NotMaster as refusal:
             return await self._forwarder.unary(f"{PUBLIC}/Outcome", request, author, refusal)
 
@@ -175,3 +166,7 @@ class PublicMethods:
         del author
         parse_request(pb.StatusRequest, request)
         return public.encode_status(await self._status.report())
+
+
+def _encode_results(results: list[FrameResult]) -> list[bytes]:
+    return list(map(public.encode_post_stream, results))

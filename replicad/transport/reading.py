@@ -172,7 +172,7 @@ class ReadMethods:
                 return []
             await share.take(max_bytes)
             try:
-                batches = await self._runtime.disk.read(read_store)
+                batches = await self._runtime.disk.read(read_store, share.principal)
             except DamagedError as exc:
                 raise await self._damaged(offset, exc) from exc
             share.give(max_bytes - _size_bytes(batches))

@@ -13,11 +13,13 @@ import grpc
 from google.protobuf import timestamp_pb2
 from grpc import aio
 
+from replicad.address import split_address
 from replicad.config.live import LiveConfig
 from replicad.core.settings import BATCH_BYTES, BATCH_RECORDS
 from replicad.errors import BusyError
 from replicad.log.v1 import body_pb2
 from replicad.net.dial import resolve
+from replicad.net.listening import max_connections
 from replicad.node.audit.auditor import Auditor
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
@@ -33,6 +35,7 @@ from replicad.transport.public import PUBLIC, PublicMethods
 from replicad.transport.reading import ReadMethods
 from replicad.transport.reflection import Reflection
 from replicad.transport.repair import RepairMethods
+from replicad.transport.sockets import Sockets
 from replicad.transport.status import NodeState, StatusMethods
 from replicad.transport.tls import NodeTls, node_names
 from replicad.v1 import log_pb2 as public_pb2
@@ -67,9 +70,13 @@ class Server:
         for logger in ("grpc._cython.cygrpc", "asyncio"):  # older releases of gRPC log through asyncio
             logging.getLogger(logger).addFilter(_is_relevant)
         self.health = Health(partial(why_no_posts, runtime))
-        self._gate = Gate(live, log=log, admit=tls.admit if tls else lambda _: None)
+        self._gate = Gate(live, runtime.turns, log=log, admit=tls.admit if tls else lambda _: None)
         self.authenticate = self._gate.authenticate
-        self.posting = PostMethods(runtime, live, self._gate.access.rate_of)
+        self.posting = PostMethods(runtime, live, self._gate)
+        self.limit_log = self._gate.limit_log
+        addresses = (config.listen, config.tls.mutual_listen) if config.tls else (config.listen,)
+        ports = {split[1] for split in map(split_address, addresses) if split}
+        self.sockets = Sockets(ports, max_connections(config.limits.sockets), self._gate.callers, self.limit_log)
         self._reading = ReadMethods(runtime, live)
         self._status = StatusMethods(runtime, live, node_state)
         self._forwarder = Forwarder(runtime, live, tls)

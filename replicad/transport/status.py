@@ -120,7 +120,7 @@ class StatusMethods:
             nodes.append(seen)
         return nodes
 
-    async def find(self, message_id: str) -> OutcomeResponse:
+    async def find(self, message_id: str, principal: str) -> OutcomeResponse:
         """Return where the message is in the log. Raises ServiceError.
 
         Only a master that a majority has confirmed answers NOT_FOUND: it has every acknowledged
@@ -129,31 +129,31 @@ class StatusMethods:
         if not (1 <= len(message_id) <= MAX_ID_BYTES and message_id.isascii() and message_id.isprintable()):
             raise BadRequest(f"invalid id: an id has 1 to {MAX_ID_BYTES} characters of printable ASCII")
         runtime, machine = self._runtime, self._runtime.machine
-        offset = await self._offset(message_id)
+        offset = await self._offset(message_id, principal)
         if offset is None:
             await confirm_master(runtime, self._live.config, f"outcome of id {message_id!r}", READ_WAIT_S)
             machine = runtime.machine
-            offset = await self._offset(message_id)  # this node may have become the master with a longer log since
+            offset = await self._offset(message_id, principal)  # this node may be a master with a longer log by now
         if offset is None:
             raise NotFound(f"id {message_id!r} is not in the log")
         # Before the leaf is read: until then the record may be replaced.
         committed = await runtime.visible_size("committed") > offset
-        leaf = await self._leaf(message_id, offset)
+        leaf = await self._leaf(message_id, offset, principal)
         nodes = machine.nodes_with(offset + 1) if isinstance(machine, Master) else 1
         response = OutcomeResponse(offset=offset, epoch=leaf.epoch, committed=committed, nodes=nodes)
         response.time.FromMilliseconds(leaf.time_ms)
         return response
 
-    async def _offset(self, message_id: str) -> int | None:
+    async def _offset(self, message_id: str, principal: str) -> int | None:
         """Return the offset of the id on this node's disk, or None. Waits for a record that is being written."""
         runtime, machine = self._runtime, self._runtime.machine
         offset = machine.posts.ids.get(message_id) if isinstance(machine, Master) else None
         if offset is not None and not await runtime.wait_for_size("local", offset + 1, READ_WAIT_S):
             raise Unavailable(f"offset {offset} is not on this node's disk after {READ_WAIT_S:g} s; try again")
-        found = await runtime.read(lambda: runtime.store.find_ids([message_id]))
+        found = await runtime.read(lambda: runtime.store.find_ids([message_id]), principal)
         return found.get(message_id)
 
-    async def _leaf(self, message_id: str, offset: int) -> Leaf:
+    async def _leaf(self, message_id: str, offset: int, principal: str) -> Leaf:
         """Return the leaf of the record with that id.
 
         Raises Unavailable if it cannot be read, or if this node has truncated it for a new master since, and perhaps
@@ -161,7 +161,7 @@ class StatusMethods:
         """
         runtime = self._runtime
         try:
-            found = await runtime.disk.read(lambda: read_contents(runtime.store, [offset]))
+            found = await runtime.disk.read(lambda: read_contents(runtime.store, [offset]), principal)
         except DamagedError as exc:
             if offset < runtime.machine.log.stored_size:
                 raise runtime.damaged(exc) from exc

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import codecs
 import json
 from binascii import b2a_base64
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import TYPE_CHECKING
@@ -13,6 +15,8 @@ if TYPE_CHECKING:  # it imports protobuf, which takes long; offline commands do 
 
 #: Encodes results and errors. ASCII only, which every locale and terminal can show.
 to_json = json.JSONEncoder(separators=(",", ":")).encode
+
+PART_BYTES = 12 << 10  # of a payload that are encoded at a time; a multiple of 3, for base64
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _FLAG = {True: "true", False: "false"}
@@ -31,6 +35,23 @@ def record_json(record: Record) -> str:
         f'"encrypted":{_FLAG[record.encrypted]},"decrypted":{_FLAG[record.decrypted]},'
         f'"payload":"{b2a_base64(record.payload, newline=False).decode()}"{text_field}}}'
     )
+
+
+def record_parts(record: Record) -> Iterator[str]:
+    """Yield :func:`record_json` in small parts. As a whole it can have over seven times the size of the payload."""
+    payload = record.payload
+    if len(payload) <= PART_BYTES:
+        yield record_json(record)
+        return
+    starts = range(0, len(payload), PART_BYTES)
+    yield "".join(record_json(record._replace(payload=b"")).rpartition('"payload":"')[:2])
+    for start in starts:
+        yield b2a_base64(payload[start : start + PART_BYTES], newline=False).decode()
+    if record.text is not None:
+        yield '","text":"'
+        for text in codecs.iterdecode((payload[start : start + PART_BYTES] for start in starts), "utf-8"):
+            yield to_json(text)[1:-1]
+    yield '"}'
 
 
 @lru_cache(maxsize=16)  # the records of a batch have one time

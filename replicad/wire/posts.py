@@ -6,11 +6,14 @@ and single messages only to name the invalid one.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from typing import TypeVar
 
+from replicad.core.settings import BATCH_RECORDS
 from replicad.errors import BadRequest, ReplicadError, ServiceError, TooLarge
-from replicad.log.parsing import malformed, parse_peer, parse_request
+from replicad.log.parsing import malformed, parse_peer, parse_request, varint_at
 from replicad.log.record import (
     MAX_ID_BYTES,
     RESERVED_ID_PREFIX,
@@ -23,6 +26,15 @@ from replicad.log.results import FrameResult, Run
 from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import error_from_detail, error_to_detail
 from replicad.wire.v1 import log_pb2 as pb
+
+FRAME_HEADERS = 8 * BATCH_RECORDS  # of all messages in a frame: checking them blocks the master for about 60 ms
+SMALL_FRAME_BYTES = 1100 << 10  # above the library's frames of many messages: to count their fields would slow them
+
+_SEQUENCE_TAG = b"\x08"
+
+F = TypeVar("F", pb.PostFrame, public.PostStreamRequest)
+#: Gets the number of messages in a frame before they are decoded, and raises ServiceError to refuse it.
+Admit = Callable[[int], object]
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,10 +52,11 @@ class FrameError(ReplicadError):
     """The frame parses but is refused as a whole, and none of its messages is posted. The server sends ``error`` as the
     frame's result, and the stream goes on."""
 
-    def __init__(self, sequence: int, error: ServiceError) -> None:
+    def __init__(self, sequence: int, error: ServiceError, messages: int = 1) -> None:
         super().__init__(f"frame {sequence}: {error}")
         self.sequence = sequence
         self.error = error
+        self.messages = max(1, messages)  # their number, for the metrics
 
 
 def encode_post_frame(
@@ -66,30 +79,42 @@ def encode_post_frame(
     ).SerializeToString()
 
 
-def decode_post_frame(data: bytes, *, payload_bytes: int, frame_bytes: int) -> PostFrame:
+def decode_post_frame(data: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit = int) -> PostFrame:
     """Decode and check a client's frame.
 
     A payload may have ``payload_bytes``; all payloads and headers together may have ``payload_bytes + frame_bytes``.
-    Raises BadRequest if the data is not a PostFrame message. Raises FrameError if the frame is refused, with a
-    BadRequest or TooLarge that names the invalid message.
+    Raises BadRequest if the data is not a PostFrame message. Raises FrameError if the frame is refused, with the error
+    of ``admit``, or with a BadRequest or TooLarge that names the invalid message.
     """
-    frame = parse_request(pb.PostFrame, data)
-    ids, payloads, headers = frame.ids[:], frame.payloads[:], frame.headers[:]
-    if len(headers) == len(ids) and not any(headers):
-        headers = []
+    frame = parse_frame(pb.PostFrame, data, fields=3 * BATCH_RECORDS)
     try:
+        check_count(count := max(len(frame.ids), len(frame.payloads), len(frame.headers)))
+        admit(count)
+        ids, payloads, headers = frame.ids[:], frame.payloads[:], frame.headers[:]
+        if len(headers) == len(ids) and not any(headers):
+            headers = []
         size_bytes = _check(ids, payloads, headers, payload_bytes=payload_bytes, frame_bytes=frame_bytes)
     except ServiceError as error:
-        raise FrameError(frame.sequence, error) from error
+        raise FrameError(frame.sequence, error, len(frame.ids)) from error
     return PostFrame(
         frame.sequence, Messages(ids, payloads, headers, size_bytes), frame.write_concern, frame.timeout_ms
     )
+
+
+def parse_frame(kind: type[F], data: bytes, *, fields: int) -> F:
+    """Parse a frame whose messages may have ``fields`` fields. Raises BadRequest, or FrameError if they have more."""
+    try:
+        return parse_request(kind, data, fields=fields + len(kind.DESCRIPTOR.fields), small_bytes=SMALL_FRAME_BYTES)
+    except TooLarge as error:  # protobuf libraries write the fields in the order of their numbers
+        sequence, _ = varint_at(data, 1) if data.startswith(_SEQUENCE_TAG) else (0, 0)
+        raise FrameError(sequence % (1 << 64), error) from error
 
 
 def checked_messages(
     messages: Sequence[public.PostRequest | public.Message], *, payload_bytes: int, frame_bytes: int
 ) -> Messages:
     """Check messages whose headers are maps, with the limits of decode_post_frame(). Raises BadRequest or TooLarge."""
+    _check_header_count(sum([len(message.headers) for message in messages]))
     ids, payloads, headers = [], [], []
     for index, message in enumerate(messages):
         ids.append(message.id)
@@ -104,10 +129,15 @@ def checked_messages(
     return Messages(ids, payloads, headers, size_bytes)
 
 
-def check_count(count: int, limit: int) -> None:
-    """Raise TooLarge if a frame has more than ``limit`` messages."""
-    if count > limit:
-        raise TooLarge(f"the frame has {count} messages; send at most {limit} in a frame")
+def check_count(count: int) -> None:
+    """Raise TooLarge if a frame has more messages than a batch."""
+    if count > BATCH_RECORDS:
+        raise TooLarge(f"the frame has {count} messages; send at most {BATCH_RECORDS} in a frame")
+
+
+def _check_header_count(count: int) -> None:
+    if count > FRAME_HEADERS:
+        raise TooLarge(f"the frame has more than {FRAME_HEADERS} headers; send fewer messages in a frame")
 
 
 def encode_post_results(results: Iterable[FrameResult]) -> bytes:
@@ -172,15 +202,14 @@ def _check(
             f"{_at(index, count)}the payload has {sizes[index]} bytes, the limit is {payload_bytes}; "
             "split it, or raise limits.payload on every node"
         )
-    size_bytes = sum(sizes)
-    if headers:
-        _check_headers(headers)
-        size_bytes += sum(map(len, headers))
+    size_bytes = sum(sizes) + sum(map(len, headers))
     if size_bytes > payload_bytes + frame_bytes:
         raise TooLarge(
             f"the frame has {size_bytes} bytes of payloads and headers, "
             f"the limit is {payload_bytes + frame_bytes}; send fewer messages in a frame"
         )
+    if headers:
+        _check_headers(headers)
     return size_bytes
 
 
@@ -202,12 +231,14 @@ def _check_ids(ids: Sequence[str]) -> None:
 
 
 def _check_headers(headers: Sequence[bytes]) -> None:
-    for each in set(headers):
+    count = 0
+    for each, times in Counter(headers).items():
         try:
-            check_encoded_headers(each)
+            count += times * check_encoded_headers(each)
         except ValueError as exc:
             at = _at(headers.index(each), len(headers))
             raise BadRequest(f"{at}{exc}; see docs/understand/formats.md") from exc
+        _check_header_count(count)
 
 
 def _at(index: int, count: int) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from types import MappingProxyType
 
+from replicad.core.settings import BATCH_RECORDS
 from replicad.errors import BadRequest, ServiceError
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_request
@@ -15,10 +16,9 @@ from replicad.log.splice import field_bytes
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.errors import error_to_detail
 from replicad.wire.filters import Filter
-from replicad.wire.posts import FrameError, PostFrame, check_count, checked_messages
+from replicad.wire.posts import FRAME_HEADERS, Admit, FrameError, PostFrame, check_count, checked_messages, parse_frame
 from replicad.wire.records import Record
 from replicad.wire.v1 import log_pb2 as internal
-from replicad.wire.v1 import raw_pb2
 
 PAGE_BYTES = (4 << 20) - 32  # of records in a response: gRPC's default limit, less the other fields
 PAGE_RECORDS = 1000  # unless the request has a limit
@@ -36,15 +36,15 @@ def decode_post(data: bytes, *, payload_bytes: int, frame_bytes: int) -> PostFra
     return PostFrame(0, messages, request.write_concern, request.timeout_ms, expected_size)
 
 
-def decode_post_stream(data: bytes, *, payload_bytes: int, frame_bytes: int, records: int) -> PostFrame:
-    """Decode and check a PostStreamRequest of at most ``records`` messages. Raises as decode_post_frame() does."""
-    raw = parse_request(raw_pb2.RawPostStreamRequest, data)
+def decode_post_stream(data: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit = int) -> PostFrame:
+    """Decode and check a PostStreamRequest. Raises as decode_post_frame() does."""
+    request = parse_frame(pb.PostStreamRequest, data, fields=3 * (BATCH_RECORDS + FRAME_HEADERS))
     try:
-        check_count(len(raw.messages), records)  # millions of empty messages fit, and would take gigabytes if parsed
-        request = parse_request(pb.PostStreamRequest, data)
+        check_count(len(request.messages))
+        admit(len(request.messages))
         messages = checked_messages(request.messages, payload_bytes=payload_bytes, frame_bytes=frame_bytes)
     except ServiceError as error:
-        raise FrameError(raw.sequence, error) from error
+        raise FrameError(request.sequence, error, len(request.messages)) from error
     return PostFrame(request.sequence, messages, request.write_concern, request.timeout_ms)
 
 

@@ -52,3 +52,18 @@ async def test_a_compressed_request_is_refused_before_it_is_inflated(
 
     assert peak_memory_bytes(process) - before < INFLATED_BYTES // 4
     assert refused.value.code() is grpc.StatusCode.UNIMPLEMENTED
+
+
+async def test_an_oversized_request_is_refused_and_only_debians_grpc_buffers_it(cluster: DevCluster) -> None:
+    caller = Shown(Path(str(cluster.layout.ca_file)))
+    process = Path(f"/proc/{cluster.pid(cluster.master.name)}")
+    (process / "clear_refs").write_text("5")
+    before = peak_memory_bytes(process)
+
+    async with aio.secure_channel(cluster.master.address, caller.credentials(), options=OPTIONS) as channel:
+        check: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/grpc.health.v1.Health/Check")
+        with pytest.raises(aio.AioRpcError):
+            await check(bytes(2 * INFLATED_BYTES), timeout=CALL_S)
+        await check(b"", timeout=CALL_S)
+
+    assert grpc.__version__.startswith("1.51.") or peak_memory_bytes(process) - before < INFLATED_BYTES

@@ -11,6 +11,7 @@ import pytest
 
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster
+from replicad.gateway.cluster import TIMEOUT_S
 from tests.support.gateway import TOKEN, Gateway, running_gateway
 from tests.support.nodes import PATIENT
 from tests.support.shared_clusters import SharedClusters
@@ -57,8 +58,8 @@ def gateway(cluster: DevCluster, tmp_path_factory: pytest.TempPathFactory) -> It
         cluster.client_env(),
         "--max-payload=1000",
         "--trusted-proxy=127.0.0.3",
-        api__TOKEN_BODIES_BYTES=1500,
-        api__TOKEN_STREAMS=2,
+        limits__TOKEN_BODIES_BYTES=1500,
+        limits__TOKEN_STREAMS=2,
         api__BODY_TIMEOUT_S=LONG_S,
         connections__ADDRESS_CONNECTIONS=8,
         connections__HEAD_TIMEOUT_S=LONG_S,
@@ -106,9 +107,30 @@ async def test_streams_are_limited(gateway: Gateway) -> None:
         await eventually(lambda: a_stream_opens(gateway), what="a closed stream no longer counts")
 
 
+async def test_a_token_gets_a_share_of_the_requests_which_is_free_when_its_client_leaves(
+    cluster: DevCluster, tmp_path: Path
+) -> None:
+    waits = f"GET /v1/records?min_offset={1 << 40} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {TOKEN}\r\n\r\n"
+    with running_gateway(tmp_path, cluster.client_env(), limits__CONNECTIONS=4) as gateway:
+        async with gateway.client() as http:
+
+            async def answers(status: int) -> bool:
+                return (await http.get("/v1/records?limit=1")).status == status
+
+            async with AsyncExitStack() as stack:
+
+                async def is_refused_after_one_more() -> bool:
+                    await stack.enter_async_context(gateway.raw(waits))
+                    return await answers(429)
+
+                await eventually(is_refused_after_one_more, what="the token has its share")
+            await eventually(lambda: answers(200), within_s=TIMEOUT_S * 0.75, what="the requests have ended early")
+        assert " event=limit_reached reason=calls principal=sha256:" in gateway.log_file.read_text()
+
+
 async def test_slow_clients_are_dropped(cluster: DevCluster, tmp_path: Path) -> None:
     short = {f"{name}_TIMEOUT_S": 1.0 for name in ("api__BODY", "api__SEND", "connections__HEAD", "connections__IDLE")}
-    with running_gateway(tmp_path, cluster.client_env(), api__MAX_STREAMS=1, **short) as gateway:
+    with running_gateway(tmp_path, cluster.client_env(), limits__MAX_STREAMS=1, **short) as gateway:
 
         async def until_closed(data: str, *, trickle: bytes = b"") -> bytes:
             async with gateway.raw(data) as (reader, writer):

@@ -47,7 +47,7 @@ LIMITS = {"payload": "64KiB", "connections": CONNECTIONS}
 CONSTANTS = {
     "transport.posting.FRAME_BYTES": FRAME_BYTES,
     "transport.server.FRAME_BYTES": FRAME_BYTES,
-    "transport.posting.BATCH_RECORDS": 1000,
+    "wire.posts.BATCH_RECORDS": 1000,
     "transport.server.BATCH_RECORDS": 1000,
     "transport.gate.AUTH_FAILURES": 65536,  # without the delays that test_access_control.py tests
 }
@@ -367,7 +367,7 @@ async def test_an_error_too_long_for_its_trailers_is_truncated(logs: Logs) -> No
 
 
 async def test_the_outcome_of_an_invalid_id_is_a_bad_request(logs: Logs) -> None:
-    for message_id in ("", "x" * 129, "x" * 1_000_000, "caf\u00e9", "a\nb"):
+    for message_id in ("", "x" * 129, "x" * 500_000, "caf\u00e9", "a\nb"):
         with pytest.raises(BadRequest) as caught:
             await logs["node-2"].outcome(message_id)
         assert len(caught.value.message) < 500
@@ -410,7 +410,7 @@ async def test_connections_over_the_limit_are_refused_with_a_retry_time(cluster:
             stack.callback(tail.cancel)
             await tail.read()
 
-        for _ in range(CONNECTIONS):
+        for _ in range(CONNECTIONS * 3 // 4):  # the share of one principal
             await begin_tail()
         with pytest.raises(aio.AioRpcError) as caught:
             await begin_tail()

@@ -18,6 +18,7 @@ from grpc import aio
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.principals import Role
+from replicad.net.turns import Turns
 from replicad.process.logger import get_logger
 from replicad.transport.gate import Gate
 
@@ -72,7 +73,7 @@ async def gated_server(config: Config, ca: TestCa, *, mutual: bool) -> AsyncIter
         del request
         return author.encode()
 
-    gate = Gate(LiveConfig(config), log=get_logger("test"))
+    gate = Gate(LiveConfig(config), Turns(), log=get_logger("test"))
     server = aio.server()
     for service, method, role in (("Log", "Status", Role.READER), ("Replication", "Replicate", Role.NODE)):
         handler: Any = grpc.stream_unary_rpc_method_handler(gate.unary(who, (role,)))

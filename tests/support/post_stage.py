@@ -57,7 +57,7 @@ class PostStage:
 
     def seal(self, *, max_records: int = 1000) -> int:
         """Seal the next messages of the queue as a batch."""
-        parts = self.posts.take(max_bytes=1 << 20, max_records=max_records)
+        parts = self.posts.take(max_bytes=1 << 20, max_records=max_records, tip=self.log.size)
         self.log.add_parts(parts)
         return sum(len(part.messages) for part in parts)
 

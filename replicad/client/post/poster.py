@@ -7,7 +7,8 @@
    pair has a lane of its own (:mod:`replicad.client.post.batching`), so a frame that waits for three nodes does not
    delay one that waits for one.
 3. **Send.** One task, :meth:`Poster._send_loop`, takes the next frame and writes it to a gRPC stream to the master.
-   There is one stream at a time. :class:`replicad.client.retry.Route` chooses the address.
+   There is one stream at a time. :class:`replicad.client.retry.Route` chooses the address. If the master
+   takes no connection, the stream goes through a worker (:mod:`replicad.client.post.detour`).
 4. **Wait.** Many frames are in flight on the stream, each known by its sequence number. :meth:`Poster._read` reads the
    results and settles the futures of the callers (:mod:`replicad.client.post.frames`).
 5. **Retry.** If the stream breaks, or the server refuses a frame for a temporary reason, the frame is queued again
@@ -31,8 +32,16 @@ from random import Random
 import grpc.aio
 
 from replicad.client.availability import UNAVAILABLE_S, Availability
-from replicad.client.connection import POST_STREAM, Connections, DuplexStream, first_ready, read_response
+from replicad.client.connection import (
+    POST_FORWARDED,
+    POST_STREAM,
+    Connections,
+    DuplexStream,
+    first_ready,
+    read_response,
+)
 from replicad.client.post.batching import WINDOW_BYTES, Lane, Lanes
+from replicad.client.post.detour import Detour, public_request, public_results
 from replicad.client.post.frames import BulkFrame, LaneKey, PendingFrame, outcomes_of, timeout_error
 from replicad.client.post.liveness import SILENCE_S, epoch_of, find_master
 from replicad.client.post.messages import Content
@@ -69,8 +78,9 @@ class PostStream:
 
     reader: asyncio.Task[None]
 
-    def __init__(self, address: str, call: DuplexStream) -> None:
+    def __init__(self, address: str, call: DuplexStream, *, is_detour: bool) -> None:
         self.address = address
+        self.is_detour = is_detour
         self.call = call
         self.in_flight: dict[int, PendingFrame] = {}
         self.heard = asyncio.Event()  # set by the first response, or by the end of the stream
@@ -94,6 +104,7 @@ class Poster:
         self._connections = connections
         self._availability = availability
         self._rng = rng
+        self._detour = Detour()
         self._lanes = Lanes(self._loop, self._started)
         self._work = asyncio.Event()  # set when a frame may be ready to go
         self._stream: PostStream | None = None  # for new frames
@@ -198,7 +209,9 @@ class Poster:
             self._reopen_at = self._loop.time() + self._route.failed()
             return None
         self._route.current = connection.address
-        stream = PostStream(connection.address, connection.duplex(POST_STREAM))
+        is_detour = self._detour.is_needed(self._last_error, connection.address, self._loop.time())
+        call = connection.duplex(POST_FORWARDED if is_detour else POST_STREAM)
+        stream = PostStream(connection.address, call, is_detour=is_detour)
         self._streams.add(stream)
         stream.reader = self._run(self._read(stream))
         # If a frame is written before a refusal of the stream arrives, grpc.aio loses the reason of the refusal
@@ -249,7 +262,8 @@ class Poster:
         stream.in_flight[frame.sequence] = frame
         self._lanes.of(frame.key).in_flight_bytes += frame.size_bytes
         try:
-            await stream.call.write(frame.encode(now=frame.sent_at))
+            encoded = frame.encode(now=frame.sent_at)
+            await stream.call.write(public_request(encoded) if stream.is_detour else encoded)
             written = True
         except asyncio.InvalidStateError:  # the call had ended before, so the frame was not sent
             if frame.sequence in stream.in_flight:
@@ -267,11 +281,11 @@ class Poster:
     async def _read(self, stream: PostStream) -> None:
         try:
             while (data := await read_response(stream.call, stream.address)) is not None:
-                if not stream.heard.is_set():
+                if not stream.heard.is_set() and not stream.is_detour:
                     stream.epoch = epoch_of(data)
                 stream.heard_at = self._loop.time()
                 stream.heard.set()
-                for result in decode_post_results(data):
+                for result in public_results(data) if stream.is_detour else decode_post_results(data):
                     self._settle(stream, result)
             error: ServiceError = Unavailable(f"{stream.address} ended the stream")
         except ServiceError as exc:

@@ -70,6 +70,9 @@ METRICS = (
     Metric("queue_limit_bytes", "Size of the queue. If it is full, streams of posts wait."),
     Metric("connections", "Connections of clients that have open calls."),
     Metric("connections_limit", "The value of limits.connections."),
+    Metric("sockets", "Open connections, with or without calls, of the gRPC port that has the most."),
+    Metric("sockets_limit", "The value of limits.sockets, or less if the process may not open so many files."),
+    Metric("limits_reached_total", "Times that a caller was refused, slowed or disconnected.", "counter", "limit"),
     Metric("authentication_failures_total", "Calls with a refused token or certificate.", "counter", "reason"),
     Metric("certificate_expiry_timestamp_seconds", "When this node's certificate or its CA expires. Only with TLS."),
     # the disk

@@ -117,6 +117,9 @@ class Meter:
             "queue_limit_bytes": QUEUE_BYTES,
             "connections": server.connections,
             "connections_limit": self._live.config.limits.connections,
+            "sockets": server.sockets.count,
+            "sockets_limit": server.sockets.limit,
+            "limits_reached_total": dict(server.limit_log.counts),
             "authentication_failures_total": {**dict.fromkeys(REASONS, 0), **server.refused_logins},
         }
 

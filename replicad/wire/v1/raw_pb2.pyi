@@ -6,14 +6,6 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
-class RawPostStreamRequest(_message.Message):
-    __slots__ = ["messages", "sequence"]
-    MESSAGES_FIELD_NUMBER: _ClassVar[int]
-    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
-    messages: _containers.RepeatedScalarFieldContainer[bytes]
-    sequence: int
-    def __init__(self, sequence: _Optional[int] = ..., messages: _Optional[_Iterable[bytes]] = ...) -> None: ...
-
 class RpcStatus(_message.Message):
     __slots__ = ["code", "details", "message"]
     CODE_FIELD_NUMBER: _ClassVar[int]

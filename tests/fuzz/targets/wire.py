@@ -113,7 +113,7 @@ def public_requests(data: bytes) -> None:
     with suppress(BadRequest, TooLarge):
         _check_frame(public.decode_post(data, payload_bytes=PAYLOAD_BYTES, frame_bytes=FRAME_BYTES))
     with suppress(BadRequest, FrameError):
-        _check_frame(public.decode_post_stream(data, payload_bytes=PAYLOAD_BYTES, frame_bytes=FRAME_BYTES, records=8))
+        _check_frame(public.decode_post_stream(data, payload_bytes=PAYLOAD_BYTES, frame_bytes=FRAME_BYTES))
     for decode in (public.decode_list, public.decode_tail):
         with suppress(BadRequest):
             query = decode(data)

@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from replicad.core.admission import EXPIRED_MESSAGES, MESSAGE_BYTES, POST_BYTES
 from replicad.core.effects import Answer
 from replicad.errors import OutcomeUnknown, RateLimited, StorageFull
 from replicad.log.body import decode_records
@@ -660,3 +661,44 @@ def test_the_expected_size_counts_queued_messages_and_a_refused_id_stays_free() 
     assert stage.post("b", expected_size=1) == []
     stage.seal()
     assert stage.sync() == ["answer #1: [0]@0 new, on 1", "answer #4: [0]@1 new, on 1"]
+
+
+def test_a_withdrawn_post_frees_its_place_and_is_still_stored() -> None:
+    stage = PostStage(waiting_frames=1)
+    stage.post("a", w=3)
+    stage.posts.withdraw([1])
+    assert stage.post("b") == []
+    assert stage.seal() == 2
+    assert stage.sync() == ["answer #2: [0]@1 new, on 1"]
+    assert stage.reach(2, 2, 2) == []
+
+
+def test_a_post_that_is_withdrawn_during_its_look_up_expires_after_it() -> None:
+    stage = PostStage()
+    stage.post("a")
+    stage.seal()
+    stage.sync()
+    stage.post("a", w=3)
+    stage.posts.withdraw([2])
+    stage.disk()
+    assert stage.posts.next_deadline() == 0
+    stage.posts.committed(1)
+    assert stage.posts.backlog.total == 0
+
+
+def test_empty_messages_count_in_their_authors_backlog_until_they_are_committed() -> None:
+    stage = PostStage()
+    stage.post("a", "b", payloads=[b"", b""])
+    assert stage.posts.backlog.of("frame 1") == stage.posts.backlog.total == 2 * MESSAGE_BYTES + POST_BYTES
+    stage.seal()
+    stage.posts.committed(1)
+    assert stage.posts.backlog.total
+    stage.posts.committed(2)
+    assert stage.posts.backlog.total == 0
+
+
+def test_very_many_messages_expire_in_several_steps() -> None:
+    stage = PostStage()
+    for frame in "ab":
+        stage.post(*(f"{frame}{n}" for n in range(EXPIRED_MESSAGES)), deadline=1.0)
+    assert [len(stage.posts.expired(1.0, [0])) for _ in range(3)] == [1, 1, 0]

@@ -63,7 +63,7 @@ async def test_a_failed_authentication_removes_the_trust_in_a_connection() -> No
     made = guard()
     made.succeeded("ipv4:1.2.3.4:1")
     await made.failed("ipv4:1.2.3.4:1", REFUSED)
-    assert not made._trusted
+    assert not made.trusted
 
 
 def test_memory_is_bounded() -> None:
@@ -71,7 +71,7 @@ def test_memory_is_bounded() -> None:
     for number in range(ADDRESSES + 10):
         made._delay_s(str(number))
         made.succeeded(str(number))
-    assert (len(made._failures), len(made._trusted)) == (ADDRESSES, TRUSTED)
+    assert (len(made._failures), len(made.trusted)) == (ADDRESSES, TRUSTED)
 
 
 @pytest.mark.parametrize(

@@ -69,12 +69,23 @@ def test_a_frame_is_admitted_after_the_reported_delay() -> None:
 
 def test_a_frame_refused_by_one_bucket_is_charged_to_none() -> None:
     made = rates(Rate(messages=10), Rate(messages=15))
-    assert admit(made, 10, 0.0, "a") == 0
-    wait_s, limit = made.admit("b", messages=10, size_bytes=0, now=0.0)
-    assert wait_s == pytest.approx(5 / 15)
-    assert limit == "messages per second of all principals together"
-    assert admit(made, 5, 0.0, "b") == 0  # the refused frame was not charged to b
-    assert made.admit("a", messages=1, size_bytes=0, now=0.0)[1].startswith("messages per second of ")
+    assert admit(made, 8, 0.0, "a") == 0
+    assert made.admit("a", messages=5, size_bytes=0, now=0.0) == (0.3, "messages per second of a")
+    assert made.rates._buckets["", "messages"][2].wait_s(7, 0.0) == 0
+
+
+def test_a_writer_that_uses_up_the_total_rate_leaves_another_its_part() -> None:
+    rates, total = Rates(), Rate(messages=100)
+
+    def wait_s(name: str, messages: int, now: float) -> float:
+        return rates.admit(
+            name, own=Rate(), total=total, burst_s=1, messages=messages, size_bytes=0, now=now, writers=2
+        )[0]
+
+    assert wait_s("flood", 8000, 0.0) == 0
+    assert [wait_s("shop", 50, float(second)) for second in range(10)] == [0] * 10
+    assert wait_s("shop", 50, 9.0) == pytest.approx(1.0)
+    assert wait_s("flood", 1, 9.0) > 70
 
 
 def test_bytes_are_limited_like_messages() -> None:

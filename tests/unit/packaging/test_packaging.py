@@ -105,3 +105,9 @@ def test_tests_in_the_package_build_need_only_build_dependencies() -> None:
     assert [
         module.name for module in modules if re.search(r"^(from|import) hypothesis", module.read_text(), re.M)
     ] == []
+
+
+@pytest.mark.parametrize("unit", ["replicad", "replicad@", "replicad-gateway"])
+def test_each_daemon_has_a_memory_limit_and_restarts(unit: str) -> None:
+    lines = (PACKAGING / f"systemd/{unit}.service").read_text().splitlines()
+    assert {"MemoryMax=50%", "MemorySwapMax=0", "Restart=on-failure"} <= set(lines)

@@ -46,7 +46,7 @@ class Node:
 
     async def outcome(self) -> pb.OutcomeResponse:
         try:
-            return await self.status.find("asked")
+            return await self.status.find("asked", "reader")
         finally:
             await self.runtime.close()
 

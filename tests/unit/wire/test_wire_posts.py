@@ -7,10 +7,12 @@ from collections.abc import Sequence
 import pytest
 
 from replicad.errors import BadRequest, IdConflict, NotMaster, PeerError, TooLarge
-from replicad.log.record import Messages, encode_headers
+from replicad.log.record import MAX_HEADERS, Messages, encode_headers
 from replicad.log.results import FrameResult, Run
+from replicad.log.splice import bytes_field
 from replicad.v1.log_pb2 import PostRequest
 from replicad.wire.posts import (
+    FRAME_HEADERS,
     FrameError,
     PostFrame,
     decode_post_frame,
@@ -18,7 +20,7 @@ from replicad.wire.posts import (
     encode_post_frame,
     encode_post_results,
 )
-from replicad.wire.public import decode_post
+from replicad.wire.public import decode_list, decode_post
 from replicad.wire.v1 import log_pb2
 
 LABELS = encode_headers({"kind": "order"})
@@ -174,3 +176,24 @@ def test_a_result_with_both_a_frame_error_and_runs_is_malformed() -> None:
     result.error.name = "UNAVAILABLE"
     with pytest.raises(PeerError):
         decode_post_results(message.SerializeToString())
+
+
+def test_a_frame_with_too_many_headers_is_refused_even_if_they_are_equal() -> None:
+    headers = encode_headers({f"{n:02}": "" for n in range(MAX_HEADERS)})
+    count = FRAME_HEADERS // MAX_HEADERS
+    assert decode(frame(["a"] * count, headers=[headers] * count), frame_bytes=1 << 20).messages
+    with pytest.raises(FrameError, match=f"more than {FRAME_HEADERS} headers"):
+        decode(frame(["a"] * (count + 1), headers=[headers] * (count + 1)), frame_bytes=1 << 20)
+
+
+def test_the_fields_of_a_large_request_are_counted_before_it_is_parsed() -> None:
+    """Each request ends with a byte that a parser would refuse."""
+    assert isinstance(refusal(frame(["a"]) + b"\x12\x00" * (1 << 20) + b"\x07").error, TooLarge)
+    with pytest.raises(TooLarge, match="more than 256 fields"):
+        decode_post(b"\x1a\x00" * 2000 + b"\x07", payload_bytes=100, frame_bytes=100)
+    with pytest.raises(TooLarge, match="more than 256 fields"):
+        decode_list(b"".join(bytes_field(4, [b"\x1a\x00" * 2000])) + b"\x07")  # in the filter
+    with pytest.raises(BadRequest):
+        decode_list(b"\x12\xff\x7f" + bytes(3000))
+    most = PostRequest(id="a", headers={f"{n:02}": "v" * 100 for n in range(MAX_HEADERS)}, timeout_ms=1)
+    assert decode_post(most.SerializeToString(), payload_bytes=100, frame_bytes=1 << 20).messages

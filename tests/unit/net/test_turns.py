@@ -1,0 +1,73 @@
+"""Callers share the time of the event loop, and threads."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import pytest
+
+from replicad.net import turns
+from replicad.net.turns import FairThreads, Turns
+
+
+def compute(seconds: float) -> None:
+    end = time.thread_time() + seconds
+    while time.thread_time() < end:
+        pass
+
+
+async def test_many_calls_of_one_caller_let_another_caller_in_and_rest(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(turns, "BURST_S", 0.0)
+    monkeypatch.setattr(turns, "SLOWED_S", 0.01)
+    monkeypatch.setattr(turns, "ACTIVE_S", 1000.0)
+    slowed: list[str] = []
+    shared, order = Turns(slowed.append), []
+
+    async def call(name: str, seconds: float) -> str:
+        compute(seconds)
+        order.append(name)
+        return name
+
+    async def in_turn(name: str, seconds: float) -> str:
+        return await shared.of(name).run(call(name, seconds))
+
+    await in_turn("early", 0)
+    began = time.monotonic()
+    results = await asyncio.gather(*(in_turn("flood", 0.01) for _ in range(6)), in_turn("shop", 0))
+    assert results == ["flood"] * 6 + ["shop"]
+    assert order.index("shop") < len(order) - 1
+    assert time.monotonic() - began >= 0.1
+    assert set(slowed) == {"flood"}
+
+
+async def test_a_timeout_reaches_work_that_waits_for_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(turns, "REST_ALONE", 1e6)
+
+    async def work() -> None:
+        async with asyncio.timeout(0.01):
+            compute(0.001)
+            await asyncio.sleep(0)
+
+    with pytest.raises(TimeoutError):
+        await Turns(print).of("flood").run(work())
+
+
+async def test_one_caller_uses_one_thread_and_its_cancelled_work_is_dropped() -> None:
+    release, ran = threading.Event(), list[int]()
+    with ThreadPoolExecutor(2) as executor:
+        threads = FairThreads(executor)
+        try:
+            blocked = threads.run("flood", release.wait)
+            first, second = (threads.run("flood", partial(ran.append, number)) for number in (1, 2))
+            first.cancel()
+            with pytest.raises(ZeroDivisionError):
+                await threads.run("shop", lambda: 1 // 0)
+            assert not ran
+        finally:
+            release.set()
+        await asyncio.gather(blocked, second)
+    assert ran == [2]
