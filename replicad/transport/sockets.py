@@ -13,15 +13,18 @@ import stat
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import lru_cache
 from typing import NamedTuple
 
 from replicad.address import join_address
 from replicad.core.shares import SHARE
-from replicad.net.guard import host_of
+from replicad.net.guard import TRUSTED, host_of
 from replicad.transport.limit_log import LimitLog
 
 CHECK_INTERVAL_S = 1.0  # a new connection has at least this time for its first call
 FILES_AT_A_TIME = 128  # about a millisecond of the event loop
+# If gRPC 1.51 has to clean up thousands of connections at once, it delays the heartbeats for more than a second.
+CLOSED_AT_A_TIME, CLOSE_PAUSE_S = 16, 0.02
 
 
 class Callers(NamedTuple):
@@ -86,13 +89,16 @@ class Sockets:
                 "connections (limits.sockets); stop that caller, or block its address in a firewall"
             )
             self._log.reached("sockets", text, principal=principal, peer=address)
-            for each in own:
-                _shut_down(each)
-                count -= 1
-                if not count % FILES_AT_A_TIME:
-                    await asyncio.sleep(0)
+            for start in range(0, len(own), CLOSED_AT_A_TIME):
+                busy = set(map(_key, self._callers().busy))
+                for each in own[start : start + CLOSED_AT_A_TIME]:
+                    if each.peer not in busy:
+                        _shut_down(each)
+                await asyncio.sleep(CLOSE_PAUSE_S)
+            count -= len(own)
 
 
+@lru_cache(maxsize=2 * TRUSTED)
 def _key(peer: str) -> tuple[str, str]:
     """Return address and port of a peer. gRPC's releases write an IPv6 address in different ways."""
     return host_of(peer), peer.rpartition(":")[2]

@@ -292,12 +292,19 @@ async def test_streams_of_the_gateway_that_are_not_read_hold_no_encoded_records(
             record = (await http.get(f"/v1/records/{first.id}", token=stage.tokens["reader"])).json
             assert record["text"] == "\0" * ((1 << 20) - 1000)
             before = memory_bytes(gateway.process.pid)
-            for _ in range(stage.sizes.streams):
-                reader, _ = await stack.enter_async_context(gateway.raw(f"{head}\r\n\r\n"))
-                await reader.readuntil(b"data: ")
+            count = stage.sizes.streams
+            streams = [await stack.enter_async_context(gateway.raw(f"{head}\r\n\r\n")) for _ in range(count)]
+            firsts = [asyncio.create_task(reader.readuntil(b"data: ")) for reader, _ in streams]
+            for each in firsts:
+                stack.callback(each.cancel)
+
+            async def some_have_begun() -> bool:  # the others may wait for their principal's quota on the node
+                return sum(each.done() for each in firsts) >= SMALL.streams
+
+            await eventually(some_have_begun, what="the gateway sends records")
             await some_rounds()
             assert (await http.post(b"honest", token=stage.tokens["shop"])).status == 201
-            each_bytes = (memory_bytes(gateway.process.pid) - before) // stage.sizes.streams
+            each_bytes = (memory_bytes(gateway.process.pid) - before) // count
             print(f"{each_bytes >> 10} KiB for each stream")
             assert each_bytes < 10 << 20
 
@@ -376,3 +383,5 @@ async def test_a_flood_of_costly_calls_delays_no_other_caller_for_long(name: str
             await asyncio.sleep(FLOOD_S)
             await some_rounds()
             assert not any(each.done() for each in floods)
+            await stack.aclose()  # all calls end at once
+            await some_rounds()
