@@ -13,7 +13,7 @@ listen: 127.0.0.1:50052
 data_dir: /var/lib/replicad
 key: /etc/replicad/node.key
 
-# /metrics for Prometheus, /livez and /readyz for probes. Each node of a host needs its own port.
+# /metrics for Prometheus, /livez, /readyz and /syncz for probes. Each node of a host needs its own port.
 metrics:
   listen: 127.0.0.1:9469
 

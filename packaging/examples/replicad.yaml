@@ -172,7 +172,7 @@ audit:
   # logins (the number of refused ones, once a minute). Default: [].
   events: []
 
-# An HTTP port with /metrics for Prometheus, and /livez and /readyz for probes. Without this section the node has no such
+# An HTTP port with /metrics for Prometheus, and /livez, /readyz, /syncz for probes. Without this section the node has no such
 # port. Adding or removing the section needs a restart.
 metrics:
   # HOST:PORT to listen on; each node of a host needs its own port. On a loopback address the port has plain HTTP and needs

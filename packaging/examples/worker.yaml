@@ -12,7 +12,7 @@ listen: 127.0.0.1:50053
 data_dir: /var/lib/replicad
 key: /etc/replicad/node.key
 
-# /metrics for Prometheus, /livez and /readyz for probes. Each node of a host needs its own port.
+# /metrics for Prometheus, /livez, /readyz and /syncz for probes. Each node of a host needs its own port.
 metrics:
   listen: 127.0.0.1:9470
 

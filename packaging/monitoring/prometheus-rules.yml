@@ -11,7 +11,7 @@ groups:
       - alert: ReplicadAcceptsNoPosts
         expr: |
           group by (job) (up{job=~".*replicad.*"})
-          unless on (job) replicad_accepts_posts == 1
+          unless on (job) (replicad_accepts_posts == 1 unless on (job, instance) replicad_problem{reason="not_callable"} == 1)
           unless on (job) (replicad_has_master == 1 unless on (job) replicad_is_master == 1)
         for: 1m
         labels:
@@ -19,6 +19,15 @@ groups:
         annotations:
           summary: No node of {{ $labels.job }} accepts posts.
           description: Run `replicad-cli status`. It shows which nodes answer, and what each of them waits for.
+
+      - alert: ReplicadTwoMasters
+        expr: count by (job) (replicad_is_master == 1) > 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} masters, whose logs diverge."
+          description: Run `replicad-cli status`. It names the master to stop. Delete no data directory.
 
       - alert: ReplicadNodeDown
         expr: up{job=~".*replicad.*"} == 0 and on (job) up == 1
@@ -77,11 +86,24 @@ groups:
           summary: "{{ $labels.name }} of {{ $labels.job }} runs, but the master does not replicate to it."
           description: Run `replicad-cli status` for the reason. Check the addresses, the firewall and the certificates of both nodes.
 
+      # The range covers a problem that comes and goes.
+      - alert: ReplicadNodeProblem
+        expr: |
+          max_over_time(replicad_problem{reason!="disk_full"}[1m]) == 1
+          unless (max_over_time(replicad_problem{reason="not_callable"}[1m]) and on (job, instance) ALERTS{alertname="ReplicadWorkerUnreachable"})
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has the problem {{ $labels.reason }}."
+          description: Run `replicad-cli status`. It shows what the node has found, and the remedy.
+
       - alert: ReplicadWorkerBehind
         expr: |
           replicad_node_info
           and on (job, name) label_replace(replicad_worker_lag_seconds > 60, "name", "$1", "worker", "(.*)")
           unless on (job, instance) ALERTS{alertname=~"ReplicadDiskFull|ReplicadLogDamaged|ReplicadWorkerUnreachable"}
+          unless on (job, instance) ALERTS{alertname="ReplicadNodeProblem", reason=~"disk_.*|fork"}
         for: 15m
         labels:
           severity: warning
@@ -96,6 +118,7 @@ groups:
         expr: |
           max by (job) (replicad_spare_voters and replicad_voters >= 3) < 1
           unless on (job) ALERTS{alertname=~"Replicad(AcceptsNoPosts|NodeDown|DiskFull|LogDamaged|Worker.*)"}
+          unless on (job) ALERTS{alertname="ReplicadNodeProblem", reason=~"disk_.*|fork"}
         for: 15m
         labels:
           severity: warning

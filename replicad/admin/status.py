@@ -17,9 +17,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
 
-from replicad.client.types import NodeStatus, Status
+from replicad.client.types import NodeStatus, Problem, Status
 from replicad.config.units import DAY_S
 from replicad.core.effects import Obstacle
+from replicad.core.health import Reason
 from replicad.errors import Forbidden, ServiceError, Unauthorized, Unavailable
 
 NOTICE_DAYS = 30  # the default of tls.notice_days
@@ -88,7 +89,7 @@ async def _through_proxy(ask: Ask, proxy: str, answers: Mapping[str, Answer], *,
             f"cannot tell from here: {proxy} leads to {', '.join(sorted(found))}, and the master {followed[0]} cannot"
             " be called from this host; ask from a host that reaches the nodes' own addresses"
         )
-    running = [node for master in masters for node in master.nodes if node.health == "HEALTHY"]
+    running = [node for master in masters for node in master.nodes if node.health in ("HEALTHY", "DEGRADED")]
     return {
         **answers,
         **{node.address: OutOfReach(f"{node.address} cannot be called from this host") for node in running},
@@ -148,10 +149,12 @@ class Row:
     lag: int | None  # records; None if unknown
     links_down: tuple[str, ...] = ()  # nodes that answer, and to which this node has no connection
     is_out_of_reach: bool = False  # it does not answer only because this host is behind a proxy
+    is_listed: bool = True  # in the config of the master; without a master, in any config
+    runs: bool = False  # it does not answer, but other nodes hear it
 
     @property
     def voter(self) -> bool:
-        return self.seen is not None and self.seen.voter
+        return self.seen is not None and self.seen.voter and self.is_listed
 
     @property
     def priority(self) -> int | None:
@@ -168,6 +171,15 @@ class Row:
         return next((node for node in (self.own.nodes if self.own else ()) if node.name == self.name), self.seen)
 
     @property
+    def problems(self) -> tuple[Problem, ...]:
+        """The problems that the node has found by itself."""
+        return self.own.problems if self.own else ()
+
+    @property
+    def has_slow_disk(self) -> bool:
+        return any(each.reason in (Reason.DISK_SLOW, Reason.DISK_STALLED) for each in self.problems)
+
+    @property
     def is_open(self) -> bool:
         """Whether the node is a master in the state ``open``."""
         return self.own is not None and (self.own.role, self.own.state) == ("master", "open")
@@ -179,7 +191,7 @@ class Row:
             return "unknown"
         if self.seen.health != "self":
             return self.seen.health
-        return "HEALTHY" if self.is_open else "UNHEALTHY"
+        return "UNHEALTHY" if not self.is_open else "DEGRADED" if self.has_slow_disk else "HEALTHY"
 
     @property
     def note(self) -> str:
@@ -197,7 +209,10 @@ class Row:
         reported = "" if seen in own else f"the master reports: {seen}"
         partial = "partial: does not count until it is in sync" if self.partial else ""
         links = f"no connection to {', '.join(self.links_down)}" if self.links_down else ""
-        remarks = (self.error, damage, missing_keys, quarantined, vote, partial, links, own, reported, certificate)
+        problems = [each.text for each in self.problems if each.reason != Reason.LINK_DOWN]  # ``links`` is more recent
+        unknown = "" if self.is_listed else "the master's config does not list it"
+        remarks = (self.error, unknown, *problems, damage, missing_keys, quarantined, vote, partial, links, own)
+        remarks += (reported, certificate)
         return "; ".join(filter(None, remarks))
 
     @property
@@ -228,35 +243,45 @@ def certificate_note(expires_ms: int, *, now_s: float) -> str:
 def rows_of(by_address: Mapping[str, Answer]) -> list[Row]:
     """Return a row for each node, from the answers by address. At least one of them must be a Status."""
     own = {answer.node: answer for answer in by_address.values() if isinstance(answer, Status)}
-    # A deposed master may not know it yet; the one with the highest epoch is right.
-    masters = sorted((each for each in own.values() if each.role == "master"), key=lambda each: each.epoch)
-    reporter = masters[-1] if masters else next(iter(own.values()))
+    master = _newest_master(own.values())
+    seen = {node.name: node for node in (master or next(iter(own.values()))).nodes}
+    listed = set(seen)
+    seen |= {node.name: node for each in own.values() for node in each.nodes if node.name == each.node not in listed}
+    heard = {node.name for each in own.values() for node in each.nodes if node.calls or node.name == each.master}
     rows = []
-    for node in reporter.nodes:
-        answer = own.get(node.name)
-        failed = by_address.get(node.address)
+    for name, node in seen.items():
+        answer, failed = own.get(name), by_address.get(node.address)
+        seen_by_master = master is not None and name in listed
         rows.append(
             Row(
-                name=node.name,
+                name=name,
                 address=node.address,
                 own=answer,
                 error=failed.message if answer is None and isinstance(failed, ServiceError) else "",
                 seen=node,
-                seen_by_master=bool(masters),
-                lag=node.lag if masters else None,
+                seen_by_master=seen_by_master,
+                lag=node.lag if seen_by_master else None,
                 links_down=tuple(each.name for each in answer.nodes if each.link_down and each.name in own)
                 if answer
                 else (),
                 is_out_of_reach=isinstance(failed, OutOfReach),
+                is_listed=master is None or name in listed,
+                runs=answer is None and name in heard,
             )
         )
-    known = {node.address for node in reporter.nodes}
+    known = {node.address for node in seen.values()}
     rows += [
         Row(name="?", address=address, own=None, error=answer.message, seen=None, seen_by_master=False, lag=None)
         for address, answer in by_address.items()
         if isinstance(answer, ServiceError) and address not in known
     ]
     return rows
+
+
+def _newest_master(answers: Iterable[Status]) -> Status | None:
+    """Return the master with the highest epoch: a deposed one may not know it yet."""
+    masters = (each for each in answers if each.role == "master")
+    return max(masters, key=lambda each: each.epoch, default=None)
 
 
 # --- failover -------------------------------------------------------------------------------------------------------
@@ -280,7 +305,14 @@ def _tolerance_text(master: Status, workers: Sequence[Row]) -> str:
     ready = [row for row in workers if row.seen and row.seen.ready]
     if spare <= 0:
         causes = "".join(f", {row.name} is {_why_not_ready(row)}" for row in workers if row not in ready)
-        return f"NONE{causes}: {'there is no majority' if spare else 'posts stop if one more node fails'}"
+        if len(ready) >= master.commit_quorum:
+            causes += ", write_concern.default or min_nodes needs more than a majority"
+        has_stopped = (
+            "there is no majority" if master.obstacle in (None, Obstacle.NO_MAJORITY) else "posts have stopped"
+        )
+        return f"NONE{causes}: {has_stopped if spare < 0 else 'posts stop if one more node fails'}"
+    if master.obstacle:
+        return "NONE, no master accepts posts"
     obstacles = [_why_not_electable(row, ready, master.commit_quorum) for row in ready]
     if all(obstacles):
         return f"NONE, no node can take over: {'; '.join(dict.fromkeys(obstacles))}"
@@ -295,6 +327,10 @@ def _why_not_ready(row: Row) -> str:
         return "partial"
     if row.own.damage:
         return "damaged"
+    if any(each.reason == Reason.DISK_FULL for each in row.problems):
+        return "out of disk space"
+    if row.health == "DEGRADED":
+        return "slow" if row.has_slow_disk else "behind"
     is_connected = row.own.state == "following" and row.health == "HEALTHY"
     return "out of disk space, starting or stopping" if is_connected else "not following the master"
 
@@ -339,8 +375,7 @@ class Verdict:
 def verdict_of(rows: Sequence[Row]) -> Verdict:
     """Return the verdict on the cluster: its most serious problem."""
     own = [row.own for row in rows if row.own]
-    master = max((each for each in own if each.role == "master"), key=lambda each: each.epoch, default=None)
-    if master is None:
+    if (master := _newest_master(own)) is None:
         return _no_master(rows, own)
     others = "the only node" if len(rows) == 1 else f"all {len(rows)} nodes are healthy"
     well = Verdict(Condition.OK, "", f"All is well: {master.node} is the master, and {others}", "")
@@ -352,14 +387,35 @@ def _no_master(rows: Sequence[Row], own: Sequence[Status]) -> Verdict:
     # The node with the most records knows best what is missing; in a new cluster, any node does.
     best = max(own, key=lambda each: each.size)
     why = f"the master {known} does not answer" if known else f"no node is the master; {best.node}: {best.detail}"
-    if any(each.failover == "automatic" for each in own) or not best.size:
-        remedy = f"start {silent}" if silent else f"wait a few seconds; then {_SEE_NOTES}"
+    if known or any(each.failover == "automatic" for each in own) or not best.size:
+        remedy = _remedy(rows, otherwise=f"wait a few seconds; then {_SEE_NOTES}")
+        if known and all(each.failover == "manual" for each in own):
+            remedy += "; or promote another node: replicad-cli promote NODE"
     elif silent:
         remedy = f"start {silent}; if the master is lost, promote another node: replicad-cli promote NODE"
     else:
         remedy = "replicad-cli promote NODE"
     is_new = not silent and not any(each.size or each.epoch for each in own)
     return Verdict(Condition.CRITICAL, "new_cluster" if is_new else "no_master", f"{_NO_POSTS}: {why}", remedy)
+
+
+def _two_masters(master: Status, rows: Sequence[Row]) -> Verdict | None:
+    # In a survey that spans a switchover, the old master has answered before it, with a majority of the same voters.
+    others = [row.own for row in rows if row.is_open and row.own and row.own is not master]
+    rivals = [
+        each for each in others if each.obstacle or (each.log_id, _votes(each)) != (master.log_id, _votes(master))
+    ]
+    if master.state != "open" or not rivals:
+        return None
+    summary = f"There are two masters: {rivals[0].node} and {master.node} both accept posts, and their logs diverge"
+    remedy = f"stop {rivals[0].node}, or repair its network; it becomes a worker when it reaches the other nodes"
+    if not rivals[0].obstacle:
+        remedy = "delete nothing; stop one of them, correct `nodes`, and choose one log: replicad-cli reset --help"
+    return Verdict(Condition.CRITICAL, "two_masters", summary, remedy)
+
+
+def _votes(status: Status) -> dict[str, bool]:
+    return {node.name: node.voter for node in status.nodes}
 
 
 def _master_cannot_commit(master: Status, rows: Sequence[Row]) -> Verdict | None:
@@ -370,13 +426,17 @@ def _master_cannot_commit(master: Status, rows: Sequence[Row]) -> Verdict | None
     why = f"{name} refuses them: {master.refusal}"
     if master.state != "open":
         why = f"the master {name} is {master.state}: {master.detail}"
-    summary, remedy = f"{_NO_POSTS}: {why}", f"start {silent}" if silent else _SEE_NOTES
+    summary, remedy = f"{_NO_POSTS}: {why}", _remedy(rows, otherwise=_SEE_NOTES)
     if obstacle == Obstacle.NOT_OPEN and not silent:
         remedy = f"wait; if the state does not change, check the log of {name}"
     elif obstacle == Obstacle.DISK_FULL:
         remedy = f"free disk space on {name}, or move the master: replicad-cli switchover"
+    elif obstacle == Obstacle.DISK_STALLED:
+        summary = f"{_NO_POSTS}: the disk of the master {name} is stalled"
+        remedy = f"check the disk of the data directory on {name}, or move the master: replicad-cli switchover"
     elif obstacle == Obstacle.NO_MAJORITY:
-        summary = f"The master has no majority: {name} cannot commit posts"
+        causes = "".join(f"; {row.name}: {row.note}" for row in rows if row.voter and row.health == "DEGRADED")
+        summary = f"The master has no majority: {name} cannot commit posts{causes}"
     elif obstacle == Obstacle.WRITE_CONCERN:
         summary = f"Posts with the default write concern time out: {name} has fewer voters than write_concern.default"
     return Verdict(Condition.CRITICAL, str(obstacle), summary, remedy)
@@ -398,7 +458,40 @@ def _node_unreachable(_: Status, rows: Sequence[Row]) -> Verdict | None:
     if not (silent := _unreachable(rows)):
         return None
     summary = f"{silent} {'are' if ', ' in silent else 'is'} unreachable: {_STILL_ACCEPTS}"
-    return Verdict(Condition.WARNING, "node_unreachable", summary, f"start {silent}")
+    return Verdict(Condition.WARNING, "node_unreachable", summary, _remedy(rows))
+
+
+def _nodes_differ(master: Status, rows: Sequence[Row]) -> Verdict | None:
+    """Compare the lists of nodes here, too: nodes that do not list each other compare nothing."""
+    if not (names := [row.name for row in rows if row.own and _votes(row.own) != _votes(master)]):
+        return None
+    summary = f"The nodes or votes in the config of {', '.join(names)} differ from those of the master {master.node}"
+    remedy = "make `nodes` equal in all configs, and restart the nodes that have changed"
+    return Verdict(Condition.WARNING, Reason.SETTINGS_DIFFER.value, f"{summary}: {_STILL_ACCEPTS}", remedy)
+
+
+def _node_has_problem(_: Status, rows: Sequence[Row]) -> Verdict | None:
+    if (found := _first_problem(rows)) is None:
+        return None
+    name, problem = found
+    return Verdict(Condition.WARNING, problem.reason, f"{name} needs attention: {problem.text}", problem.remedy)
+
+
+def _first_problem(rows: Sequence[Row]) -> tuple[str, Problem] | None:
+    """Return the most serious problem that a node has found, with the node's name."""
+    rank = {reason.value: index for index, reason in enumerate(Reason)}
+    found = [
+        (row.name, each) for row in rows for each in row.problems if each.reason != Reason.LINK_DOWN or row.links_down
+    ]
+    return min(found, key=lambda each: rank.get(each[1].reason, len(rank)), default=None)
+
+
+def _node_behind(_: Status, rows: Sequence[Row]) -> Verdict | None:
+    if not (names := [row.name for row in rows if row.health == "DEGRADED"]):
+        return None
+    summary = f"{', '.join(names)} {'is' if len(names) == 1 else 'are'} behind: {_STILL_ACCEPTS}"
+    remedy = "wait; if the lag does not fall, check the disk and the network there, and limits.catch_up_rate"
+    return Verdict(Condition.WARNING, "node_behind", summary, remedy)
 
 
 def _partial_view(_: Status, rows: Sequence[Row]) -> Verdict | None:
@@ -432,13 +525,28 @@ def _mixed_versions(_: Status, rows: Sequence[Row]) -> Verdict | None:
 
 #: The checks of a cluster with a master. The first problem is the verdict, so causes come before their effects.
 _CHECKS = (
+    _two_masters,
     _master_cannot_commit,
     _node_unreachable,
+    _nodes_differ,
+    _node_has_problem,
     _partial_view,
+    _node_behind,
     _node_needs_attention,
     _no_failover,
     _mixed_versions,
 )
+
+
+def _remedy(rows: Sequence[Row], *, otherwise: str = "") -> str:
+    """Return what to do about the nodes that do not answer; if all answer, about the first problem."""
+    remedies = []
+    if stopped := _unreachable([row for row in rows if not row.runs]):
+        remedies.append(f"start {stopped}")
+    if hidden := _unreachable([row for row in rows if row.runs]):
+        remedies.append(f"other nodes hear {hidden}: check the address in `nodes`, and open the ports in the firewalls")
+    found = _first_problem(rows)
+    return "; ".join(remedies) or (found[1].remedy if found else otherwise)
 
 
 def _unreachable(rows: Sequence[Row]) -> str:

@@ -32,7 +32,8 @@ SIZE, COMMITTED: number of records on the node, and how many of them a
   majority has on disk, as far as the node knows.
 LAG: number of records that the node lacks.
 ROOT: hash of the whole log; nodes of equal SIZE must have the same ROOT.
-HEALTH: as the master reports it.
+HEALTH: as the master reports it. A DEGRADED node answers, but does not store
+  new records in time.
 Below the table is the verdict: ok, warning or critical. The last line shows
   whether another node can take over, and how many more nodes may fail.
 Exit code 0: ok or warning; 12: critical, a post with the default write
@@ -42,7 +43,8 @@ JSON fields, one object per node: cluster, node, address, reachable, error,
   voter, version, uptime_ms, master, commit_quorum, certificate_expires_ms,
   damage, missing_keys, quarantined (records), scrubbed_ms, detail, note,
   failover, spare, changes, heard_ms, log_id, priority, partial, links_down,
-  successor, condition, in_sync, can_restart, can_remove; null if unknown.
+  successor, problems (reasons), condition, in_sync, can_restart, can_remove;
+  null if unknown.
   Each object also has verdict, with condition, reason, summary and remedy.""",
         """\
 Examples:
@@ -96,7 +98,9 @@ _OPTIONAL = ("RSS", "ROOT", "ADDRESS", "COMMITTED", "EPOCH", "HEALTH", "ROLE")
 
 _COLORS = {
     **dict.fromkeys(("open", "following", "HEALTHY", Condition.OK), "green"),
-    **dict.fromkeys(("opening", "waiting", "read-only", "stopping", "SUSPECTED", Condition.WARNING), "yellow"),
+    **dict.fromkeys(
+        ("opening", "waiting", "read-only", "stopping", "DEGRADED", "SUSPECTED", Condition.WARNING), "yellow"
+    ),
     **dict.fromkeys(("deposed", "unreachable", "UNHEALTHY", Condition.CRITICAL), "red"),
 }
 
@@ -196,6 +200,7 @@ def _fields(row: Row) -> dict[str, object]:
         "priority": row.priority,
         "partial": row.partial,
         "links_down": row.links_down if own else None,
+        "problems": [problem.reason for problem in own.problems] if own else None,
         "note": row.note,
         "condition": row.condition,
     }

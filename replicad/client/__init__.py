@@ -13,7 +13,17 @@ import replicad.net.forking  # noqa: F401 - before anything imports gRPC
 from replicad.client.aio import AsyncClient
 from replicad.client.encryption import Encryption
 from replicad.client.sync import Client
-from replicad.client.types import NewMaster, NewMessage, NodeKey, NodeStatus, Outcome, Posted, PostResult, Status
+from replicad.client.types import (
+    NewMaster,
+    NewMessage,
+    NodeKey,
+    NodeStatus,
+    Outcome,
+    Posted,
+    PostResult,
+    Problem,
+    Status,
+)
 from replicad.errors import (
     Applied,
     BadRequest,
@@ -62,6 +72,7 @@ __all__ = [
     "PeerError",
     "PostResult",
     "Posted",
+    "Problem",
     "RateLimited",
     "Record",
     "ReplicadError",

@@ -40,6 +40,7 @@ class Cursor(ABC):
     """
 
     method: str
+    response: type[log_pb2.ListResponse | public.ListResponse | public.TailResponse]
 
     def __init__(self, wanted: Range) -> None:
         self.wanted = wanted
@@ -61,6 +62,10 @@ class Cursor(ABC):
     @property
     def is_done(self) -> bool:
         return not self.wanted.follow and (self.left == 0 or not self._has_more or self.next_offset >= self.wanted.end)
+
+    def is_stale(self, data: bytes) -> bool:
+        """Return whether a response says that other nodes may have more of the wanted records. Raises PeerError."""
+        return self.wanted.level != "local" and parse_peer(self.response, data).stale
 
     def take(self, data: bytes) -> list[list[Record]]:
         """Return the wanted records of a response. Raises PeerError if it is malformed, or skips or repeats one."""
@@ -99,6 +104,7 @@ class Scan(Cursor):
     def __init__(self, wanted: Range) -> None:
         super().__init__(wanted)
         self.method = TAIL_STORED if wanted.follow else LIST_STORED
+        self.response = log_pb2.ListResponse
         self.commit_size = 0  # the largest that a node has reported
 
     def request(self) -> bytes:
@@ -136,7 +142,7 @@ class Search(Cursor):
 
     def __init__(self, wanted: Range) -> None:
         super().__init__(wanted)
-        self.method = TAIL if wanted.follow else LIST
+        self.method, self.response = (TAIL, public.TailResponse) if wanted.follow else (LIST, public.ListResponse)
 
     def request(self) -> bytes:
         wanted, level = self.wanted, LEVEL_NUMBERS[self.wanted.level]

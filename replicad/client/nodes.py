@@ -12,7 +12,7 @@ from random import Random
 from typing import TypeVar
 
 from replicad.client.availability import Availability
-from replicad.client.connection import POST, Connection, Connections, ResponseStream, first_ready, read_response
+from replicad.client.connection import LIST, POST, Connection, Connections, ResponseStream, first_ready, read_response
 from replicad.client.cursors import Cursor
 from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import RecordBatches
@@ -29,6 +29,8 @@ OnOutage = Callable[[ServiceError | None], None]
 TAIL_SILENCE_S = 10.0  # a node sends something on an idle tail each second
 MIN_ATTEMPT_S = 1.0  # the shortest wait for an answer
 GRACE_S = 1.0  # extra time for the last attempt of a post, so that the master's own timeout is reported
+STALE_S = 5.0  # if all nodes are stale, one of them is used for this long before the others are asked again
+EMPTY_BYTES = 64  # a response without records is smaller
 MAX_DOUBLINGS = 6  # of a wait: enough for the largest record, 64 MiB, at 1 Mbit/s
 
 
@@ -50,6 +52,7 @@ class Nodes:
         """
         self._rng = Random()  # noqa: S311 - jitter
         self.route = Route(addresses, self._rng)
+        self._stale = _StaleNodes(self.route)
         self._connections, self._retries = connections, retries
         self._availability = availability or Availability(addresses)
         self._timeout_s, self._attempt_s = timeout_s, attempt_s or max(MIN_ATTEMPT_S, timeout_s / len(addresses))
@@ -82,13 +85,31 @@ class Nodes:
     ) -> bytes:
         """Return the response to a request that changes nothing. Raises ServiceError."""
 
-        async def attempt(connection: Connection, left_s: float) -> bytes:
-            try:
-                return await connection.unary(method, request, token=token, timeout_s=min(left_s, self._attempt_s))
-            except OutcomeUnknown as exc:  # of a worker that has lost the master's answer
-                raise Unavailable(exc.message) from exc
+        return await self.retry(
+            lambda connection, left_s: self._query_at(connection, method, request, token, left_s), timeout_s
+        )
 
-        return await self.retry(attempt, timeout_s)
+    async def _query_at(
+        self, connection: Connection, method: str, request: bytes, token: str | None, left_s: float
+    ) -> bytes:
+        try:
+            return await connection.unary(method, request, token=token, timeout_s=min(left_s, self._attempt_s))
+        except OutcomeUnknown as exc:  # of a worker that has lost the master's answer
+            raise Unavailable(exc.message) from exc
+
+    async def page(self, request: pb.ListRequest, *, token: str | None = None) -> pb.ListResponse:
+        """Return a page of records, from a node that is in sync if there is one. Raises ServiceError, PeerError."""
+        answered = ""
+
+        async def attempt(connection: Connection, left_s: float) -> bytes:
+            nonlocal answered
+            answered = connection.address
+            return await self._query_at(connection, LIST, request.SerializeToString(), token, left_s)
+
+        while True:
+            page = parse_peer(pb.ListResponse, await self.retry(attempt))
+            if request.level == pb.LEVEL_LOCAL or not self._stale.leave(answered, is_stale=page.stale):
+                return page
 
     async def post(self, request: pb.PostRequest, *, token: str | None = None) -> pb.PostResponse:
         """Post one message with a call of its own, within ``request.timeout_ms`` if it has one.
@@ -140,6 +161,10 @@ class Nodes:
                         left_s = give_up_at - loop.time()
                         wait_s = self._wait_s(endless=cursor.waits_forever, heard=heard, tries=tries, left_s=left_s)
                         if (data := await _response(stream, address, wait_s)) is None:
+                            cursor.call_ended(address)
+                            break
+                        is_idle = cursor.wanted.follow and len(data) < EMPTY_BYTES
+                        if (is_idle or not heard) and self._stale.leave(address, is_stale=cursor.is_stale(data)):
                             break
                         taken = cursor.take(data)
                         if taken or heard:  # an empty first response alone does not show that the node works
@@ -149,7 +174,6 @@ class Nodes:
                         outage.over()
                         for records in taken or [[]]:
                             yield records
-                cursor.call_ended(address)
                 self.route.succeeded()
                 give_up_at = loop.time() + self._timeout_s
             except ServiceError as exc:
@@ -193,6 +217,31 @@ class Nodes:
         if endless:
             return TAIL_SILENCE_S * longer
         return self._timeout_s if heard else max(0.001, min(left_s, self._attempt_s * longer))
+
+
+class _StaleNodes:
+    """Moves readers away from a node that is not in sync. A reader that comes back to it has found no better one."""
+
+    def __init__(self, route: Route) -> None:
+        self._route = route
+        self._left: set[str] = set()  # since a node that is in sync has answered
+        self._used_until: dict[str, float] = {}  # by address
+
+    def leave(self, address: str, *, is_stale: bool) -> bool:
+        """Return whether to drop an answer of this node, and ask the route's current node."""
+        now = asyncio.get_running_loop().time()
+        if not is_stale:
+            self._left.clear()
+            self._used_until.clear()
+        if not is_stale or len(self._route.candidates) == 1 or now < self._used_until.get(address, 0.0):
+            return False
+        if address in self._left and address == self._route.current:  # else a concurrent read has just left it
+            self._left.clear()
+            self._used_until[address] = now + STALE_S
+            return False
+        self._left.add(address)
+        self._route.failed(tried=address)
+        return True
 
 
 class _Outage:

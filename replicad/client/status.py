@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from replicad.client.types import NodeKey, NodeStatus, Status
+from replicad.client.types import NodeKey, NodeStatus, Problem, Status
 from replicad.log.parsing import parse_peer
 from replicad.wire.v1 import log_pb2
 
@@ -12,9 +12,11 @@ from replicad.wire.v1 import log_pb2
 def status_of(response: bytes) -> Status:
     """Return the status in a StatusResponse. Raises PeerError."""
     message = parse_peer(log_pb2.StatusResponse, response)
-    same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields if name != "nodes"}
+    same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields}
     same |= {name: None for name in ("spare", "heard_ms", "obstacle") if not message.HasField(name)}
-    return Status(**same, nodes=tuple(map(_node_status, message.nodes)))
+    same["nodes"] = tuple(map(_node_status, message.nodes))
+    same["problems"] = tuple(Problem(each.reason, each.text, each.remedy) for each in message.problems)
+    return Status(**same)
 
 
 def _node_status(node: log_pb2.NodeStatus) -> NodeStatus:
@@ -32,4 +34,5 @@ def _node_status(node: log_pb2.NodeStatus) -> NodeStatus:
         partial=node.partial,
         link_down=node.link_down,
         ready=node.ready,
+        calls=node.calls,
     )

@@ -6,10 +6,11 @@ from collections.abc import AsyncGenerator, Mapping
 from datetime import datetime
 from typing import NamedTuple, TypedDict
 
+from replicad.core.health import Problem
 from replicad.errors import ServiceError
 from replicad.wire.records import Record
 
-__all__ = ["NewMessage", "NodeKey", "NodeStatus", "Outcome", "Posted", "Record", "RecordBatches", "Status"]
+__all__ = ["NewMessage", "NodeKey", "NodeStatus", "Outcome", "Posted", "Problem", "Record", "RecordBatches", "Status"]
 
 RecordBatches = AsyncGenerator[list[Record], None]  # lists of records, in order
 
@@ -70,16 +71,17 @@ class NodeStatus(NamedTuple):
     name: str
     address: str
     role: str  # master | worker
-    health: str  # self | HEALTHY | SUSPECTED | UNHEALTHY | unknown
+    health: str  # self | HEALTHY | DEGRADED | SUSPECTED | UNHEALTHY | unknown
     size: int  # records on its disk, by its last answer
     lag: int  # records that the master has and this node does not
-    detail: str  # why it was last refused or disconnected
+    detail: str  # why it was last refused or disconnected, or why it is DEGRADED
     keys: tuple[NodeKey, ...] = ()  # its public keys in the config, newest first
     voter: bool = True  # False: it does not count for quorums and write concerns
     priority: int = 1  # in elections; with 0, only an operator makes it the master
     partial: bool = False  # it started with an empty disk, and does not count until it is in sync
     link_down: bool = False  # the node that answered has no connection to it
-    ready: bool = False  # only from the master: it is connected, healthy, not partial, and can store records
+    ready: bool = False  # only from the master: it is in sync, and stores new records in time
+    calls: bool = False  # it calls the node that answered, so it runs
 
 
 class NewMaster(NamedTuple):
@@ -117,7 +119,7 @@ class Status(NamedTuple):
     certificate_expires_ms: int = 0  # of its certificate or the CA's, whichever is first; 0 without TLS
     missing_keys: str = ""  # keys that signed its log and are not in its config, with the lines to add
     failover: str = ""  # automatic | manual
-    spare: int | None = None  # only from the master: how many more voters may fail; negative without a majority
+    spare: int | None = None  # only from the master: how many more voters may fail; negative if too many have
     changes: int = 0  # epochs that have begun since its start
     heard_ms: int | None = None  # how long ago this worker last heard from a master
     log_id: str = ""  # in hex; nodes with different ids have different logs
@@ -125,3 +127,4 @@ class Status(NamedTuple):
     refusal: str = ""  # ``obstacle`` as text
     obstacle: str | None = None  # only from a master of 0.4 or later: why a default post cannot commit; "" if it can
     successor: str = ""  # only from a master of 0.4 or later: the worker that it would choose in a switchover
+    problems: tuple[Problem, ...] = ()  # that the node has found by itself, causes first

@@ -6,6 +6,8 @@ A node runs one machine at a time:
 * :class:`~replicad.core.worker.Worker` copies the log of one master, and takes part in the election of the next.
   Every node starts as a worker.
 
+:class:`~replicad.core.monitor.Monitor` sees each event first. It watches the disk, the links and the clock.
+
 The runtime calls ``step(event, now=..., wall_ms=...)`` and performs the effects that it returns, in their order. The
 effects Lead and Follow replace the machine by another one, which starts from what is on disk.
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
+from replicad.core.health import Observed
 from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.settings import CoreSettings
 from replicad.errors import ServiceError
@@ -50,6 +51,18 @@ class DropTail:
 
     size: int
     reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class ProbeDisk:
+    """Write a few bytes beside the log and sync them; answered by :class:`DiskProbed`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Forked:
+    """The master has other committed records than this node. Refuse reads until this node is in sync again."""
+
+    master: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +161,7 @@ class Lead:
     bootstrap: bool = False  # for the first epoch of a new cluster
     accept_data_loss: bool = False
     log_id: int | None = None  # a node without records adopts this log id
+    gave_way_at: float = field(default=float("-inf"), compare=False)  # when this process last gave way as master
 
     @property
     def needs_all(self) -> bool:
@@ -163,6 +177,7 @@ class Follow:
     master: str
     detail: str
     gave_up: bool = False  # this node could not open its epoch, so others should try first
+    gave_way_at: float = field(default=float("-inf"), compare=False)  # as in Lead
 
 
 class State(StrEnum):
@@ -180,6 +195,7 @@ class Obstacle(StrEnum):
 
     NOT_OPEN = "not_open"
     DISK_FULL = "disk_full"
+    DISK_STALLED = "disk_stalled"
     MIN_NODES = "min_nodes"
     NO_MAJORITY = "no_majority"
     WRITE_CONCERN = "write_concern"
@@ -205,6 +221,8 @@ Effect = (
     StorePromise
     | StoreBatch
     | DropTail
+    | ProbeDisk
+    | Forked
     | Send
     | Hangup
     | ReadBatches
@@ -329,6 +347,11 @@ class TailDropped:
 
 
 @dataclass(frozen=True, slots=True)
+class DiskProbed:
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class BatchesRead:
     peer: str
     session: int
@@ -402,6 +425,8 @@ Event = (
     | Stored
     | StoreFailed
     | TailDropped
+    | DiskProbed
+    | Observed
     | BatchesRead
     | RootRead
     | IdsFound

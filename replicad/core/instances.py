@@ -4,7 +4,7 @@ Each process has a random start id, and sends it with its uptime in the first fr
 start ids for one node name, it pings the older process, and holds back the frames of the younger one. An answer
 proves that both run. Without an answer, the node has restarted.
 
-One :class:`Instances` lasts as long as the process. The runtime passes each event through it to the machine.
+One :class:`Instances` lasts as long as the process, as a part of its :class:`~replicad.core.monitor.Monitor`.
 """
 
 from __future__ import annotations
@@ -54,6 +54,14 @@ class Instances:
     def wake_at(self) -> float:
         """Return when the next Tick is due."""
         return min(each.deadline for each in self._conflicts.values()) if self._conflicts else float("inf")
+
+    def node_of(self, peer: str) -> str:
+        """Return the name of the node behind a stream; "" until its first frame is accepted."""
+        return self._processes[peer].node if peer in self._processes else ""
+
+    def is_called_by(self, node: str) -> bool:
+        """Return whether that node has opened a stream to this one."""
+        return any(each.node == node != peer for peer, each in self._processes.items())
 
     def step(self, event: Event, settings: CoreSettings, log: OwnLog, now: float) -> tuple[list[Effect], list[Event]]:
         """Return the effects to perform first, and the events for the machine."""

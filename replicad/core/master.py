@@ -60,6 +60,8 @@ from replicad.core.effects import (
     Unfit,
     Withdraw,
 )
+from replicad.core.giving_way import GivingWay
+from replicad.core.health import DiskState, Observed
 from replicad.core.messages import (
     Prepare,
     PreVote,
@@ -69,7 +71,7 @@ from replicad.core.messages import (
 )
 from replicad.core.opening import Opening
 from replicad.core.ownlog import OwnLog
-from replicad.core.progress import Health, Phase, Progress
+from replicad.core.progress import Lag, Phase, Progress
 from replicad.core.read_index import ReadIndex
 from replicad.core.replication import Replication
 from replicad.core.settings import CoreSettings
@@ -127,6 +129,7 @@ class Master:
         self._gather_until = float("inf")  # the next batch waits for an expected post until then; inf: it does not wait
         self._read_index = ReadIndex()
         self._switchover: OngoingSwitchover | None = None
+        self._observed, self._giving_way = Observed(), GivingWay(lead.gave_way_at)
         self._now, self._wall_ms = 0.0, 0
         self._began = self._check_at = 0.0
         self._has_ended = False
@@ -151,6 +154,7 @@ class Master:
             PromiseStored: lambda _: [],  # for the opening
             TailDropped: lambda _: [],  # for the opening
             Unfit: self._set_unfit,
+            Observed: self._observe,
         }
 
     def start(self, *, now: float, wall_ms: int) -> list[Effect]:
@@ -293,14 +297,36 @@ class Master:
             return Obstacle.DISK_FULL
         if self.state is not State.OPEN:
             return Obstacle.NOT_OPEN
+        write_s = self._now - self._disk_progress_at if self._unstored else 0.0
+        if self._observed.disk_of(settings.node) == DiskState.STALLED or write_s >= settings.stalled_s:
+            return Obstacle.DISK_STALLED
         if self.reachable < settings.min_nodes:
             return Obstacle.MIN_NODES
-        # A worker that refuses batches reconnects repeatedly; its fault stays set meanwhile.
-        healthy = (worker for worker in self._replication.voting if worker.health is Health.HEALTHY)
-        storing = 1 + sum(worker.is_reachable and not worker.fault for worker in healthy)
-        if storing < settings.commit_quorum:
+        if not self.has_majority:
             return Obstacle.NO_MAJORITY
-        return Obstacle.WRITE_CONCERN if storing < settings.default_nodes else None
+        return Obstacle.WRITE_CONCERN if self._storing < settings.default_nodes else None
+
+    @property
+    def _storing(self) -> int:
+        return 1 + sum(worker.is_storing for worker in self._replication.voting)
+
+    @property
+    def has_majority(self) -> bool:
+        """Whether the epoch is open, and a majority stores its records in time."""
+        return self.state not in (State.OPENING, State.DEPOSED) and self._storing >= self.settings.commit_quorum
+
+    @property
+    def spare(self) -> int:
+        """How many more voters may fail before a default post cannot commit; negative if it cannot now."""
+        settings, voting = self.settings, self._replication.voting
+        needed = max(settings.commit_quorum, settings.min_nodes, min(settings.default_nodes, settings.voters))
+        if self._storing < needed:
+            return self._storing - needed
+        return max(0, 1 + sum(worker.is_ready for worker in voting) - needed)
+
+    def lag_s(self, worker: Progress) -> float:
+        """Return for how long this master has had the oldest record that the worker has not acknowledged."""
+        return self._replication.lag_s(worker, self._now)
 
     def _shrink_backlog(self) -> None:
         """Count records for their authors until they are committed or, without a majority, until they are stored."""
@@ -321,6 +347,7 @@ class Master:
         log = self.log
         append = self._sealer.seal(parts, tree=log.tree, epoch=self.epoch, time_ms=self._wall_ms, lists=lists)
         log.appended(append, log.tree)
+        self._replication.appended(self._now)
         if not self._unstored:
             self._disk_progress_at = self._now
         self._unstored.append(append)
@@ -371,6 +398,12 @@ class Master:
         self._is_disk_full = event.no_space
         return []
 
+    def _observe(self, event: Observed) -> list[Effect]:
+        self._observed = event
+        for worker in self.workers.values():
+            worker.disk = event.disk_of(worker.name)
+        return []
+
     def _store_failed(self, event: StoreFailed) -> list[Effect]:
         """Handle a full disk: keep the batches, which workers may already have; refuse queued posts; retry later."""
         invariant(event.reason == "full", f"this master's own batch was not stored: {event.text}")
@@ -399,7 +432,10 @@ class Master:
         if isinstance(frame, Refused):
             return self._refused(worker, frame)
         worker.heard(self._now)
-        return self._replication.frame(worker, frame) + self._advance()  # type: ignore[arg-type]
+        effects = self._replication.frame(worker, frame)  # type: ignore[arg-type]
+        if worker.lag is not Lag.IN_TIME:
+            effects += self._replication.judge_lag(worker, self._now)
+        return effects + self._advance()
 
     def _refused(self, worker: Progress, frame: Refused) -> list[Effect]:
         worker.fault, worker.unfit = frame.text, frame.reason == "full"
@@ -509,7 +545,7 @@ class Master:
         self._switchover, self._has_ended = None, True
         effects += self._set_state(state, text, level="warning")
         effects += [Hangup(worker.name, state.value) for worker in self.workers.values()]
-        return [*effects, role_change]
+        return [*effects, replace(role_change, gave_way_at=self._giving_way.gave_way_at)]
 
     # --- switchover --------------------------------------------------------------------------------
 
@@ -517,12 +553,12 @@ class Master:
     def successor(self) -> str:
         """The worker that would take over if this master stopped now; "" for none."""
         is_open = self.state in (State.OPEN, State.READ_ONLY)
-        return switchover.successor(self.settings, self._replication.voting) if is_open else ""
+        return switchover.successor(self.settings, self._replication.voting, self._observed) if is_open else ""
 
     @property
     def switchover_target(self) -> str:
         """The worker that a switchover without a target would choose now; "" for none."""
-        return switchover.best(self.settings, self._replication.voting)
+        return self.successor or switchover.best(self.settings, self._replication.voting)
 
     def _hand_over(self) -> list[Effect]:
         """Start a switchover because the disk stays full, if the other voters can continue without this one."""
@@ -533,15 +569,27 @@ class Master:
         note = Note("warning", "automatic_switchover", text, {"peer": to})
         return [note, *self._start_switchover(Switchover(0, to, self._now + self.settings.failover_s))]
 
-    def _start_switchover(self, event: Switchover) -> list[Effect]:
+    def _give_way(self) -> list[Effect]:
+        """Hand over or step down, if this master has a fault that another node does not have."""
+        decision = self._giving_way.decide(self.settings, self._replication.voting, self._observed, self._now)
+        if decision is None:
+            return []
+        text = f"{self.settings.node} gives way{decision.to and f' to {decision.to}'}, because {decision.why}"
+        note = Note("warning", "giving_way", text, {"epoch": self.epoch})
+        if not decision.to:
+            return [note, *self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up=True))]
+        request = Switchover(0, decision.to, self._now + self.settings.failover_s)
+        return [note, *self._start_switchover(request, gives_way=True)]
+
+    def _start_switchover(self, event: Switchover, *, gives_way: bool = False) -> list[Effect]:
         """Refuse posts from now on, until the target is the master or the switchover fails."""
         if self.state not in (State.OPEN, State.READ_ONLY):
             error = Unavailable(f"{self.settings.node} is {self.state.value}, not open: {self.detail}")
             return [SwitchoverEnded(event.ticket, "", error)]
-        to = switchover.choose(event.to, self.settings, self._replication.voting, tip=self.log.tip)
+        to = switchover.choose(event.to or self.successor, self.settings, self._replication.voting, tip=self.log.tip)
         if isinstance(to, ServiceError):
             return [SwitchoverEnded(event.ticket, "", to)]
-        self._switchover = OngoingSwitchover(event.ticket, to, event.deadline)
+        self._switchover = OngoingSwitchover(event.ticket, to, event.deadline, gives_way)
         return self._set_state(State.HANDING_OVER, f"switchover to {to} in progress")
 
     def _advance_switchover(self, ongoing: OngoingSwitchover) -> list[Effect]:
@@ -558,9 +606,15 @@ class Master:
             return effects + self._end_switchover(ongoing, why)
         log = self.log
         is_settled = log.commit_size == (log.stored_size if self._no_space else log.tip)  # so posts get their answers
+        # Clients repeat the posts that wait for a slow disk.
+        is_settled |= self._observed.disk_of(self.settings.node) in (DiskState.SLOW, DiskState.STALLED)
         if not ongoing.asked and worker.acked_size == log.tip and is_settled:
             ongoing.asked, ongoing.session = True, worker.session
             effects.append(Send(ongoing.to, TimeoutNow(self.epoch)))
+            if ongoing.gives_way and not self._observed.reached_by(ongoing.to, [self.settings.node]):
+                # The target cannot ask this node whether it still waits, and campaigns when nobody hears a master.
+                text = f"{ongoing.to} takes over, and cannot call this node"
+                effects += self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up=True))
         return effects
 
     def _end_switchover(self, ongoing: OngoingSwitchover, why: str) -> list[Effect]:
@@ -585,7 +639,8 @@ class Master:
         announce = now >= self._commit_unsent_since + settings.announce_s
         if announce:
             self._commit_unsent_since = float("inf")
-        return effects + self._replication.tick(now, announce=announce)
+        effects += self._replication.tick(now, announce=announce)
+        return effects + self._give_way() if self.state is State.OPEN else effects
 
     # --- linearizable reads ------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ one: Prepare and Promise (Paxos phase 1), PreVote, TimeoutNow.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from replicad.log.batch import Batch
 
@@ -42,6 +42,7 @@ class Heartbeat:
     probe: int
     whole: bool = False
     cannot_commit: bool = False
+    out_of_sync: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +65,12 @@ class PreVote:
 class Ping:
     number: int
     is_answer: bool = False
+    disk: str = ""
+    links_down: tuple[str, ...] = ()
+    digests: tuple[str, ...] = ()
+    time_ms: int = 0
+    asked_ms: int = 0
+    padding: bytes = field(default=b"", repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,8 @@
 3. With the promises of a majority of its voters, it looks for the node with the most recent log, by (last epoch, size).
    Any majority includes a node that has every committed record.
 4. If that is another node, the master fetches the records that it lacks. If its own log differs from there on, it moves
-   its own records to quarantine first: they were never committed.
+   its own records to quarantine first: they were never committed. If the node sends nothing, and the others are a
+   majority, the master continues without its promise.
 5. The log may name other lists of voters that may still be in force. A majority of each must promise, too
    (docs/understand/adr/0023).
 6. These nodes answer a probe, which shows that none of them has lost its disk since its promise.
@@ -67,6 +68,7 @@ class Opening:
         self._search: RootSearch | None = None
         self._fetching = False  # a Fetch is outstanding
         self._truncating = False
+        self._skipped: set[str] = set()  # sources that sent nothing: their promises do not count
         self._probed: set[tuple[str, int]] = set()  # the workers and sessions that got the last probe
         self._founding_sessions: dict[str, int] = {}  # of partial workers that become whole with the first record
         self._best: dict[str, int] = {}  # the highest value of each measure of progress
@@ -89,7 +91,7 @@ class Opening:
             self._drop_source()
         effects = self._handle(event)
         if self._replication.is_promised and not self.lists:
-            effects += self._collect_promises(now)
+            effects += self._skip_stuck_source(now) + self._collect_promises(now)
         if self.lists:
             effects += self._await_first_record(now)
         self._note_progress(now)
@@ -134,7 +136,8 @@ class Opening:
 
     @property
     def _promises(self) -> dict[str, Promise]:
-        return {name: worker.promise for name, worker in self._replication.workers.items() if worker.promise}
+        workers = self._replication.workers.items()
+        return {name: worker.promise for name, worker in workers if worker.promise and name not in self._skipped}
 
     @property
     def _counts_partial(self) -> bool:
@@ -226,6 +229,21 @@ class Opening:
         high = min(promise.size, log.stored_size)
         self._search = RootSearch(source.name, source.session, promise, low=log.commit_size, high=high)
         return [note, *self._search.ask(log)]
+
+    def _skip_stuck_source(self, now: float) -> list[Effect]:
+        """Give up a source that promises and then sends nothing, like a former master with a broken link or disk."""
+        source, waited_s = self._source, now - self.progress_at
+        if source is None or waited_s < self._replication.settings.unhealthy_s / 2 or self._is_writing:
+            return []
+        others = self._counted() - {source.name}
+        if self.lead.needs_all or not all(
+            has_majority(each, others) for each in self._log.lists_in_force(self._voters)
+        ):
+            return []
+        self._skipped.add(source.name)
+        self.progress_at = now
+        text = f"{source.name} has sent no records for {waited_s:.1f} s; a majority continues without it"
+        return [Note("warning", "fetch_abandoned", text, {"peer": source.name}), *self._interrupt(text)]
 
     def _fetch(self) -> list[Effect]:
         """Take the next step with the source: end the search for the common prefix, truncate, or fetch."""

@@ -24,7 +24,8 @@ from enum import Enum, StrEnum
 
 from replicad.core.common_prefix import RootSearch, fork_text
 from replicad.core.effects import Effect, Hangup, Note, ReadBatches, Send
-from replicad.core.messages import Ack, AppendBatch, Heartbeat, Promise, Truncate
+from replicad.core.health import DiskState
+from replicad.core.messages import Ack, AppendBatch, Heartbeat, Promise, Refused, Truncate
 from replicad.core.ownlog import OwnLog
 from replicad.errors import InvariantError
 from replicad.log.batch import Batch
@@ -41,8 +42,17 @@ class Phase(Enum):
 
 class Health(StrEnum):
     HEALTHY = "HEALTHY"
+    DEGRADED = "DEGRADED"  # it answers, but does not store new records in time
     SUSPECTED = "SUSPECTED"
     UNHEALTHY = "UNHEALTHY"
+
+
+class Lag(Enum):
+    """How long a worker has lacked its oldest missing record, against the limits in CoreSettings."""
+
+    IN_TIME = "in time"
+    BEHIND = "behind"
+    STALLED = "stalled"
 
 
 @dataclass(slots=True)
@@ -59,7 +69,7 @@ class Progress:
     read_bytes: int
     phase: Phase = Phase.DOWN
     session: int = 0  # answers from the disk for an earlier session are dropped
-    health: Health = Health.UNHEALTHY
+    health: Health = Health.UNHEALTHY  # by its answers alone, so never DEGRADED
     detail: str = "never reached"  # why there is no session
     fault: str = ""  # why the worker cannot replicate, though it is reachable
     acked_size: int = 0
@@ -71,6 +81,8 @@ class Progress:
     whole_probe: int = 0  # and a majority must have answered this probe
     declared_whole: bool = False  # in this session
     unfit: bool = False  # it cannot become the master now
+    disk: str = DiskState.OK  # as the worker reports it
+    lag: Lag = Lag.IN_TIME  # kept while the worker reconnects
     connected_at: float = 0.0
     last_heard: float = 0.0  # on a stream that this master opened
     asked_at: float = 0.0  # when it last sent a PreVote, on a stream that it opened
@@ -97,9 +109,25 @@ class Progress:
         return self.phase is Phase.REPLICATING and self.health is not Health.UNHEALTHY and not self.partial
 
     @property
+    def is_storing(self) -> bool:
+        """Whether this worker acknowledges a new record before a post times out."""
+        is_stalled = self.lag is Lag.STALLED or self.disk in (DiskState.STALLED, DiskState.FULL)
+        # A worker that refuses batches reconnects repeatedly; its fault stays set meanwhile.
+        return self.is_reachable and self.health is Health.HEALTHY and not (self.fault or is_stalled)
+
+    @property
+    def is_degraded(self) -> bool:
+        return self.lag is not Lag.IN_TIME or bool(self.disk)
+
+    @property
     def is_ready(self) -> bool:
-        """Whether this worker can take part in a new epoch at once."""
-        return self.phase is Phase.REPLICATING and self.health is Health.HEALTHY and not (self.partial or self.unfit)
+        """Whether this worker is in sync: it can replace another node at once, also the master."""
+        return self.is_storing and not (self.is_degraded or self.unfit)
+
+    @property
+    def shown_health(self) -> Health:
+        """The health in a status."""
+        return Health.DEGRADED if self.health is Health.HEALTHY and self.is_degraded else self.health
 
     # --- the session -------------------------------------------------------------------------------
 
@@ -168,14 +196,15 @@ class Progress:
         self.phase, self.next_offset = Phase.TRUNCATING, agreed
         if not surplus:
             return [Send(self.name, Truncate(agreed))]
-        text = f"{self.name} has {surplus} records that were never committed; it moves them to quarantine"
+        text = f"{self.name} has {surplus} records that are not known to be committed; it moves them to quarantine"
         fields = {"peer": self.name, "size": agreed, "peer_size": self.promise.size}
         return [Note("warning", "truncation_requested", text, fields), Send(self.name, Truncate(agreed))]
 
     def _fork(self) -> list[Effect]:
         committed = self.promise.commit_size if self.promise else 0
         self.fault = fork_text(self.name, committed)
-        return [Note("error", "fork", self.fault, {"peer": self.name}), Hangup(self.name, "fork")]
+        note = Note("error", "fork", self.fault, {"peer": self.name})
+        return [note, Send(self.name, Refused("fork", self.fault, 0)), Hangup(self.name, "fork")]
 
     def truncated(self, size: int, log: OwnLog) -> list[Effect]:
         """Start to replicate: the worker's log ends at ``size``, and both logs agree up to there."""
@@ -236,4 +265,5 @@ class Progress:
         self.last_sent = now
         self.commit_sent = log.commit_size if self.phase is Phase.REPLICATING else 0  # else the logs may still differ
         whole = self.declared_whole and self.partial
-        return Send(self.name, Heartbeat(self.commit_sent, probe, whole=whole, cannot_commit=cannot_commit))
+        beat = Heartbeat(self.commit_sent, probe, whole, cannot_commit, out_of_sync=self.lag is not Lag.IN_TIME)
+        return Send(self.name, beat)

@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from replicad.core.effects import BatchesRead, Effect, Hangup, Note, PeerDown, PeerUp, RootRead, Send
+from replicad.core.growth import SizeHistory
 from replicad.core.instances import SECOND_INSTANCE
 from replicad.core.messages import Ack, Prepare, Promise, RootAnswer, Truncated, WorkerFrame
 from replicad.core.ownlog import OwnLog
-from replicad.core.progress import Health, Phase, Progress
+from replicad.core.progress import Health, Lag, Phase, Progress
 from replicad.core.settings import CoreSettings
 
 
@@ -26,6 +27,7 @@ class Replication:
         self.voting = [worker for worker in self.workers.values() if worker.name not in settings.non_voters]
         self.is_promised = False
         self.probe = 0  # the number of the latest probe; each heartbeat includes it
+        self._growth = SizeHistory(settings.check_s / 4)
 
     def reconfigure(self, settings: CoreSettings) -> None:
         self.settings = settings
@@ -47,6 +49,29 @@ class Replication:
     def majority_heard_at(self) -> float:
         """Return when a majority was last heard, for a cluster of at least two voters."""
         return sorted((worker.heard_at for worker in self.voting), reverse=True)[self.settings.commit_quorum - 2]
+
+    # --- progress ----------------------------------------------------------------------------------
+
+    def appended(self, now: float) -> None:
+        """Note that the log has grown."""
+        self._growth.note(self.log.tip, now)
+
+    def lag_s(self, worker: Progress, now: float) -> float:
+        """Return for how long this master has had the oldest record that the worker has not acknowledged."""
+        return self._growth.age_s(worker.acked_size, now)
+
+    def judge_lag(self, worker: Progress, now: float) -> list[Effect]:
+        """Update ``worker.lag``. Log it if a worker that gets the log stalls, or is in time again."""
+        settings, lag_s, was = self.settings, self.lag_s(worker, now), worker.lag
+        worker.lag = (
+            Lag.IN_TIME if lag_s < settings.behind_s else Lag.BEHIND if lag_s < settings.stalled_s else Lag.STALLED
+        )
+        if worker.phase is not Phase.REPLICATING or (was is Lag.STALLED) == (worker.lag is Lag.STALLED):
+            return []
+        if was is Lag.STALLED:
+            return [Note("info", "worker_caught_up", f"{worker.name} has caught up", {"peer": worker.name})]
+        text = f"{worker.name} is {lag_s:.0f} s behind, and counts for no majority; check its disk and its network"
+        return [Note("warning", "worker_behind", text, {"peer": worker.name, "size": worker.acked_size})]
 
     # --- sessions ----------------------------------------------------------------------------------
 
@@ -179,6 +204,7 @@ class Replication:
         settings = self.settings
         effects: list[Effect] = []
         for worker in self.workers.values():
+            effects += self.judge_lag(worker, now)
             if worker.phase is Phase.DOWN:
                 continue
             silent_s = now - max(worker.last_heard, worker.connected_at)

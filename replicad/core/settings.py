@@ -42,6 +42,19 @@ class CoreSettings:
     announce_s: float = 0.005  # a new commit size is sent in a heartbeat if no batch has carried it by then
     unstored_batches: int = 2  # one being written and one waiting; more would only make batches smaller
     retry_store_s: float = 1.0  # after a full disk
+    check_s: float = 1.0  # between two checks of the disk and the links; the limits of health are multiples of it
+    give_way_s: float = 60.0  # a master gives way at most once in this time
+    digests: tuple[str, ...] = ()  # NAME=DIGEST for each group of settings that must be equal on all nodes
+
+    @property
+    def behind_s(self) -> float:
+        """A worker that lags by this time is no spare voter: after a failure, posts would wait for it."""
+        return 2 * self.check_s
+
+    @property
+    def stalled_s(self) -> float:
+        """A node that needs this time to store a record counts for no majority. It is the default timeout of a post."""
+        return 5 * self.check_s
 
     @cached_property
     def voter_list(self) -> VoterList:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from replicad.core.effects import SwitchoverEnded
 from replicad.core.election import MAX_LAG_RECORDS
+from replicad.core.health import Observed
 from replicad.core.progress import Progress
 from replicad.core.settings import CoreSettings
 from replicad.errors import BadRequest, ServiceError, Unavailable
@@ -24,6 +25,7 @@ class OngoingSwitchover:
     ticket: int  # 0 if the master has started it by itself
     to: str
     deadline: float
+    gives_way: bool = False  # the master has started it because of its own fault
     asked: bool = False
     session: int = 0
 
@@ -52,13 +54,25 @@ def best(settings: CoreSettings, voting: Sequence[Progress]) -> str:
     return max(willing, key=lambda w: (w.acked_size >= enough, priority[w.name], w.acked_size)).name
 
 
-def successor(settings: CoreSettings, voting: Sequence[Progress]) -> str:
-    """Return the worker that takes over from a master that stops or has a full disk; "" if none can.
+def successor(settings: CoreSettings, voting: Sequence[Progress], observed: Observed) -> str:
+    """Return the worker that takes over from a master that stops or gives way; "" if none can.
 
-    The other voters must be a majority without that master.
+    It must have no fault itself, and reach a majority of ready voters without that master.
     """
-    has_majority = sum(worker.is_ready for worker in voting) >= settings.commit_quorum
-    return best(settings, voting) if settings.elects and has_majority else ""
+    ready = [worker for worker in voting if worker.is_ready]
+    return best(settings, able_to_lead(settings, ready, observed)) if settings.elects else ""
+
+
+def able_to_lead(settings: CoreSettings, workers: Sequence[Progress], observed: Observed) -> list[Progress]:
+    """Return those of the workers that have no known fault, and make a majority with those that they can call."""
+    names = [worker.name for worker in workers]
+    return [
+        worker
+        for worker in workers
+        if 1 + len(observed.reached_by(worker.name, names)) >= settings.commit_quorum
+        and settings.priorities.get(worker.name, 1)
+        and not observed.fault_of(worker.name, settings)
+    ]
 
 
 def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: int) -> str | ServiceError:
@@ -72,7 +86,9 @@ def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: 
     ready = ", ".join(worker.name for worker in wanted if worker.is_ready)
     if not ready:
         subject = f"{to} is not" if to else "no worker with a vote is"
-        why = "; ".join(f"{w.name} is {w.health}, {tip - w.acked_size} records behind: {_fault(w)}" for w in wanted)
+        why = "; ".join(
+            f"{w.name} is {w.shown_health}, {tip - w.acked_size} records behind: {_fault(w)}" for w in wanted
+        )
         return Unavailable(f"{subject} connected and healthy ({why})")
     return to or best(settings, voting) or Unavailable(f"all healthy workers have priority 0; name one of: {ready}")
 
@@ -80,4 +96,6 @@ def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: 
 def _fault(worker: Progress) -> str:
     if worker.partial:
         return "its data directory is new, and it is not in sync yet"
-    return "its disk is full or damaged, or it is stopping" if worker.unfit else worker.detail
+    if worker.unfit:
+        return "its disk is full or damaged, or it is stopping"
+    return f"its disk is {worker.disk}" if worker.disk else worker.fault or worker.detail or "it does not keep up"

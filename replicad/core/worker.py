@@ -28,6 +28,7 @@ from replicad.core.effects import (
     Effect,
     Event,
     Follow,
+    Forked,
     FrameArrived,
     Hangup,
     Lead,
@@ -55,6 +56,7 @@ from replicad.core.effects import (
     Unfit,
 )
 from replicad.core.election import Election
+from replicad.core.health import Observed
 from replicad.core.messages import (
     Ack,
     AppendBatch,
@@ -112,8 +114,10 @@ class Worker:
         self._membership = start.membership  # the latest value, which may not be on disk yet
         self.last_heard = 0.0
         self.master_can_commit = True  # from the latest heartbeat; always True with a master of release 0.3
+        self._keeps_up = False  # by the latest heartbeat of this session
+        self._has_caught_up = False  # in this session
         self._now = 0.0
-        self.election = Election(settings, self.log, gave_up=follow is not None and follow.gave_up)
+        self.election = Election(settings, self.log, follow=follow)
         self._handlers: dict[type, Callable[..., list[Effect]]] = {
             FrameArrived: self._frame,
             Stored: self._stored,
@@ -128,6 +132,7 @@ class Worker:
             Reconfigured: self._reconfigured,
             Promote: self._promote,
             Unfit: self._set_unfit,
+            Observed: self._observe,
             Submit: lambda event: [Answer(event.ticket, FrameResult(error=self._no_master()))],
             Confirm: lambda event: [Confirmed(event.ticket, self._no_master())],
             Switchover: lambda event: [SwitchoverEnded(event.ticket, "", self._no_master())],
@@ -149,6 +154,27 @@ class Worker:
     def known_master(self, now: float) -> str:
         """Return the name of the master while this node hears it, else ""."""
         return self.election.master if self.election.hears_master(now) else ""
+
+    def gets_log(self, now: float) -> bool:
+        """Return whether a master sends this node its log. A master that it only can call does not."""
+        return self.state is State.FOLLOWING and bool(self._session) and now < self.last_heard + self.settings.suspect_s
+
+    def is_in_sync(self, now: float) -> bool:
+        """Return whether this node has the committed log, and stores new records in time."""
+        is_fit = not (self.log.membership.partial or self.election.unfit or self._observed.disk_of(self.settings.node))
+        return self.gets_log(now) and self._has_caught_up and self._keeps_up and is_fit
+
+    @property
+    def can_call_master(self) -> bool:
+        return bool(self._observed.reached_by(self.settings.node, [self.master]))
+
+    @property
+    def _observed(self) -> Observed:
+        return self.election.observed
+
+    def _observe(self, event: Observed) -> list[Effect]:
+        self.election.observed = event
+        return []
 
     def start(self, *, now: float, wall_ms: int) -> list[Effect]:
         """Return the first effects. The only voter of a cluster campaigns at once."""
@@ -196,6 +222,8 @@ class Worker:
                 return [Send(peer, refusal or replace(reply, asked_ms=pre_vote.uptime_ms))]
             case PreVoteReply() as reply if peer == reply.node:
                 self.election.replied(reply, self._now)
+            case Refused("fork") if peer == self._session:
+                return [Forked(self.master)]
             case Refused() as refusal if peer in self.settings.workers:
                 self.election.refused(peer, refusal)
                 return [Hangup(peer, refusal.text)]
@@ -213,6 +241,7 @@ class Worker:
         self._session, self._promise_sent, self.last_heard = peer, False, self._now
         self.election.heard_master(prepare.master, self._now)
         self._master_commit_size, self._probe, self._truncate_to, self.master_can_commit = 0, 0, None, True
+        self._keeps_up, self._has_caught_up = True, False
         if prepare.epoch != self.epoch:
             effects += self.election.drop_request(f"{prepare.master} has become the master meanwhile")
         partial = self._membership.partial or self._membership.log_id != prepare.log_id
@@ -396,13 +425,15 @@ class Worker:
         if truncate.size == log.tip:
             return self._truncated()
         self._truncate_to, self._truncating = truncate.size, True
-        reason = f"never committed, and not in the log of {self.master}, the master of epoch {self.epoch}"
+        reason = f"not known to be committed, and not in the log of {self.master}, the master of epoch {self.epoch}"
         return [DropTail(truncate.size, reason)]
 
     def _tail_dropped(self, event: TailDropped) -> list[Effect]:
         dropped = self.log.tip - event.tree.size
         self.log.reset(event.tree, event.last_epoch, event.epoch_record)
-        text = f"moved {dropped} uncommitted records to quarantine, from offset {self.log.tip} on"
+        text = (
+            f"moved {dropped} records that are not known to be committed to quarantine, from offset {self.log.tip} on"
+        )
         effects: list[Effect] = [Note("warning", "quarantined", text, {"size": self.log.tip, "epoch": self.epoch})]
         if self._session is not None and self._truncate_to == self.log.tip:
             effects += self._truncated()
@@ -441,6 +472,7 @@ class Worker:
 
     def _heartbeat(self, frame: Heartbeat) -> list[Effect]:
         self._probe, self.master_can_commit = max(self._probe, frame.probe), not frame.cannot_commit
+        self._keeps_up = not frame.out_of_sync
         self._advance_commit(frame.commit_size)
         if frame.whole and self._membership.partial:
             self._membership = replace(self._membership, partial=False)
@@ -460,6 +492,7 @@ class Worker:
         self._master_commit_size = max(self._master_commit_size, commit_size)
         if self._agreed:
             self.log.commit(min(self._master_commit_size, self.log.stored_size))
+            self._has_caught_up |= 0 < self._master_commit_size <= self.log.stored_size
 
     def _stored(self, event: Stored) -> list[Effect]:
         self.log.stored(event.size)

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from replicad import __version__
+from replicad.config.digests import digests_of
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.core.effects import Follow, Reconfigured, State
@@ -43,6 +44,7 @@ from replicad.net import event_loop, listening
 from replicad.node import missing_keys
 from replicad.node.audit.auditor import Auditor
 from replicad.node.damage import Damage
+from replicad.node.fork import ForkMark
 from replicad.node.repair import Fetch, repair_and_load, with_remedy
 from replicad.node.runtime import Machine, RoleChange, Runtime, role_of
 from replicad.node.scrub import Scrubber
@@ -52,6 +54,7 @@ from replicad.process.systemd import Notifier, Supervision, run_extending_timeou
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, ONE_INSTANCE, check_one_instance
+from replicad.storage.probe import DiskProbe
 from replicad.storage.quarantine import quarantined_records, write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store, StoreState
@@ -62,6 +65,7 @@ from replicad.transport.server import Server
 from replicad.transport.status import NodeState
 from replicad.wire.frames import encode_batch
 
+CHECK_S = 1.0  # between checks of the disk and the links
 SPACE_CHECK_S = 1.0  # between checks of the free disk space, which other programs use too
 READY_S = 3.0  # longest wait of a start for a master: a boot must not depend on other hosts
 SWITCHOVER_S = 2.0  # for the switchover of a master that stops
@@ -166,6 +170,8 @@ class Node:
         self._runtime = Runtime(
             machine,
             store,
+            probe_disk=DiskProbe(Path(config.data_dir)),
+            fork=ForkMark(Path(config.data_dir)),
             damaged=self._damage.found,
             quarantine=lambda size, reason: _quarantine(store, config, self._signer, size, reason),
             next_machine=self._next_machine,
@@ -461,6 +467,7 @@ class Node:
             line += f", {in_sync} of {len(workers)} workers in sync, lag {max(0, lag)}"
         certificate = self._tls.status_note if self._tls else ""
         notes = (
+            *(problem.text for problem in self._runtime.problems),
             self._damage.text,
             self._wal_warning,
             self._missing_keys,
@@ -489,6 +496,8 @@ def machine_settings(config: Config, *, start_id: int, started_at: float) -> Cor
         start_id=start_id,
         started_at=started_at,
         automatic_failover=config.failover == "automatic",
+        check_s=CHECK_S,
+        digests=digests_of(config),
     )
 
 

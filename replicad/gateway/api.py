@@ -287,7 +287,7 @@ def _page_parts(page: pb.ListResponse) -> Iterator[str]:
     for index, record in enumerate(page.records):
         yield "," if index else ""
         yield from record_parts(record_of(record))
-    yield f'],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)}}}'
+    yield f'],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)},"stale":{to_json(page.stale)}}}'
 
 
 def _events(records: Sequence[Record]) -> Iterator[str]:

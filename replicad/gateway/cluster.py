@@ -6,12 +6,12 @@ import asyncio
 import logging
 import math
 from collections.abc import Sequence
-from contextlib import aclosing, suppress
+from contextlib import suppress
 
 from replicad.address import is_local
 from replicad.admin.status import Answer, survey
 from replicad.client import availability
-from replicad.client.connection import LIST, STATUS, Connection, Connections, first_ready
+from replicad.client.connection import STATUS, Connection, Connections, first_ready
 from replicad.client.cursors import Range, Search
 from replicad.client.nodes import Nodes
 from replicad.client.status import status_of
@@ -28,7 +28,6 @@ TIMEOUT_S = 20.0  # for all attempts of a call: several elections, and less than
 CONNECT_TIMEOUT_S = 10.0
 CHECK_INTERVAL_S = 1.0  # between two health checks
 CHECK_TIMEOUT_S = 3.0  # without an answer to a health check, the node counts as failed and its calls end
-IDLE_PAGES = 5  # empty responses of a Tail in a row, after which the stream moves: its node may be cut off
 STRAGGLER_S = 1.0  # a node whose status comes this much later than the first one counts as unreachable
 
 #: gRPC would widen the window of each stream, and fill it with records that a slow client has not asked for.
@@ -122,24 +121,15 @@ class Cluster:
 
     async def list_records(self, token: str, request: pb.ListRequest) -> pb.ListResponse:
         """Return a page of records. Raises ServiceError."""
-        return pb.ListResponse.FromString(await self._nodes.query(LIST, request.SerializeToString(), token=token))
+        return await self._nodes.page(request, token=token)
 
-    async def tail(self, token: str, wanted: Range) -> RecordBatches:
+    def tail(self, token: str, wanted: Range) -> RecordBatches:
         """Yield each record once, in order, and an empty list about once a second. Raises ServiceError.
 
         After the first response, only a refusal ends it: the gateway waits for the cluster as long as the caller does.
         """
-        addresses, cursor = self._nodes.route.candidates, Search(wanted)
-        while True:
-            nodes, idle_pages, offset = _nodes(addresses, self._verified), 0, cursor.next_offset
-            async with aclosing(nodes.read(cursor, token=token)) as pages:
-                async for records in pages:
-                    yield records
-                    idle_pages, offset = idle_pages + 1 if cursor.next_offset == offset else 0, cursor.next_offset
-                    if idle_pages >= IDLE_PAGES:
-                        break
-            current, *others = nodes.route.candidates
-            addresses = sorted([*others, current], key=lambda each: bool(self._faults.get(each)))
+        # With a route of its own, so that a stream that leaves its node does not move the posts.
+        return _nodes(self._nodes.route.candidates, self._verified).read(Search(wanted), token=token)
 
     async def survey(self, token: str) -> dict[str, Answer]:
         """Return the status of all nodes by address, the node in use first. Raises ServiceError if there is none.

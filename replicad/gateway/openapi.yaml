@@ -239,11 +239,14 @@ components:
         text: {type: string, description: The payload as text. Missing if it is not UTF-8 or is encrypted.}
     Page:
       type: object
-      required: [records, next_offset, has_more]
+      required: [records, next_offset, has_more, stale]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
         next_offset: {type: integer, format: int64, description: The `from` of the next page.}
         has_more: {type: boolean, description: False if this page reaches the end of the log.}
+        stale:
+          type: boolean
+          description: True if the gateway reaches no node that is in sync with a master. The log may have more records.
     Status:
       type: object
       description: The fields from `cluster` to `master` are those of one node; the one that the gateway uses, if it answers.
@@ -265,7 +268,7 @@ components:
         spare:
           type: integer
           nullable: true
-          description: How many more voters may fail; negative without a majority; null if no master reports it.
+          description: How many more voters may fail; negative if too many have; null if no master reports it.
         cluster: {type: string}
         log_id: {type: string, description: It changes when the log is restored from a backup.}
         node: {type: string}
@@ -295,7 +298,7 @@ components:
           description: >-
             open: a master that accepts posts. following: a worker that is connected to it. unreachable: it does not
             answer the gateway. For other states, see `note`.
-        health: {type: string, enum: [HEALTHY, SUSPECTED, UNHEALTHY, unknown], description: As the master reports it.}
+        health: {type: string, enum: [HEALTHY, DEGRADED, SUSPECTED, UNHEALTHY, unknown], description: As the master reports it.}
         lag: {type: integer, format: int64, nullable: true, description: The number of the master's records that it lacks.}
         epoch: {type: integer, format: int64, nullable: true}
         size: {type: integer, format: int64, nullable: true}

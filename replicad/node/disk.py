@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from queue import Empty, SimpleQueue
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from replicad.errors import DiskFullError, DuplicateIdError
 from replicad.log.batch import Append
@@ -108,6 +108,14 @@ class Disk:
         if principal:
             return self._fair_readers.run(principal, function)
         return self._loop.run_in_executor(self._readers, function)
+
+    def probe(self, function: Callable[[], T], done: Callable[[T], None]) -> None:
+        """Run ``function`` in a thread of its own, so that its time is that of the disk and not of a queue."""
+        thread = threading.Thread(target=lambda: self._notify(done, function()), name="replicad-probe", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:  # the system allows no more threads
+            self.write(function, cast(Callable[[object], None], done))
 
     def stalled_s(self) -> float:
         """Return for how many seconds the current write has made no progress, for the watchdog; 0.0 if there is none.

@@ -22,11 +22,13 @@ from replicad.core.effects import (
     Confirm,
     Confirmed,
     ContentRead,
+    DiskProbed,
     DropTail,
     Effect,
     Event,
     FindIds,
     Follow,
+    Forked,
     FrameArrived,
     Hangup,
     IdsFound,
@@ -34,6 +36,7 @@ from replicad.core.effects import (
     Note,
     PeerDown,
     PeerUp,
+    ProbeDisk,
     PromiseStored,
     Promote,
     ReadBatches,
@@ -58,9 +61,10 @@ from replicad.core.effects import (
     Unfit,
     Withdraw,
 )
-from replicad.core.instances import Instances
+from replicad.core.health import Problem, Reason
 from replicad.core.master import Master
 from replicad.core.messages import MasterFrame, WorkerFrame
+from replicad.core.monitor import Monitor
 from replicad.core.worker import Worker
 from replicad.errors import DamagedError, DiskFullError, ExcludedError, OutcomeUnknown, Unavailable
 from replicad.log.batch import Batch
@@ -70,6 +74,7 @@ from replicad.log.results import FrameResult
 from replicad.net.event_loop import TICK_S
 from replicad.net.turns import Turns
 from replicad.node.disk import Disk
+from replicad.node.fork import ForkMark
 from replicad.node.rate_limit import Bucket
 from replicad.process.logger import Logger
 from replicad.storage.store import Store, StoreState
@@ -123,6 +128,8 @@ class Runtime:
         store: Store,
         *,
         quarantine: Callable[[int, str], None],
+        probe_disk: Callable[[], str],
+        fork: ForkMark,
         damaged: Callable[[DamagedError], None],
         next_machine: Callable[[RoleChange, StoreState], Machine],
         role_changed: Callable[[], None],
@@ -131,12 +138,13 @@ class Runtime:
         fatal: Callable[[BaseException], None],
     ) -> None:
         """``next_machine`` creates the next machine, and ``role_changed`` is called before that machine starts.
-        ``damaged`` receives the damage that reads find.
+        ``damaged`` receives the damage that reads find. ``probe_disk`` returns the error of a small synced write, or
+        "".
         """
         self.machine, self.store = machine, store
         self._next_machine, self._role_changed = next_machine, role_changed
         self._held: deque[Event] | None = None  # external events during a role change
-        self._instances = Instances()
+        self._probe_disk, self._fork = probe_disk, fork
         self._promise: StorePromise | None = None  # the latest that was requested
         self.master_changes = 0  # epochs that began while this process ran
         self.campaigns = 0  # of this process
@@ -150,6 +158,7 @@ class Runtime:
         self.quarantined = 0  # records in this node's quarantine, as last counted
         self._state_changed, self._fatal = state_changed, fatal
         self._loop = asyncio.get_running_loop()
+        self.monitor = Monitor(machine.settings, now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000)
         self.disk = Disk(
             store, loop=self._loop, stored=self._disk_stored, failed=self._disk_failed, fatal=self._stop_with_error
         )
@@ -175,6 +184,8 @@ class Runtime:
             Note: self._note,
             StorePromise: self._store_promise,
             DropTail: self._drop_tail,
+            ProbeDisk: lambda _: self.disk.probe(self._probe_disk, lambda error: self.feed(DiskProbed(error))),
+            Forked: self._forked,
             Hangup: self._hang_up,
             ReadBatches: self._read_batches,
             ReadRoot: self._read_root,
@@ -196,8 +207,11 @@ class Runtime:
         if self._stopped:
             return
         try:
-            effects, events = self._instances.step(event, self.machine.settings, self.machine.log, self._loop.time())
-            if effects or not events:
+            machine, wall_ms = self.machine, time.time_ns() // 1_000_000
+            effects, events = self.monitor.step(
+                event, machine.settings, machine.log, now=self._loop.time(), wall_ms=wall_ms
+            )
+            if effects or not events or self._held is not None:
                 self._perform(effects)
             for each in events:
                 self._step(each)
@@ -263,7 +277,7 @@ class Runtime:
             self._damaged_since.clear()
             self._role_changed()
             self.start()
-            for event in (self._unfit, *map(PeerUp, self.links), *held):
+            for event in (self._unfit, self.monitor.observed, *map(PeerUp, self.links), *held):
                 self._step(event)
         except Exception as exc:  # as in feed(): without a machine the node would only seem to run
             self._stop_with_error(exc)
@@ -307,6 +321,39 @@ class Runtime:
         if self._timer:
             self._timer.cancel()
         await self._loop.run_in_executor(None, self.disk.close)
+
+    # --- health ---------------------------------------------------------------------------------------------------
+
+    @property
+    def problems(self) -> list[Problem]:
+        """The problems that this node has found, causes first."""
+        remedy = f"free disk space on {self.machine.settings.node}; delete nothing in its data directory"
+        full = Problem(Reason.DISK_FULL.value, self.no_space, remedy) if self.no_space else None
+        return [*filter(None, [self._fork.problem, full]), *self.monitor.problems.values()]
+
+    @property
+    def is_in_sync(self) -> bool:
+        """Whether this node has the committed log, and stores new records in time."""
+        machine = self.machine
+        if self.is_changing_role:
+            return False
+        return machine.has_majority if isinstance(machine, Master) else machine.is_in_sync(self._loop.time())
+
+    def check_readable(self, level: str) -> None:
+        """Raise Unavailable if this node's records must not be read as committed: the cluster has another history."""
+        if (fork := self._fork.problem) is not None and level != "local":
+            raise Unavailable(f"{self.machine.settings.node} refuses reads: {fork.text}; {fork.remedy}")
+
+    def _forked(self, effect: Forked) -> None:
+        if self._fork.problem is None:
+            fork = self._fork.set(effect.master)
+            self._log.error(Reason.FORK.value, f"{fork.text}; {fork.remedy}", peer=effect.master)
+            self.disk.write(self._fork.save, lambda _: None)
+
+    def _end_fork(self) -> None:
+        self._log.info("problem_ended", "this node has the log of the cluster again", reason=Reason.FORK.value)
+        self._fork.problem = None
+        self.disk.write(self._fork.save, lambda _: None)
 
     # --- posts ----------------------------------------------------------------------------------------------------
 
@@ -444,6 +491,8 @@ class Runtime:
     def _publish(self) -> None:
         machine = self.machine
         self.sizes.publish(machine.log.stored_size, machine.log.commit_size, machine.state)
+        if self._fork.problem is not None and self.is_in_sync:
+            self._end_fork()
         if self._last_epoch < machine.log.last_epoch == machine.epoch:
             self._last_epoch = machine.epoch
             self.master_changes += 1
@@ -454,7 +503,8 @@ class Runtime:
     # --- time -----------------------------------------------------------------------------------------------------
 
     def _wake_at(self) -> float:
-        return min(self.machine.wake_at(), self._instances.wake_at())
+        due = self.monitor.wake_at()
+        return due if self.is_changing_role else min(due, self.machine.wake_at())
 
     def _set_timer(self) -> None:
         """Set the timer for the machine's next tick. An earlier timer can stay: it then finds nothing to do."""

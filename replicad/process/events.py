@@ -56,6 +56,55 @@ EVENTS: dict[str, EventKind] = {
     "automatic_switchover": EventKind(
         "6797587766e648f9a05a9dd8c52c04b6", "The master starts a switchover, because it stops or its disk is full."
     ),
+    "giving_way": EventKind(
+        "0d46d1a10a594b70bb0ee10351222d05",
+        "The master has a fault that another node does not have, and hands over or steps down.",
+    ),
+    "disk_slow": EventKind(
+        "f1651df2178d454eae7064c96ef2fae5",
+        "Small synced writes to the disk of the data directory take more than a second.",
+        repeats=True,
+    ),
+    "disk_stalled": EventKind(
+        "02c4438022ad40c88317fff373836986",
+        "A small synced write to the disk of the data directory takes five seconds or more, or fails.",
+        repeats=True,
+    ),
+    "not_callable": EventKind(
+        "157f5f9874e840438dc07571cc96227f",
+        "So many voters cannot call this node that it cannot serve as the master.",
+        repeats=True,
+    ),
+    "link_down": EventKind(
+        "0b5ed2e33bef4693b061bd8189375f39", "This node cannot call another node that runs.", repeats=True
+    ),
+    "settings_differ": EventKind(
+        "de3f85eb2b594c11bbb74b6fde65affa",
+        "Settings that must be equal on all nodes differ on this one; the text names them.",
+        repeats=True,
+    ),
+    "clock_differs": EventKind(
+        "fcdfe90caa854216b09c524743268082",
+        "This node's clock differs from those of the other nodes by more than a second.",
+        repeats=True,
+    ),
+    "clock_jumped": EventKind(
+        "f6fc22dd0b634893a3d1aa65fc37d889",
+        "This host's clock has jumped by a minute or more. A master gives its time to new records.",
+    ),
+    "problem_ended": EventKind(
+        "089c1b4827c9443d929c620cfba9430c",
+        "The problem that the node has logged as the event REASON has ended.",
+        repeats=True,
+    ),
+    "worker_behind": EventKind(
+        "3f438e77357242fc9835a8e73f0744a3",
+        "A worker has not stored a record for five seconds, and counts for no majority.",
+        repeats=True,
+    ),
+    "worker_caught_up": EventKind(
+        "d6aa009d3d7a403ead1f23c20e5e53d1", "A worker that was five seconds or more behind has caught up.", repeats=True
+    ),
     "partial": EventKind(
         "d8bc8f2519a14175bbfbce2f390426d1",
         "The node's data directory is new. It counts in no majority until it is in sync.",
@@ -111,6 +160,10 @@ EVENTS: dict[str, EventKind] = {
         "The logs of two nodes differ in committed records. Do not delete either data directory.",
         repeats=True,
     ),
+    "fetch_abandoned": EventKind(
+        "55e6378db9e249e0bb5997deae23d1cc",
+        "A new master continues without the records of a peer that does not send them. None is committed.",
+    ),
     "fetch": EventKind(
         "0361916c23d34f7cb5ece5e92bf64bdb",
         "A new master fetches the end of the log from a peer that has more records.",
@@ -122,12 +175,12 @@ EVENTS: dict[str, EventKind] = {
     ),
     "truncation_requested": EventKind(
         "857891521e984a49a2f30c7af2fd9353",
-        "A worker has uncommitted records that the master does not have. The worker moves them to quarantine.",
+        "A worker has records that the master lacks and that are not known to be committed. They go to quarantine.",
         repeats=True,
     ),
     "quarantined": EventKind(
         "412426a79bcf409b9355ba15f34d0664",
-        "Uncommitted records were moved to the directory quarantine in the data directory.",
+        "Records that are not known to be committed were moved to the directory quarantine in the data directory.",
     ),
     "reloaded": EventKind(
         "e18e2101b978416e9dd7f62a3a6bb489", "A reload has applied the settings that can change without a restart."

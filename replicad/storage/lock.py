@@ -14,6 +14,7 @@ from replicad.files import access_of_others, our_user, sync_directory
 
 LOCK_NAME = "lock"
 ANOTHER_INSTANCE_NAME = "another-instance"  # created by a node that stops because it is a second instance
+FORK_NAME = "fork"  # created by a node whose master has other committed records
 ONE_INSTANCE = (
     "if this host is a copy, remove it; to use it instead of the other instance, stop that one and run `replicad-cli "
     "reset --follow NODE` here, where NODE is the master"

@@ -21,7 +21,7 @@ from replicad.log.state import Membership
 from replicad.storage import schema
 from replicad.storage.backup import draft_directory, sync_closed
 from replicad.storage.errors import opening, translated
-from replicad.storage.lock import ANOTHER_INSTANCE_NAME, LOCK_NAME, DirectoryLock
+from replicad.storage.lock import ANOTHER_INSTANCE_NAME, FORK_NAME, LOCK_NAME, DirectoryLock
 from replicad.storage.reader import LogReader, intact_state
 from replicad.storage.scrub import intact_batch, next_intact
 from replicad.storage.sqlite import SqliteStore
@@ -95,6 +95,7 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[LogReader]:
         _swap(path, schema.database_path(draft), kept_as="replaced")
         with translated(f"write to {data_dir}"):  # last, so that a copy of a node never starts with its old promise
             (data_dir / ANOTHER_INSTANCE_NAME).unlink(missing_ok=True)
+            (data_dir / FORK_NAME).unlink(missing_ok=True)
             sync_directory(data_dir)
 
 

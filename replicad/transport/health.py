@@ -14,10 +14,10 @@ from replicad.errors import NotFound
 from replicad.log.parsing import parse_request
 from replicad.node.runtime import Runtime
 from replicad.transport.gate import Context
-from replicad.wire.health import POSTS
+from replicad.wire.health import POSTS, SYNC
 from replicad.wire.v1 import health_pb2 as pb
 
-SERVICES = ("", POSTS, "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
+SERVICES = ("", POSTS, SYNC, "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
 WATCH_S = 0.1  # between two checks of a Watch: readiness also ends without an event, when heartbeats stop
 
 _STATUS = pb.HealthCheckResponse
@@ -26,6 +26,7 @@ _STATUS = pb.HealthCheckResponse
 _OBSTACLES = {
     Obstacle.NOT_OPEN: "the master is {state}",
     Obstacle.DISK_FULL: "the master's disk is full",
+    Obstacle.DISK_STALLED: "the master's disk is stalled",
     Obstacle.MIN_NODES: "the master reaches fewer voters than min_nodes",
     Obstacle.NO_MAJORITY: "the master has no majority",
     Obstacle.WRITE_CONCERN: "the master has fewer voters than write_concern.default",
@@ -39,23 +40,42 @@ def why_no_posts(runtime: Runtime) -> str:
         return "the node is changing its role"
     if not isinstance(machine, Worker):
         return _OBSTACLES[obstacle].format(state=machine.state.value) if (obstacle := machine.obstacle) else ""
-    if not machine.known_master(asyncio.get_running_loop().time()):
+    now = asyncio.get_running_loop().time()
+    if not machine.known_master(now):
         return "the node hears no master"
+    if not machine.gets_log(now):
+        return "the node gets no log from the master"
+    if not machine.can_call_master:
+        return "the node cannot forward posts to the master"
     return "" if machine.master_can_commit else "the master cannot commit posts"
 
 
-class Health:
-    """The gRPC health service. POSTS is readiness; the other services are liveness: SERVING until the node stops."""
+def why_not_in_sync(runtime: Runtime) -> str:
+    """Return why this node cannot stand in for another one that restarts; "" if it can."""
+    machine = runtime.machine
+    if runtime.is_in_sync:
+        return ""
+    if not isinstance(machine, Worker):
+        return why_no_posts(runtime)
+    if not machine.gets_log(asyncio.get_running_loop().time()):
+        return "the node gets no log from a master"
+    if machine.election.unfit or runtime.monitor.observed.disk_of(machine.settings.node):
+        return "the node's disk is full, damaged or slow"
+    return "the node has not caught up with the master"
 
-    def __init__(self, why_no_posts: Callable[[], str]) -> None:
-        self._why_no_posts = why_no_posts
+
+class Health:
+    """The gRPC health service. Services other than POSTS and SYNC are liveness: SERVING until the node stops."""
+
+    def __init__(self, why_no_posts: Callable[[], str], why_not_in_sync: Callable[[], str] = str) -> None:
+        self._why_not = {POSTS: why_no_posts, SYNC: why_not_in_sync}
         self.stopping = False
 
     def why_not_serving(self, service: str) -> str:
         """Return why one of SERVICES is NOT_SERVING; "" if it is SERVING."""
         if self.stopping:
             return "the node is stopping"
-        return self._why_no_posts() if service == POSTS else ""
+        return self._why_not[service]() if service in self._why_not else ""
 
     def _response(self, service: str) -> bytes:
         if service not in SERVICES:

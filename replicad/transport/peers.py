@@ -12,7 +12,7 @@ import itertools
 import random
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, cast
 
 import grpc
@@ -48,6 +48,7 @@ RECONNECT_MIN_S, RECONNECT_MAX_S = 0.1, 5.0  # between two tries to reach a work
 ELECTION_RECONNECT_S = 1.0  # the longest such wait of a node without a master
 REFUSED_S = 60.0  # until a worker that was refused tries again: other nodes may not list it yet, or not any more
 REDIAL_EVERY_S = 2.0  # between two workers; a worker on the same machine is in sync again after a tenth of it
+HURRIED_S = 1.0  # left for a connection attempt from before a repair of the network; TCP would wait longer to retry
 HANG_UP_S = 1.0  # to send the last frames; a peer that hangs would otherwise keep the stream open
 
 
@@ -152,6 +153,7 @@ class Dialer:
         self._node, self._runtime, self._live, self._tls, self._log = node, runtime, live, tls, log
         self._outbox: Outbox | None = None
         self._redials = 0
+        self._attempt: asyncio.Timeout | None = None  # of the connection attempt in progress
         self._reconnect_now = asyncio.Event()
         self._rng = random.Random()  # noqa: S311 - jitter
 
@@ -165,10 +167,15 @@ class Dialer:
         if self._outbox is not None:
             self._outbox.hang_up(reason)
 
-    def reconnect_now(self) -> None:
-        """Skip the rest of the delay before the next attempt."""
+    def reconnect_now(self, *, has_called: bool = False) -> None:
+        """Skip the rest of the delay before the next attempt.
+
+        If the node ``has_called`` this one, the network works, so an attempt in progress gets little more time.
+        """
         if self._outbox is None:
             self._reconnect_now.set()
+        if has_called and self._attempt is not None and self._attempt.when() is None:
+            self._attempt.reschedule(asyncio.get_running_loop().time() + HURRIED_S)
 
     async def run(self) -> None:
         """Connect again and again, until cancelled. Back off with jitter while the node is unreachable or refuses."""
@@ -191,6 +198,18 @@ class Dialer:
                     await self._reconnect_now.wait()
             self._reconnect_now.clear()
 
+    async def _connect(
+        self, connecting: AbstractAsyncContextManager[aio.Channel], stack: AsyncExitStack
+    ) -> aio.Channel:
+        """Return the channel. Raises ConnectionError, also if :meth:`reconnect_now` has ended the attempt."""
+        try:
+            async with asyncio.timeout(None) as self._attempt:
+                return await stack.enter_async_context(connecting)
+        except TimeoutError:
+            raise ConnectionError("no answer to a connection attempt") from None
+        finally:
+            self._attempt = None
+
     async def _stream(self) -> tuple[bool, str]:
         """Run one stream, from the connection attempt to its end. Return whether it was useful, and why it ended.
 
@@ -203,7 +222,7 @@ class Dialer:
             try:
                 config = self._live.config
                 connecting = connected(self._node, self._tls, timeout_s=config.timeouts.unhealthy_s)
-                channel = await stack.enter_async_context(connecting)
+                channel = await self._connect(connecting, stack)
                 replicate: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(REPLICATE)
                 call = replicate(aiter(outbox), metadata=token_metadata(config))
                 is_up, self._outbox = True, outbox
@@ -291,7 +310,7 @@ class Peers:
         """Connect soon to node ``name``, or to all: it has connected to this node, or this node needs answers now."""
         for dialer in self._dialers.values():
             if name in (None, dialer.name):
-                dialer.reconnect_now()
+                dialer.reconnect_now(has_called=name is not None)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._stopping.discard(task)

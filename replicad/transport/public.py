@@ -108,7 +108,7 @@ class PublicMethods:
             else:
                 page = pb.ListResponse(next_offset=query.from_offset)
                 await self._fill(page, query, stop, share)
-                page.has_more = page.next_offset < stop
+                page.has_more, page.stale = page.next_offset < stop, self._reading.is_stale(query.level)
                 response = page.SerializeToString()
             yield response
 
@@ -121,6 +121,7 @@ class PublicMethods:
             page = pb.TailResponse(next_offset=offset)
             with closing(self._reading.quota.share(author)) as share:
                 await self._fill(page, query, await runtime.visible_size(query.level), share)
+                page.stale = self._reading.is_stale(query.level)
                 yield page.SerializeToString()
             offset = page.next_offset
             del page  # free the memory during the wait

@@ -62,6 +62,7 @@ class ReadMethods:
 
     async def _list(self, request: bytes, share: Share) -> AsyncGenerator[bytes, None]:
         query = parse_request(pb.ListRequest, request)
+        level = query.level
         stop = await self.readable_size(query.level, query.min_offset + 1 if query.HasField("min_offset") else 0)
         commit_size = await self._runtime.visible_size("committed")
         left = query.limit or MAX_INT64
@@ -78,7 +79,7 @@ class ReadMethods:
             reading = self.read(share, offset, stop, since_ms, until_ms)  # read ahead while this part is sent
             held_bytes = _size_bytes(batches)
             bodies, left = cut_bodies(batches, query.from_offset, stop, left)
-            response = encode_list_response(commit_size, bodies)
+            response = self._response(level, commit_size, bodies)
             del batches, bodies  # free the memory before the response is sent
             yield response
             del response
@@ -88,7 +89,7 @@ class ReadMethods:
         if since_ms is None and offset < stop and left > 0:
             raise await self.missing(share, offset)
         if not sent:
-            yield encode_list_response(commit_size, [])  # an empty response still carries the commit size
+            yield self._response(level, commit_size, [])  # an empty response still carries the commit size
 
     def tail(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
         """Handle Tail. The first response is empty and tells the client that it was accepted."""
@@ -99,16 +100,16 @@ class ReadMethods:
         query = parse_request(pb.TailRequest, request)
         level = await self._level(query.level, LEVELS[:2])
         offset = query.from_offset
-        yield encode_list_response(await self._runtime.visible_size("committed"), [])
+        yield self._response(level, await self._runtime.visible_size("committed"), [])
         while True:
             if not await self._runtime.wait_for_size(level, offset + 1, TAIL_HEARTBEAT_S):
-                yield encode_list_response(await self._runtime.visible_size("committed"), [])
+                yield self._response(level, await self._runtime.visible_size("committed"), [])
                 continue
             stop = await self._runtime.visible_size(level)
             commit_size = await self._runtime.visible_size("committed")
             if stop <= offset:  # committed, but the full disk cannot record that, so it is not visible yet
                 await asyncio.sleep(TAIL_HEARTBEAT_S)
-                yield encode_list_response(commit_size, [])
+                yield self._response(level, commit_size, [])
             while offset < stop:
                 batches = await self.read(share, offset, stop, None, None)
                 if not batches:
@@ -116,11 +117,19 @@ class ReadMethods:
                 held_bytes = _size_bytes(batches)
                 bodies, _ = cut_bodies(batches, offset, stop, MAX_INT64)
                 offset = min(stop, batches[-1].end)
-                response = encode_list_response(commit_size, bodies)
+                response = self._response(level, commit_size, bodies)
                 del batches, bodies
                 yield response
                 del response
                 share.give(held_bytes)
+
+    def _response(self, level: str, commit_size: int, bodies: list[bytes]) -> bytes:
+        return encode_list_response(commit_size, bodies, stale=self.is_stale(level))
+
+    def is_stale(self, level: str) -> bool:
+        """Return whether other nodes may have more records. Raises Unavailable if they have another history."""
+        self._runtime.check_readable(level)
+        return not self._runtime.is_in_sync
 
     async def readable_size(self, level: str, least: int) -> int:
         """Return where a List at this level ends, once that is at least ``least``. Raises ServiceError."""
@@ -133,6 +142,7 @@ class ReadMethods:
         level = level or "committed"
         if level not in allowed:
             raise BadRequest(f"level {level[:32]!r} is not one of {', '.join(allowed)}")
+        self._runtime.check_readable(level)
         if level == "linearizable":
             await confirm_master(self._runtime, self._live.config, "a linearizable read", READ_WAIT_S)
         return level

@@ -28,7 +28,7 @@ from replicad.transport.auditing import Auditing
 from replicad.transport.control import ControlMethods
 from replicad.transport.forwarding import Forwarder
 from replicad.transport.gate import ErrorEncoder, Gate, StreamingMethod, UnaryMethod, options
-from replicad.transport.health import Health, why_no_posts
+from replicad.transport.health import Health, why_no_posts, why_not_in_sync
 from replicad.transport.peers import Acceptor
 from replicad.transport.posting import FRAME_BYTES, PostMethods
 from replicad.transport.public import PUBLIC, PublicMethods
@@ -69,7 +69,7 @@ class Server:
         self._live, self._runtime, self._on_peer, self._log, self._tls = live, runtime, on_peer, log, tls
         for logger in ("grpc._cython.cygrpc", "asyncio"):  # older releases of gRPC log through asyncio
             logging.getLogger(logger).addFilter(_is_relevant)
-        self.health = Health(partial(why_no_posts, runtime))
+        self.health = Health(partial(why_no_posts, runtime), partial(why_not_in_sync, runtime))
         self._gate = Gate(live, runtime.turns, log=log, admit=tls.admit if tls else lambda _: None)
         self.authenticate = self._gate.authenticate
         self.posting = PostMethods(runtime, live, self._gate)
@@ -99,6 +99,11 @@ class Server:
     def is_open(self) -> bool:
         """Return whether no principals are configured. Without TLS every caller is then accepted, with TLS none."""
         return self._gate.access.principals.is_open
+
+    @property
+    def forwarding_failures(self) -> int:
+        """The calls since the start that this node could not forward to the master, or whose answer it has lost."""
+        return self._forwarder.failures
 
     @property
     def refused_logins(self) -> Counter[str]:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from replicad import __version__
 from replicad.config.live import LiveConfig
 from replicad.core.master import Master
+from replicad.core.progress import Lag
 from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DamagedError, NotFound, Unavailable
 from replicad.log.parsing import parse_request
@@ -87,32 +88,34 @@ class StatusMethods:
             heard_ms=heard_ms,
             log_id=f"{log.membership.log_id:016x}",
             time_ms=int(time.time() * 1000),
+            problems=[pb.Problem(**problem._asdict()) for problem in runtime.problems],
             **self._node_state()._asdict(),
         )
         if isinstance(machine, Master):
-            response.spare, response.successor = spare_voters(machine), machine.switchover_target
+            response.spare, response.successor = machine.spare, machine.switchover_target
             response.obstacle, response.refusal = machine.obstacle or "", why_no_posts(runtime)
         return response
 
     def _nodes(self, machine: Master | Worker, master: str) -> list[pb.NodeStatus]:
-        config = self._live.config
+        config, monitor = self._live.config, self._runtime.monitor
+        linked = monitor.observed.reached_by(config.node, self._runtime.links)
         nodes = []
         for node in config.nodes:
             keys = [pb.NodeKey(key_id=key.key_id, until=key.until) for key in keys_of(node)]
             address = address_for_caller(node)
             seen = pb.NodeStatus(name=node.name, address=address, role="worker", health="unknown", keys=keys)
             seen.no_vote, seen.priority = not node.voter, node.priority
-            seen.link_down = node.name != config.node and node.name not in self._runtime.links
+            seen.link_down = node.name != config.node and node.name not in linked
+            seen.calls = monitor.is_called_by(node.name)
             if node.name == config.node:
                 seen.role, seen.health, seen.size = role_of(machine), "self", machine.log.stored_size
                 seen.partial, seen.ready = machine.log.membership.partial, isinstance(machine, Master)
             elif isinstance(machine, Master):
                 worker = machine.workers[node.name]
-                seen.health, seen.size, seen.detail = (
-                    worker.health.value,
-                    worker.acked_size,
-                    worker.fault or worker.detail,
-                )
+                seen.health, seen.size = worker.shown_health.value, worker.acked_size
+                seen.detail = worker.fault or worker.detail
+                if not seen.detail and worker.lag is not Lag.IN_TIME:
+                    seen.detail = f"it is {machine.lag_s(worker):.0f} s behind"
                 seen.lag = max(0, machine.log.stored_size - worker.acked_size)
                 seen.partial, seen.ready = worker.partial, worker.is_ready
             elif node.name == master:
@@ -129,6 +132,7 @@ class StatusMethods:
         if not (1 <= len(message_id) <= MAX_ID_BYTES and message_id.isascii() and message_id.isprintable()):
             raise BadRequest(f"invalid id: an id has 1 to {MAX_ID_BYTES} characters of printable ASCII")
         runtime, machine = self._runtime, self._runtime.machine
+        runtime.check_readable("committed")
         offset = await self._offset(message_id, principal)
         if offset is None:
             await confirm_master(runtime, self._live.config, f"outcome of id {message_id!r}", READ_WAIT_S)
@@ -171,13 +175,6 @@ class StatusMethods:
                 return leaf
         text = f"{self._live.config.node} has truncated uncommitted records since, including {message_id!r}"
         raise Unavailable(f"{text}; ask the master")
-
-
-def spare_voters(master: Master) -> int:
-    """Return how many voters may still fail; negative if the master has no majority."""
-    voters = master.settings.voter_list
-    ready = sum(worker.is_ready for name, worker in master.workers.items() if name in voters)
-    return 1 + ready - master.settings.commit_quorum
 
 
 def rss_bytes() -> int:

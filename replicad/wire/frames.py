@@ -7,7 +7,7 @@ of a known kind, that numbers are in range, and that hashes have the right lengt
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import fields
 from typing import Any, cast
 
@@ -37,6 +37,8 @@ from replicad.log.parsing import malformed, parse_peer
 from replicad.log.splice import bytes_field, integer_field
 from replicad.log.tree import HASH_BYTES
 from replicad.wire.v1 import replication_pb2 as pb
+
+MAX_NAMES = 64  # in a list of a Ping: more than a cluster has nodes
 
 #: The field of the ``kind`` oneof for each frame.
 _MASTER_KINDS: dict[str, type[MasterFrame]] = {
@@ -163,6 +165,12 @@ def _int64(value: int) -> int:
     return value
 
 
+def _names(values: Sequence[str]) -> tuple[str, ...]:
+    if len(values) > MAX_NAMES:
+        raise malformed(f"a list has {len(values)} names, more than {MAX_NAMES}")
+    return tuple(values)
+
+
 def _root(value: bytes) -> bytes:
     if len(value) != HASH_BYTES:
         raise malformed(f"a root has {len(value)} bytes, expected {HASH_BYTES}")
@@ -173,6 +181,7 @@ def _root(value: bytes) -> bytes:
 _CHECKS: dict[str, Callable[[Any], Any]] = {
     **dict.fromkeys(("epoch", "last_epoch", "promised_epoch", "log_id"), _int64),
     **dict.fromkeys(("size", "commit_size", "from_offset", "max_bytes"), _int64),
+    **dict.fromkeys(("links_down", "digests"), _names),
     "root": _root,
     "batches": _batches,
 }

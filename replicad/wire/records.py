@@ -77,9 +77,11 @@ def _restored(*values: Any) -> Record:
 _make_record = cast("partial[Record]", partial(tuple.__new__, Record))
 
 
-def encode_list_response(commit_size: int, bodies: Sequence[bytes]) -> bytes:
+def encode_list_response(commit_size: int, bodies: Sequence[bytes], *, stale: bool = False) -> bytes:
     """Encode a ListResponse message without parsing the bodies; each is copied once."""
     parts = integer_field(_COMMIT_SIZE_FIELD, commit_size)
+    if stale:
+        parts += integer_field(log_pb2.ListResponse.STALE_FIELD_NUMBER, 1)
     for body in bodies:
         parts += bytes_field(_RECORDS_FIELD, (body,))
     return b"".join(parts)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import signal
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -15,17 +16,20 @@ from pathlib import Path
 import pytest
 
 from replicad.client import Client
+from replicad.config.principals import Role
 from replicad.dev import DevCluster
 from replicad.dev.layout import CLUSTER
 from replicad.errors import ServiceError
 from replicad.storage.bootstrap import mark_new_cluster
 from tests.support.commandline import CommandLine
-from tests.support.nodes import TOKEN, edit, running_cluster
+from tests.support.gateway import add_token
+from tests.support.nodes import TOKEN, edit, events, running_cluster
 from tests.support.ports import free_ports
 from tests.support.prometheus import DASHBOARD, RANGE, Prometheus, running_prometheus
+from tests.support.scraping import get
 from tests.support.shared_clusters import reset_cluster
 from tests.support.small_disk import fill, make_room, small_disk
-from tests.support.waiting import PATIENCE_S
+from tests.support.waiting import PATIENCE_S, eventually_true
 
 pytestmark = pytest.mark.skipif(shutil.which("prometheus") is None, reason="prometheus is not installed")
 
@@ -147,6 +151,29 @@ def test_a_worker_catches_up_too_slowly(prometheus: Prometheus, three: DevCluste
     three.start("node-1", "node-3", wait=False)
     (alert,) = prometheus.wait_for_alerts("ReplicadWorkerBehind")
     assert alert["labels"]["name"] == "node-3"
+
+    # A rolling restart must wait for this node, and a load balancer need not.
+    port, cli = three.node("node-3").metrics_address, CommandLine.of(three)
+    eventually_true(lambda: cli.objects("status")[0]["verdict"]["reason"] == "node_behind", what="the verdict")
+    assert cli.objects("status")[0]["spare"] == 0
+    assert get(port, "/syncz") == (503, "the node has not caught up with the master\n")
+    eventually_true(lambda: get(port, "/readyz")[0] == 200, what="the node is ready")
+    eventually_true(lambda: get(three.node("node-2").metrics_address, "/syncz")[0] == 200, what="node-2 is in sync")
+
+
+def test_one_node_still_accepts_a_revoked_token(prometheus: Prometheus, three: DevCluster, tmp_path: Path) -> None:
+    node, cli = three.node("node-2"), CommandLine.of(three)
+    add_token(tmp_path / "tokens.yaml", "revoked", Role.WRITER)
+    edit(node, tokens_file=str(tmp_path / "tokens.yaml"))
+    three.send_signal(node.name, signal.SIGHUP)
+    (alert,) = prometheus.wait_for_alerts("ReplicadNodeProblem")
+    assert (alert["labels"]["instance"], alert["labels"]["reason"]) == (node.metrics_address, "settings_differ")
+
+    text = "its settings differ from those of node-1, node-3: principals"
+    assert cli.objects("status")[0]["verdict"]["summary"] == f"node-2 needs attention: {text}"
+    doctor = cli.run("doctor", "--config", str(three.master.config_file), "--timeout", "30s", "--output", "json")
+    assert any(each["result"] == "warning" and text in each["message"] for each in doctor.objects)
+    assert "settings_differ" in events(node)
 
 
 def test_a_workers_disk_fills_up(prometheus: Prometheus, three: DevCluster, client: Client) -> None:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections import Counter
+from contextlib import aclosing
 from pathlib import Path
 
+from replicad.client import AsyncClient
 from replicad.config.principals import Role
 from replicad.dev import DevCluster
 from replicad.net.guard import AUTH_FAILURES, AUTH_WAITING, LOCKED_OUT
@@ -67,18 +69,23 @@ async def test_posts_and_streams_leave_a_node_that_is_cut_off_or_silent(cluster:
     await asyncio.to_thread(cluster.stop, cut_off.name)
     await asyncio.to_thread(cluster.start, cut_off.name, wait=False)
     env, label = {"REPLICAD_ADDRESS": f"{elsewhere},{worker.address},{master.address}"}, f"run={new_id()}"
-    with running_gateway(tmp_path, env, cluster__IDLE_PAGES=2, cluster__TIMEOUT_S=PATIENCE_S) as gateway:
+    with running_gateway(tmp_path, env, cluster__TIMEOUT_S=PATIENCE_S) as gateway:
         await gateway.connected(3)
         async with gateway.client() as http, http.stream(f"header={label}") as events:
+            assert not (await http.get("/v1/records?limit=1")).json["stale"]
             first = await http.post(b"", PATIENT_POST | {"Replicad-Headers": label})
             assert first.status in (200, 201), first
             assert (await events.record())["id"] == first.json["id"]
+
+    client = AsyncClient(env["REPLICAD_ADDRESS"], token=TOKEN, timeout_s=PATIENCE_S)
+    async with client, aclosing(client.tail(first.json["offset"])) as records:
+        assert (await anext(records)).id == first.json["id"]
 
     edit(cut_off, listen=cut_off.address)
     await asyncio.to_thread(cluster.restart, cut_off.name)
     env = {"REPLICAD_ADDRESS": f"{worker.address},{master.address}"}
     (tmp_path / "log").unlink()
-    with running_gateway(tmp_path, env, cluster__IDLE_PAGES=1000, cluster__TIMEOUT_S=PATIENCE_S) as gateway:
+    with running_gateway(tmp_path, env, cluster__TIMEOUT_S=PATIENCE_S) as gateway:
         await gateway.connected(2)
         async with gateway.client() as http, http.stream(f"header={label}") as events:
             assert (await events.record())["id"] == first.json["id"]

@@ -156,6 +156,15 @@ def test_after_a_fork_an_operator_chooses_one_history_and_resubmits_the_other(ow
     eventually_true(
         lambda: any("reset --follow" in each.log_file.read_text() for each in own.nodes), what="the remedy is logged"
     )
+    eventually_true(lambda: "fork" in events(node) and (node.data_dir / "fork").exists(), what="the node is told")
+    assert cli.objects("status")[0]["verdict"]["reason"] == "fork"
+
+    own.stop()
+    own.start(node.name, wait=False)  # alone, so that only its disk can tell it
+    only_there = ("--address", node.address)
+    eventually_true(lambda: "lost" in cli.run("list", *only_there, "--level", "local").out, what="the node serves")
+    assert "refuses reads: fork" in cli.fails(ExitCode.TRY_AGAIN, "list", *only_there, "--timeout", "1s")["message"]
+    own.start("node-1", "node-2")
 
     own.stop(node.name)
     [followed] = cli.objects("reset", *config_of(node), "--follow", "node-2")

@@ -15,7 +15,7 @@ from replicad.errors import ExitCode
 from tests.faults.release import previous_release
 from tests.support.commandline import CommandLine
 from tests.support.gateway import running_gateway
-from tests.support.nodes import PATIENT, edit, running_cluster
+from tests.support.nodes import PATIENT, edit, events, running_cluster
 from tests.support.scraping import PATIENT_PORT, get, samples_in
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
@@ -74,6 +74,27 @@ async def test_two_voters_with_one_dead_are_critical_everywhere(tmp_path: Path) 
         await assert_critical(cluster, tmp_path, "no_majority", "start node-2")
         wait_for_readiness(master, 503, "the master has no majority")
         assert samples_in(get(master.metrics_address, "/metrics")[1])["accepts_posts"] == 0
+
+
+def test_an_idle_cluster_finds_disks_that_hang(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "tests.support.hanging_node"]
+    with running_cluster(tmp_path, metrics=True, settings=PATIENT, command=command) as cluster:
+        cli, (master, *workers) = CommandLine.of(cluster), cluster.nodes
+        size = status_of(cluster.layout, master).size
+        for worker in workers:
+            worker.config_file.with_name("hang").touch()
+        wait_for_readiness(master, 503, "the master has no majority")
+        status = cli.run("status", "--output", "json")
+        assert (status.code, status.error["reason"]) == (ExitCode.NO_POSTS, "no_majority")
+        assert "node-3: its disk is " in status.error["message"]
+        assert [each["health"] for each in status.objects] == ["HEALTHY", "DEGRADED", "DEGRADED"]
+        for worker in workers:
+            eventually_true(lambda node=worker: "disk_stalled" in events(node), what="the log line")  # type: ignore[misc]
+            assert samples_in(get(worker.metrics_address, "/metrics")[1])['problem{reason="disk_stalled"}'] == 1
+            assert get(worker.metrics_address, "/syncz") == (503, "the node's disk is full, damaged or slow\n")
+            worker.config_file.with_name("hang").unlink()
+        eventually_true(lambda: cli.run("status").out.count("all is well"), what="the disks work again")
+        assert status_of(cluster.layout, master).size == size, "no probe adds a record"
 
 
 def test_a_worker_is_ready_only_while_the_default_write_concern_can_be_met(tmp_path: Path) -> None:

@@ -12,11 +12,13 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
 
-from replicad.core import admission, election, election_rules, instances, master, opening, worker
+from replicad.core import admission, election, election_rules, instances, master, opening, switchover, worker
 from replicad.core.admission import Posts
 from replicad.core.common_prefix import PrefixSearch
 from replicad.core.effects import Effect, Send
 from replicad.core.election import Election
+from replicad.core.giving_way import GivingWay
+from replicad.core.health import Observed
 from replicad.core.instances import Instances
 from replicad.core.master import Master
 from replicad.core.messages import Ack, AppendBatch, Prepare, TimeoutNow, Truncate
@@ -139,7 +141,7 @@ def a_reader_is_shown_a_commit_size_that_is_not_on_disk() -> list[Replacement]:
 # --- epochs -----------------------------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=20)
+@breakage(within_seeds=20, seed=2)
 def a_worker_answers_before_its_promise_is_on_disk() -> list[Replacement]:
     original = Worker._prepare
 
@@ -150,7 +152,7 @@ def a_worker_answers_before_its_promise_is_on_disk() -> list[Replacement]:
     return [(Worker, "_prepare", prepare)]
 
 
-@breakage(within_seeds=200)
+@breakage(within_seeds=200, seed=6)
 def a_promise_is_forgotten_by_a_restart() -> list[Replacement]:
     original = Cluster.loaded
 
@@ -161,7 +163,7 @@ def a_promise_is_forgotten_by_a_restart() -> list[Replacement]:
     return [(Cluster, "loaded", loaded)]
 
 
-@breakage(within_seeds=200, seed=4)
+@breakage(within_seeds=200, seed=6)
 def a_lower_epoch_than_the_promised_one_is_followed() -> list[Replacement]:
     return [(election_rules, "epoch_refusal", lambda *_, **__: "")]
 
@@ -171,7 +173,7 @@ def a_master_opens_without_promises() -> list[Replacement]:
     return [edited(Opening, "_collect_promises", "self._counted()", "set(self._voters)")]
 
 
-@breakage(within_seeds=200, seed=12)
+@breakage(within_seeds=200, seed=6)
 def a_master_opens_without_fetching_a_missing_tail() -> list[Replacement]:
     return [(opening, "_log_position", lambda promise: (0, 0))]
 
@@ -186,7 +188,7 @@ def a_restarted_master_gives_way_to_nobody() -> list[Replacement]:
     return [edited(Election, "_obstacle", "epoch > log.last_epoch", "False")]
 
 
-@breakage(within_seeds=150, seed=20, fault_mix="slow-disks")
+@breakage(within_seeds=150, seed=4, fault_mix="slow-disks")
 def a_master_hands_over_before_the_other_has_all() -> list[Replacement]:
     original = Master._advance_switchover
 
@@ -199,7 +201,7 @@ def a_master_hands_over_before_the_other_has_all() -> list[Replacement]:
     return [(Master, "_advance_switchover", hand_on)]
 
 
-@breakage(within_seeds=50, fault_mix="manual-failover")
+@breakage(within_seeds=50, seed=3, fault_mix="manual-failover")
 def a_master_that_learns_of_a_higher_epoch_goes_on() -> list[Replacement]:
     return [(Master, "_superseded", lambda self, epoch, master: [])]
 
@@ -209,7 +211,7 @@ def a_master_begins_in_the_epoch_that_it_had() -> list[Replacement]:
     return [edited(Master, "__init__", "lead.above_epoch) + 1", "lead.above_epoch, 1)")]
 
 
-@breakage(within_seeds=100, seed=17)
+@breakage(within_seeds=100, seed=6)
 def a_master_that_steps_down_takes_back_its_promise() -> list[Replacement]:
     original = Node.turn_written
 
@@ -220,7 +222,7 @@ def a_master_that_steps_down_takes_back_its_promise() -> list[Replacement]:
     return [(Node, "turn_written", turn_written)]
 
 
-@breakage(within_seeds=100, seed=14)
+@breakage(within_seeds=100, seed=6)
 def the_next_machine_begins_before_the_disk_is_done() -> list[Replacement]:
     return [(disk.Disk, "write", _turn_at_once(disk.Disk.write))]
 
@@ -235,7 +237,7 @@ def _turn_at_once(original: Callable[..., None]) -> Callable[..., None]:
     return write
 
 
-@breakage(within_seeds=300, seed=50, fault_mix="duel")
+@breakage(within_seeds=300, seed=25, fault_mix="duel")
 def a_master_that_a_voter_can_not_follow_keeps_its_epoch() -> list[Replacement]:
     return [edited(Master, "_superseded", "self._step_down(text, Follow(epoch, self.settings.node, text))", "[]")]
 
@@ -243,12 +245,12 @@ def a_master_that_a_voter_can_not_follow_keeps_its_epoch() -> list[Replacement]:
 # --- logs that part ---------------------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=200, seed=18)
+@breakage(within_seeds=200, seed=9)
 def records_are_dropped_without_quarantine() -> list[Replacement]:
     return [(disk.Disk, "_quarantine", lambda self, size: None)]
 
 
-@breakage(within_seeds=200, seed=36)
+@breakage(within_seeds=200, seed=15)
 def logs_are_truncated_without_comparing_roots() -> list[Replacement]:
     def init(self: PrefixSearch, *, low: int, high: int) -> None:
         self._low, self._differs, self._compared, self.next_size = high, high + 1, True, None
@@ -259,7 +261,7 @@ def logs_are_truncated_without_comparing_roots() -> list[Replacement]:
 # --- checks -----------------------------------------------------------------------------------------------------
 
 
-@breakage(within_seeds=200, seed=12)
+@breakage(within_seeds=200, seed=62)
 def a_worker_does_not_verify_signatures() -> list[Replacement]:
     return [(Keyring, "check", lambda self, batch, statement: None)]
 
@@ -307,7 +309,7 @@ def a_new_list_of_voters_is_all_that_counts() -> list[Replacement]:
     return [(OwnLog, "lists_in_force", lambda self, configured: (configured,))]
 
 
-@breakage(within_seeds=150, seed=5, fault_mix="new-nodes")
+@breakage(within_seeds=150, seed=3, fault_mix="new-nodes")
 def lists_before_the_last_are_forgotten_though_it_never_took_effect() -> list[Replacement]:
     def lists(self: OwnLog, configured: VoterList) -> tuple[VoterList, ...]:
         return lists_in_force(self.lists, committed=True, configured=configured)
@@ -315,12 +317,12 @@ def lists_before_the_last_are_forgotten_though_it_never_took_effect() -> list[Re
     return [(OwnLog, "lists_in_force", lists)]
 
 
-@breakage(within_seeds=150, fault_mix="new-nodes")
+@breakage(within_seeds=150, seed=2, fault_mix="new-nodes")
 def an_epoch_opens_without_the_commit_quorum_of_the_list_before() -> list[Replacement]:
     return [edited(Opening, "_await_first_record", "in self.lists", "in [self._voters]")]
 
 
-@breakage(within_seeds=150, seed=24, fault_mix="new-nodes")
+@breakage(within_seeds=150, seed=3, fault_mix="new-nodes")
 def records_that_were_put_aside_still_say_who_votes() -> list[Replacement]:
     original = OwnLog.reset
 
@@ -345,12 +347,12 @@ def there_is_no_duplicate_check() -> list[Replacement]:
     return [(RecentIds, "all_new", lambda self, ids: True)]
 
 
-@breakage(within_seeds=1000, seed=4)
+@breakage(within_seeds=1000, seed=6)
 def ids_that_an_opening_master_fetched_are_not_known() -> list[Replacement]:
     return [(RecentIds, "fetched", lambda self, ids: None)]
 
 
-@breakage(within_seeds=500, seed=8)
+@breakage(within_seeds=500, seed=19)
 def ids_that_the_disk_was_not_asked_about_pass_for_new() -> list[Replacement]:
     original = Posts.ids_found
 
@@ -371,7 +373,7 @@ def a_post_that_times_out_is_told_that_it_is_not_applied() -> list[Replacement]:
     return [(admission, "_timeout_error", late)]
 
 
-@breakage(within_seeds=300, seed=10)
+@breakage(within_seeds=300, seed=8)
 def a_deposed_master_says_not_applied_for_what_it_has_sent() -> list[Replacement]:
     original = Posts.abandon
 
@@ -419,7 +421,7 @@ def an_epoch_begins_before_what_was_fetched_is_on_disk() -> list[Replacement]:
     return [edited(Opening, "_is_writing", " or self._log.stored_size < self._log.tip", "")]
 
 
-@breakage(within_seeds=300, seed=33, fault_mix="duel")
+@breakage(within_seeds=300, seed=1, fault_mix="duel")
 def a_promise_for_a_lower_epoch_counts_for_a_higher() -> list[Replacement]:
     return [
         edited(Node, "_turn", "if self.is_master", "if False"),
@@ -459,6 +461,7 @@ def a_log_is_truncated_again_in_an_epoch_that_it_agreed_in() -> list[Replacement
 def an_opening_master_waits_for_a_source_that_is_gone() -> list[Replacement]:
     return [
         edited(Opening, "step", "self._drop_source()", "pass"),
+        (Opening, "_skip_stuck_source", lambda *_: []),
         edited(Master, "_deadlines", "settings.unhealthy_s", "1e9"),
     ]
 
@@ -471,12 +474,12 @@ def a_voter_always_grants_its_pre_vote() -> list[Replacement]:
     return [edited(Election, "own_reply", "not self.hears_master(now) and ", "")]
 
 
-@breakage(within_seeds=200, seed=2, fault_mix="broken-links")
+@breakage(within_seeds=200, seed=6, fault_mix="broken-links")
 def one_pre_vote_too_few_is_enough() -> list[Replacement]:
     return [edited(Election, "_obstacle", "has_majority(each, granted)", "len(granted) >= len(each) // 2")]
 
 
-@breakage(within_seeds=200, seed=21, fault_mix="killed-voter", nodes=3)
+@breakage(within_seeds=200, seed=49, fault_mix="killed-voter", nodes=3)
 def pre_votes_of_ended_streams_count() -> list[Replacement]:
     return [edited(Election, "down", "self._replies.pop(peer, None)", "pass")]
 
@@ -496,19 +499,19 @@ def a_master_hears_only_acknowledgements() -> list[Replacement]:
     return [(Progress, "asked", lambda self, now: None)]
 
 
-@breakage(within_seeds=200, seed=8, fault_mix="paused-master")
+@breakage(within_seeds=200, seed=16, fault_mix="paused-master")
 def a_master_checks_its_majority_after_the_event() -> list[Replacement]:
     return [edited(Master, "step", "now >= self._check_at", "isinstance(event, Tick)")]
 
 
-@breakage(within_seeds=200, fault_mix="broken-links")
+@breakage(within_seeds=200, seed=6, fault_mix="broken-links")
 def a_master_without_a_majority_keeps_its_role() -> list[Replacement]:
     return [edited(Master, "_deadlines", "if settings.elects", "if False")]
 
 
 @breakage(within_seeds=200, fault_mix="hung-disk")
 def a_master_whose_disk_hangs_keeps_its_role() -> list[Replacement]:
-    return [(master, "HUNG_DISK_TIMEOUTS", 1000)]
+    return [(master, "HUNG_DISK_TIMEOUTS", 1000), (GivingWay, "decide", lambda *_: None)]
 
 
 @breakage(within_seeds=200, fault_mix="firewall")
@@ -526,7 +529,7 @@ def an_opening_is_never_given_up() -> list[Replacement]:
     return [edited(Master, "_deadlines", "settings.unhealthy_s", "1e9")]
 
 
-@breakage(within_seeds=200, seed=5, fault_mix="slow-disks", nodes=3)
+@breakage(within_seeds=200, seed=23, fault_mix="slow-disks", nodes=3)
 def a_node_with_a_full_disk_campaigns() -> list[Replacement]:
     return [edited(Election, "_own_obstacle", "if self.unfit", "if False")]
 
@@ -559,7 +562,7 @@ def a_voter_becomes_whole_without_the_probe() -> list[Replacement]:
     return [edited(Replication, "_may_be_whole", ">= worker.whole_probe", ">= 0")]
 
 
-@breakage(within_seeds=200, seed=16, fault_mix="lost-disks", nodes=3)
+@breakage(within_seeds=200, seed=8, fault_mix="lost-disks", nodes=3)
 def a_restart_forgets_that_the_node_is_partial() -> list[Replacement]:
     def loaded(self: Cluster, node: Node) -> StoreState:
         state = node.storage.store.load()
@@ -579,7 +582,7 @@ def a_voter_becomes_whole_at_the_size_of_an_old_master() -> list[Replacement]:
     return [(Replication, "_may_be_whole", lambda self, worker: worker.acked_size >= worker.whole_size)]
 
 
-@breakage(within_seeds=200, seed=10, fault_mix="disk-lost-in-an-election", nodes=5)
+@breakage(within_seeds=200, seed=4, fault_mix="disk-lost-in-an-election", nodes=5)
 def an_epoch_begins_without_a_probe() -> list[Replacement]:
     return [(Opening, "_is_confirmed", lambda self, lists, counted: True)]
 
@@ -606,6 +609,42 @@ def a_second_instance_is_accepted() -> list[Replacement]:
     return [(Instances, "_refuse", lambda self, conflict, node, now: [])]
 
 
-@breakage(within_seeds=200, seed=14, fault_mix="clone")
+@breakage(within_seeds=200, seed=2, fault_mix="clone")
 def the_instance_that_was_met_first_wins() -> list[Replacement]:
     return [(instances, "_by_age", lambda known, new: (known, new))]
+
+
+# --- giving way -------------------------------------------------------------------------------------------------
+
+
+@breakage(within_seeds=5, fault_mix="master-not-callable")
+def a_master_that_nobody_can_call_stays() -> list[Replacement]:
+    return [(Observed, "failed_callers", lambda *_: [])]
+
+
+@breakage(within_seeds=5, seed=2, fault_mix="all-disks-are-slow")
+def a_master_gives_way_to_a_node_with_the_same_fault() -> list[Replacement]:
+    return [(switchover, "successor", lambda settings, voting, observed: voting[0].name), (Progress, "is_ready", True)]
+
+
+@breakage(within_seeds=5, fault_mix="fault-returns-to-the-same-master")
+def a_master_gives_way_again_at_once() -> list[Replacement]:
+    return [edited(GivingWay, "decide", "self.gave_way_at + settings.give_way_s", "0.0")]
+
+
+@breakage(within_seeds=5, fault_mix="manual-master-only-reports")
+def a_master_gives_way_although_failover_is_manual() -> list[Replacement]:
+    return [
+        edited(GivingWay, "decide", "if settings.elects:", "if True:"),
+        edited(switchover, "successor", ' if settings.elects else ""', ""),
+    ]
+
+
+@breakage(within_seeds=10, fault_mix="master-sends-only-small-frames")
+def a_new_master_waits_for_a_source_that_sends_nothing() -> list[Replacement]:
+    return [(Opening, "_skip_stuck_source", lambda *_: [])]
+
+
+@breakage(within_seeds=5, fault_mix="disks-of-the-workers-hang")
+def a_worker_counts_because_it_answers() -> list[Replacement]:
+    return [edited(Progress, "is_storing", "self.fault or is_stalled", "self.fault")]

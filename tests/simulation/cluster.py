@@ -20,6 +20,7 @@ from tests.simulation.world import World
 
 CLUSTER = "simulated"
 HEARTBEAT_S, FAILOVER_S, UNHEALTHY_S = 0.05, 0.25, 0.4
+CHECK_S, GIVE_WAY_S = 0.15, 3.0
 SLOWEST_DISK_S = 0.05  # with a slower one a run would be about nothing else
 
 
@@ -78,6 +79,8 @@ class Cluster:
             announce_s=0.005,
             unstored_batches=profile.unstored_batches,
             retry_store_s=0.05,
+            check_s=CHECK_S,
+            give_way_s=GIVE_WAY_S,
         )
 
     def loaded(self, node: Node) -> StoreState:
@@ -163,7 +166,7 @@ class Cluster:
             if not self.profile.honest:
                 stream.lose("the nasty network is over")
         for name, node in self.nodes.items():
-            node.storage.full_until = 0.0
+            node.storage.full_until = node.storage.slow_s = 0.0
             if name in but:
                 node.crash()
                 continue

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from replicad.core.effects import (
     BatchesRead,
     ContentRead,
+    DiskProbed,
     DropTail,
     Effect,
     Event,
@@ -73,6 +74,7 @@ class StableStorage:
         self.store = MemoryStore(decode_records)
         self.quarantine: list[Batch] = []
         self.full_until = self.hangs_until = 0.0
+        self.slow_s = 0.0  # added to each write
         self.full_share = 1.0  # of the writes that fail while it is full
 
 
@@ -112,8 +114,18 @@ class Disk:
         if isinstance(self._under_way[0], StoreBatch):
             while queue and isinstance(queue[0], StoreBatch):
                 self._under_way.append(queue.popleft())
+        self._world.at(self._written_at(), self._finish, self._life)
+
+    def _written_at(self) -> float:
         begins = max(self._world.now, self._storage.hangs_until)
-        self._world.at(begins + self._world.around(self._write_s), self._finish, self._life)
+        return begins + self._storage.slow_s + self._world.around(self._write_s)
+
+    def probe(self) -> None:
+        self._world.at(self._written_at(), self._probed, self._life)
+
+    def _probed(self, life: int) -> None:
+        if life == self._node.life:
+            self._node.happen(DiskProbed())
 
     def _finish(self, life: int) -> None:
         """Complete or fail the write. The machine gets the result a moment later."""

@@ -10,11 +10,12 @@ from collections.abc import Callable, Collection
 from copy import deepcopy
 from itertools import combinations
 
-from replicad.core.effects import Promote
+from replicad.core.effects import Obstacle, Promote
+from replicad.core.health import Reason
 from replicad.core.master import Master
 from replicad.core.messages import Truncate
 from replicad.log.state import Membership
-from tests.simulation.cluster import FAILOVER_S, HEARTBEAT_S, UNHEALTHY_S, Cluster
+from tests.simulation.cluster import CHECK_S, FAILOVER_S, GIVE_WAY_S, HEARTBEAT_S, UNHEALTHY_S, Cluster
 from tests.simulation.node import Node
 
 LONG_S = 1000.0  # until the cluster is repaired
@@ -22,6 +23,8 @@ LONG_S = 1000.0  # until the cluster is repaired
 LIVE_S = 2 * FAILOVER_S + 4 * HEARTBEAT_S + 0.05
 TIE_S = 4 * HEARTBEAT_S  # from a tie to the next campaign: new pre-votes, and the longest delay
 STEADY_S = 4 * FAILOVER_S
+FOUND_S = 8 * CHECK_S  # until the nodes have found a fault of a disk or a link
+GIVEN_WAY_S = FOUND_S + 2 * FAILOVER_S + LIVE_S
 MOST_EPOCHS = 4  # for one fault
 
 
@@ -83,6 +86,31 @@ class Drill:
         turns = [node.turns for node in self.cluster.nodes.values()]
         if self.wait(seconds, lambda: turns != [node.turns for node in self.cluster.nodes.values()]):
             self.fail(20, f"a node changed its role, although {self.master.name} reaches a majority")
+
+    @property
+    def machine(self) -> Master:
+        """The machine of the first master, which must still be the master."""
+        machine = self.master.running
+        assert isinstance(machine, Master)
+        return machine
+
+    def idle_or_not(self) -> None:
+        """Pause the posts in half of the runs: a fault must be found without them, too."""
+        if self.world.chance(0.5):
+            self.cluster.posts_pause_until = self.world.now + GIVEN_WAY_S + UNHEALTHY_S
+
+    def expect_problem(self, node: Node, *reasons: Reason) -> None:
+        if not self.wait(FOUND_S, lambda: any(reason in node.monitor.problems for reason in reasons)):
+            self.fail(28, f"{node.name} does not report {reasons}, but {list(node.monitor.problems)}")
+
+    def expect_posts_to_commit(self) -> None:
+        """The new master must stay, and commit posts."""
+        master, self.cluster.posts_pause_until = self.cluster.master, 0.0
+        assert master is not None
+        self.wait(STEADY_S)
+        machine = master.running
+        if master is self.master or not isinstance(machine, Master) or machine.obstacle:
+            self.fail(21, f"{master.name} does not commit posts after {self.master.name} gave way: {machine.detail}")
 
     def expect_no_master(self) -> None:
         if self.wait(LIVE_S, lambda: self.cluster.master is not None):
@@ -271,6 +299,132 @@ def two_sites(d: Drill) -> None:
         d.cut(d.workers[:1], d.workers[1:2])
     d.network.far = {node.name for node in d.workers[::2]}
     d.expect_new_master(2 * LIVE_S)
+
+
+# --- a node or a link works in part -----------------------------------------------------------------------------
+
+
+@drill
+def master_not_callable(d: Drill) -> None:
+    """A firewall closes the master's ports. Its own calls still work."""
+    d.idle_or_not()
+    d.network.firewalled |= {(node.name, d.master.name) for node in d.workers}
+    d.expect_new_master(GIVEN_WAY_S)
+    d.expect_posts_to_commit()
+    d.expect_problem(d.master, Reason.NOT_CALLABLE)
+
+
+@drill
+def master_with_a_slow_disk(d: Drill) -> None:
+    d.idle_or_not()
+    d.master.storage.slow_s = d.world.between(1.2, 6.0) * CHECK_S
+    d.expect_new_master(GIVEN_WAY_S)
+    d.expect_posts_to_commit()
+    d.expect_problem(d.master, Reason.DISK_SLOW, Reason.DISK_STALLED)
+
+
+@drill
+def master_sends_only_small_frames(d: Drill) -> None:
+    """The master still hears its workers, which ask whether it leads."""
+    d.idle_or_not()
+    d.network.narrow |= {(d.master.name, node.name) for node in d.workers}
+    d.expect_new_master(GIVEN_WAY_S + UNHEALTHY_S)
+    d.expect_posts_to_commit()
+
+
+@drill
+def idle_master_with_a_full_disk(d: Drill) -> None:
+    """No write fails, because a load balancer sends no posts to a master that is not ready."""
+    d.cluster.posts_pause_until = d.world.now + GIVEN_WAY_S + FAILOVER_S
+    d.wait(FAILOVER_S)
+    d.master.fill_disk(LONG_S, share=0.0)
+    d.expect_new_master(GIVEN_WAY_S)
+
+
+@drill
+def disks_of_idle_workers_are_full(d: Drill) -> None:
+    d.cluster.posts_pause_until = d.world.now + FOUND_S
+    for node in d.workers:
+        node.fill_disk(LONG_S, share=0.0)
+    d.expect_same_master(FOUND_S)
+    if d.machine.obstacle is not Obstacle.NO_MAJORITY:
+        d.fail(28, f"no worker has space for records, and the master reports {d.machine.obstacle}")
+
+
+@drill
+def all_disks_are_slow(d: Drill) -> None:
+    """No node would do better, also not while the disks recover."""
+    for node in d.cluster.running:
+        node.storage.slow_s = 1.5 * CHECK_S
+    d.expect_same_master(GIVEN_WAY_S)
+    d.expect_problem(d.master, Reason.DISK_SLOW)
+    for node in d.cluster.running:
+        node.storage.slow_s = 0.0
+    d.expect_same_master()
+
+
+@drill
+def disks_of_the_workers_hang(d: Drill) -> None:
+    d.idle_or_not()
+    for node in d.workers:
+        node.storage.hangs_until = d.world.now + GIVEN_WAY_S
+    d.expect_same_master(FOUND_S + 2 * CHECK_S)
+    if d.machine.obstacle is not Obstacle.NO_MAJORITY or d.machine.spare >= 0:
+        d.fail(28, f"no worker stores records, and the master reports {d.machine.obstacle}, {d.machine.spare} spare")
+    d.expect_problem(d.workers[0], Reason.DISK_STALLED)
+
+
+@drill
+def one_worker_works_in_part(d: Drill) -> None:
+    """The master stays, and no longer counts the worker as spare."""
+    d.idle_or_not()
+    worker, spare = d.workers[0], d.machine.spare
+    match d.world.rng.randrange(3):
+        case 0:
+            worker.storage.slow_s = 2 * CHECK_S
+        case 1:
+            d.network.narrow.add((d.master.name, worker.name))
+        case _:
+            d.network.firewalled.add((d.master.name, worker.name))
+    d.expect_same_master(FOUND_S)
+    if d.wait(GIVEN_WAY_S, lambda: d.machine.spare != spare - 1 or d.machine.obstacle is not None):
+        d.fail(28, f"the master reports {d.machine.spare} spare voters and {d.machine.obstacle}")
+
+
+@drill
+def one_worker_cannot_call_the_master(d: Drill) -> None:
+    d.network.firewalled.add((d.workers[0].name, d.master.name))
+    d.expect_same_master(GIVEN_WAY_S)
+    d.expect_problem(d.workers[0], Reason.LINK_DOWN)
+
+
+@drill
+def manual_master_only_reports(d: Drill) -> None:
+    d.set_manual(d.cluster.running)
+    d.master.storage.slow_s = 2 * CHECK_S
+    d.network.firewalled |= {(node.name, d.master.name) for node in d.workers}
+    d.expect_same_master(GIVEN_WAY_S)
+    d.expect_problem(d.master, Reason.DISK_SLOW)
+    d.expect_problem(d.master, Reason.NOT_CALLABLE)
+    d.cluster.repair()
+    d.wait(FOUND_S)
+    d.set_manual([])
+
+
+@drill
+def fault_returns_to_the_same_master(d: Drill) -> None:
+    """The checker compares the times at which the node gives way."""
+    closed = {(node.name, d.master.name) for node in d.workers}
+    d.network.firewalled |= closed
+    d.expect_new_master(GIVEN_WAY_S)
+    d.network.firewalled.clear()
+    d.wait(FOUND_S, d.cluster.in_sync)
+    d.wait(2 * CHECK_S)
+    d.cluster.move_master(d.master.name, by_the_old=True)
+    if d.wait(LIVE_S, lambda: d.cluster.master is d.master):
+        d.epoch = d.master.running.epoch
+        d.network.firewalled |= closed
+        d.expect_new_master(GIVE_WAY_S + LIVE_S)
 
 
 # --- disks are lost, and nodes are copied -----------------------------------------------------------------------

@@ -20,6 +20,7 @@ class Storm:
         self._every(profile.stall_every_s, self._stall)
         self._every(profile.full_every_s, self._fill_disk)
         self._every(profile.pause_every_s, self._pause)
+        self._every(profile.degrade_every_s, self._degrade)
         self._every(profile.jump_every_s, self._jump)
         self._every(profile.lose_every_s, lambda: cluster.lose_disk(cluster.nodes[self._any_name()]))
         self._every(profile.rotate_every_s, cluster.keys.rotate)
@@ -77,6 +78,24 @@ class Storm:
         name, duration_s = self._any_name(), self._world.around(0.2)
         self._world.log("fault", "FILLS the disk of", name, "for", duration_s)
         self._cluster.nodes[name].fill_disk(duration_s)
+
+    def _degrade(self) -> None:
+        """Slow down a disk, or damage links of one node in one direction. The master is the likeliest victim."""
+        world, cluster, duration_s = self._world, self._cluster, self._world.between(0.5, 2.5)
+        name = cluster.master.name if cluster.master and world.chance(0.6) else self._any_name()
+        kind = world.rng.choice(("slow disk", "firewall", "narrow links"))
+        world.log("fault", "DEGRADES", name, "by a", kind, "for", duration_s)
+        if kind == "slow disk":
+            storage = cluster.nodes[name].storage
+            storage.slow_s = world.between(0.1, 0.9)
+            world.after(duration_s, setattr, storage, "slow_s", 0.0)
+            return
+        is_inbound = world.chance(0.6)
+        others = [other for other in cluster.nodes if other != name and world.chance(0.85)]
+        pairs = {(other, name) if is_inbound else (name, other) for other in others}
+        links = cluster.network.firewalled if kind == "firewall" else cluster.network.narrow
+        links |= pairs
+        world.after(duration_s, links.difference_update, pairs)
 
     def _pause(self) -> None:
         self._cluster.nodes[self._any_name()].pause(self._world.around(0.3))

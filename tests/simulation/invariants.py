@@ -14,7 +14,7 @@ from bisect import bisect_right
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from replicad.core.effects import Event, FrameArrived, State, Stop, Submit, SwitchoverEnded, TailDropped, Tick
+from replicad.core.effects import Event, FrameArrived, Note, State, Stop, Submit, SwitchoverEnded, TailDropped, Tick
 from replicad.core.master import Master
 from replicad.core.messages import (
     Ack,
@@ -93,6 +93,7 @@ class Checker:
         self.epoch_voters: dict[int, VoterList] = {}  # of the epochs that opened
         self.answered_offsets: dict[str, tuple[int, int]] = {}  # id: offset and epoch it was answered with
         self.told_first: set[tuple[int, int]] = set()  # (offset, epoch) answered with duplicate=false
+        self.gave_way_at: dict[tuple[str, int], float] = {}  # by node and life
         self.moved = False  # whether a second node was ever made master
         self.may_open: set[str] = set()  # nodes that were promoted and have not been the master since
 
@@ -307,6 +308,17 @@ class Checker:
         """The operator wants this node to be the master."""
         self.moved = True
         self.may_open.add(name)
+
+    def noted(self, node: Node, note: Note) -> None:
+        """A master gives way only with automatic failover (8), and not twice in a short time (26)."""
+        if note.event != "giving_way":
+            return
+        settings, now = node.running.settings, self.world.now
+        if not settings.elects:
+            self.fail(8, f"{node.name} gives way, and failover is manual")
+        if now < self.gave_way_at.get((node.name, node.life), float("-inf")) + settings.give_way_s:
+            self.fail(26, f"{node.name} gives way again after {now - self.gave_way_at[node.name, node.life]:.2f} s")
+        self.gave_way_at[node.name, node.life] = now
 
     def stops(self, node: Node, stop: Stop) -> None:
         """Only copies and removed nodes are stopped."""

@@ -2,8 +2,9 @@
 
 When a stream breaks, each direction loses its last frames. Each end learns of the break at its own time, or never. So
 frames of an old stream can arrive while a new one is up. One direction between two nodes can stall while the other
-works. A "nasty" network also loses, duplicates and reorders single frames. gRPC never does that, but safety must not
-depend on it.
+works. A firewall can stop the streams that one node has opened to another, and a link with a wrong MTU
+stops a stream at its first large frame. A "nasty" network also loses, duplicates and reorders single frames. gRPC never
+does that, but safety must not depend on it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from replicad.core.effects import FrameArrived, PeerDown, PeerUp
-from replicad.core.messages import AppendBatch, MasterFrame, Prepare, Supply, WorkerFrame
+from replicad.core.messages import AppendBatch, MasterFrame, Ping, Prepare, Supply, WorkerFrame
 from replicad.log.batch import Batch
 from tests.simulation.profile import Profile
 from tests.simulation.world import World
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
 Frame = MasterFrame | WorkerFrame
 SITE_S = 0.01  # from one site to the other
+RETRANSMIT_S = 0.03
 RESET_NOTICED = 0.7  # share of broken streams whose end hears of it; the others only hear nothing any more
 
 
@@ -52,6 +54,8 @@ class Network:
         self.streams: dict[str, Stream] = {}  # all that one end at least still holds
         self._opened = 0
         self.blocked: set[str] = set()  # nodes that cannot open streams
+        self.firewalled: set[tuple[str, str]] = set()  # (caller, called): nothing passes on their streams
+        self.narrow: set[tuple[str, str]] = set()  # (source, target): only small frames pass
         self.dial_jitter_s = 0.02  # of the first connections of a machine
         self.far: set[str] = set()  # nodes at a second site
 
@@ -64,6 +68,8 @@ class Network:
         self.faults = False
         self._open_at.clear()
         self.blocked.clear()
+        self.firewalled.clear()
+        self.narrow.clear()
         self.far.clear()
 
     def open_at(self, source: str, target: str) -> float:
@@ -71,7 +77,8 @@ class Network:
 
     def reachable(self, source: str, target: str) -> bool:
         now = self.world.now
-        return source not in self.blocked and max(self.open_at(source, target), self.open_at(target, source)) <= now
+        is_allowed = source not in self.blocked and (source, target) not in self.firewalled
+        return is_allowed and max(self.open_at(source, target), self.open_at(target, source)) <= now
 
     def connect(self, master: Node, worker: Node) -> Stream:
         """A new stream; both ends hear of it."""
@@ -88,10 +95,14 @@ class Network:
 class Pipe:
     """One direction of a stream."""
 
-    def __init__(self, network: Network, source: str, target: str, deliver: Callable[[Item], None]) -> None:
+    def __init__(
+        self, network: Network, source: str, target: str, deliver: Callable[[Item], None], *, caller: str
+    ) -> None:
+        self._call = (source, target) if caller == source else (target, source)
         self._network, self._source, self._target, self._deliver = network, source, target, deliver
         self._queue: deque[Item] = deque()
         self._last_due = 0.0
+        self._stuck = 0  # frames that are due, and wait for a firewall or a narrow link
         self.closed = False
 
     def send(self, item: Item) -> None:
@@ -154,8 +165,26 @@ class Pipe:
         open_at = self._network.open_at(self._source, self._target)
         if open_at > world.now:
             world.at(open_at, self._arrive)
+        elif self._queue and self._is_stuck(self._queue[0]):
+            self._stuck += 1
+            if self._stuck == 1:
+                world.after(RETRANSMIT_S, self._retransmit)
         elif self._queue:
             self._deliver(self._queue.popleft())
+
+    def _is_stuck(self, item: Item) -> bool:
+        is_large = isinstance(item, AppendBatch | Supply) or (isinstance(item, Ping) and bool(item.padding))
+        network = self._network
+        return self._call in network.firewalled or (is_large and (self._source, self._target) in network.narrow)
+
+    def _retransmit(self) -> None:
+        """Try again to deliver the frames that were due."""
+        if self._queue and self._is_stuck(self._queue[0]):
+            self._network.world.after(RETRANSMIT_S * (5 if self.closed else 1), self._retransmit)
+            return
+        stuck, self._stuck = self._stuck, 0
+        for _ in range(stuck):
+            self._arrive()
 
 
 class Stream:
@@ -167,8 +196,8 @@ class Stream:
         self._master_life, self._worker_life = master.life, worker.life
         self.master_holds = self.worker_holds = True
         self.prepare: Prepare | None = None
-        self.to_worker = Pipe(network, master.name, worker.name, self._at_worker)
-        self.to_master = Pipe(network, worker.name, master.name, self._at_master)
+        self.to_worker = Pipe(network, master.name, worker.name, self._at_worker, caller=master.name)
+        self.to_master = Pipe(network, worker.name, master.name, self._at_master, caller=master.name)
         self.to_worker.send(UP)
 
     def lose(self, reason: str) -> None:

@@ -22,12 +22,14 @@ from replicad.core.effects import (
     Event,
     FindIds,
     Follow,
+    Forked,
     Hangup,
     IdsFound,
     Lead,
     Note,
     PeerDown,
     PeerUp,
+    ProbeDisk,
     ReadBatches,
     ReadContent,
     ReadRoot,
@@ -46,8 +48,8 @@ from replicad.core.effects import (
     Tick,
     Unfit,
 )
-from replicad.core.instances import Instances
 from replicad.core.master import Master
+from replicad.core.monitor import Monitor
 from replicad.core.settings import CoreSettings
 from replicad.core.worker import Worker
 from replicad.errors import Unavailable
@@ -98,7 +100,7 @@ class Node:
         self.stopped_at = self.went_on_at = 0.0  # the last time that it stood still
         self.unfit = ""
         self.checks = ElectionChecks(self)
-        self._instances = Instances()
+        self._monitor: Monitor | None = None
         self._attempts: dict[int, tuple[Submit, Attempt, Callable[..., None]]] = {}
         self._read_index: dict[int, Callable[[bool], None]] = {}
         self._tickets = 0
@@ -112,6 +114,12 @@ class Node:
         if self.machine is None:
             self.world.fail(f"{self.name} is not running")
         return self.machine
+
+    @property
+    def monitor(self) -> Monitor:
+        if self._monitor is None:
+            self.world.fail(f"{self.name} has never run")
+        return self._monitor
 
     @property
     def is_master(self) -> bool:
@@ -132,8 +140,9 @@ class Node:
         state = self.cluster.loaded(self)
         settings, keyring = self.cluster.settings(self.name), self._keyring
         self.disk = Disk(self, write_s=self.cluster.disk_s[self.name], read_s=self.cluster.profile.read_s)
-        self.commit_on_disk, self._instances = state.commit_size, Instances()
+        self.commit_on_disk = state.commit_size
         settings = replace(settings, start_id=1 + self.world.rng.getrandbits(62), started_at=self.world.now)
+        self._monitor = Monitor(settings, now=self.world.now, wall_ms=self._wall_ms())
         self._go(Worker(settings, state, keyring=keyring))
 
     def _go(self, machine: Machine) -> None:
@@ -149,7 +158,9 @@ class Node:
                 self.world.after(self.world.between(0.0, self.network.dial_jitter_s), self._dial, self.life, worker)
         self._perform(machine.start(now=self.world.now, wall_ms=self._wall_ms()))
         if self.unfit:
-            self._step(Unfit(self.unfit))
+            self._step(Unfit(self.unfit, no_space=True))
+        if self.monitor.observed.reports:
+            self._step(self.monitor.observed)
         self._schedule_tick()
 
     def _turn(self, effect: Lead | Follow) -> None:
@@ -205,7 +216,8 @@ class Node:
         self.world.after(duration_s + self.world.around(0.05), self.watch_space)
 
     def watch_space(self) -> None:
-        self.happen(Unfit("the disk is full" if self.world.now < self.storage.full_until else ""))
+        is_full = self.world.now < self.storage.full_until
+        self.happen(Unfit("the disk is full" if is_full else "", no_space=is_full))
 
     def crash(self) -> None:
         """The process is gone, with all that was not synced."""
@@ -271,8 +283,10 @@ class Node:
             self._on_disk.failure_is_heard()
         elif isinstance(event, Unfit):
             self.unfit = event.reason
-        effects, events = self._instances.step(event, machine.settings, machine.log, self.world.now)
-        if effects or not events:
+        effects, events = self.monitor.step(
+            event, machine.settings, machine.log, now=self.world.now, wall_ms=self._wall_ms()
+        )
+        if effects or not events or self.is_changing_role:
             self.world.log(self.name, event, "-> first", effects)
             self._perform(effects)
             self._schedule_tick()
@@ -332,8 +346,12 @@ class Node:
                     self.checker.switched_over(self, effect)
                 case Confirmed():
                     self._read_index.pop(effect.ticket)(effect.error is None)
+                case ProbeDisk():
+                    self._on_disk.probe()
+                case Forked():
+                    self.checker.fail(2, f"{self.name} is told of a fork")
                 case Note():
-                    pass
+                    self.checker.noted(self, effect)
 
     @property
     def _on_disk(self) -> Disk:
@@ -349,13 +367,15 @@ class Node:
     def _schedule_tick(self) -> None:
         if self.machine is None:
             return
-        due = min(self.machine.wake_at(), self._instances.wake_at())
+        due = self.monitor.wake_at()
+        if not self.is_changing_role:
+            due = min(due, self.machine.wake_at())
         if due < self._wake_at:
             self._wake_at = due
             self.world.at(due, self._tick, self.life, due)
 
     def _tick(self, life: int, due: float) -> None:
-        if life != self.life or due != self._wake_at or self._held is not None:
+        if life != self.life or due != self._wake_at:
             return
         self._wake_at = float("inf")
         when, times = self._ticked

@@ -49,6 +49,7 @@ class Profile:
     rotate_every_s: float = NEVER  # a node's key is replaced
     change_every_s: float = NEVER  # the list of nodes, or who of them has a vote
     lose_every_s: float = NEVER  # a node returns with an empty disk
+    degrade_every_s: float = NEVER  # a disk is slow, a firewall closes, or a link passes only small frames
     drill: str = ""  # the name of a drill in place of random faults, or ANY_DRILL
     spare_nodes: int = 0  # machines that the first config does not have
     automatic: bool = False  # the nodes replace a failed master; otherwise an operator does
@@ -68,7 +69,7 @@ def draw(rng: random.Random, *, nodes: int | None = None, fault_mix: str = MIXED
     """Draw the profile of a seed, optionally with a given number of nodes and mix of faults."""
     profile = _mixed(rng, nodes or rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5)))
     if fault_mix == MIXED:
-        fault_mix = rng.choices((MIXED, ANY_DRILL, *FAULT_MIXES), weights=(40, 25, 8, 8, 4, 1, 6, 8))[0]
+        fault_mix = rng.choices((MIXED, ANY_DRILL, *FAULT_MIXES), weights=(36, 25, 8, 8, 4, 1, 6, 8, 8))[0]
     if fault_mix not in (MIXED, *FAULT_MIXES) and (nodes or 3) >= 3:
         return _without_faults(profile, nodes or rng.choice((3, 3, 4, 5, 5)), drill=fault_mix)
     profile = FAULT_MIXES[fault_mix](rng, profile) if fault_mix in FAULT_MIXES else profile
@@ -90,6 +91,20 @@ def _lost_disks(rng: random.Random, profile: Profile) -> Profile:
         lose_every_s=rng.choice((0.3, 0.6)),
         crash_every_s=rng.choice((0.3, NEVER)),
         stall_every_s=rng.choice((0.2, 0.5)),
+    )
+
+
+def _gray(rng: random.Random, profile: Profile) -> Profile:
+    """Nodes and links work in part, for long enough that masters give way."""
+    return replace(
+        profile,
+        duration_s=rng.choice((2.5, 4.0)),
+        clients=1,
+        think_s=0.05,
+        degrade_every_s=rng.choice((0.4, 0.8)),
+        crash_every_s=rng.choice((1.5, NEVER)),
+        break_every_s=rng.choice((1.0, NEVER)),
+        stall_every_s=NEVER,
     )
 
 
@@ -175,6 +190,7 @@ FAULT_MIXES: dict[str, Callable[[random.Random, Profile], Profile]] = {
     "new-keys": _new_keys,
     "new-nodes": _new_nodes,
     "lost-disks": _lost_disks,
+    "gray": _gray,
 }
 
 

@@ -1,6 +1,6 @@
 """The real daemon, with a disk or an event loop that hangs on request.
 
-Transactions hang while the file ``hang`` exists beside the configuration. SIGUSR1 blocks the event loop; other threads
+Writes hang while the file ``hang`` exists beside the configuration. SIGUSR1 blocks the event loop; other threads
 continue.
 """
 
@@ -14,19 +14,30 @@ from pathlib import Path
 
 from replicad.daemon import command, node
 from replicad.log.batch import Append
+from replicad.storage.probe import DiskProbe
 from replicad.storage.sqlite import SqliteStore
 
 LOOK_AGAIN_S = 0.01
+
+
+def wait_for_the_disk() -> None:
+    hang = Path(sys.argv[-1]).with_name("hang")
+    while hang.exists():
+        time.sleep(LOOK_AGAIN_S)
 
 
 class HangingStore(SqliteStore):
     """The real store on a disk that hangs."""
 
     def append(self, appends: Sequence[Append], *, commit_size: int) -> None:
-        hang = Path(sys.argv[-1]).with_name("hang")
-        while hang.exists():
-            time.sleep(LOOK_AGAIN_S)
+        wait_for_the_disk()
         super().append(appends, commit_size=commit_size)
+
+
+class HangingProbe(DiskProbe):
+    def __call__(self) -> str:
+        wait_for_the_disk()
+        return super().__call__()
 
 
 def hang_for_ever(number: int, frame: object) -> None:
@@ -39,4 +50,5 @@ def hang_for_ever(number: int, frame: object) -> None:
 if __name__ == "__main__":
     signal.signal(signal.SIGUSR1, hang_for_ever)
     node.SqliteStore = HangingStore  # type: ignore[attr-defined]
+    node.DiskProbe = HangingProbe  # type: ignore[attr-defined]
     sys.exit(command.main())

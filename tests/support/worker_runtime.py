@@ -9,6 +9,7 @@ from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import DamagedError
 from replicad.log.state import StoreState
+from replicad.node.fork import ForkMark
 from replicad.node.runtime import RoleChange, Runtime
 from replicad.process.logger import get_logger
 from tests.support.builders import keyring, sealer, settings
@@ -31,6 +32,8 @@ def worker_runtime(
         Worker(settings("n2"), store.load(), keyring=keyring()),
         store,
         quarantine=lambda size, reason: None,
+        probe_disk=lambda: "",
+        fork=ForkMark(None),
         damaged=damaged,
         next_machine=next_machine,
         role_changed=lambda: None,

@@ -9,15 +9,16 @@ from dataclasses import replace
 from replicad import __version__
 from replicad.admin.doctor.files import Site
 from replicad.admin.doctor.finding import Finding, failed, ok, skipped, warning
-from replicad.admin.doctor.host import SYNCHRONIZE, host_and_port
+from replicad.admin.doctor.host import host_and_port
 from replicad.admin.doctor.probe import Probe
 from replicad.admin.status import NORMAL_STATES, Condition, failover_text, open_master, rows_of, verdict_of
 from replicad.client import NodeStatus, Status
 from replicad.config.model import Config
+from replicad.core.health import MAX_SKEW_S, SYNCHRONIZE, Reason
+from replicad.core.monitor import skew_text
 from replicad.errors import Forbidden, Unauthorized
 from replicad.security.keyring import keys_of
 
-MAX_SKEW_S = 1.0  # synchronized clocks differ by milliseconds
 STARTING_MS = 10_000  # a node tries to reach another at least every 5 s
 SEE_DOCS = "see /usr/share/doc/replicad/docs/operate/troubleshooting.md"
 
@@ -86,6 +87,11 @@ class Cluster:
         note = replace(row, own=status._replace(certificate_expires_ms=0, missing_keys=""), links_down=()).note
         if status.damage:
             return failed("node", f"{role}: {note}", "wait for the automatic repair; if it fails: replicad-cli rebuild")
+        # Clock and links have checks of their own.
+        for found in status.problems:
+            if found.reason not in (Reason.CLOCK_DIFFERS, Reason.LINK_DOWN):
+                is_grave = found.reason in (Reason.FORK, Reason.DISK_STALLED, Reason.DISK_FULL, Reason.NOT_CALLABLE)
+                return (failed if is_grave else warning)("node", f"{role}: {found.text}", found.remedy)
         if status.state not in NORMAL_STATES or row.partial or status.quarantined:
             problem = failed if status.state in ("waiting", "read-only") else warning
             return problem("node", f"{role}, state {status.state}: {note}", f"{site.read_log}; {SEE_DOCS}")
@@ -235,10 +241,7 @@ class Cluster:
             bound_s = max(abs(each.ahead_s) + each.margin_s for each in timed)
             names = ", ".join(each.node.name for each in timed)
             return ok("clock", f"this host's clock is within {bound_s * 1000 + 1:.0f} ms of {names}")
-        offsets = ", ".join(
-            f"{abs(each.ahead_s):.1f} s {'behind' if each.ahead_s > 0 else 'ahead of'} {each.node.name}"
-            for each in skewed
-        )
+        offsets = ", ".join(f"{skew_text(each.ahead_s)} {each.node.name}" for each in skewed)
         return warning("clock", f"this host's clock is {offsets}", f"on the host with the wrong time: {SYNCHRONIZE}")
 
 

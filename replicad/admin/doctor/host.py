@@ -17,13 +17,13 @@ from replicad.address import is_loopback, split_address
 from replicad.admin.doctor.files import Site
 from replicad.admin.doctor.finding import Finding, failed, from_error, ok, skipped, warning
 from replicad.config.model import Config
+from replicad.core.health import SYNCHRONIZE
 from replicad.errors import DataDirectoryError, DirectoryInUseError
 from replicad.net.dial import resolve, unresolved
 from replicad.storage.lock import DirectoryLock
 
 SERVICE_TIMEOUT_S = 30.0  # the minimum: two programs start, one after the other
 UNSYNCHRONIZED_US = 16_000_000  # the kernel's maximum error without synchronization; timedatectl(1) uses it too
-SYNCHRONIZE = "timedatectl set-ntp true, or install chrony"
 
 _TIMEX = struct.Struct("@Illl")  # the first fields of struct timex: modes, offset, freq, maxerror
 _TIMEX_BYTES = 256  # more than the whole struct

@@ -36,6 +36,8 @@ METRICS = (
     Metric("is_master", "1 if this node is the master, and has opened its epoch."),
     Metric("has_master", "1 if this node is the master, or hears one."),
     Metric("accepts_posts", "1 if a post with the default write concern can commit. Only on the master."),
+    Metric("in_sync", "1 if this node has the log, and stores new records in time."),
+    Metric("problem", "1 while this node has the problem, which it has found by itself.", label="reason"),
     Metric("epoch", "The highest epoch that this node has promised."),
     Metric("elections_total", "Campaigns of this node, also for a switchover or a promotion.", "counter"),
     Metric("master_changes_total", "Epochs that began while this node ran.", "counter"),
@@ -46,10 +48,8 @@ METRICS = (
     Metric("log_records", "Records on this node's disk."),
     Metric("committed_records", "Records that this node knows to be committed."),
     Metric("voters", "Nodes with a vote."),
-    Metric(
-        "spare_voters", "Voters that may still fail before commits stop; negative if they have. Only on the master."
-    ),
-    Metric("worker_up", "1 if the worker is healthy and gets the log. Only on the master.", label="worker"),
+    Metric("spare_voters", "Voters that may still fail before posts stop; negative if they have. Only on the master."),
+    Metric("worker_up", "1 if the worker answers and gets the log. Only on the master.", label="worker"),
     Metric("worker_lag_records", "Records that the worker has not acknowledged. Only on the master.", label="worker"),
     Metric(
         "worker_lag_seconds",
@@ -66,6 +66,7 @@ METRICS = (
         "histogram",
         "write_concern",
     ),
+    Metric("forwarding_failures_total", "Calls that this worker failed to forward to the master.", "counter"),
     Metric("queue_bytes", "Bytes of messages that wait for a batch. Only on the master."),
     Metric("queue_limit_bytes", "Size of the queue. If it is full, streams of posts wait."),
     Metric("connections", "Connections of clients that have open calls."),

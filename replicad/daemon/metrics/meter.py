@@ -11,11 +11,11 @@ from pathlib import Path
 from replicad import __version__
 from replicad.config.live import LiveConfig
 from replicad.core.effects import State
+from replicad.core.health import Reason
 from replicad.core.master import Master
 from replicad.core.progress import Health, Phase
 from replicad.core.worker import Worker
 from replicad.daemon.metrics.catalog import METRICS, Values
-from replicad.daemon.metrics.growth import SizeHistory
 from replicad.node.audit.auditor import Auditor
 from replicad.node.runtime import Runtime
 from replicad.process.histogram import Histogram
@@ -23,10 +23,10 @@ from replicad.security.roles import REASONS
 from replicad.storage.last_backup import last_backup_s
 from replicad.transport.posting import QUEUE_BYTES
 from replicad.transport.server import Server
-from replicad.transport.status import NodeState, spare_voters
+from replicad.transport.status import NodeState
 from replicad.wire.health import POSTS
 
-TICK_S = 0.25  # between two measurements of the event loop's lag and of the log's size
+TICK_S = 0.25  # between two measurements of the event loop's lag
 DISK_S = 1.0  # between two checks of the disk
 
 _ABSENT: Values = dict.fromkeys(metric.name for metric in METRICS)
@@ -41,7 +41,6 @@ class Meter:
         self._live, self._runtime, self._server, self._node_state = live, runtime, server, node_state
         self._audit = audit
         self._loop_lag = Histogram()
-        self._growth, self._growth_epoch = SizeHistory(), 0
         self._of_disk: Values = {}
 
     async def run(self) -> None:
@@ -53,8 +52,6 @@ class Meter:
             due = time.monotonic() + TICK_S
             await asyncio.sleep(TICK_S)
             self._loop_lag.observe(max(0.0, time.monotonic() - due))
-            if (master := self._master()) is not None:
-                self._note_size(master, time.monotonic())
 
     async def _watch_disk(self) -> None:
         data_dir = Path(self._live.config.data_dir)
@@ -66,11 +63,6 @@ class Meter:
         """Return this node's machine if it is the master. A node that campaigns is not the master yet."""
         machine = self._runtime.machine
         return machine if isinstance(machine, Master) and machine.state not in (State.OPENING, State.DEPOSED) else None
-
-    def _note_size(self, master: Master, now: float) -> None:
-        if master.epoch != self._growth_epoch:  # the log may have been truncated between two epochs
-            self._growth, self._growth_epoch = SizeHistory(), master.epoch
-        self._growth.note(master.log.stored_size, now)
 
     def values(self) -> Values:
         """Return all metrics at one moment. The result no longer changes, so another thread may read it."""
@@ -87,6 +79,8 @@ class Meter:
             "node_info": {config.node: 1},
             "is_master": is_master,
             "has_master": is_master or hears_master,
+            "in_sync": runtime.is_in_sync,
+            "problem": {**dict.fromkeys(map(str, Reason), 0), **{each.reason: 1 for each in runtime.problems}},
             "epoch": machine.epoch,
             "elections_total": runtime.campaigns,
             "master_changes_total": runtime.master_changes,
@@ -114,6 +108,7 @@ class Meter:
         return {
             "posts_total": {str(code): count for code, count in posts.by_code.items()},
             "post_duration_seconds": {concern: each.copy() for concern, each in posts.durations.items()},
+            "forwarding_failures_total": server.forwarding_failures,
             "queue_limit_bytes": QUEUE_BYTES,
             "connections": server.connections,
             "connections_limit": self._live.config.limits.connections,
@@ -124,15 +119,14 @@ class Meter:
         }
 
     def _master_values(self, master: Master) -> Values:
-        now, workers, size = time.monotonic(), master.workers.values(), master.log.stored_size
-        self._note_size(master, now)
+        workers, size = master.workers.values(), master.log.stored_size
         return {
             "accepts_posts": not self._server.health.why_not_serving(POSTS),
-            "spare_voters": spare_voters(master),
+            "spare_voters": master.spare,
             "queue_bytes": master.posts.queue_bytes,
             "worker_up": {w.name: w.phase is Phase.REPLICATING and w.health is Health.HEALTHY for w in workers},
             "worker_lag_records": {w.name: max(0, size - w.acked_size) for w in workers},
-            "worker_lag_seconds": {w.name: self._growth.age_s(w.acked_size, now) for w in workers},
+            "worker_lag_seconds": {w.name: master.lag_s(w) for w in workers},
             "worker_window_bytes": {w.name: w.in_flight_bytes for w in workers},
         }
 

@@ -24,11 +24,15 @@ from replicad.security.certificates import Identity
 from replicad.security.roles import METRICS_RULE
 from replicad.transport.server import Server
 from replicad.transport.tls import NodeTls
-from replicad.wire.health import POSTS
+from replicad.wire.health import POSTS, SYNC
 
 LOOP_S = 4.0  # without an answer in this time, the event loop counts as hung; probes often wait 5 s
 
-_PROBES = {"/livez": "", "/readyz": POSTS}  # with the service of the gRPC health check that means the same
+_PROBES = {
+    "/livez": "",
+    "/readyz": POSTS,
+    "/syncz": SYNC,
+}  # with the service of the gRPC health check that means the same
 
 T = TypeVar("T")
 
@@ -60,7 +64,7 @@ class MetricsPort:
                 self._on_loop(self._probe(_PROBES[request.path]), LOOP_S)
                 return Response(HTTPStatus.OK, b"ok\n")
             if request.path != "/metrics":
-                raise NotFound("no such path; use /metrics, /livez or /readyz")
+                raise NotFound("no such path; use /metrics, /livez, /readyz or /syncz")
             values = self._on_loop(self._values(request), LOOP_S + AUTH_DELAY_S)
             return Response(HTTPStatus.OK, exposition.text_of(values), exposition.CONTENT_TYPE)
         except ServiceError as exc:

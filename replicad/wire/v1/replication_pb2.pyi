@@ -105,16 +105,18 @@ class Fetch(_message.Message):
     def __init__(self, from_offset: _Optional[int] = ..., max_bytes: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ["cannot_commit", "commit_size", "probe", "whole"]
+    __slots__ = ["cannot_commit", "commit_size", "out_of_sync", "probe", "whole"]
     CANNOT_COMMIT_FIELD_NUMBER: _ClassVar[int]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
+    OUT_OF_SYNC_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
     WHOLE_FIELD_NUMBER: _ClassVar[int]
     cannot_commit: bool
     commit_size: int
+    out_of_sync: bool
     probe: int
     whole: bool
-    def __init__(self, commit_size: _Optional[int] = ..., probe: _Optional[int] = ..., whole: bool = ..., cannot_commit: bool = ...) -> None: ...
+    def __init__(self, commit_size: _Optional[int] = ..., probe: _Optional[int] = ..., whole: bool = ..., cannot_commit: bool = ..., out_of_sync: bool = ...) -> None: ...
 
 class MasterFrame(_message.Message):
     __slots__ = ["append", "fetch", "heartbeat", "ping", "pre_vote", "prepare", "refused", "root_query", "timeout_now", "truncate"]
@@ -141,12 +143,24 @@ class MasterFrame(_message.Message):
     def __init__(self, prepare: _Optional[_Union[Prepare, _Mapping]] = ..., root_query: _Optional[_Union[RootQuery, _Mapping]] = ..., truncate: _Optional[_Union[Truncate, _Mapping]] = ..., append: _Optional[_Union[Append, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., fetch: _Optional[_Union[Fetch, _Mapping]] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., ping: _Optional[_Union[Ping, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ...) -> None: ...
 
 class Ping(_message.Message):
-    __slots__ = ["is_answer", "number"]
+    __slots__ = ["asked_ms", "digests", "disk", "is_answer", "links_down", "number", "padding", "time_ms"]
+    ASKED_MS_FIELD_NUMBER: _ClassVar[int]
+    DIGESTS_FIELD_NUMBER: _ClassVar[int]
+    DISK_FIELD_NUMBER: _ClassVar[int]
     IS_ANSWER_FIELD_NUMBER: _ClassVar[int]
+    LINKS_DOWN_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
+    PADDING_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    asked_ms: int
+    digests: _containers.RepeatedScalarFieldContainer[str]
+    disk: str
     is_answer: bool
+    links_down: _containers.RepeatedScalarFieldContainer[str]
     number: int
-    def __init__(self, number: _Optional[int] = ..., is_answer: bool = ...) -> None: ...
+    padding: bytes
+    time_ms: int
+    def __init__(self, number: _Optional[int] = ..., is_answer: bool = ..., disk: _Optional[str] = ..., links_down: _Optional[_Iterable[str]] = ..., digests: _Optional[_Iterable[str]] = ..., time_ms: _Optional[int] = ..., asked_ms: _Optional[int] = ..., padding: _Optional[bytes] = ...) -> None: ...
 
 class PreVote(_message.Message):
     __slots__ = ["cluster", "log_id", "node", "size", "start_id", "uptime_ms"]

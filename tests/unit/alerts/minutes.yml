@@ -45,3 +45,26 @@ tests:
       - {series: 'up{job="node",instance="b"}', values: 1x10}
     promql_expr_test:
       - {eval_time: 10m, expr: *fired}
+
+  - name: the other nodes cannot call a master that stays
+    interval: 1m
+    input_series:
+      - {series: 'up{job="replicad",instance="a"}', values: 1x10}
+      - {series: 'replicad_is_master{job="replicad",instance="a"}', values: 1x10}
+      - {series: 'replicad_accepts_posts{job="replicad",instance="a"}', values: 1x10}
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="not_callable"}', values: 1x10}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *fired
+        exp_samples:
+          - {labels: '{alertname="ReplicadAcceptsNoPosts"}', value: 1}
+          - {labels: '{alertname="ReplicadNodeProblem"}', value: 1}
+
+  - name: two nodes are masters, and one scrape has seen the same during a switchover
+    interval: 1m
+    input_series:
+      - {series: 'replicad_is_master{job="replicad",instance="a"}', values: 1x10}
+      - {series: 'replicad_is_master{job="replicad",instance="b"}', values: 0 1 0x3 1x4}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *fired}
+      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="ReplicadTwoMasters"}', value: 1}]}

@@ -120,6 +120,7 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
     lines = [json.loads(line) for line in text_of(rows_of(whole()), json=True).splitlines()]
     assert [line["node"] for line in lines] == list(NAMES)
     assert lines[2] == {
+        "problems": [],
         "cluster": "c",
         "node": "n3",
         "address": "127.0.0.1:53",
@@ -221,7 +222,7 @@ def test_the_no_master_error_names_the_failed_master_and_the_remedy() -> None:
         False,
         "the cluster accepts no posts: the master n1 does not answer",
     )
-    assert verdict.remedy == "start n1"
+    assert verdict.remedy.startswith("other nodes hear n1: check the address")
 
 
 def test_without_a_master_the_error_has_the_reason_of_a_worker() -> None:
@@ -331,8 +332,8 @@ def with_nodes(status: Status, **changes: Any) -> Status:
         (whole(), "ok: ok ok ok", "All is well: n1 is the master, and all 3 nodes are healthy"),
         (
             whole(n1=with_nodes(node_status("n1", role="master")._replace(commit_quorum=1), voter=False)),
-            "ok: ok ok ok",
-            "All is well",
+            "warning: ok ok ok",
+            "The nodes or votes in the config of n2, n3 differ from those of the master n1",
         ),
         (whole(n3=Unavailable("gone")), "warning: ok ok critical", "n3 is unreachable: the cluster still accepts"),
         (whole(n9=Unavailable("gone")), "warning: ok ok ok critical", "127.0.0.1:59 is unreachable"),

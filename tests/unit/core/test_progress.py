@@ -153,7 +153,7 @@ def test_a_worker_whose_log_differs_below_its_commit_size_gets_no_batches() -> N
     other = LogBuilder(seed=5)
     other.add(2)
     progress = with_promise(other, commit_size=2)
-    assert lines(progress.begin_search(log)) == ["hang up n2: fork"]
+    assert lines(progress.begin_search(log)) == ["n2 < refused fork, promised 0", "hang up n2: fork"]
     assert progress.acked_size == 0
     assert "do not delete the data directory of either node" in progress.fault
 
@@ -197,7 +197,10 @@ def test_a_worker_that_has_committed_more_than_the_master_has_gets_no_batches() 
     ahead.add(3)
     progress = with_promise(ahead, commit_size=5)
     progress.begin_search(log)
-    assert lines(progress.peer_root_arrived(2, log.tree.root(), log)) == ["hang up n2: fork"]
+    assert lines(progress.peer_root_arrived(2, log.tree.root(), log)) == [
+        "n2 < refused fork, promised 0",
+        "hang up n2: fork",
+    ]
 
 
 def test_the_search_does_not_ask_the_disk_for_unstored_records() -> None:

@@ -16,6 +16,7 @@ import pytest
 
 import replicad
 from replicad.core.effects import State
+from replicad.core.health import Reason
 from replicad.process.events import EVENTS
 from replicad.process.journal import is_journal, journal_fields
 from replicad.process.logger import get_logger, set_up_logging
@@ -137,7 +138,7 @@ RESERVED = {"time", "level", "event", "msg", "logger", "exception", "message", "
 
 
 #: Events whose call has no literal name. All are warnings or errors.
-COMPUTED = {"library", "fatal", "another_instance", "removed", "no_majority"}
+COMPUTED = set(map(str, Reason)) | {"library", "fatal", "another_instance", "removed", "no_majority"}
 
 
 @cache

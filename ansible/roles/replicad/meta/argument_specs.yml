@@ -241,7 +241,7 @@ argument_specs:
         default: []
       replicad_metrics_listen_address:
         description: >-
-          Address on which the node serves /metrics, /livez and /readyz; empty for none. On an address other than
+          Address on which the node serves /metrics and the probes; empty for none. On an address other than
           loopback, the node uses TLS, and /metrics needs the role monitor.
         type: str
         default: 127.0.0.1

@@ -5,9 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-import pytest
-
-from replicad.daemon.metrics import exposition, growth
+from replicad.daemon.metrics import exposition
 from replicad.daemon.metrics.catalog import METRICS
 from replicad.errors import SERVICE_ERRORS, Applied, IdConflict, OutcomeUnknown, Unavailable
 from replicad.log.results import FrameResult, Run
@@ -52,22 +50,6 @@ def test_each_message_of_a_frame_counts_once_by_its_code() -> None:
 def test_every_post_result_counter_exists_from_the_start() -> None:
     of_posts = {error.code for error in SERVICE_ERRORS.values() if error.applied is not Applied.NOT_A_POST}
     assert set(CODES) == {200} | of_posts - {401, 403}  # these are refused before a message is read
-
-
-def test_the_age_of_a_record_counts_from_when_the_log_first_had_it() -> None:
-    log = growth.SizeHistory()
-    for size, now in ((10, 1.0), (10, 2.0), (15, 50.0)):
-        log.note(size, now)
-    assert [log.age_s(offset, 60.0) for offset in (0, 9, 10, 14, 15)] == [59.0, 59.0, 10.0, 10.0, 0.0]
-
-
-def test_old_ages_stay_nearly_exact_in_bounded_memory() -> None:
-    log, end = growth.SizeHistory(), 5 * growth.MARKS
-    for second in range(end):
-        log.note(second + 1, second)
-    assert len(log._marks) <= growth.MARKS
-    for offset in range(0, end, 97):
-        assert log.age_s(offset, end) == pytest.approx(end - offset, rel=3 * growth.PRECISION)
 
 
 def test_the_backup_time_file_replaces_a_link_and_gets_the_directory_owner(tmp_path: Path) -> None:

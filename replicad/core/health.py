@@ -1,0 +1,78 @@
+"""The terms in which nodes describe their health: the state of a disk, a node's report, and its problems."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import NamedTuple
+
+from replicad.core.settings import CoreSettings
+
+MAX_SKEW_S = 1.0  # synchronized clocks differ by milliseconds
+SYNCHRONIZE = "timedatectl set-ntp true, or install chrony"
+
+
+class DiskState(StrEnum):
+    OK = ""
+    SLOW = "slow"  # synced writes take seconds: posts still commit
+    STALLED = "stalled"  # a synced write takes longer than a post waits, or fails
+    FULL = "full"
+
+
+class Reason(StrEnum):
+    """The problems that a node finds by itself, causes first. Each is a log event, a label and a verdict's reason."""
+
+    FORK = "fork"
+    DISK_STALLED = "disk_stalled"
+    DISK_FULL = "disk_full"
+    DISK_SLOW = "disk_slow"
+    NOT_CALLABLE = "not_callable"
+    LINK_DOWN = "link_down"
+    SETTINGS_DIFFER = "settings_differ"
+    CLOCK_DIFFERS = "clock_differs"
+
+
+class Problem(NamedTuple):
+    """A problem that a node has found by itself."""
+
+    reason: str  # a stable name, such as disk_slow; later releases may add more
+    text: str
+    remedy: str
+
+
+class Report(NamedTuple):
+    """The state of a node's disk, and the nodes that do not answer its pings."""
+
+    disk: str = DiskState.OK
+    links_down: tuple[str, ...] = ()
+
+
+_WELL = Report()
+
+
+@dataclass(frozen=True, slots=True)
+class Observed:
+    """An event: the current reports by node, this one included. A node without a report has no known fault."""
+
+    reports: Mapping[str, Report] = field(default_factory=dict)
+
+    def disk_of(self, node: str) -> str:
+        return self.reports.get(node, _WELL).disk
+
+    def reached_by(self, node: str, others: Iterable[str]) -> list[str]:
+        """Return those of ``others`` that ``node`` can call."""
+        down = self.reports.get(node, _WELL).links_down
+        return [other for other in others if other != node and other not in down]
+
+    def failed_callers(self, node: str, settings: CoreSettings) -> list[str]:
+        """Return the voters that cannot call ``node``, if the remaining ones are no majority; else none."""
+        failed = [voter for voter in settings.voter_list if node in self.reports.get(voter, _WELL).links_down]
+        return failed if settings.voters - len(failed) < settings.commit_quorum else []
+
+    def fault_of(self, node: str, settings: CoreSettings) -> str:
+        """Return why ``node`` is a poor master; "" if no reason is known. No client can cause these faults."""
+        if disk := self.disk_of(node):
+            return f"its disk is {disk}"
+        failed = self.failed_callers(node, settings)
+        return f"{', '.join(failed)} cannot call it" if failed else ""

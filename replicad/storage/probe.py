@@ -1,0 +1,33 @@
+"""Check that the disk of the data directory still takes synced writes, without touching the log."""
+
+from __future__ import annotations
+
+import errno
+import os
+import tempfile
+from pathlib import Path
+from typing import IO
+
+BLOCK_BYTES = 4096
+
+#: These have reports of their own, or say nothing about the disk.
+_NO_FAULT = (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+
+
+class DiskProbe:
+    """Overwrites one block of a file without a name, which the system removes when the process ends."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir
+        self._file: IO[bytes] | None = None
+
+    def __call__(self) -> str:
+        """Write and sync. Return the error of a disk that fails, else ""."""
+        try:
+            if self._file is None:
+                self._file = tempfile.TemporaryFile(dir=self._data_dir, buffering=0)  # noqa: SIM115 - stays open
+            os.pwrite(self._file.fileno(), os.urandom(BLOCK_BYTES), 0)  # random: some disks skip an unchanged block
+            os.fdatasync(self._file.fileno())
+        except OSError as exc:
+            return "" if exc.errno in _NO_FAULT else exc.strerror or str(exc)
+        return ""

@@ -1,0 +1,83 @@
+"""The verdict on clusters whose nodes all answer, and that are not well."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from replicad.admin.status import Answer, failover_text, rows_of, verdict_of
+from replicad.client import Problem, Status
+from replicad.errors import Unavailable
+from tests.unit.cli.test_cli_status import node_status, whole
+
+
+def master(**changes: Any) -> Status:
+    return node_status("n1", role="master")._replace(obstacle="")._replace(**changes)
+
+
+def seeing(status: Status, name: str, **changes: Any) -> Status:
+    """Return the status with changes to its entry for that node."""
+    return status._replace(
+        nodes=tuple(each._replace(**changes) if each.name == name else each for each in status.nodes)
+    )
+
+
+def judged(answers: dict[str, Answer]) -> str:
+    verdict = verdict_of(rows_of(answers))
+    return f"{verdict.condition} {verdict.reason}: {verdict.summary}; {verdict.remedy}"
+
+
+def test_a_master_that_lists_only_itself_is_shown_beside_the_other_master() -> None:
+    alone = node_status("n3", role="master", epoch=7)
+    answers = whole(n1=master(), n3=alone._replace(nodes=alone.nodes[2:], obstacle=""))
+    assert [row.name for row in rows_of(answers)] == ["n3", "n1", "n2"]
+    assert judged(answers).startswith("critical two_masters: There are two masters: n1 and n3")
+
+
+def test_a_replaced_master_that_still_accepts_posts_is_critical() -> None:
+    answers = whole(n1=master(obstacle="no_majority"), n2=node_status("n2", role="master", epoch=2))
+    assert "critical two_masters" in judged(answers)
+    assert "stop n1, or repair its network" in judged(answers)
+
+
+def test_a_survey_that_spans_a_switchover_finds_one_master() -> None:
+    assert "two_masters" not in judged(whole(n1=master(), n2=node_status("n2", role="master", epoch=2)))
+
+
+def test_a_worker_that_lists_other_voters_is_named() -> None:
+    answers = whole(n2=seeing(node_status("n2"), "n3", voter=False))
+    assert judged(answers).startswith("warning settings_differ: The nodes or votes in the config of n2 differ")
+
+
+def test_the_gravest_problem_of_any_node_is_the_verdict() -> None:
+    clock, disk = Problem("clock_differs", "wrong time", "set it"), Problem("disk_slow", "slow disk", "replace it")
+    unknown = Problem("of_a_later_release", "something", "do something")
+    answers = whole(n1=master(problems=(unknown, clock)), n3=node_status("n3")._replace(problems=(disk,)))
+    assert judged(answers) == "warning disk_slow: n3 needs attention: slow disk; replace it"
+    assert [row.note for row in rows_of(answers)] == ["something; wrong time", "", "slow disk"]
+
+
+def test_a_master_with_a_stalled_disk_has_no_spare_node() -> None:
+    answers = whole(n1=master(obstacle="disk_stalled"))
+    assert judged(answers).startswith("critical disk_stalled: The cluster accepts no posts: the disk of the master n1")
+    assert failover_text(rows_of(answers)).startswith("NONE")
+
+
+def test_a_worker_that_is_behind_is_no_spare_node() -> None:
+    answers = whole(n1=seeing(master(spare=0), "n3", health="DEGRADED", ready=False, detail="it is 9 s behind"))
+    assert judged(answers).startswith("warning node_behind: n3 is behind")
+    assert failover_text(rows_of(answers)) == "NONE, n3 is behind: posts stop if one more node fails"
+
+
+def test_a_default_write_concern_of_all_leaves_no_spare_node() -> None:
+    answers = whole(n1=master(spare=0))
+    assert judged(answers).startswith("warning no_failover")
+    assert "write_concern.default or min_nodes needs more than a majority" in failover_text(rows_of(answers))
+
+
+def test_only_a_node_that_nobody_hears_must_be_started() -> None:
+    gone = Unavailable("no answer")
+    assert judged(whole(n3=gone)).endswith("; start n3")
+    calling = whole(n2=seeing(node_status("n2"), "n3", calls=True), n3=gone)
+    assert judged(calling).endswith(
+        "other nodes hear n3: check the address in `nodes`, and open the ports in the firewalls"
+    )

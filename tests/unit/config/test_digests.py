@@ -1,0 +1,42 @@
+"""Which differences between two configs the nodes report."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from replicad.config.digests import digests_of
+from replicad.config.file import load_config
+from replicad.config.model import Config
+from replicad.config.principals import Principal, Role
+from replicad.dev import create
+
+
+@pytest.fixture(scope="module")
+def configs(tmp_path_factory: pytest.TempPathFactory) -> list[Config]:
+    directory: Path = tmp_path_factory.mktemp("cluster")
+    return [load_config(node.config_file, env={}) for node in create(directory, ports=[1, 2, 3], token="t").nodes]
+
+
+def differing(one: Config, other: Config) -> list[str]:
+    return [each.partition("=")[0] for each in set(digests_of(one)) - set(digests_of(other))]
+
+
+def test_the_nodes_of_a_cluster_have_equal_digests_in_any_order_of_the_lists(configs: list[Config]) -> None:
+    assert differing(configs[0], replace(configs[1], nodes=configs[1].nodes[::-1])) == []
+
+
+def test_a_difference_is_named_by_its_group(configs: list[Config]) -> None:
+    config, (first, *others) = configs[0], configs[0].nodes
+    principal = Principal("shop", frozenset({Role.WRITER}), hash=f"sha256:{'0' * 64}")
+    changed = {
+        "nodes": replace(config, nodes=(replace(first, voter=False), *others)),
+        "public keys": replace(config, nodes=(replace(first, public_key=others[0].public_key), *others)),
+        "principals": replace(config, principals=(principal,)),
+        "write_concern": replace(config, write_concern=replace(config.write_concern, default="1")),
+        "failover": replace(config, failover="manual"),
+        "limits.payload": replace(config, limits=replace(config.limits, payload_bytes=100)),
+    }
+    assert {name: differing(config, other) for name, other in changed.items()} == {name: [name] for name in changed}
