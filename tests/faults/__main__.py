@@ -15,13 +15,11 @@ import traceback
 from functools import partial
 from pathlib import Path
 
-from tests.faults.campaign import Campaign, Result
+from tests.faults.campaign import FAULTS, Campaign, Result
 from tests.faults.history import Violation
-from tests.faults.nemesis import FAULTS, possible
+from tests.faults.lasting import impossible
 from tests.faults.release import previous_release
 from tests.faults.report import lines
-
-ROUND_S = 180  # a run has one round for each of these, even if they take longer: 20 in an hour
 
 say = partial(print, flush=True)
 
@@ -32,15 +30,16 @@ def main() -> int:
         "--seconds",
         type=float,
         default=300,
-        help="minimum duration; Ctrl-C ends the run early, with all checks (default: %(default)s)",
+        help="duration, at least one round; Ctrl-C ends the run early, with all checks (default: %(default)s)",
     )
     parser.add_argument("--seed", type=int, help="which faults, in which order; not how the machine runs them")
     parser.add_argument("--nodes", type=int, default=3, choices=(3, 5), help="default: %(default)s")
+    parser.add_argument("--only", action="append", choices=FAULTS, metavar="FAULT", help="as named in the report")
     options = parser.parse_args()
     if os.geteuid() != 0:
         parser.error("network namespaces and disks need root")
     seed = random.SystemRandom().randrange(1 << 31) if options.seed is None else options.seed
-    left_out = sorted(FAULTS.keys() - possible().keys())
+    left_out = sorted(impossible())
     say(f"seed {seed}" + (f"; this machine can't do: {', '.join(left_out)}" if left_out else ""))
     directory = Path(tempfile.mkdtemp(prefix="replicad-faults-"))
     if why := previous_release(directory / "previous"):
@@ -49,9 +48,7 @@ def main() -> int:
     signal.signal(signal.SIGINT, lambda *_: interrupted.set())
     results: list[Result] = []
     failures = []
-    while not interrupted.is_set() and (
-        time.monotonic() - began < options.seconds or len(results) < options.seconds // ROUND_S
-    ):
+    while not interrupted.is_set() and (not results or time.monotonic() - began < options.seconds):
         cluster = directory / f"seed-{seed}"
         say(f"round {len(results) + 1}: {cluster}")
         campaign = Campaign(
@@ -60,7 +57,10 @@ def main() -> int:
             nodes=options.nodes,
             number=os.getpid() % 250,  # the tests use the higher numbers
             say=say,
-            interrupted=interrupted.is_set,
+            interrupted=lambda: (
+                interrupted.is_set() or (len(results) > 1 and time.monotonic() > began + options.seconds)
+            ),
+            kinds=options.only or FAULTS,
             previous=None if why or seed % 2 else directory / "previous",
         )
         results.append(campaign.result)

@@ -6,7 +6,7 @@ import asyncio
 import random
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -16,7 +16,9 @@ from replicad.security.keyring import keyring_of
 from replicad.storage.verify import verify_directory
 from tests.faults.cluster import FaultCluster
 from tests.faults.history import History, Violation
-from tests.faults.nemesis import Fault, Nemesis, possible, rolling_upgrade
+from tests.faults.judge import Judge, Tally
+from tests.faults.lasting import LASTING_FAULTS, impossible
+from tests.faults.nemesis import SHORT_FAULTS, Fault, Nemesis, rolling_upgrade
 from tests.faults.records import ids_of
 from tests.faults.workload import POST_S, Workload
 
@@ -24,6 +26,7 @@ FAULT_S = 400.0  # for a fault and the recovery from it
 SETTLED_S = 180.0  # from the last fault until all nodes have the same, looked over and whole
 BURST_S = 0.3  # of posts; a fault begins in the middle
 UPGRADE = "rolling upgrade"
+FAULTS = SHORT_FAULTS | LASTING_FAULTS
 SAYS_A_BUG = (" exception=", "InvariantError", "event=fork")
 
 
@@ -43,6 +46,7 @@ class Result:
     nodes: int
     history: History
     windows: list[Window] = field(default_factory=list)
+    tally: Tally = field(default_factory=Tally)
     lost: int | None = None  # None if the run ended before the logs were compared
 
 
@@ -57,12 +61,14 @@ class Campaign:
         say: Callable[[str], None],
         interrupted: Callable[[], bool] = lambda: False,
         previous: Path | None = None,
+        kinds: Collection[str] = FAULTS,
     ) -> None:
         """``say`` gets a line after each fault. Once ``interrupted`` returns true, the remaining faults are skipped.
-        ``previous`` is the directory of the previous release, with which the cluster starts.
+        ``previous`` is the directory of the previous release, with which the cluster starts. ``kinds`` are the faults.
         """
         self._directory, self._say, self._previous = directory, say, previous
         self._number, self._interrupted = number, interrupted
+        self._kinds = [kind for kind in kinds if kind not in impossible()]
         self._rng = random.Random(seed)
         self._history = History()
         self.result = Result(seed, nodes, self._history)
@@ -82,8 +88,11 @@ class Campaign:
         seed = self.result.seed
         workload = Workload(cluster, self._history, seed=seed)
         try:
-            async with cluster.client(timeout_s=POST_S) as client, workload.running():
-                await self._faults(Nemesis(cluster, workload, client, seed=seed + 1))
+            async with cluster.client(timeout_s=POST_S) as client, workload.running(), asyncio.TaskGroup() as tasks:
+                judge = Judge(cluster, workload, self.result.tally)
+                judging = tasks.create_task(judge.run())
+                await self._faults(Nemesis(cluster, workload, client, judge, seed=seed + 1))
+                judging.cancel()
             await self._settled(cluster)
         except ExceptionGroup as group:
             violations = group.subgroup(Violation)
@@ -95,10 +104,9 @@ class Campaign:
         await nemesis.recovered()
         if self._previous is not None:
             await self._one(nemesis, UPGRADE, rolling_upgrade)
-        faults = list(possible().items())
-        for kind, fault in self._rng.sample(faults, len(faults)):
+        for kind in self._rng.sample(self._kinds, len(self._kinds)):
             if not self._interrupted():
-                await self._one(nemesis, kind, fault)
+                await self._one(nemesis, kind, FAULTS[kind])
 
     async def _one(self, nemesis: Nemesis, kind: str, fault: Fault) -> None:
         loop, history = asyncio.get_running_loop(), self._history

@@ -13,6 +13,7 @@ from pathlib import Path
 from tests.faults.network import run
 
 COPY_TRIES = 50
+INODES = 2048  # few enough to use them all
 
 
 class Disk:
@@ -21,7 +22,7 @@ class Disk:
         self._image, self._directory, self._lives = image, directory, 0
         with image.open("wb") as file:
             file.truncate(megabytes << 20)
-        run("mkfs.ext4", "-q", "-m", "0", str(image))
+        run("mkfs.ext4", "-q", "-m", "0", "-N", str(INODES), str(image))
         directory.mkdir(parents=True, exist_ok=True)
         self.mount()
         directory.chmod(0o700)
@@ -58,7 +59,18 @@ class Disk:
         with self._ballast.open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, max(1, self.free_bytes - (64 << 10)))
 
+    def use_inodes(self) -> None:
+        """Create empty files until the file system has no inode left."""
+        self._empty_files.mkdir()
+        for number in range(os.statvfs(self._directory).f_ffree):
+            (self._empty_files / str(number)).touch()
+
+    @property
+    def _empty_files(self) -> Path:
+        return self._directory / "empty-files"
+
     def make_room(self) -> None:
+        shutil.rmtree(self._empty_files, ignore_errors=True)
         self._ballast.unlink(missing_ok=True)
 
     @property

@@ -5,18 +5,18 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-import shutil
 import signal
 import subprocess
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 
 from replicad import __version__
 from replicad.client import AsyncClient, Status
 from replicad.errors import ExitCode, ServiceError
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
-from tests.faults.cluster import FAKETIME, SPARE, FaultCluster
+from tests.faults.cluster import SPARE, FaultCluster
 from tests.faults.history import Violation
+from tests.faults.judge import Judge
 from tests.faults.network import run
 from tests.faults.workload import Workload
 
@@ -32,8 +32,12 @@ CUT_TO = (0.4, 0.95)  # of a file: what a node has promised is near its beginnin
 class Nemesis:
     """The cluster and the helpers that all faults use."""
 
-    def __init__(self, cluster: FaultCluster, workload: Workload, client: AsyncClient, *, seed: int) -> None:
+    def __init__(
+        self, cluster: FaultCluster, workload: Workload, client: AsyncClient, judge: Judge, *, seed: int
+    ) -> None:
         self.cluster, self.workload, self.client, self.rng = cluster, workload, client, random.Random(seed)
+        self.judge = judge
+        self.gave_way_at: dict[str, float] = {}  # at the latest, by node
         self.master, self.epoch = "", 0  # when the cluster last recovered
 
     # --- whom and how long ------------------------------------------------------------------------------------------
@@ -236,6 +240,13 @@ async def sync_is_slow(nemesis: Nemesis) -> str:
 
 def _under_strace(cluster: FaultCluster, name: str, change: str, timeout_s: float) -> int | None:
     """Change the behaviour of the node's fsync for a while. Returns the node's exit code, None if it continues."""
+    with syncs_changed(cluster, name, change):
+        return cluster.wait(name, timeout_s)
+
+
+@contextmanager
+def syncs_changed(cluster: FaultCluster, name: str, change: str) -> Iterator[None]:
+    """Let strace inject ``change`` into the node's calls of fsync during the block."""
     calls = "fsync,fdatasync"
     inject = ["-e", f"trace={calls}", "-e", f"inject={calls}:{change}"]
     tracer = subprocess.Popen(
@@ -246,7 +257,7 @@ def _under_strace(cluster: FaultCluster, name: str, change: str, timeout_s: floa
         process_group=0,
     )
     try:
-        return cluster.wait(name, timeout_s)
+        yield
     finally:
         tracer.terminate()
         tracer.wait()
@@ -439,7 +450,7 @@ async def rolling_upgrade(nemesis: Nemesis) -> str:
     return ", ".join(order)
 
 
-FAULTS: dict[str, Fault] = {
+SHORT_FAULTS: dict[str, Fault] = {
     "kill -9": kill,
     "kill -9 of all": kill_all,
     "SIGSTOP": pause,
@@ -465,13 +476,3 @@ FAULTS: dict[str, Fault] = {
     "switchover": switchover,
     "killed switchover": killed_switchover,
 }
-
-
-def possible() -> dict[str, Fault]:
-    """Return the faults for which this machine has the required programs."""
-    missing = set()
-    if shutil.which("strace") is None:
-        missing |= {"fsync fails (EIO)", "fsync is slow"}
-    if not FAKETIME.exists():
-        missing.add("clock jumps")
-    return {name: fault for name, fault in FAULTS.items() if name not in missing}

@@ -19,6 +19,24 @@ def run(*command: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True, process_group=0).stdout
 
 
+def _shaping(device: str, kbit: int) -> list[str]:
+    return [
+        "tc",
+        "qdisc",
+        "add",
+        "dev",
+        device,
+        "root",
+        "tbf",
+        "rate",
+        f"{kbit}kbit",
+        "burst",
+        "16kb",
+        "latency",
+        "400ms",
+    ]
+
+
 class Network:
     """The namespaces and their bridge. Clients use this machine's address on the bridge, ``client_ip``."""
 
@@ -77,6 +95,19 @@ class Network:
             chain, option = _CHAINS[direction]
             run(*self.command(name, "iptables", "-A", chain, option, ip, "-j", "DROP"))
 
+    def close_ports(self, name: str, ports: Sequence[int], caller: str = "") -> None:
+        """Drop the packets to these ports of the host, from all hosts or from one. Its own calls still work."""
+        source = ("-s", self.ip[caller]) if caller else ()
+        for port in ports:
+            run(
+                *self.command(name, "iptables", "-A", "INPUT", *source, "-p", "tcp", "--dport", str(port), "-j", "DROP")
+            )
+
+    def drop_large(self, source: str, target: str) -> None:
+        """Drop packets of the full size from one host to another, like a link with a wrong MTU."""
+        large = ("-m", "length", "--length", "1450:65535")
+        run(*self.command(target, "iptables", "-A", "INPUT", "-s", self.ip[source], *large, "-j", "DROP"))
+
     def lose(self, name: str, share: float) -> None:
         """Drop this share of the host's incoming packets."""
         lost = ("-m", "statistic", "--mode", "random", "--probability", f"{share}")
@@ -84,8 +115,11 @@ class Network:
 
     def slow_down(self, name: str, kbit: int) -> None:
         """Limit the rate at which the host sends."""
-        shape = ("tbf", "rate", f"{kbit}kbit", "burst", "16kb", "latency", "400ms")
-        run(*self.command(name, "tc", "qdisc", "add", "dev", "eth0", "root", *shape))
+        run(*self.command(name, *_shaping("eth0", kbit)))
+
+    def receive_slowly(self, name: str, kbit: int) -> None:
+        """Limit the rate at which the host receives."""
+        run(*_shaping(self._cable[name], kbit))
 
     def lengthen(self, name: str, *, delay_s: float, jitter_s: float, twice: float) -> None:
         """Delay the host's traffic, out of order if ``jitter_s`` allows, and duplicate the share ``twice`` of it."""
@@ -112,3 +146,5 @@ class Network:
             run(*self.command(name, "iptables", "-F"))
             with suppress(subprocess.CalledProcessError):
                 run(*self.command(name, "tc", "qdisc", "del", "dev", "eth0", "root"))
+            with suppress(subprocess.CalledProcessError):
+                run("tc", "qdisc", "del", "dev", self._cable[name], "root")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from tests.faults.campaign import UPGRADE, Result
-from tests.faults.nemesis import FAULTS
+from tests.faults.campaign import FAULTS, UPGRADE, Result
+from tests.faults.judge import PATIENCE_S
 
 
 def lines(results: Sequence[Result]) -> Iterator[str]:
@@ -25,6 +25,10 @@ def lines(results: Sequence[Result]) -> Iterator[str]:
     yield f"{sum(each.linearizable_reads for each in histories):>8} linearizable reads"
     rss_mib = max((mib for each in histories for mib in each.rss_mib.values()), default=0)
     yield f"{rss_mib:>8} MiB of memory at the most, of any node"
+    outages = sum((result.tally.outages for result in results), Counter[str]())
+    reasons = ", ".join(f"{count} {reason}" for reason, count in outages.most_common())
+    yield f"{outages.total():>8} times without a post for {PATIENCE_S:g} s; the verdicts: {reasons}"
+    yield f"{sum(result.tally.kills for result in results):>8} voters killed after the verdict had called one spare"
     checked = sum(len(result.history.safe) for result in results if result.lost is not None)
     yield f"{checked:>8} posts acknowledged by a majority were looked up in the logs of all nodes"
     yield f"{sum(result.lost or 0 for result in results):>8} of them lost"

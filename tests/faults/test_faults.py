@@ -16,10 +16,10 @@ import pytest
 
 from replicad.errors import Applied, OutcomeUnknown, StorageFull
 from replicad.files import sync_directory
-from tests.faults.campaign import Campaign
+from tests.faults.campaign import FAULTS, Campaign
 from tests.faults.disks import Disk
 from tests.faults.history import History, Violation
-from tests.faults.nemesis import possible
+from tests.faults.lasting import impossible
 from tests.faults.network import Network
 from tests.faults.release import ROOT, previous_release
 from tests.faults.report import lines
@@ -285,6 +285,8 @@ def test_no_fault_loses_a_message(tmp_path: Path) -> None:
     directory = tmp_path / "cluster"
     result = Campaign(directory, seed=SEED, nodes=3, number=CAMPAIGN, say=print, previous=previous).run()
     print("\n".join(lines([result])))
-    assert {window.kind for window in result.windows} >= possible().keys()
+    assert {window.kind for window in result.windows} >= FAULTS.keys() - impossible()
+    assert result.tally.outages
+    assert result.tally.kills
     assert result.history.safe
     assert result.history.linearizable_reads

@@ -28,7 +28,7 @@ LOOK_S = 1.5
 
 class Workload:
     def __init__(self, cluster: FaultCluster, history: History, *, seed: int) -> None:
-        self._cluster, self._history, self._rng = cluster, history, random.Random(seed)
+        self._cluster, self.history, self._rng = cluster, history, random.Random(seed)
         self._over, self._numbers = asyncio.Event(), count(1)
         self._burst = asyncio.Event()
 
@@ -64,10 +64,10 @@ class Workload:
                     self._burst.set()
                     tail.cancel()
 
-    async def post(self, client: AsyncClient, concern: str | int) -> bool:
+    async def post(self, client: AsyncClient, concern: str | int, *, size_bytes: int = 0) -> bool:
         """Post a message and record the answer. Returns whether it was acknowledged."""
-        loop, history, rng = asyncio.get_running_loop(), self._history, self._rng
-        message_id, payload = f"post-{next(self._numbers)}", rng.randbytes(rng.choice((10, 100, 1000)))
+        loop, history, rng = asyncio.get_running_loop(), self.history, self._rng
+        message_id, payload = f"post-{next(self._numbers)}", rng.randbytes(size_bytes or rng.choice((10, 100, 1000)))
         history.began(message_id)
         try:
             posted = await client.post(payload, id=message_id, write_concern=concern)
@@ -96,17 +96,17 @@ class Workload:
         async for record in client.tail(0):
             if record.offset != expected:
                 raise Violation(f"a tail went on at {record.offset}, after {expected - 1}")
-            self._history.read(record.offset, record.id)
+            self.history.read(record.offset, record.id)
             expected += 1
 
     async def _read(self, own: dict[str, AsyncClient]) -> None:
         """Read the newest committed records of each node."""
         while not self._over.is_set():
             name = self._rng.choice(list(own))
-            start = max(0, self._history.commit_sizes.get((name, self._cluster.disk_numbers[name]), 0) - 30)
+            start = max(0, self.history.commit_sizes.get((name, self._cluster.disk_numbers[name]), 0) - 30)
             try:
                 async for record in own[name].list(start, limit=100):
-                    self._history.read(record.offset, record.id)
+                    self.history.read(record.offset, record.id)
             except ServiceError:
                 pass  # it is not reached, or is damaged there
             await asyncio.sleep(READ_S)
@@ -118,7 +118,7 @@ class Workload:
         """
         loop, address = asyncio.get_running_loop(), self._cluster.nodes[name].address
         while not self._over.is_set():
-            committed, next_at = self._history.committed, loop.time() + READ_S
+            committed, next_at = self.history.committed, loop.time() + READ_S
             request = ListRequest(from_offset=max(0, committed - 1), level="linearizable").SerializeToString()
             with suppress(ServiceError, TimeoutError):
                 ids: dict[int, str] = {}
@@ -128,7 +128,7 @@ class Workload:
                         while (response := await read_response(stream, address)) is not None:
                             _, bodies = decode_list_response(response)
                             ids |= {record.offset: record.id for records in bodies for record in records}
-                self._history.read_linearizably(name, ids, committed=committed)
+                self.history.read_linearizably(name, ids, committed=committed)
             await asyncio.sleep(next_at - loop.time())
 
     async def _look(self, own: dict[str, AsyncClient]) -> None:
@@ -146,6 +146,6 @@ class Workload:
             return  # the answer can be from either disk
         is_open = (status.role, status.state) == ("master", "open")
         rss_mib = status.rss_bytes >> 20
-        self._history.status(
+        self.history.status(
             name, disk=disk, epoch=status.epoch, commit_size=status.commit_size, is_open=is_open, rss_mib=rss_mib
         )
