@@ -14,9 +14,11 @@ import click
 
 from replicad.cli.errors import TERMINATED, Interrupted
 from replicad.cli.options import Session
-from replicad.client import AsyncClient, Encryption
-from replicad.client.settings import ADDRESS_VARIABLE, CA_VARIABLE, CERTIFICATE_VARIABLE, make_settings
+from replicad.client import AsyncClient, Encryption, Status
+from replicad.client.settings import ADDRESS_VARIABLE, CA_VARIABLE, CERTIFICATE_VARIABLE, checked_address, make_settings
 from replicad.config.model import Config, Node
+from replicad.errors import Unavailable
+from replicad.net.dial import resolve_patiently
 from replicad.security import fernet_keys
 
 DEFAULT_TIMEOUT_S = 10.0  # enough for the restart of a node
@@ -74,6 +76,19 @@ def make_client(session: Session, *, timeout_s: float, encryption: Encryption | 
         key=session.key,
         encryption=encryption,
     )
+
+
+def status_by(client: AsyncClient) -> Callable[[str], Coroutine[Any, Any, Status]]:
+    """Return a function that asks the node at an address. A slow resolver does not count against the node's timeout."""
+
+    async def ask(address: str) -> Status:
+        try:
+            await resolve_patiently(checked_address(address))
+        except ConnectionError as exc:
+            raise Unavailable(str(exc)) from exc
+        return await client.status(address)
+
+    return ask
 
 
 def run(work: Coroutine[Any, Any, _Result]) -> _Result:

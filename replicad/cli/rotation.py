@@ -8,7 +8,7 @@ from pathlib import Path
 import yaml
 
 from replicad.admin.rotation import STEPS, KeyView, delete_retired_keys, fetch_view, next_step
-from replicad.cli.connect import address_for, fill_from_config, make_client, run
+from replicad.cli.connect import address_for, fill_from_config, make_client, run, status_by
 from replicad.cli.options import Session
 from replicad.cli.output import Output
 from replicad.config.file import load_config
@@ -26,7 +26,7 @@ def run_step(name: str, session: Session, config_file: Path, key_file: Path | No
 
     async def step() -> KeyView:
         async with make_client(session, timeout_s=timeout_s) as client:
-            view = await fetch_view(config, files, client.status, addresses, options=options, timeout_s=timeout_s)
+            view = await fetch_view(config, files, status_by(client), addresses, options=options, timeout_s=timeout_s)
             return await STEPS[name](view)
 
     view = run(step())

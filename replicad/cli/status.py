@@ -10,7 +10,7 @@ import click
 
 from replicad.admin.maintenance import Maintenance, maintenance_of
 from replicad.admin.status import Condition, Row, Verdict, failover_text, open_master, rows_of, survey, verdict_of
-from replicad.cli.connect import make_client, node_addresses, run
+from replicad.cli.connect import make_client, node_addresses, run, status_by
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output, columns_text, count_text, escape_text
@@ -70,7 +70,7 @@ def command(session: Session, timeout_s: float) -> None:
 
     async def show() -> Verdict:
         async with make_client(session, timeout_s=timeout_s) as client:
-            rows = rows_of(await survey(client.status, node_addresses(session)))
+            rows = rows_of(await survey(status_by(client), node_addresses(session)))
             if output.json:
                 show_json(rows, await maintenance_of(client.status, rows), output)
             else:

@@ -59,6 +59,7 @@ from replicad.storage.quarantine import quarantined_records, write_quarantine
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store, StoreState
 from replicad.transport import tls
+from replicad.transport.listeners import find_loopback_ports
 from replicad.transport.peers import Peers
 from replicad.transport.repair import RepairClient
 from replicad.transport.server import Server
@@ -88,6 +89,7 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: Hangup) -> int:
     began = time.monotonic()
     keyring = keyring_of(config)
     notifier = Notifier()
+    await _check_ports(config)
     store = await run_extending_timeout(lambda: _open_store(config), notifier, status=f"opening {config.data_dir}")
     try:
         repair_client = RepairClient(
@@ -124,6 +126,14 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: Hangup) -> int:
         )
     node = Node(setup, machine, store, notifier, config_file=config_file, reload_requested=reload_requested)
     return await node.run()
+
+
+async def _check_ports(config: Config) -> None:
+    """Raise BusyError if a name makes the node listen on loopback: during a boot, the name may still change."""
+    for port in await find_loopback_ports(config):
+        if port.is_error:
+            raise BusyError(str(port))
+        _log.warning("listening_on_loopback", str(port))
 
 
 def _make_sealer(config: Config, signer: signing_key.Signer) -> Sealer:
@@ -375,10 +385,8 @@ class Node:
             if bool(no_space) != bool(self._runtime.no_space):
                 self._runtime.no_space = no_space
                 self._update_fitness()
-                if no_space and isinstance(self._runtime.machine, Worker):  # a master reports it itself
-                    _log.warning(
-                        "disk_full", f"{no_space}; until there is free space, this node cannot become the master"
-                    )
+                if no_space:
+                    _log.warning("disk_full", f"{no_space}; until there is free space, this node cannot be the master")
             self._runtime.quarantined = await self._runtime.read(lambda: quarantined_records(data_dir))
             await asyncio.sleep(SPACE_CHECK_S)
 

@@ -8,6 +8,7 @@ whole process before gRPC is imported, which a library cannot do.
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import socket
 from collections.abc import Callable, Coroutine, Sequence
@@ -25,6 +26,8 @@ from replicad.net.tls_errors import explain
 from replicad.wire.health import CHECK
 
 STAGGER_S = 0.25  # RFC 8305, section 5: then the next address is tried as well
+FRESH_ANSWER_S = 0.25  # the longest wait for the resolver if it has answered before
+RESOLVER_S = 12.0  # it waits 5 s for each dead nameserver, and asks at most three: resolv.conf(5)
 
 _PROBE_S = 1.0  # without a connection it fails at once
 
@@ -44,6 +47,10 @@ _OPTIONS: tuple[tuple[str, int | str], ...] = (
 )
 
 _Result = TypeVar("_Result")
+
+# By host; hosts come from the configuration and from the nodes, so there are few.
+_lookups: dict[str, Future[list[str]]] = {}  # the latest
+_answers: dict[str, list[str]] = {}  # IP addresses
 
 
 class Dial:
@@ -118,31 +125,65 @@ def plain(details: str) -> str:
 
 
 async def resolve(address: str) -> list[str]:
-    """Return IP:PORT for each IP address of HOST:PORT, in the system's order of preference. Raises ConnectionError."""
+    """Return IP:PORT for each IP address of HOST:PORT, in the system's order of preference. Raises ConnectionError.
+
+    Each call asks the resolver. If that is slow or its nameservers are down, the call returns the previous answer, and
+    a later call gets the new one. So a dead nameserver delays only the first connection to a host.
+    """
     host, port = _split(address)
-    answer: Future[list[str]] = Future()
-    # In its own thread: with a dead nameserver it takes long, and must block neither the end of the program nor the
-    # event loop's threads.
-    thread = Thread(target=_resolve, args=(host, port, answer), name="resolve", daemon=True)
     try:
-        thread.start()
-        return await asyncio.wrap_future(answer)
+        lookup = asyncio.wrap_future(_lookup(host))
+        lookup.add_done_callback(asyncio.Future.exception)  # or asyncio logs an error that nobody has waited for
+        await asyncio.wait([lookup], timeout=FRESH_ANSWER_S if host in _answers else None)
+        hosts = _answers.get(host, []) or await asyncio.shield(lookup)
     except (OSError, RuntimeError) as exc:  # RuntimeError: the system allows no more threads
         reason = (exc.strerror if isinstance(exc, OSError) else "") or str(exc)
         raise ConnectionError(unresolved(address, reason)) from exc
+    return [join_address(each, port) for each in hosts]
 
 
-def _resolve(host: str, port: int, answer: Future[list[str]]) -> None:
-    if not answer.set_running_or_notify_cancel():
-        return
+async def resolve_patiently(address: str) -> list[str]:
+    """Return the result of :func:`resolve`, if it comes within RESOLVER_S. Raises ConnectionError."""
+    try:
+        return await asyncio.wait_for(resolve(address), RESOLVER_S)
+    except TimeoutError:
+        raise ConnectionError(unresolved(address, "no answer")) from None
+
+
+def _lookup(host: str) -> Future[list[str]]:
+    """Return the lookup of the host that is running, or start one."""
+    lookup = _lookups.get(host)
+    if lookup is None or lookup.done():
+        lookup = Future()
+        lookup.set_running_or_notify_cancel()  # callers share it, so none may cancel it
+        # In its own thread: with a dead nameserver it takes long, and must block neither the end of the program nor the
+        # event loop's threads.
+        Thread(target=_resolve, args=(host, lookup), name="resolve", daemon=True).start()
+        _lookups[host] = lookup
+    return lookup
+
+
+def _resolve(host: str, lookup: Future[list[str]]) -> None:
     numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
     try:
-        found = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)  # bytes skip the IDNA encoding
+        found = socket.getaddrinfo(host.encode(), 0, type=socket.SOCK_STREAM)  # bytes skip the IDNA encoding
         hosts = [socket.getnameinfo(each[4], numeric)[0] for each in found]  # keeps the scope of a link-local address
     except Exception as exc:  # the caller waits for any outcome
-        answer.set_exception(exc)
+        if getattr(exc, "errno", None) != socket.EAI_AGAIN:
+            _answers.pop(host, None)
+        lookup.set_exception(exc)
     else:
-        answer.set_result([join_address(each, port) for each in dict.fromkeys(hosts)])
+        _answers[host] = hosts = list(dict.fromkeys(hosts))
+        lookup.set_result(hosts)
+
+
+def forget_answers() -> None:
+    """Forget all lookups and their answers. A forked child does not have the threads of the lookups."""
+    _lookups.clear()
+    _answers.clear()
+
+
+os.register_at_fork(after_in_child=forget_answers)
 
 
 def _split(address: str) -> tuple[str, int]:

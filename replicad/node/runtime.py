@@ -600,6 +600,7 @@ class Runtime:
 
         def done(result: StoreState | DiskFullError) -> None:
             if isinstance(result, DiskFullError):  # the master waits, or reconnects
+                self._log.warning("disk_full", f"cannot move records to quarantine: {result}")
                 self._loop.call_later(RETRY_S, self._retry, machine, effect)
             else:
                 self.feed(TailDropped(result.tree, result.last_epoch, result.epoch_record))

@@ -23,6 +23,10 @@ EVENTS: dict[str, EventKind] = {
         "a591b01e39c240b58576282708d8c1b2", "uvloop is not installed; the node uses the slower asyncio event loop."
     ),
     "listening": EventKind("b2a2d66e959d428db4eacfa49da586cb", "The node accepts calls at its address."),
+    "listening_on_loopback": EventKind(
+        "2687bdf90bcd4c42a60ba4d68ad05beb",
+        "The node listens on a loopback address, although other nodes are on other hosts.",
+    ),
     "open": EventKind("f9a9f6db87e24c5ebd9363510a7a89fa", "The master has opened its epoch and accepts posts."),
     "read-only": EventKind(
         "3f8ea3e672c6491a8ad9c490ced84de5",

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import errno
+import os
 import sqlite3
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from replicad.errors import (
@@ -17,6 +18,8 @@ from replicad.errors import (
     InvariantError,
     ReplicadError,
 )
+
+MIN_INODES = 8  # a start and an entry of the quarantine each create up to five files
 
 _NO_SPACE = {errno.ENOSPC, errno.EDQUOT}
 
@@ -68,11 +71,33 @@ def from_os(exc: OSError, action: str) -> ReplicadError:
     return DiskFullError(text) if exc.errno in _NO_SPACE else DiskFailedError(text)
 
 
+def check_inodes(directory: Path) -> None:
+    """Raise DiskFullError if the file system of the directory, or of its parent, has too few inodes for new files."""
+    with suppress(OSError):
+        found = os.statvfs(directory if directory.exists() else directory.parent)
+        if found.f_files and found.f_favail < MIN_INODES:  # btrfs has no limit, and reports 0
+            raise DiskFullError(
+                f"the disk of {directory} has no inodes for new files ({found.f_favail} of {found.f_files} are free); "
+                f"delete other files from it: df -i {directory}"
+            )
+
+
+@contextmanager
+def creating_files(directory: Path) -> Iterator[None]:
+    """Name a lack of inodes as the reason if the block fails: SQLite then says only that it cannot open a file."""
+    try:
+        yield
+    except (DataDirectoryError, DiskFullError) as exc:
+        if isinstance(exc.__cause__, sqlite3.Error) or getattr(exc.__cause__, "errno", None) in _NO_SPACE:
+            check_inodes(directory)
+        raise
+
+
 @contextmanager
 def opening(path: Path) -> Iterator[None]:
     """Like :func:`translated`, but raise DataDirectoryError if the file cannot be opened or locked."""
     action = f"open {path}"
-    with translated(action):
+    with creating_files(path.parent), translated(action):
         try:
             yield
         except sqlite3.Error as exc:

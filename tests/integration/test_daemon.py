@@ -19,9 +19,9 @@ from grpc import aio
 
 from replicad import __version__
 from replicad.client import AsyncClient
-from replicad.dev import DevCluster, DevNode, create
+from replicad.dev import DevCluster, DevNode, create, layout
 from replicad.dev.process import node_command
-from replicad.errors import Applied, OutcomeUnknown, ServiceError, Unauthorized, Unavailable
+from replicad.errors import Applied, ExitCode, OutcomeUnknown, ServiceError, Unauthorized, Unavailable
 from tests.support.commandline import ROOT
 from tests.support.daemon import Daemon, run
 from tests.support.ledger import Ledger
@@ -197,6 +197,19 @@ def test_files_may_be_accessible_to_the_own_group_as_kubernetes_mounts_them(work
     worker.data_dir.chmod(0o2770)
     (worker.directory / "key").chmod(0o440)
     assert run("--config", str(worker.config_file), "--check-config")[0] == EXIT_OK
+
+
+def test_a_node_does_not_start_if_the_name_in_listen_means_loopback(tmp_path: Path) -> None:
+    node = layout.create(tmp_path, ports=free_ports(2), mutual_ports=free_ports(2)).nodes[0]
+    nodes = yaml.safe_load(node.config_file.read_text())["nodes"]
+    nodes[1].update(address="192.0.2.2:50052", mutual_address="192.0.2.2:50152")
+    code, _, err = run("--config", str(edited(node, nodes=nodes)), "--check-config")
+    assert (code, "warning: " in err, "is a loopback address" in err) == (EXIT_OK, True, True)
+
+    config = edited(node, nodes=nodes, listen=node.address.replace("127.0.0.1", "0x7f000101"))  # a name without DNS
+    for arguments, expected in (("--check-config",), EXIT_CONFIG), ((), ExitCode.TRY_AGAIN):
+        code, _, err = run("--config", str(config), *arguments)
+        assert (code, "resolves to the loopback address 127.0.1.1" in err) == (expected, True), err
 
 
 def test_the_key_defaults_to_the_systemd_credential(worker: DevNode, tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from replicad.admin.doctor.files import Site, check_files
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster
 from replicad.dev.layout import CLUSTER
@@ -30,11 +31,13 @@ from replicad.storage.bootstrap import mark_new_cluster
 from replicad.storage.sqlite import SqliteStore
 from replicad.v1.log_pb2 import PostResponse
 from tests.storage_log import other_program_reading
+from tests.support.commandline import CommandLine
+from tests.support.daemon import run
 from tests.support.ledger import Ledger
 from tests.support.nodes import TOKEN, events, raw_logs, running_cluster, verified, wait_in_sync
 from tests.support.rawlog import RawLog, new_id
 from tests.support.scraping import PATIENT_PORT, get, samples_in
-from tests.support.small_disk import LEFT_BYTES, fill, free_bytes, make_room, small_disk
+from tests.support.small_disk import LEFT_BYTES, fill, free_bytes, make_room, no_inodes, small_disk
 from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount the small disk that these tests fill")
@@ -306,3 +309,29 @@ async def test_a_switchover_to_a_node_with_a_full_disk_is_refused(cluster: DevCl
             return False
 
         await eventually(switched_over, what="with room it is")
+
+
+async def test_a_disk_without_inodes_counts_as_full_and_says_why(cluster: DevCluster, logs: Logs) -> None:
+    master, worker = cluster.master, cluster.node("node-2")
+
+    async def has_logged() -> bool:
+        return "no inodes" in master.log_file.read_text()
+
+    with no_inodes(master):
+        await eventually(has_logged, what="the idle master reports its disk")
+        assert CommandLine.of(cluster).run("status", "--output", "json").error["reason"] == "disk_full"
+        await post_until_full(logs["node-1"], Ledger())
+        with pytest.raises(StorageFull, match="no inodes"):
+            await logs["node-1"].post(b"refused", w=1)
+        [disk] = [each for each in check_files(Site(master.config_file)) if each.check == "disk"]
+        assert (disk.result, "no inodes" in disk.message, "df -i" in disk.remedy) == ("failed", True, True)
+
+    async def accepts_posts() -> bool:
+        return not (await logs["node-1"].status()).obstacle
+
+    await eventually(accepts_posts, what="the master has recovered")
+    await logs["node-1"].post(b"stored", w=3)
+    cluster.stop("node-2")
+    with no_inodes(worker):
+        code, _, error = run("--config", str(worker.config_file))
+    assert (code, "no inodes" in error) == (11, True), error

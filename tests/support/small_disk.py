@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -13,6 +13,7 @@ import pytest
 from replicad.dev import DevNode
 
 DISK_BYTES = 16 << 20
+INODES = 200
 LEFT_BYTES = 1 << 20  # a disk with less than this is as good as full for large payloads
 
 
@@ -20,7 +21,15 @@ LEFT_BYTES = 1 << 20  # a disk with less than this is as good as full for large 
 def small_disk(directory: Path, size_bytes: int = DISK_BYTES) -> Iterator[None]:
     """A file system of this size at ``directory``."""
     directory.mkdir(mode=0o700)
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes},mode=700", "replicad-test", str(directory)]
+    mount = [
+        "mount",
+        "-t",
+        "tmpfs",
+        "-o",
+        f"size={size_bytes},nr_inodes={INODES},mode=700",
+        "replicad-test",
+        str(directory),
+    ]
     done = subprocess.run(mount, capture_output=True, text=True, check=False)
     if done.returncode:
         pytest.skip(f"no tmpfs can be mounted here: {done.stderr.strip()}")
@@ -47,3 +56,15 @@ def free_bytes(node: DevNode) -> int:
 
 def make_room(node: DevNode) -> None:
     ballast(node).unlink()
+
+
+@contextmanager
+def no_inodes(node: DevNode) -> Iterator[None]:
+    """Use all inodes of the node's disk."""
+    files = [node.data_dir / f"empty-{number}" for number in range(INODES)]
+    with suppress(OSError):
+        for file in files:
+            file.touch()
+    yield
+    for file in files:
+        file.unlink(missing_ok=True)

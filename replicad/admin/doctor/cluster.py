@@ -9,7 +9,6 @@ from dataclasses import replace
 from replicad import __version__
 from replicad.admin.doctor.files import Site
 from replicad.admin.doctor.finding import Finding, failed, ok, skipped, warning
-from replicad.admin.doctor.host import host_and_port
 from replicad.admin.doctor.probe import Probe
 from replicad.admin.status import NORMAL_STATES, Condition, failover_text, open_master, rows_of, verdict_of
 from replicad.client import NodeStatus, Status
@@ -18,6 +17,7 @@ from replicad.core.health import MAX_SKEW_S, SYNCHRONIZE, Reason
 from replicad.core.monitor import skew_text
 from replicad.errors import Forbidden, Unauthorized
 from replicad.security.keyring import keys_of
+from replicad.transport.listeners import host_and_port
 
 STARTING_MS = 10_000  # a node tries to reach another at least every 5 s
 SEE_DOCS = "see /usr/share/doc/replicad/docs/operate/troubleshooting.md"

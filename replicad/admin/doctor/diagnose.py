@@ -50,13 +50,13 @@ async def _service(site: Site, files: list[Finding], timeout_s: float) -> list[F
 
 
 async def _network(site: Site, config: Config, timeout_s: float) -> list[Finding]:
-    targets = await host.resolve_all(config, timeout_s=timeout_s)
+    targets, names = await host.check_names(config)
     try:
         runs, ports = await _blocking(lambda: host.check_ports(config, targets), timeout_s)
     except TimeoutError:
         runs, ports = None, [skipped("listen", "the data directory does not answer")]
     probes = await asyncio.gather(*map(Prober(site, config, targets, timeout_s=timeout_s).probe, config.nodes))
-    return [*host.check_names(targets), *ports, *Cluster(site, config, probes, runs=runs).findings()]
+    return [*names, *ports, *Cluster(site, config, probes, runs=runs).findings()]
 
 
 def _disk_timeout(timeout_s: float) -> Finding:

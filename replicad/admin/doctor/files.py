@@ -5,7 +5,6 @@ from __future__ import annotations
 import codecs
 import os
 import shlex
-import shutil
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -15,12 +14,13 @@ from pathlib import Path
 from replicad.admin.doctor.finding import Finding, Result, failed, from_error, ok, skipped, warning
 from replicad.config.file import load_config
 from replicad.config.model import Config, Tls
-from replicad.errors import ConfigError, DamagedError, DataDirectoryError, KeyFileError, StorageError
+from replicad.errors import ConfigError, DamagedError, DataDirectoryError, DiskFullError, KeyFileError, StorageError
 from replicad.files import has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
 from replicad.security import certificates, signing_key, tokens_file
 from replicad.security.certificates import Identity
 from replicad.storage import lock, schema
+from replicad.storage.errors import check_inodes
 from replicad.storage.verify import open_read_only
 from replicad.transport import tls
 
@@ -198,15 +198,21 @@ def _data(config: Config) -> Finding:
 def _disk(config: Config) -> Finding:
     data_dir, reserve = Path(config.data_dir), config.limits.disk_reserve
     try:
-        _, used, free = shutil.disk_usage(data_dir if data_dir.exists() else data_dir.parent)
+        check_inodes(data_dir)
+        found = os.statvfs(data_dir if data_dir.exists() else data_dir.parent)
+    except DiskFullError as exc:
+        return from_error("disk", str(exc))
     except OSError as exc:
         return skipped("disk", f"{data_dir}: {exc.strerror}")
+    used, free = (found.f_blocks - found.f_bfree) * found.f_frsize, found.f_bavail * found.f_frsize
     share = used / max(1, used + free)  # as df(1): without the blocks that only root may use
     text = f"{_size_text(free)} free, {share:.0%} used"
     remedy = f"enlarge the file system, or delete other files from it: df -h {data_dir}"
     if free < max(1, reserve):
         why = f"the node stores no records with less than limits.disk_reserve ({_size_text(reserve)})"
         return failed("disk", f"{text}: {why}", remedy)
+    if found.f_files and (inodes := 1 - found.f_favail / found.f_files) >= DISK_WARNING_RATIO:
+        return warning("disk", f"{text}; {inodes:.0%} of the inodes used", f"delete other files: df -i {data_dir}")
     return warning("disk", text, remedy) if share >= DISK_WARNING_RATIO else ok("disk", text)
 
 
@@ -222,7 +228,7 @@ def _log(config: Config) -> list[Finding]:
     try:
         with open_read_only(path) as connection:
             schema.check_meta(connection, path, cluster=config.cluster, node=config.node)
-    except DataDirectoryError as exc:
+    except (DataDirectoryError, DiskFullError) as exc:
         return [from_error("log", str(exc))]
     except DamagedError as exc:
         return [failed("log", str(exc), "stop the node, and fetch the log from the others: replicad-cli rebuild")]

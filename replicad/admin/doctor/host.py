@@ -9,61 +9,43 @@ import socket
 import struct
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 
-from replicad.address import is_loopback, split_address
 from replicad.admin.doctor.files import Site
 from replicad.admin.doctor.finding import Finding, failed, from_error, ok, skipped, warning
 from replicad.config.model import Config
 from replicad.core.health import SYNCHRONIZE
 from replicad.errors import DataDirectoryError, DirectoryInUseError
-from replicad.net.dial import resolve, unresolved
 from replicad.storage.lock import DirectoryLock
+from replicad.transport.listeners import Targets, cluster_ports, host_and_port, loopback_ports, resolve_each
 
 SERVICE_TIMEOUT_S = 30.0  # the minimum: two programs start, one after the other
+SLOW_NAMES_S = 4.0  # the resolver waits 5 s for a dead nameserver
 UNSYNCHRONIZED_US = 16_000_000  # the kernel's maximum error without synchronization; timedatectl(1) uses it too
 
 _TIMEX = struct.Struct("@Illl")  # the first fields of struct timex: modes, offset, freq, maxerror
 _TIMEX_BYTES = 256  # more than the whole struct
 
-#: By address of the config: IP:PORT for each of its IP addresses, or why there is none.
-Targets = Mapping[str, list[str] | ConnectionError]
-
-
-def host_and_port(address: str) -> tuple[str, int]:
-    """Return the parts of a valid HOST:PORT."""
-    return split_address(address) or (address, 0)
-
 
 def listen_addresses(config: Config) -> dict[str, str]:
     """Return the addresses that the node listens on, by config key."""
-    mutual = {"tls.mutual_listen": config.tls.mutual_listen} if config.tls else {}
-    metrics = {"metrics.listen": config.metrics.listen} if config.metrics else {}
-    return {"listen": config.listen, **mutual, **metrics}
+    return cluster_ports(config) | ({"metrics.listen": config.metrics.listen} if config.metrics else {})
 
 
-async def resolve_all(config: Config, *, timeout_s: float) -> Targets:
-    """Resolve all addresses in the config."""
-
-    async def one(address: str) -> list[str] | ConnectionError:
-        try:
-            return await asyncio.wait_for(resolve(address), timeout_s)
-        except TimeoutError:
-            return ConnectionError(unresolved(address, "no answer"))
-        except ConnectionError as exc:
-            return exc
-
+async def check_names(config: Config) -> tuple[Targets, list[Finding]]:
+    """Resolve all addresses in the config. Return them, and a failure for each host name that does not resolve."""
     of_nodes = [address for node in config.nodes for address in (node.address, node.mutual_address) if address]
-    addresses = [*listen_addresses(config).values(), *of_nodes]
-    return dict(zip(addresses, await asyncio.gather(*map(one, addresses)), strict=True))
-
-
-def check_names(targets: Targets) -> list[Finding]:
-    """Return a failure for each host name that does not resolve."""
-    errors = dict.fromkeys(str(each) for each in targets.values() if isinstance(each, ConnectionError))
-    return [from_error("names", error) for error in errors] or [ok("names", "all addresses in the config resolve")]
+    began = time.monotonic()
+    targets = await resolve_each([*listen_addresses(config).values(), *of_nodes])
+    if errors := dict.fromkeys(str(each) for each in targets.values() if isinstance(each, ConnectionError)):
+        return targets, [from_error("names", error) for error in errors]
+    if (took_s := time.monotonic() - began) >= SLOW_NAMES_S:
+        remedy = "check that the first nameserver in /etc/resolv.conf answers"
+        return targets, [warning("names", f"the addresses in the config take {took_s:.0f} s to resolve", remedy)]
+    return targets, [ok("names", "all addresses in the config resolve")]
 
 
 def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Finding]]:
@@ -72,19 +54,10 @@ def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Fin
     errors = {key: _bind_errors(targets[address]) for key, address in addresses.items()}
     # The lock is tried only if a port is taken. Otherwise it could refuse a daemon that is just starting.
     runs = _is_locked(Path(config.data_dir)) if any(errno.EADDRINUSE in each for each in errors.values()) else False
-    is_multi_host = not all(_is_loopback(targets[node.address]) for node in config.nodes)
-    findings = []
-    for key, address in addresses.items():
-        finding = _port(key, address, errors[key], runs=runs)
-        if is_multi_host and key != "metrics.listen" and errors[key] and _is_loopback(targets[address]):
-            remedy = f"set `{key}` to 0.0.0.0:{host_and_port(address)[1]}, unless a proxy forwards the port"
-            finding = warning("listen", f"{address} ({key}) is a loopback address: no other host reaches it", remedy)
-        findings.append(finding)
-    return runs, findings
-
-
-def _is_loopback(targets: list[str] | ConnectionError) -> bool:
-    return isinstance(targets, ConnectionError) or all(is_loopback(host_and_port(each)[0]) for each in targets)
+    findings = {key: _port(key, address, errors[key], runs=runs) for key, address in addresses.items()}
+    for port in loopback_ports(config, targets):
+        findings[port.key] = (failed if port.is_error else warning)("listen", port.problem, port.remedy)
+    return runs, list(findings.values())
 
 
 def _bind_errors(targets: list[str] | ConnectionError) -> set[int]:

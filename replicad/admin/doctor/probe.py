@@ -16,13 +16,13 @@ import grpc
 from grpc import aio
 
 from replicad.admin.doctor.files import Site
-from replicad.admin.doctor.host import Targets, host_and_port
 from replicad.client import Status
 from replicad.client.connection import STATUS, service_error
 from replicad.client.status import status_of
 from replicad.config.model import Config, Node
 from replicad.errors import Forbidden, PeerError, ServiceError, Unauthorized, Unavailable
 from replicad.net.dial import Dial, first_success
+from replicad.transport.listeners import Targets, host_and_port
 from replicad.transport.peers import token_metadata
 
 NODE_STATUS = "/replicad.wire.v1.Replication/Status"

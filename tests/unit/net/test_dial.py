@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
+from queue import SimpleQueue
 from threading import Event
 from typing import Any
 
 import grpc
 import pytest
 
-from replicad.net.dial import Dial, first_success, plain, resolve
+from replicad.net.dial import Dial, first_success, forget_answers, plain, resolve
 from tests.support.scripted_server import ScriptedServer, forever, soon
 from tests.support.silent_port import silent_port
+from tests.support.waiting import eventually
 
 Resolved = dict[str, list[str] | OSError]
 
@@ -22,6 +24,13 @@ Resolved = dict[str, list[str] | OSError]
 async def server() -> AsyncIterator[ScriptedServer]:
     async with ScriptedServer() as made:
         yield made
+
+
+@pytest.fixture(autouse=True)
+def _new_process() -> Iterator[None]:
+    forget_answers()
+    yield
+    forget_answers()
 
 
 @pytest.fixture
@@ -83,6 +92,40 @@ async def test_a_hung_resolver_is_reported_and_blocks_neither_caller_nor_loop(
     finally:
         answer.set()
     assert attempt.cancelled()
+
+
+async def test_a_slow_resolver_delays_only_the_first_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    answers, asked = SimpleQueue[str](), list[bytes]()
+
+    def waits(host: bytes, *_: object, **__: object) -> list[Any]:
+        asked.append(host)
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (answers.get(), 0))]
+
+    async def resolves_to(target: str) -> bool:
+        return await resolve("log-1:1") == [target]
+
+    monkeypatch.setattr(socket, "getaddrinfo", waits)
+    for _ in range(3):
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(resolve("log-1:1"), 0.01)
+    answers.put("192.0.2.1")
+    assert await soon(resolves_to("192.0.2.1:1"))
+    assert await soon(resolve("log-1:2")) == ["192.0.2.1:2"]
+    answers.put("192.0.2.2")
+    await eventually(lambda: resolves_to("192.0.2.2:1"), what="the new address is used")
+    assert len(asked) <= 3, "calls share the lookup that is running"
+    answers.put("192.0.2.2")
+
+
+async def test_an_answer_outlasts_the_nameservers_but_not_the_name(
+    names: Resolved, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("replicad.net.dial.FRESH_ANSWER_S", None)
+    for names["log-1"] in ["192.0.2.1"], socket.gaierror(socket.EAI_AGAIN, "Temporary failure"):
+        assert await soon(resolve("log-1:1")) == ["192.0.2.1:1"]
+    names["log-1"] = socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+    with pytest.raises(ConnectionError, match="not known"):
+        await soon(resolve("log-1:1"))
 
 
 async def test_a_silent_address_is_skipped(names: Resolved, server: ScriptedServer) -> None:

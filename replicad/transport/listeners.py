@@ -1,0 +1,80 @@
+"""Resolve the addresses in a config, and find the node's ports that other hosts cannot reach."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from replicad.address import is_local, split_address
+from replicad.config.model import Config
+from replicad.net.dial import resolve_patiently
+
+#: By address of the config: IP:PORT for each of its IP addresses, or why there is none.
+Targets = Mapping[str, list[str] | ConnectionError]
+
+
+class LoopbackPort(NamedTuple):
+    """A port that listens on loopback, although other nodes are on other hosts."""
+
+    key: str  # in the config
+    problem: str
+    remedy: str
+    is_error: bool  # False: the config asks for loopback, and a proxy may forward the port
+
+    def __str__(self) -> str:
+        return f"{self.problem}; {self.remedy}"
+
+
+def host_and_port(address: str) -> tuple[str, int]:
+    """Return the parts of a valid HOST:PORT."""
+    return split_address(address) or (address, 0)
+
+
+def cluster_ports(config: Config) -> dict[str, str]:
+    """Return the addresses that the node listens on for clients and other nodes, by config key."""
+    return {"listen": config.listen, **({"tls.mutual_listen": config.tls.mutual_listen} if config.tls else {})}
+
+
+async def resolve_each(addresses: Iterable[str]) -> dict[str, list[str] | ConnectionError]:
+    """Resolve the addresses, all at once."""
+
+    async def one(address: str) -> tuple[str, list[str] | ConnectionError]:
+        try:
+            return address, await resolve_patiently(address)
+        except ConnectionError as exc:
+            return address, exc
+
+    return dict(await asyncio.gather(*map(one, addresses)))
+
+
+async def find_loopback_ports(config: Config) -> list[LoopbackPort]:
+    """Return the result of :func:`loopback_ports`. Resolves the names of the nodes only if it depends on them."""
+    own = await resolve_each(cluster_ports(config).values())
+    if not any(map(_is_loopback, own.values())):
+        return []
+    return loopback_ports(config, own | await resolve_each(node.address for node in config.nodes))
+
+
+def loopback_ports(config: Config, targets: Targets) -> list[LoopbackPort]:
+    """Return the node's ports that other nodes cannot reach. ``targets`` has their addresses and those of the nodes."""
+    of_nodes = (targets[node.address] for node in config.nodes)
+    if all(isinstance(each, ConnectionError) or _is_loopback(each) for each in of_nodes):
+        return []
+    found = []
+    for key, address in cluster_ports(config).items():
+        if isinstance(resolved := targets[address], ConnectionError) or not _is_loopback(resolved):
+            continue
+        change = f"set `{key}` to 0.0.0.0:{host_and_port(address)[1]}"
+        if is_local(address):
+            problem, remedy = "is a loopback address", f"{change}, unless a proxy forwards the port"
+        else:  # Debian's installer gives the host's name 127.0.1.1
+            problem = f"resolves to the loopback address {host_and_port(resolved[0])[0]} on this host"
+            remedy = f"{change}, or correct /etc/hosts"
+        problem = f"{address} ({key}) {problem}: no other host reaches it"
+        found.append(LoopbackPort(key, problem, remedy, is_error=not is_local(address)))
+    return found
+
+
+def _is_loopback(resolved: list[str] | ConnectionError) -> bool:
+    return not isinstance(resolved, ConnectionError) and all(map(is_local, resolved))
