@@ -12,7 +12,7 @@ from typing import Self, Unpack
 
 from replicad.client import control
 from replicad.client.availability import Availability
-from replicad.client.connection import OUTCOME, STATUS, Connections
+from replicad.client.connection import OUTCOME, STATUS
 from replicad.client.cursors import Range
 from replicad.client.encryption import Encryption
 from replicad.client.fork.relay import RelayedConnections
@@ -120,8 +120,7 @@ class AsyncClient:
         settings = self._settings
         self._rng = Random()  # noqa: S311 - jitter
         self._availability = Availability(settings.addresses)
-        kind = RelayedConnections if forking.needs_helper() else Connections
-        self._connections = kind(settings.token, self._tls, closed=self._closed)
+        self._connections = RelayedConnections(settings.token, self._tls, closed=self._closed)
         self._nodes = self._nodes_at(settings.addresses)
         self._poster: Poster | None = None  # created by the first post, in the running event loop
         self._encrypted: EncryptedPosts | None = None  # created with it

@@ -252,12 +252,16 @@ class Connections:
             never_free(self)
         elif self._loop is not loop:
             raise RuntimeError("this client belongs to another event loop; create one client for each loop")
-        if self._tls is not None and self._tls.renewed():
+        if self._is_outdated():
             self._retire()
         connection = self._by_address.get(address)
         if connection is None:
             connection = self._by_address[address] = self._new(address)
         return connection
+
+    def _is_outdated(self) -> bool:
+        """Return whether new calls need new connections."""
+        return self._tls is not None and self._tls.renewed()
 
     def _new(self, address: str) -> Connection:
         return Connection(address, self._token, self._tls, self._options)

@@ -1,12 +1,13 @@
-"""Message ids: UUIDv7 (RFC 9562, section 5.7), ascending within a process."""
+"""Message ids: UUIDv7 (RFC 9562, section 5.7), ascending within a process unless two calls overlap."""
 
 from __future__ import annotations
 
 import os
 import secrets
-import threading
 import time
 from collections.abc import Callable
+
+from replicad.net import threads
 
 _LOW_BITS = 48  # the last group of a UUID's text, used as a counter
 _SEED_BITS = 47  # the counter starts below 2**47, so a millisecond has at least 2**47 ids
@@ -21,7 +22,10 @@ class UuidV7Source:
 
     Within a millisecond the last 48 bits count up from a random start, and the other 26 random bits stay the same
     (RFC 9562, section 6.2, method 1). Ids of one millisecond share their first 24 characters, which makes many ids
-    fast. The methods are thread-safe.
+    fast.
+
+    The methods are thread-safe, and never wait: a signal handler may call them while its own thread is in them. A call
+    that overlaps another one gets ids of a new source, which are unique, but in no order with the others.
     """
 
     def __init__(
@@ -29,21 +33,23 @@ class UuidV7Source:
     ) -> None:
         self._now_ms = now_ms
         self._random_bits = random_bits
-        self._lock = threading.Lock()
+        self._lock = threads.Lock()
         self._ms = -1
         self._prefix = ""
         self._low = 0
 
     def one(self) -> str:
         """Return a new id."""
-        with self._lock:
-            low = self._take(1)
-            return f"{self._prefix}{low:012x}"
+        return self.many(1)[0]
 
     def many(self, count: int) -> list[str]:
         """Return ``count`` new ids, ascending."""
-        with self._lock:
+        if not self._lock.acquire(blocking=False):
+            return UuidV7Source(now_ms=self._now_ms, random_bits=self._random_bits).many(count)
+        try:
             low, prefix = self._take(count), self._prefix
+        finally:
+            self._lock.release()
         return [f"{prefix}{each:012x}" for each in range(low, low + count)]
 
     def _take(self, count: int) -> int:
@@ -66,7 +72,7 @@ class UuidV7Source:
 
     def forget(self) -> None:
         """Start again, in a forked child process: it would otherwise create the same ids as its parent."""
-        self._lock = threading.Lock()
+        self._lock = threads.Lock()
         self._ms = -1
 
 

@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from concurrent.futures import CancelledError, Future
 from contextlib import closing, suppress
 from functools import wraps
 from pathlib import Path
@@ -15,15 +13,13 @@ from typing import Concatenate, ParamSpec, Self, TypeVar
 
 from replicad.client.aio import AsyncClient
 from replicad.client.encryption import Encryption
+from replicad.client.loop_thread import Call, LoopThread
 from replicad.client.post.bulk import check_results, submitted
 from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import BulkMessage, reject_single_message
-from replicad.client.types import PostResult, Record, RecordBatches
-from replicad.errors import Applied, Unavailable
+from replicad.client.types import NewMessage, PostResult, Record, RecordBatches
+from replicad.errors import Unavailable
 from replicad.net import forking
-
-THREAD_NAME = "replicad-client"
-CLOSE_TIMEOUT_S = 2.0  # how long close() waits for running calls: more than the longest delay between two retries
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -39,7 +35,7 @@ def _blocking(
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self._run(method(self._client, *args, **kwargs))
+        return self._start(method(self._client, *args, **kwargs)).result()
 
     return call
 
@@ -101,17 +97,12 @@ class Client:
             key=key,
             encryption=encryption,
         )
-        self._closed = False
-        self._reset()
+        self._thread, self._process = LoopThread(self._client.close, is_closed=False), os.getpid()
         forking.reset_in_child(self, Client._reset)
 
     def _reset(self) -> None:
-        """Start without a thread. The first call starts it, so a parent that only creates the client has none."""
-        self._running: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
-        self._process = os.getpid()
-        # Keeps calls from starting while the loop stops. It is reentrant, because the garbage collector can close an
-        # iterator at any time, which starts a call, too.
-        self._lock = threading.RLock()
+        """Start without a thread. In a forked child, the existing one belongs to the parent."""
+        self._thread, self._process = LoopThread(self._client.close, is_closed=self._thread.is_closed), os.getpid()
 
     def __enter__(self) -> Self:
         return self
@@ -121,26 +112,8 @@ class Client:
 
     def close(self) -> None:
         """Close all connections and end the thread. Posts that are still waiting fail."""
-        if os.getpid() != self._process or sys.is_finalizing():
-            return  # the thread does not run
-        with self._lock:
-            running, self._running, self._closed = self._running, None, True
-        if running is not None:
-            loop, thread = running
-            asyncio.run_coroutine_threadsafe(self._shut_down(), loop).result()
-            loop.call_soon_threadsafe(loop.stop)
-            thread.join()
-            loop.close()
-
-    async def _shut_down(self) -> None:
-        await self._client.close()
-        others = asyncio.all_tasks() - {asyncio.current_task()}
-        if others:
-            await asyncio.wait(others, timeout=CLOSE_TIMEOUT_S)  # they notice that the client was closed
-        for task in others:
-            task.cancel()
-        await asyncio.gather(*others, return_exceptions=True)
-        await asyncio.get_running_loop().shutdown_asyncgens()
+        if os.getpid() == self._process and not sys.is_finalizing():  # otherwise the thread does not run
+            self._thread.close()
 
     # --- post -------------------------------------------------------------------------------------------------------
 
@@ -166,7 +139,7 @@ class Client:
         process = os.getpid()
         with closing(submitted(messages, lambda each: self._start(self._client.post_part(each, key)))) as waiters:
             for waiter in waiters:
-                results = _result(waiter)
+                results = waiter.result()
                 yield results
                 _check_process(process)
                 check_results(results)
@@ -187,46 +160,34 @@ class Client:
 
     # --- the thread -------------------------------------------------------------------------------------------------
 
-    def _start(self, coroutine: Coroutine[object, object, T]) -> Future[T]:
-        if os.getpid() != self._process:  # the thread does not run here, and may have held the lock
+    def _start(self, coroutine: Coroutine[object, object, T]) -> Call[T]:
+        if os.getpid() != self._process:  # the thread does not run here
             coroutine.close()
             raise RuntimeError(
                 "this client belongs to the parent process: the program forked without Python's fork hooks; turn them"
                 " on, or import replicad after the fork"
             )
-        if sys.is_finalizing():  # the thread does not run any more, and may hold the lock
+        if sys.is_finalizing():  # the thread does not run any more
             coroutine.close()
             raise Unavailable("the Python interpreter is shutting down")
-        with self._lock:
-            if self._closed:
-                coroutine.close()
-                raise Unavailable("the client was closed")
-            if self._running is None:
-                loop = forking.never_free(asyncio.new_event_loop())
-                thread = threading.Thread(target=loop.run_forever, name=THREAD_NAME, daemon=True)
-                thread.start()
-                self._running = loop, thread
-            return asyncio.run_coroutine_threadsafe(coroutine, self._running[0])
-
-    def _run(self, coroutine: Coroutine[object, object, T]) -> T:
-        waiter = self._start(coroutine)
-        try:
-            return _result(waiter)
-        except BaseException:
-            waiter.cancel()  # after a KeyboardInterrupt
-            raise
+        return self._thread.start(coroutine)
 
     def _read(self, ahead: _Prefetcher, process: int) -> RecordLists:
         """Yield from an async generator, which works on the next list while the caller uses the last one."""
         try:
             _check_process(process)
-            while (records := self._run(ahead.next())) is not None:
+            while (records := self._start(ahead.next()).result()) is not None:
                 yield records
                 _check_process(process)
         finally:
             with suppress(Unavailable, RuntimeError):  # the client was closed, or the process was forked
                 _check_process(process)
                 self._start(ahead.close())  # without waiting: the garbage collector can run this in the loop's thread
+
+
+def post_within(client: Client, message: NewMessage, wait_s: float | None) -> None:
+    """Post, but wait at most ``wait_s``, even if the client's thread is blocked and cannot end the call itself."""
+    client._start(client._client.post(message.payload, id=message.id, headers=message.headers)).result(wait_s)
 
 
 class _Prefetcher:
@@ -256,15 +217,6 @@ class _Prefetcher:
 def _check_process(process: int) -> None:
     if os.getpid() != process:
         raise RuntimeError("this iterator belongs to the parent process; call the client's method again in the child")
-
-
-def _result(waiter: Future[T]) -> T:
-    try:
-        return waiter.result()
-    except CancelledError:  # by _shut_down()
-        closed = Unavailable("the client was closed")
-        closed.applied = Applied.UNKNOWN
-        raise closed from None
 
 
 async def _next(batches: RecordBatches) -> list[Record] | None:

@@ -1,28 +1,46 @@
-"""The logging handler."""
+"""The logging handler.
+
+A logging call can happen anywhere: in a signal handler, in ``__del__``, in another logging call, in a greenlet. So it
+takes no lock, leaves the disk to a thread (:mod:`replicad.logging.jobs`), and each of its waits has a limit.
+"""
 
 from __future__ import annotations
 
+import atexit
 import logging
-import threading
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
+from weakref import WeakSet
 
-from replicad.client import Client, Encryption, NewMessage, availability, sync
+from replicad.client import Client, Encryption, NewMessage, availability
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import headers_bytes
+from replicad.client.sync import post_within
+from replicad.config.units import DAY_S
+from replicad.errors import SpoolError
 from replicad.files import sync_directory
-from replicad.logging import sender
+from replicad.logging.jobs import Jobs
+from replicad.logging.sender import Sender
 from replicad.logging.spool import Spool
-from replicad.net import forking
+from replicad.net import forking, threads
 
+LOGGER_NAME = "replicad.logging"
 CLOSE_TIMEOUT_S = 2.0  # how long close() waits; this can delay a program's exit
+DISK_TIMEOUT_S = 2.0  # how long a logging call waits for the spool's disk
+MAX_WAITING = 10_000  # records in memory while that disk hangs
+STRICT_GRACE_S = 2.0  # after the timeout of a strict post, for the client to report it
 EXCERPT_LENGTH = 200  # of a lost record, in the report
 
-_OWN_LOGGERS = (availability.LOGGER_NAME, sender.LOGGER_NAME)
-_OWN_THREADS = (sync.THREAD_NAME, sender.THREAD_NAME)
+_OWN_LOGGERS = (availability.LOGGER_NAME, LOGGER_NAME)
+_LIBRARIES = ("asyncio", "concurrent", "grpc")  # they log in the client's threads
+
+_logger = logging.getLogger(LOGGER_NAME)
+_handlers: WeakSet[AuditHandler] = WeakSet()
 
 
 class AuditHandler(logging.Handler):
@@ -43,6 +61,8 @@ class AuditHandler(logging.Handler):
     * **level** - The lowest level of the records to post.
 
     The other parameters are those of :class:`Client`.
+
+    A logging call waits at most 2 s for the disk. While the disk hangs, up to 10,000 records wait in memory.
 
     A record is dropped if the spool file or the disk is full, or if it is too large for the cluster. ``dropped`` counts
     these records in each process, and ``handleError`` is called for each. It is also called, once, if the cluster
@@ -86,24 +106,30 @@ class AuditHandler(logging.Handler):
             key=key,
             encryption=encryption,
         )
-        self._client: Client | None = self._new_client()  # None after close()
+        self._clients = [self._new_client()]  # the first one is in use; none after close()
+        self._strict_wait_s = timeout_s + STRICT_GRACE_S if timeout_s < DAY_S else None
         self._directory = _make_directory(Path(spool).absolute()) if spool else None
         super().__init__(level)
         self._reset()
         forking.reset_in_child(self, AuditHandler._reset)
+        _handlers.add(self)
         if self._directory is not None:
             self._open_sender(self._directory).wake()
 
     def _reset(self) -> None:
-        """Start without a spool file and a thread. In a forked child, the existing ones belong to the parent."""
+        """Start without a spool file and threads. In a forked child, the existing ones belong to the parent."""
         self.dropped = 0
-        self._sender: sender.Sender | None = None
-        self._lock = threading.RLock()  # not the lock of logging.Handler, which logging holds while it calls close()
+        self._sender: Sender | None = None  # only jobs change it
+        self._jobs = Jobs()
+        self._closings: list[threads.Flag] = []  # of calls of close() that could not wait
+        self._reporting: set[int] = set()  # the threads that are in handleError
+        self._disk_hangs = self._is_exiting = self._has_left_records = False
 
     def handle(self, record: logging.LogRecord) -> bool:
-        """Filter and emit the record, without a lock: the strict calls of several threads wait together."""
-        if record.name in _OWN_LOGGERS or (record.threadName or _thread_name()) in _OWN_THREADS:
-            return False  # posting it could cause the next one, or wait for the thread that logs it
+        """Filter and emit the record, without a lock."""
+        is_ours = threads.is_own() or threads.is_own(record.thread)
+        if record.name in _OWN_LOGGERS or (is_ours and str(record.name).partition(".")[0] in _LIBRARIES):
+            return False  # posting it could cause the next one
         passed = self.filter(record)
         if passed:
             self.emit(passed if isinstance(passed, logging.LogRecord) else record)
@@ -111,65 +137,206 @@ class AuditHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Write the record to the spool or, if the handler is strict, post it."""
-        if self._strict or self._directory is None:
-            message = self._message(record)
-            self._open_client().post(message.payload, id=message.id, headers=message.headers)
+        entry = _Entry(record, is_report=threads.current_id() in self._reporting)
+        if not self._strict and self._directory is not None:
+            self._attempt(entry, partial(self._spool, self._directory, entry))
+        elif threads.is_own():  # the garbage collector runs the program's code here, and the post needs this thread
+            work = partial(self._attempt, entry, partial(self._post, self._message(record)))
+            if not threads.start(work):
+                self._drop(entry, "no thread can start to post it")
+        else:
+            self._post(self._message(record))
+
+    def _post(self, message: NewMessage) -> None:
+        post_within(self._open_client(), message, self._strict_wait_s)
+
+    def _spool(self, directory: Path, entry: _Entry) -> None:
+        message = self._message(entry.record)
+        if sys.is_finalizing():  # no other thread runs any more
+            if self._disk_hangs:
+                raise SpoolError(f"a log record was dropped: the disk of {directory} hangs")
+            with closing(Spool(directory, self._max_bytes)) as spool:
+                spool.append(message)
+            self._warn_of_records_left()
             return
+        if len(self._jobs.waiting) >= MAX_WAITING:
+            raise SpoolError(f"a log record was dropped: {MAX_WAITING} wait for the disk of {directory}; check it")
+        entry.write = partial(self._attempt, entry, partial(self._write, directory, message))
+        self._jobs.add(entry)
+        if threads.is_own():  # it may be the thread that writes, or hold the spool's lock
+            return
+        if entry.done.wait(0.0 if self._disk_hangs else DISK_TIMEOUT_S):
+            if self._is_exiting:  # nothing else would close the handler again
+                self._stop(0.0 if self._has_left_records else CLOSE_TIMEOUT_S)
+        elif not self._disk_hangs:
+            self._disk_hangs = True
+            try:
+                raise SpoolError(f"log records wait in memory: a write to {directory} hangs; check the disk")
+            except SpoolError:
+                self._report(entry.record)
+
+    def _write(self, directory: Path, message: NewMessage) -> None:
+        current = self._open_sender(directory)
         try:
-            message = self._message(record)
-            with self._lock:
-                current = self._open_sender(self._directory)
-                try:
-                    current.spool.append(message)
-                finally:
-                    current.wake()
-        except Exception:
-            self._drop(record)
+            current.spool.append(message)
+        finally:
+            self._disk_hangs = False
+            current.wake()
 
     def close(self) -> None:
         """Post what is in the spool, but wait at most 2 s. A later record opens the handler again."""
-        with self._lock:
-            current, client, self._sender, self._client = self._sender, self._client, None, None
-        if current is not None:
-            current.stop(CLOSE_TIMEOUT_S)  # it closes the client
-        elif client is not None:
-            # In a thread: logging.config holds a lock here that the client's thread needs to log.
-            with suppress(RuntimeError):  # no thread can start now
-                threading.Thread(target=client.close, name=sender.THREAD_NAME, daemon=True).start()
+        if threads.is_own() or _holds_logging_lock():  # as logging.config does; the client's thread needs that lock
+            self._closings.append(closed := threads.Flag())
+            if not threads.start(partial(self._stop_and_set, closed)):
+                self._closings.remove(closed)
+        elif not sys.is_finalizing():
+            self._stop(0.0 if self._is_exiting else CLOSE_TIMEOUT_S)
         super().close()
 
+    def _stop_and_set(self, closed: threads.Flag) -> None:
+        self._stop(CLOSE_TIMEOUT_S)
+        self._closings.remove(closed)
+        closed.set()
+
+    def _stop(self, wait_s: float) -> None:
+        """Stop the sender and the client. Warn if records are left after ``wait_s``."""
+        deadline, stopped, senders = time.monotonic() + wait_s, threads.Flag(), list[Sender]()
+
+        def stop() -> None:
+            current, clients, self._sender, self._clients = self._sender, self._clients, None, []
+            if current is not None:
+                senders.append(current)
+                with suppress(OSError):
+                    current.stop()  # it closes the client
+            elif clients:
+                threads.start(clients[0].close)  # logging.config holds a lock here that the client needs to log
+            stopped.set()
+
+        if not (self._clients or any(isinstance(job, _Entry) for job in self._jobs.unfinished())):
+            return
+        self._jobs.add(stop)
+        if stopped.wait(wait_s):
+            for each in senders:
+                each.ended.wait(deadline - time.monotonic())
+        if not stopped.is_set or any(each.spool.has_unsent for each in senders):
+            self._warn_of_records_left()
+
+    def _exit(self) -> None:
+        """Close the handler at the end of the program. Records that wait in memory are lost."""
+        self._has_left_records, deadline = False, time.monotonic() + CLOSE_TIMEOUT_S
+        self._stop(CLOSE_TIMEOUT_S)
+        if not all(each.wait(deadline - time.monotonic()) for each in list(self._closings)):
+            self._warn_of_records_left()
+        self._is_exiting = True
+        for job in (self._jobs.current, *iter(self._jobs.take, None)):
+            if isinstance(job, _Entry) and not job.done.is_set:
+                self._drop(job, f"the program ends, and the disk of {self._directory} hangs")
+
+    def _warn_of_records_left(self) -> None:
+        if self._has_left_records and (self._is_exiting or sys.is_finalizing()):
+            return
+        self._has_left_records = True
+        text = (
+            f"log records were not posted yet, and stay in {self._directory} for the next process; if this repeats,"
+            " check the cluster, and the handler's addresses, token and CA"
+        )
+        if _logger.disabled or not any(_shown_by(_logger)):  # logging.config disables existing loggers by default
+            with suppress(Exception):
+                sys.stderr.write(f"{text}\n")
+        else:
+            _logger.warning(text)
+
     def _message(self, record: logging.LogRecord) -> NewMessage:
-        time = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="microseconds")
-        headers = {**self._headers, "logger": record.name, "level": record.levelname, "time": time}
+        called = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="microseconds")
+        headers = {**self._headers, "logger": record.name, "level": record.levelname, "time": called}
         headers_bytes(headers)  # an entry that no client can post would block the spool
         payload = self.format(record).encode(errors="backslashreplace").decode()  # file names can have surrogates
         return NewMessage(payload, PROCESS_IDS.one(), headers)
 
     def _open_client(self) -> Client:
-        with self._lock:
-            self._client = self._client or self._new_client()
-            return self._client
+        if not (clients := self._clients):
+            clients.append(self._new_client())  # a client holds nothing before its first call
+        return clients[0]
 
-    def _open_sender(self, directory: Path) -> sender.Sender:
-        self._sender = self._sender or sender.Sender(
+    def _open_sender(self, directory: Path) -> Sender:
+        self._sender = self._sender or Sender(
             Spool(directory, self._max_bytes),
             self._open_client(),
-            lost=lambda text: self._drop(_report(text)),
-            stalled=lambda text: self.handleError(_report(text)),
+            lost=lambda text: self._count(_Entry(_excerpt(text))),
+            stalled=lambda text: self._report(_excerpt(text)),
         )
         return self._sender
 
-    def _drop(self, record: logging.LogRecord) -> None:
-        with self._lock:
-            self.dropped += 1
-        self.handleError(record)
+    # --- errors -----------------------------------------------------------------------------------------------------
+
+    def _attempt(self, entry: _Entry, work: Callable[[], None]) -> None:
+        """Do the work. If it fails, the record is dropped."""
+        try:
+            work()
+        except Exception:
+            self._count(entry)
+
+    def _drop(self, entry: _Entry, why: str) -> None:
+        try:
+            raise SpoolError(f"a log record was dropped: {why}")
+        except SpoolError:
+            self._count(entry)
+
+    def _count(self, entry: _Entry) -> None:
+        """Count and report a dropped record, inside an ``except`` block."""
+        self.dropped += 1
+        if not entry.is_report:  # its report would cause the next one
+            self._report(entry.record)
+
+    def _report(self, record: logging.LogRecord) -> None:
+        self._reporting.add(threads.current_id())
+        try:
+            self.handleError(record)
+        except Exception:
+            if not threads.is_own():  # nothing may end these threads
+                raise
+        finally:
+            self._reporting.discard(threads.current_id())
 
 
-def _thread_name() -> str:
-    return threading.current_thread().name
+class _Entry:
+    """A record on its way to the spool: a job. ``is_report``: ``handleError`` has logged it."""
+
+    write: Callable[[], None]
+
+    def __init__(self, record: logging.LogRecord, *, is_report: bool = False) -> None:
+        self.record, self.is_report, self.done = record, is_report, threads.Flag()
+
+    def __call__(self) -> None:
+        try:
+            self.write()
+        finally:
+            del self.write  # it refers to this entry
+            self.done.set()
 
 
-def _report(text: str) -> logging.LogRecord:
+@atexit.register
+def _close_handlers() -> None:
+    """Close all handlers. logging.shutdown() misses those that stay in use after logging.config has closed them."""
+    for handler in list(_handlers):
+        handler._exit()
+
+
+def _holds_logging_lock() -> bool:
+    """Return whether this thread holds the lock of the module logging, which has no public name."""
+    with suppress(AttributeError):
+        return bool(logging._lock._is_owned())  # type: ignore[attr-defined]
+    return False
+
+
+def _shown_by(logger: logging.Logger | None) -> Iterator[logging.Handler]:
+    """Yield the handlers that show the logger's records."""
+    while logger is not None:
+        yield from (each for each in logger.handlers if not isinstance(each, AuditHandler | logging.NullHandler))
+        logger = logger.parent if logger.propagate else None
+
+
+def _excerpt(text: str) -> logging.LogRecord:
     """Return a record for ``handleError`` if the original one no longer exists."""
     return logging.makeLogRecord({"name": __package__, "msg": text[:EXCERPT_LENGTH]})
 

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import logging
-import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from itertools import chain
 
 from replicad.client import Client, NewMessage
@@ -14,16 +12,13 @@ from replicad.client.retry import may_retry
 from replicad.client.substitutes import substitute_id
 from replicad.errors import IdConflict, ServiceError, SpoolError, TooLarge
 from replicad.logging.spool import SUFFIX, Spool, SpoolFile, decode_entry
+from replicad.net import threads
 
-LOGGER_NAME = "replicad.logging"
-THREAD_NAME = "replicad-audit"
 RETRY_S = 1.0  # after a failure; the client has already retried until its timeout
 SEARCH_INTERVAL_S = 5.0  # between two searches for the files of processes that have ended
 
 #: Called inside an ``except`` block, with a text for the user.
 Report = Callable[[str], None]
-
-_logger = logging.getLogger(LOGGER_NAME)  # without a handler, Python prints its warnings to standard error
 
 
 class Sender:
@@ -39,40 +34,36 @@ class Sender:
         self.spool = spool
         self._client = client
         self._lost, self._stalled = lost, stalled
-        self._work, self._stopping = threading.Event(), threading.Event()
-        self._thread = threading.Thread(target=self._run, name=THREAD_NAME, daemon=True)
+        self._work, self._stopping, self.ended = threads.Flag(), threads.Flag(), threads.Flag()
+        self._is_started = False
         self._search_at = 0.0  # by the monotonic clock
         self._reported = False
 
     def wake(self) -> None:
         """Send the new entries soon."""
         self._work.set()
-        if self._thread.ident is None:
-            with suppress(RuntimeError):  # no thread can start now; the entries stay on disk
-                self._thread.start()
+        self._is_started = self._is_started or threads.start(self._run)  # without a thread, the entries stay on disk
 
-    def stop(self, wait_s: float) -> None:
-        """Make one more attempt to send all entries, and wait at most ``wait_s`` seconds. Warn if some are left."""
+    def stop(self) -> None:
+        """Make one more attempt to send all entries, close spool and client, and set ``ended``. Does not wait."""
         self._stopping.set()
-        self._work.set()
-        if self._thread.ident is not None:
-            self._thread.join(wait_s)
-        if self.spool.has_unsent:
-            _logger.warning(
-                "log records were not posted yet, and stay in %s for the next process; if this repeats, check the"
-                " cluster, and the handler's addresses, token and CA",
-                self.spool.directory,
-            )
+        self.wake()
+        if not self._is_started:
+            self.spool.close()
+            self.ended.set()
 
     def _run(self) -> None:
-        with self._client, closing(self.spool):
-            while not self._stopping.is_set():
-                self._work.clear()
-                if not self._attempt():
-                    self._stopping.wait(RETRY_S)
-                elif not self._stopping.is_set():
-                    self._work.wait(SEARCH_INTERVAL_S)
-            self._attempt()
+        try:
+            with self._client, closing(self.spool):
+                while not self._stopping.is_set:
+                    self._work.clear()
+                    if not self._attempt():
+                        self._stopping.wait(RETRY_S)
+                    elif not self._stopping.is_set:
+                        self._work.wait(SEARCH_INTERVAL_S)
+                self._attempt()
+        finally:
+            self.ended.set()
 
     def _attempt(self) -> bool:
         """Send until the spool is empty. Return False after an error."""

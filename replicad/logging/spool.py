@@ -9,10 +9,10 @@ A file does not record which entries were sent. After a crash some are sent agai
 from __future__ import annotations
 
 import fcntl
+import io
 import json
 import os
 import stat
-import threading
 import zlib
 from contextlib import suppress
 from pathlib import Path
@@ -22,7 +22,7 @@ from replicad.client import NewMessage
 from replicad.client.ids import PROCESS_IDS
 from replicad.errors import SpoolError
 from replicad.files import sync_directory
-from replicad.net import forking
+from replicad.net import forking, threads
 
 SUFFIX = ".spool"
 READ_BYTES = 256 << 10  # of entries that are posted together
@@ -54,7 +54,7 @@ class SpoolFile:
         self.sent_bytes = 0
         with forking.NO_FORK:  # a child shares the lock until it closes the descriptor
             descriptor = os.open(path, flags | os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
-            self._file = os.fdopen(descriptor, "r+b", buffering=0)
+            self._file = io.FileIO(descriptor, "r+")  # os.fdopen imports, which fails while the interpreter shuts down
             forking.reset_in_child(self, SpoolFile.close)
 
     @classmethod
@@ -137,7 +137,7 @@ class Spool:
     def __init__(self, directory: Path, max_bytes: int) -> None:
         self.directory = directory
         self._max_bytes = max_bytes
-        self._lock = threading.RLock()  # reentrant, because a signal handler may log
+        self._lock = threads.RLock()
         self._file: SpoolFile | None = None
         self.has_unsent = False  # also after close()
 

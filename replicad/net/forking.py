@@ -11,19 +11,19 @@ import ctypes
 import importlib
 import os
 import sys
-import threading
 import warnings
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary, WeakSet
 
+from replicad.net import threads
 from replicad.net.grpc_tuning import FORK_SUPPORT
 
 T = TypeVar("T")
 
 #: A fork waits for this lock. Hold it while a descriptor is open that a child must not keep, but could not find.
-NO_FORK = threading.RLock()
+NO_FORK = threads.RLock()
 
 _never_freed: WeakSet[object] = WeakSet()
 _resets: WeakKeyDictionary[Any, Callable[[Any], None]] = WeakKeyDictionary()
@@ -84,9 +84,10 @@ def needs_helper() -> bool:
     """Return whether gRPC must run in another process.
 
     It must if this process was forked from one with threads: gRPC has threads while it runs, whichever library uses it.
-    It also must if the environment turns gRPC's fork handlers on.
+    It also must if the environment turns gRPC's fork handlers on, or if gevent or eventlet has patched the program:
+    gRPC's poller would be a greenlet that never yields.
     """
-    return _process.needs_helper
+    return _process.needs_helper or threads.is_patched()
 
 
 def never_free(value: T) -> T:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import logging
+import os
 import signal
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from datetime import datetime
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +19,7 @@ from replicad.client import Applied, Client, IdConflict, NewMessage, TooLarge, U
 from replicad.client.ids import PROCESS_IDS
 from replicad.dev import DevCluster
 from replicad.logging import AuditHandler, SpoolError, sender
+from replicad.logging import handler as handler_module
 from replicad.logging.spool import decode_entry, encode_entry
 from tests.support.host import Host, host_of
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -173,7 +177,7 @@ def test_a_hanging_cluster_blocks_no_program_and_the_next_run_sends_the_spool(
 ) -> None:
     for node in cluster.nodes:
         cluster.send_signal(node.name, signal.SIGSTOP)
-    assert host.run("-c", CONFIGURED % "float('inf')" + "logging.info('exits')").stderr == ""
+    assert "were not posted yet" in host.run("-c", CONFIGURED % "float('inf')" + "logging.info('exits')").stderr
     killed = (
         "import threading\n"
         "warned = threading.Event()\n"
@@ -205,6 +209,98 @@ def test_a_hanging_cluster_blocks_no_program_and_the_next_run_sends_the_spool(
     assert [record.text for record in records] == ["exits", "parent", "child", "after the damage"]
     assert [record.id for record in records[:3]] == [message and message.id for message in messages]
     assert (handler.dropped, [kind for kind, _ in handler.errors]) == (1, [SpoolError])
+
+
+PROGRAMS = "tests.support.logging_programs"
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        *(f"{name} {mode}" for name in ("at_each_line", "garbage") for mode in ("spool", "strict")),
+        "signals spool",
+        "reconfigured",
+        "patched gevent first",
+        "patched eventlet import",
+        *(
+            pytest.param(each, marks=pytest.mark.slow)
+            for each in ("signals strict", "patched gevent import", "patched gevent use", "patched eventlet first")
+        ),
+    ],
+)
+def test_each_record_is_posted_once_wherever_the_program_logs(host: Host, spool: Path, program: str) -> None:
+    name, *arguments = program.split()
+    if name == "patched" and find_spec(arguments[0]) is None:
+        pytest.skip("only in the environment for development")
+    done = host.run("-W", "ignore", "-m", PROGRAMS, name, *arguments)
+    assert done.stderr == ""
+    assert sorted(done.stdout.split()) == sorted(str(each.text) for each in host.records() if len(each.payload) < 100)
+    assert not spooled(spool)
+
+
+def test_a_record_at_interpreter_shutdown_stays_in_the_spool_with_a_warning(host: Host, spool: Path) -> None:
+    assert "were not posted yet" in host.run("-m", PROGRAMS, "last_words").stderr
+    assert b'"last words"' in spooled(spool)
+
+
+def test_a_hanging_disk_delays_one_call_and_each_record_is_posted_or_counted(
+    host: Host, new_handler: NewHandler, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hangs, thawed = threading.Event(), threading.Event()
+
+    def sync(_: int) -> None:
+        hangs.set()
+        thawed.wait()
+
+    monkeypatch.setattr(os, "fdatasync", sync)
+    monkeypatch.setattr(handler_module, "MAX_WAITING", 3)
+    monkeypatch.setattr(handler_module, "DISK_TIMEOUT_S", 0.01)
+    handler = new_handler()
+    try:
+        handler.logger.info("0")
+        assert hangs.wait(PATIENCE_S)
+        monkeypatch.setattr(handler_module, "DISK_TIMEOUT_S", 3600)
+        for text in "12345":
+            handler.logger.info(text)
+    finally:
+        thawed.set()
+    assert (handler.dropped, handler.errors) == (2, [(SpoolError, text) for text in "045"])
+    eventually_true(lambda: [each.text for each in host.records()] == list("0123"), what="the others are posted")
+
+
+def test_records_in_memory_are_counted_and_reported_if_the_disk_hangs_at_exit(host: Host) -> None:
+    program = (
+        "import atexit, logging, os, time\n"
+        "atexit.register(lambda: print(made.dropped))\n"
+        "from replicad.logging import AuditHandler, handler\n"
+        "handler.DISK_TIMEOUT_S = handler.CLOSE_TIMEOUT_S = 0.05\n"
+        "os.fdatasync = lambda _: time.sleep(3600)\n"
+        "logging.root.addHandler(made := AuditHandler(spool='spool'))\n"
+        "logging.error('one'), logging.error('two')\n"
+    )
+    done = host.run("-c", program)
+    assert (done.stdout, done.stderr.count("dropped: the program ends")) == ("2\n", 2)
+
+
+def test_a_handle_error_that_logs_causes_no_loop(new_handler: NewHandler) -> None:
+    handler = new_handler(max_bytes=1)
+    handler.handleError = lambda record: handler.logger.error("dropped %s", record.msg)  # type: ignore[method-assign]
+    handler.logger.info("too long")
+    handler.close()
+    eventually_true(lambda: not any(handler._jobs.unfinished()), what="the handler is idle")
+    assert handler.dropped == 2
+
+
+def test_a_strict_call_ends_although_the_clients_thread_is_blocked(
+    new_handler: NewHandler, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(handler_module, "STRICT_GRACE_S", 0.1)
+    handler, watcher = new_handler(NOBODY, strict=True, spool=None, timeout_s=0.01), logging.Handler()
+    monkeypatch.setattr(watcher, "emit", lambda _: None)
+    monkeypatch.setattr(logging.getLogger("replicad.client"), "handlers", [watcher])
+    assert watcher.lock is not None
+    with watcher.lock, pytest.raises(Unavailable, match="thread is blocked"):  # it warns of the outage
+        handler.logger.info("from a signal handler")
 
 
 def test_a_handler_needs_a_spool_or_strict() -> None:

@@ -84,11 +84,18 @@ def test_a_program_that_imports_grpc_first_is_warned_when_it_forks(host: Host) -
     assert f"set {FORK_SUPPORT}=0" in host.run("-c", program).stderr
 
 
-def test_gunicorn_with_preload(host: Host) -> None:
+@pytest.mark.parametrize("worker", ["sync", "gevent"])
+def test_gunicorn_with_preload(host: Host, worker: str) -> None:
     pytest.importorskip("gunicorn", reason="only in the environment for development")
     with socket.create_server(("127.0.0.1", 0)) as port:
         host.env["HOME"] = host.env["XDG_RUNTIME_DIR"] = str(host.directory)  # for its control socket
-        options = ("--preload", "--workers=2", "--timeout=0", f"--bind=fd://{port.fileno()}")
+        options = (
+            "--preload",
+            "--workers=2",
+            f"--worker-class={worker}",
+            "--timeout=0",
+            f"--bind=fd://{port.fileno()}",
+        )
         with serving(host, "gunicorn", *options, "tests.support.forking_app:wsgi", listener=port):
             for text in TEXTS:
                 url = f"http://127.0.0.1:{port.getsockname()[1]}/?{text}"

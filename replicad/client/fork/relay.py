@@ -1,4 +1,4 @@
-"""Connections whose gRPC calls run in a helper process, for a process that can't use gRPC after a fork.
+"""Connections whose gRPC calls run in a helper process, because gRPC can't run after a fork, or with gevent.
 
 The helper (:mod:`replicad.client.fork.helper`) only passes bytes on. Ids, batches, retries, timeouts and encryption
 stay in the client. For the client, a helper that dies is a lost connection: it starts another one, and sends the same
@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import os
+import posix
+import signal
 import socket
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from typing import Any, Self, cast
@@ -30,7 +31,13 @@ from replicad.net import forking, grpc_tuning
 RESTART_S = 1.0  # between two starts, so that a helper that can't run does not take all processor time
 GRACE_S = 0.5  # for the helper to report the timeout of a call itself
 
-_PROGRAM = "import sys; sys.path[:] = sys.argv[2:]; import replicad.client.fork.helper as h; h.main(int(sys.argv[1]))"
+_PROGRAM = """
+import os, sys
+os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # such as the listening socket of a server
+sys.path[:] = sys.argv[2:]
+from replicad.client.fork import helper
+helper.main(int(sys.argv[1]))
+"""
 _PACKAGES = str(Path(__file__).absolute().parents[3])  # for a program that has changed its directory or sys.path
 
 _numbers = count()
@@ -50,12 +57,16 @@ class Helper:
             ours, theirs = socket.socketpair()
             with theirs:
                 try:
-                    self._process = subprocess.Popen(
+                    # Not subprocess or os: gevent's versions of them work only in the main thread.
+                    self._pid = posix.posix_spawnp(
+                        sys.executable or os.devnull,
                         [sys.executable or "", "-c", _PROGRAM, str(os.getpid()), *map(str, sys.path), _PACKAGES],
-                        stdin=theirs.fileno(),
-                        stdout=subprocess.DEVNULL,
-                        env=env,
-                        start_new_session=True,  # Ctrl-C is for the program, which may still want to post
+                        env,
+                        file_actions=[
+                            (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0),
+                            (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
+                        ],
+                        setpgroup=0,  # Ctrl-C is for the program, which may still want to post
                     )
                 except OSError:
                     ours.close()
@@ -99,8 +110,11 @@ class Helper:
             waiter.set_result(answer)
 
     def _lost(self) -> None:
-        self._process.kill()
-        self._process.wait()
+        pid, self._pid = self._pid, 0
+        with suppress(ChildProcessError, ProcessLookupError):  # the program has collected it
+            if pid and not posix.waitpid(pid, os.WNOHANG)[0]:
+                os.kill(pid, signal.SIGKILL)
+                posix.waitpid(pid, 0)
         self.ended = self.ended or f"the client's helper process ({sys.executable}) has ended; see standard error"
         for number in list(self._waiters):
             self._answered(number, Unavailable(self.ended))
@@ -233,9 +247,10 @@ class RelayedConnection(Connection):
 
 
 class RelayedConnections(Connections):
-    """The client's connections, all in one helper. The first call starts it."""
+    """The client's connections, all in one helper if this process needs one. The first call starts it."""
 
     helper: Helper | None = None  # the latest
+    _relays = False
     _restart_at = 0.0  # by the monotonic clock
 
     def running_helper(self) -> Helper:
@@ -250,8 +265,14 @@ class RelayedConnections(Connections):
                 ) from exc
         return self.helper
 
+    def _is_outdated(self) -> bool:
+        if not self._relays and forking.needs_helper():  # a program can be patched after its first call
+            self._relays = True
+            return True
+        return super()._is_outdated()
+
     def _new(self, address: str) -> Connection:
-        return RelayedConnection(address, self._token, self._tls, self)
+        return RelayedConnection(address, self._token, self._tls, self) if self._relays else super()._new(address)
 
     async def close(self) -> None:
         await super().close()

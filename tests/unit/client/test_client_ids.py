@@ -58,6 +58,19 @@ def test_ids_from_many_threads_are_unique() -> None:
     assert len(set(made)) == 4000
 
 
+def test_a_call_inside_another_one_does_not_wait_and_gets_its_own_id() -> None:
+    made: list[str] = []
+
+    def interrupted_clock() -> int:
+        if not made:
+            made.append("")
+            made[0] = ids.one()
+        return 5
+
+    ids = UuidV7Source(now_ms=interrupted_clock)
+    assert ids.one() != made[0] != ""
+
+
 def test_a_reset_source_does_not_continue_its_sequence() -> None:
     ids = source(5, 5)
     before = ids.one()

@@ -14,12 +14,14 @@ import pytest
 from replicad.client import Client, NewMessage, Record
 from replicad.errors import Applied, BadRequest, IdConflict, OutcomeUnknown, Unavailable
 from replicad.log.results import FrameResult
+from replicad.net import threads
 from replicad.v1 import log_pb2 as public
 from replicad.wire.posts import PostFrame
 from replicad.wire.v1 import log_pb2
 from tests.support.builders import LogBuilder
 from tests.support.commandline import ROOT
 from tests.support.scripted_server import PostCall, ScriptedServer, forever, listing, soon
+from tests.support.waiting import eventually_true
 
 THREADS = 8
 
@@ -144,6 +146,8 @@ async def test_a_closed_client_stops_its_thread_and_refuses_calls(server: Script
     client = Client(server.address, token="")
     posting = asyncio.create_task(asyncio.to_thread(client.post, "x"))
     await (await server.call()).frame()
+    thread_id = client._thread._id
+    assert threads.is_own(thread_id)
     await asyncio.to_thread(client.close)
     with pytest.raises(OutcomeUnknown):
         await posting
@@ -151,7 +155,7 @@ async def test_a_closed_client_stops_its_thread_and_refuses_calls(server: Script
         client.post("y")
     assert caught.value.applied is Applied.NO
     client.close()
-    assert "replicad-client" not in {thread.name for thread in threading.enumerate()}
+    await asyncio.to_thread(eventually_true, lambda: not threads.is_own(thread_id), what="the thread has ended")
 
 
 async def test_the_client_is_a_context_manager(server: ScriptedServer) -> None:
@@ -209,7 +213,7 @@ async def test_an_abandoned_iterator_blocks_nothing(server: ScriptedServer) -> N
         "client = Client(sys.argv[1], token='')\n"
         "cycle = [client.tail()]\n"
         "next(cycle[0]); cycle.append(cycle); del cycle\n"
-        "client._running[0].call_soon_threadsafe(gc.collect)\n"
+        "client._thread.call_soon(gc.collect)\n"
         "client.status()\n"
         "left = client.tail()\n"
         "print(next(left).offset)\n"
