@@ -32,7 +32,7 @@ class PostResults:
         self.author, self._limit, self._waiting, self._withdraw = author, limit, waiting, withdraw
         self._expected: set[Expected] = set()
         self._ready: deque[tuple[FrameResult, int]] = deque()  # with their weights
-        self._sending = 0  # the weight of the results that next() has returned last
+        self.sending = 0  # the weight of the results that next() has returned last
         self._ended = False
         self._wake = asyncio.Event()
         self._taken = asyncio.Event()
@@ -78,24 +78,24 @@ class PostResults:
 
     async def next(self) -> list[FrameResult]:
         """Return results that are ready, up to a weight of about ``limit``; none if there will be no more."""
-        self._waiting.give(self.author, self._sending)
-        self._sending = 0
+        self._waiting.give(self.author, self.sending)
+        self.sending = 0
         while not self._ready:
             if self._ended and not self._expected:
                 return []
             self._wake.clear()
             await self._wake.wait()
         results = []
-        while self._ready and self._sending < self._limit:
+        while self._ready and self.sending < self._limit:
             result, weight = self._ready.popleft()
             results.append(result)
-            self._sending += weight
+            self.sending += weight
         self._taken.set()
         return results
 
     def close(self) -> None:
         """Free all that the call holds, because it has ended."""
         weights = [*(each.weight for each in self._expected), *(weight for _, weight in self._ready)]
-        self._waiting.give(self.author, self._sending + sum(weights))
+        self._waiting.give(self.author, self.sending + sum(weights))
         if self._expected:
             self._withdraw([each.ticket for each in self._expected])

@@ -44,6 +44,7 @@ GATHER_S = 0.01  # longest wait of a batch for unary posts that have begun to ar
 ACCEPT_ITERATIONS = 2  # of the event loop, from gRPC's acceptance of a call to the start of its handler
 MAX_TIMEOUT_S = 3600.0  # longest timeout that a client can ask for
 WAITING_MESSAGES = 8  # so many messages of a frame count as one more waiting post: each may get an error of its own
+SMALL_WEIGHT = 8  # results of so many waiting posts are encoded without a turn, which would cost more
 WAITING_BYTES = 16 << 10  # so do these bytes of a unary post, whose request is kept until it is answered
 
 Decode = Callable[..., PostFrame]  # as decode_post_frame()
@@ -186,9 +187,12 @@ class PostMethods:
         self._watch_idle(results, reader)
         try:
             while ready := await results.next():
-                await turn.wait()
-                with turn:
+                if results.sending <= SMALL_WEIGHT:
                     encoded = encode(ready)
+                else:
+                    await turn.wait()
+                    with turn:
+                        encoded = encode(ready)
                 for response in encoded:
                     yield response
             if results.fault is not None:
