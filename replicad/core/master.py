@@ -331,7 +331,7 @@ class Master:
     def _shrink_backlog(self) -> None:
         """Count records for their authors until they are committed or, without a majority, until they are stored."""
         self.posts.committed(self.log.commit_size)
-        if self.posts.backlog.total > self.settings.batch_bytes and self.obstacle is Obstacle.NO_MAJORITY:
+        if self.posts.backlog.total > self.settings.batch_bytes and not self.has_majority:
             self.posts.committed(self.log.stored_size)
 
     def _build_batches(self, effects: list[Effect]) -> None:

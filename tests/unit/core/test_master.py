@@ -388,6 +388,22 @@ def test_a_suspected_worker_still_counts_as_reachable() -> None:
     assert script.post("a")[0] == "disk: store 1..2 e1 commit=1"
 
 
+def test_a_backlog_counts_until_it_is_committed_unless_there_is_no_majority() -> None:
+    script = opened(batch_bytes=1)
+    backlog = script.machine.posts.backlog
+    script.post("a", w=1)
+    script.disk()
+    assert backlog.total
+    script.acks("n2", 2)
+    assert not backlog.total
+    script.post("b", w=1)
+    script.disk()
+    script.down("n2")
+    assert backlog.total
+    script.down("n3")
+    assert not backlog.total
+
+
 def test_with_min_nodes_1_a_lone_master_accepts_posts() -> None:
     script = opened(min_nodes=1)
     script.down("n2")
