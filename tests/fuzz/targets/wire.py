@@ -326,7 +326,13 @@ def _target(
 
 
 TARGETS = (
-    _target(post_frame, _post_frames, "wire.posts.decode_post_frame", allowed=(BadRequest, FrameError)),
+    _target(
+        post_frame,
+        _post_frames,
+        "wire.posts.decode_post_frame",
+        "wire.posts.parse_frame",
+        allowed=(BadRequest, FrameError),
+    ),
     _target(audit_request, _audit_requests, "wire.audit.decode_audit_request", allowed=(BadRequest,)),
     _target(
         public_requests,
