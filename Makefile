@@ -33,7 +33,7 @@ RELEASE_TESTS := test-thorough test-fuzz test-faults test-debian test-hosts test
 # The integration tests that depend most on the release of gRPC.
 GRPC_TESTS := tests/integration/test_public_api.py tests/integration/test_compressed_requests.py
 # The limits for one caller, also at their full size.
-CALLER_TESTS := -m 'not packaging' tests/integration/test_one_caller.py
+CALLER_TESTS := -m 'not packaging' -k 'one_caller or another_writer_took' tests/integration
 # The tests of the packages on hosts with systemd, and those of them that need only one host at a time.
 HOST_TESTS := tests/packaging/test_?_*.py
 ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
