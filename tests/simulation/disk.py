@@ -75,6 +75,7 @@ class StableStorage:
         self.quarantine: list[Batch] = []
         self.full_until = self.hangs_until = 0.0
         self.slow_s = 0.0  # added to each write
+        self.slow_until = 0.0  # the end of the last slow write
         self.full_share = 1.0  # of the writes that fail while it is full
 
 
@@ -118,6 +119,8 @@ class Disk:
 
     def _written_at(self) -> float:
         begins = max(self._world.now, self._storage.hangs_until)
+        if self._storage.slow_s:
+            self._storage.slow_until = max(self._storage.slow_until, begins + self._storage.slow_s)
         return begins + self._storage.slow_s + self._world.around(self._write_s)
 
     def probe(self) -> None:

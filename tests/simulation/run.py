@@ -14,7 +14,7 @@ from replicad.log.check import check_batch
 from replicad.log.tree import Tree
 from replicad.log.voters import commit_quorum
 from tests.simulation.clients import LinearizableReader, Poster, Tail
-from tests.simulation.cluster import CLUSTER, Cluster
+from tests.simulation.cluster import CHECK_S, CLUSTER, Cluster
 from tests.simulation.describe import describe
 from tests.simulation.drills import DRILLS, Drill
 from tests.simulation.faults import Storm
@@ -139,16 +139,21 @@ def _calm(cluster: Cluster, posters: list[Poster], what: str, *, dead: frozenset
 
 
 def _stays_calm(cluster: Cluster) -> None:
-    """Without faults, no node takes an epoch (26). An operator's last command may still take effect first."""
+    """Without faults, no node takes an epoch (26). An operator's last command, or the last fault, may take effect first."""
 
     def is_settled() -> bool:
         workers = [node.machine for node in cluster.running if isinstance(node.machine, Worker)]
         candidates = [node for node in cluster.running if node.is_master and node is not cluster.master]
         has_command = any(w.election.request for w in workers) or any(node.was_asked_to_lead for node in candidates)
-        return cluster.in_sync() and not has_command
+        has_fault = any(
+            cluster.world.now < node.storage.slow_until + CHECK_S
+            or any(map(any, node.monitor.observed.reports.values()))
+            for node in cluster.running
+        )
+        return cluster.in_sync() and not (has_command or has_fault)
 
-    if not is_settled():
-        cluster.world.run(cluster.world.now + CALM_S, is_settled)
+    if not is_settled() and not cluster.world.run(cluster.world.now + CALM_S, is_settled):
+        cluster.world.fail(f"invariant 28: faults stay reported: {[node.monitor.observed for node in cluster.running]}")
     epochs = {name: node.running.epoch for name, node in cluster.nodes.items()}
     cluster.world.run(cluster.world.now + STEADY_S)
     if (now := {name: node.running.epoch for name, node in cluster.nodes.items()}) != epochs:

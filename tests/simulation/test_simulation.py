@@ -68,6 +68,7 @@ RARE_SEEDS = {
     "a switchover refuses the new part of a retry": 2063006,
     "two candidates that cannot reach each other tie": 4089388,
     "a promotion begins just as the other nodes are in sync": 4096504,
+    "a slow write outlasts the repair of its disk": 7006164,
 }
 
 
