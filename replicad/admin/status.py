@@ -294,6 +294,8 @@ def failover_text(rows: Sequence[Row]) -> str:
         count, add = ("2 voters", "a third voter") if len(voters) == 2 else ("1 voter", "two voters")
         return f"manual, {count}: posts stop if one fails, no node can take over; add {add}"
     if not any(row.own and row.own.failover == "automatic" for row in voters):
+        if master and master.own and master.own.spare is not None and master.own.spare < 1:
+            return "manual: posts stop if one more node fails"
         return "manual: if the master fails, run replicad-cli promote NODE"
     if master is None or master.own is None:
         return "NONE, no master accepts posts"
@@ -327,8 +329,12 @@ def _why_not_ready(row: Row) -> str:
         return "partial"
     if row.own.damage:
         return "damaged"
-    if any(each.reason == Reason.DISK_FULL for each in row.problems):
-        return "out of disk space"
+    causes = {
+        Reason.DISK_FULL.value: "out of disk space",
+        Reason.CERTIFICATE_EXPIRED.value: "without a valid certificate",
+    }
+    if found := [causes[each.reason] for each in row.problems if each.reason in causes]:
+        return found[0]
     if row.health == "DEGRADED":
         return "slow" if row.has_slow_disk else "behind"
     is_connected = row.own.state == "following" and row.health == "HEALTHY"
@@ -396,7 +402,8 @@ def _no_master(rows: Sequence[Row], own: Sequence[Status]) -> Verdict:
     else:
         remedy = "replicad-cli promote NODE"
     is_new = not silent and not any(each.size or each.epoch for each in own)
-    return Verdict(Condition.CRITICAL, "new_cluster" if is_new else "no_master", f"{_NO_POSTS}: {why}", remedy)
+    headline = "The cluster may accept no posts" if known else _NO_POSTS  # other hosts may reach the master
+    return Verdict(Condition.CRITICAL, "new_cluster" if is_new else "no_master", f"{headline}: {why}", remedy)
 
 
 def _two_masters(master: Status, rows: Sequence[Row]) -> Verdict | None:
@@ -544,7 +551,7 @@ def _remedy(rows: Sequence[Row], *, otherwise: str = "") -> str:
     if stopped := _unreachable([row for row in rows if not row.runs]):
         remedies.append(f"start {stopped}")
     if hidden := _unreachable([row for row in rows if row.runs]):
-        remedies.append(f"other nodes hear {hidden}: check the address in `nodes`, and open the ports in the firewalls")
+        remedies.append(f"other nodes hear {hidden}: check the address in `nodes`, the firewalls and the certificate")
     found = _first_problem(rows)
     return "; ".join(remedies) or (found[1].remedy if found else otherwise)
 

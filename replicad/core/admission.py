@@ -17,9 +17,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
 
+from replicad.core.backlog import Backlog
 from replicad.core.effects import Answer, Effect, FindIds, ReadContent, SaltedLeaf, Submit
 from replicad.core.recent_ids import RecentIds
-from replicad.core.shares import Shares
 from replicad.core.write_concern import Waiting
 from replicad.errors import (
     IdConflict,
@@ -34,8 +34,6 @@ from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, is_marked_encry
 from replicad.log.results import FrameResult, Run
 from replicad.log.seal import Part
 
-# Beyond payloads and headers, a message and a post take the nodes as long as so many bytes.
-MESSAGE_BYTES, POST_BYTES = 1 << 10, 32 << 10
 EXPIRED_MESSAGES = 2048  # answered in one step, beyond one post: each gets an error of its own
 
 _NO_MESSAGES = Messages([], [], [], 0)
@@ -74,8 +72,7 @@ class Posts:
         self.ids = RecentIds(limit=recent_ids, greatest_id=greatest_id)
         self.next_offset = next_offset
         self._queued_bytes = self._held_bytes = 0  # of messages
-        self.backlog = Shares()  # the cost of each author's messages that are not committed yet, in bytes
-        self._uncommitted: deque[tuple[int, str, int]] = deque()  # of posts in batches: end offset, author and cost
+        self.backlog = Backlog()
         self._queue: deque[tuple[Part, int]] = deque()
         self._held: dict[int, Post] = {}  # waiting for an answer from disk
         self._unstored: list[tuple[int, Post]] = []  # waiting until that size is on disk, to compare with a record
@@ -96,7 +93,7 @@ class Posts:
             return []
         self.ids.hold(submit.ticket, stored_size=stored_size)
         self._held_bytes += submit.messages.size_bytes
-        self.backlog.take(post.author, _cost_bytes(post.messages))
+        self.backlog.take(post.author, post.messages)
         return self._resolve(post, stored_size)
 
     def _admit_all(self, post: Post) -> None:
@@ -110,7 +107,7 @@ class Posts:
         self.next_offset += len(messages)
         self._queue.append((Part(messages, author), messages.size_bytes))
         self._queued_bytes += messages.size_bytes
-        self.backlog.take(author, _cost_bytes(messages))
+        self.backlog.take(author, messages)
 
     def _await_concern(self, post: Post) -> None:
         post.end = max(run.first_offset + run.count for run in post.runs)
@@ -143,7 +140,7 @@ class Posts:
         """Release what is kept for a post with possible duplicates."""
         self.ids.release(post.ticket)
         self._held_bytes -= post.messages.size_bytes
-        self.backlog.give(post.author, _cost_bytes(post.messages))
+        self.backlog.give(post.author, post.messages)
 
     def _offset(self, post: Post, message_id: str) -> int | None:
         """Return the id's offset; None for a new id. Check memory first: it has ids added since the look-up."""
@@ -244,15 +241,9 @@ class Posts:
             parts.append(part)
             size += part_bytes
             records += len(part.messages)
-            self._uncommitted.append((tip + records, part.author, _cost_bytes(part.messages)))
+            self.backlog.appended(part.author, part.messages, end=tip + records)
         self._queued_bytes -= size
         return parts
-
-    def committed(self, size: int) -> None:
-        """Remove the records below ``size`` from their authors' backlogs."""
-        while self._uncommitted and self._uncommitted[0][0] <= size:
-            _, author, cost_bytes = self._uncommitted.popleft()
-            self.backlog.give(author, cost_bytes)
 
     def stored(self, size: int) -> list[Effect]:
         """Resume the posts that wait to be compared with records below ``size``, which are on disk now."""
@@ -331,7 +322,7 @@ class Posts:
         lost = [message_id for part, _ in self._queue for message_id in part.messages.ids]
         self.ids.remove(lost)
         for part, _ in self._queue:
-            self.backlog.give(part.author, _cost_bytes(part.messages))
+            self.backlog.give(part.author, part.messages)
         self._queue.clear()
         self._queued_bytes, self.next_offset = 0, tip
         refused = [t for t, post in self._admitted.items() if post.end > tip]
@@ -380,13 +371,8 @@ class Posts:
         self._admitted.clear()
         self._held.clear()
         self._keep_unstored([])
-        self._uncommitted.clear()
-        self._held_bytes, self.backlog = 0, Shares()
+        self._held_bytes, self.backlog = 0, Backlog()
         return [Answer(ticket, FrameResult(error=error)) for ticket in tickets]
-
-
-def _cost_bytes(messages: Messages) -> int:
-    return messages.size_bytes + MESSAGE_BYTES * len(messages.ids) + POST_BYTES
 
 
 def _nodes_with(end: int, sizes: Sequence[int]) -> int:

@@ -352,6 +352,21 @@ class DiskProbed:
 
 
 @dataclass(frozen=True, slots=True)
+class PortChecked:
+    """Whether a node to which this one has a stream also accepts new connections."""
+
+    peer: str
+    is_open: bool
+
+
+@dataclass(frozen=True, slots=True)
+class CertificateChecked:
+    """Whether this node's certificate has expired. Open connections then still work, but no new one does."""
+
+    has_expired: bool
+
+
+@dataclass(frozen=True, slots=True)
 class BatchesRead:
     peer: str
     session: int
@@ -426,6 +441,8 @@ Event = (
     | StoreFailed
     | TailDropped
     | DiskProbed
+    | PortChecked
+    | CertificateChecked
     | Observed
     | BatchesRead
     | RootRead

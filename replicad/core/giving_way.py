@@ -3,6 +3,7 @@
 | evidence                                 | lasts for                  | the master                 |
 |------------------------------------------|----------------------------|----------------------------|
 | its disk is slow or full                 | two failover timeouts      | hands over to a successor  |
+| its certificate has expired              | two failover timeouts      | hands over to a successor  |
 | the other voters cannot call it          | two failover timeouts      | hands over to a successor  |
 | its pings reach no majority              | until a new stream has     | steps down                 |
 |                                          | failed too                 |                            |

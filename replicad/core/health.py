@@ -27,6 +27,7 @@ class Reason(StrEnum):
     DISK_STALLED = "disk_stalled"
     DISK_FULL = "disk_full"
     DISK_SLOW = "disk_slow"
+    CERTIFICATE_EXPIRED = "certificate_expired"
     NOT_CALLABLE = "not_callable"
     LINK_DOWN = "link_down"
     SETTINGS_DIFFER = "settings_differ"
@@ -42,10 +43,11 @@ class Problem(NamedTuple):
 
 
 class Report(NamedTuple):
-    """The state of a node's disk, and the nodes that do not answer its pings."""
+    """The state of a node's disk and certificate, and the nodes that it cannot call."""
 
     disk: str = DiskState.OK
     links_down: tuple[str, ...] = ()
+    expired: bool = False
 
 
 _WELL = Report()
@@ -59,6 +61,9 @@ class Observed:
 
     def disk_of(self, node: str) -> str:
         return self.reports.get(node, _WELL).disk
+
+    def has_expired(self, node: str) -> bool:
+        return self.reports.get(node, _WELL).expired
 
     def reached_by(self, node: str, others: Iterable[str]) -> list[str]:
         """Return those of ``others`` that ``node`` can call."""
@@ -74,5 +79,7 @@ class Observed:
         """Return why ``node`` is a poor master; "" if no reason is known. No client can cause these faults."""
         if disk := self.disk_of(node):
             return f"its disk is {disk}"
+        if self.has_expired(node):
+            return "its certificate has expired"
         failed = self.failed_callers(node, settings)
         return f"{', '.join(failed)} cannot call it" if failed else ""

@@ -132,6 +132,7 @@ class Master:
         self._observed, self._giving_way = Observed(), GivingWay(lead.gave_way_at)
         self._now, self._wall_ms = 0.0, 0
         self._began = self._check_at = 0.0
+        self._committed_at = 0.0  # when the commit size last rose, or all records were committed
         self._has_ended = False
         self._handlers: dict[type, Callable[..., list[Effect]]] = {
             Submit: self._submit,
@@ -329,10 +330,17 @@ class Master:
         return self._replication.lag_s(worker, self._now)
 
     def _shrink_backlog(self) -> None:
-        """Count records for their authors until they are committed or, without a majority, until they are stored."""
-        self.posts.committed(self.log.commit_size)
-        if self.posts.backlog.total > self.settings.batch_bytes and not self.has_majority:
-            self.posts.committed(self.log.stored_size)
+        """Count records for their authors until they are committed or, if no commit is in sight, stored here.
+
+        The workers' lag alone must not end the count: a writer could then cause it, and run ahead without a limit.
+        """
+        log, settings = self.log, self.settings
+        if log.commit_size == log.tip:
+            self._committed_at = self._now
+        if not self.posts.backlog.cost.total:
+            return
+        is_stuck = self._now >= self._committed_at + settings.unhealthy_s or self.reachable < settings.commit_quorum
+        self.posts.backlog.committed(log.stored_size if is_stuck else log.commit_size, self._now)
 
     def _build_batches(self, effects: list[Effect]) -> None:
         """Build batches from queued messages, until the limit of unstored batches is reached."""
@@ -380,6 +388,7 @@ class Master:
         size = sizes[self.settings.commit_quorum - 1]
         if size > self.log.commit_size:
             self.log.commit(size)
+            self._committed_at = self._now
             self._commit_unsent_since = min(self._commit_unsent_since, self._now)
         effects = self.posts.reached(sizes) + self._replication.admit(self._now)
         if self._read_index:
@@ -401,7 +410,7 @@ class Master:
     def _observe(self, event: Observed) -> list[Effect]:
         self._observed = event
         for worker in self.workers.values():
-            worker.disk = event.disk_of(worker.name)
+            worker.disk, worker.expired = event.disk_of(worker.name), event.has_expired(worker.name)
         return []
 
     def _store_failed(self, event: StoreFailed) -> list[Effect]:

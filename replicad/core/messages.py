@@ -70,6 +70,8 @@ class Ping:
     digests: tuple[str, ...] = ()
     time_ms: int = 0
     asked_ms: int = 0
+    size: int = 0
+    expired: bool = False
     padding: bytes = field(default=b"", repr=False)
 
 

@@ -5,6 +5,7 @@ Nothing here depends on posts, so an idle cluster finds its faults too, and no c
 * The disk gets a small synced write outside the log (:class:`ProbeDisk`).
 * Each other node gets a Ping on the stream that this node has opened. The first Ping of a stream, and every fourth,
   fills a packet of any size, because some links pass only small packets.
+* The transport checks that each other node accepts new connections: most firewalls let established ones pass.
 * Each Ping and each answer carries the sender's :class:`Report`, its time, and digests of its settings.
 
 One :class:`Monitor` lasts as long as the process. The runtime passes each event through it to the machine, which also
@@ -13,10 +14,12 @@ gets an :class:`Observed` when a report changes. All times are multiples of ``Co
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from replicad.core.effects import (
+    CertificateChecked,
     DiskProbed,
     Effect,
     Event,
@@ -25,6 +28,7 @@ from replicad.core.effects import (
     Note,
     PeerDown,
     PeerUp,
+    PortChecked,
     ProbeDisk,
     Send,
     Tick,
@@ -44,6 +48,7 @@ SLOW_CHECKS = 3  # a disk is slow when consecutive writes of more than one check
 QUICK_PROBES = 3  # in a row, until a slow disk counts as working again
 REPORT_CHECKS = 3  # a report is valid for this long
 SETTLE_CHECKS = 2  # nodes notice a restart or a reload at different moments: shorter differences are no problem
+SIZES = 16  # of another node's log: it reports two at each check
 JUMP_S = 60.0  # NTP does not step the clock of a running host this far
 JUMP_CHECKS = 600  # a node without another clock to compare with reports a jump for this long
 
@@ -98,7 +103,9 @@ class _Peer:
     has_stream: bool = False
     pings: int = 0  # on this stream
     is_down: bool = False  # until a ping is answered
+    is_closed: bool = False  # it accepts no new connection
     report: Ping | None = None
+    sizes: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=SIZES))  # of its log, with the times
     reported_at: float = 0.0
     ahead_s: float | None = None  # the least by which its clock is ahead of this node's
 
@@ -112,7 +119,8 @@ class Monitor:
         self._settings, self._now, self._wall_ms = settings, now, wall_ms
         self._instances, self._disk = Instances(), DiskWatch()
         self._peers = {name: _Peer(silent_since=now) for name in settings.workers}
-        self._is_disk_full = False
+        self._is_disk_full = self._has_expired = False
+        self._size = 0  # of this node's log
         self._check_at = now + settings.check_s
         self._found_at: dict[str, float] = {}  # by reason
         self._clock_s = self._clock_before_s = wall_ms / 1000 - now  # the wall clock less the monotonic one
@@ -126,11 +134,19 @@ class Monitor:
         """Return whether pings of that node arrive, which shows that it runs."""
         return node in self.observed.reports and self._instances.is_called_by(node)
 
+    def is_behind(self, node: str, stored_size: int) -> bool:
+        """Return whether that node had more records ``behind_s`` ago than this one has now.
+
+        The master's own word on that can be late: it waits behind the batches.
+        """
+        since, sizes = self._now - self._settings.behind_s, self._peers[node].sizes if node in self._peers else ()
+        return stored_size < next((size for at, size in reversed(sizes) if at <= since), 0)
+
     def step(
         self, event: Event, settings: CoreSettings, log: OwnLog, *, now: float, wall_ms: int
     ) -> tuple[list[Effect], list[Event]]:
         """Return the effects to perform first, and the events for the machine."""
-        self._settings, self._now, self._wall_ms = settings, now, wall_ms
+        self._settings, self._now, self._wall_ms, self._size = settings, now, wall_ms, log.tip
         if now > self._check_at + settings.check_s / 2:
             self._skip_pause(now - self._check_at)
         if isinstance(event, FrameArrived):
@@ -138,8 +154,8 @@ class Monitor:
                 return self._update(self._ping_arrived(event.peer, event.frame), [])
             if (peer := self._peers.get(event.peer)) is not None and peer.silent_since != NEVER:
                 peer.silent_since = now
-        elif isinstance(event, DiskProbed):
-            self._disk.probed(event, now, settings)
+        elif isinstance(event, DiskProbed | PortChecked | CertificateChecked):
+            self._take_result(event)
             return self._update([], [])
         effects, events = self._instances.step(event, settings, log, now)
         if isinstance(event, PeerUp | PeerDown) and event.peer in self._peers:
@@ -150,6 +166,15 @@ class Monitor:
         elif isinstance(event, Tick) and now >= self._check_at:
             return self._update(effects + self._check(), events)
         return effects, events
+
+    def _take_result(self, event: DiskProbed | PortChecked | CertificateChecked) -> None:
+        match event:
+            case DiskProbed():
+                self._disk.probed(event, self._now, self._settings)
+            case PortChecked():
+                self._peers[event.peer].is_closed = not event.is_open
+            case CertificateChecked():
+                self._has_expired = event.has_expired
 
     def _skip_pause(self, paused_s: float) -> None:
         """Do not count the time in which this process did not run against the disk or the links."""
@@ -179,7 +204,7 @@ class Monitor:
 
     def _stream_changed(self, name: str, *, is_up: bool) -> list[Effect]:
         peer = self._peers[name]
-        peer.has_stream, peer.pings = is_up, 0
+        peer.has_stream, peer.pings, peer.is_closed = is_up, 0, False
         peer.silent_since = self._now if is_up and peer.is_down else min(peer.silent_since, self._now)
         return [self._ping(name)] if is_up else []
 
@@ -190,12 +215,15 @@ class Monitor:
         return Send(name, replace(self._own_ping(), asked_ms=self._settings.uptime_ms(self._now), padding=padding))
 
     def _own_ping(self) -> Ping:
-        disk, links_down = self._own_report()
-        return Ping(0, disk=disk, links_down=links_down, digests=self._settings.digests, time_ms=self._wall_ms)
+        report, digests = self._own_report()._asdict(), self._settings.digests
+        return Ping(0, **report, digests=digests, time_ms=self._wall_ms, size=self._size)
 
     def _own_report(self) -> Report:
         disk = DiskState.FULL if self._is_disk_full else self._disk.state
-        return Report(disk.value, tuple(name for name, peer in self._peers.items() if peer.is_down))
+        return Report(disk.value, self._links_down(), self._has_expired)
+
+    def _links_down(self) -> tuple[str, ...]:
+        return tuple(name for name, peer in self._peers.items() if peer.is_down or peer.is_closed)
 
     def _ping_arrived(self, stream: str, ping: Ping) -> list[Effect]:
         peer = self._peers.get(self._instances.node_of(stream) or stream)
@@ -203,6 +231,7 @@ class Monitor:
             return []
         if ping.time_ms:  # a node of release 0.3 answers without a report
             peer.report, peer.reported_at = ping, self._now
+            peer.sizes.append((self._now, ping.size))
         if not ping.is_answer:
             return [Send(stream, replace(self._own_ping(), is_answer=True, asked_ms=ping.asked_ms))]
         if stream in self._peers and peer.has_stream:
@@ -237,7 +266,8 @@ class Monitor:
 
     def _update(self, effects: list[Effect], events: list[Event]) -> tuple[list[Effect], list[Event]]:
         """Add what follows from the latest findings: an event if a report has changed, and lines for the log."""
-        reports = {name: Report(p.report.disk, p.report.links_down) for name, p in self._peers.items() if p.report}
+        pings = {name: peer.report for name, peer in self._peers.items() if peer.report}
+        reports = {name: Report(ping.disk, ping.links_down, ping.expired) for name, ping in pings.items()}
         reports[self._settings.node] = self._own_report()
         if reports != self.observed.reports:
             self.observed = Observed(reports)
@@ -266,10 +296,15 @@ class Monitor:
             reason = Reason.DISK_SLOW if disk.state is DiskState.SLOW else Reason.DISK_STALLED
             remedy = f"check the disk of the data directory on {node}: journalctl -k, iostat -x 1"
             yield Problem(reason.value, f"its disk is {disk.state}: {disk.detail}", remedy)
+        if self._has_expired:
+            remedy = "replicad-cli pki renew, and copy the new files to the nodes; check the clock, too"
+            yield Problem(
+                Reason.CERTIFICATE_EXPIRED.value, "no caller can connect: its certificate has expired", remedy
+            )
         if callers := self.observed.failed_callers(node, settings):
             remedy = f"open the ports of {node} in the firewalls; replicad-cli doctor on {callers[0]} checks them"
             yield Problem(Reason.NOT_CALLABLE.value, f"{', '.join(callers)} cannot call it", remedy)
-        if cut := [name for name, peer in self._peers.items() if peer.is_down and self._is_callable(name)]:
+        if cut := list(filter(self._is_callable, self._links_down())):
             remedy = f"check the firewalls and the MTU between these hosts; run replicad-cli doctor on {node}"
             yield Problem(Reason.LINK_DOWN.value, f"no connection to {', '.join(cut)}", remedy)
         if text := self._settings_problem():

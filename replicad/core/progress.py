@@ -82,6 +82,7 @@ class Progress:
     declared_whole: bool = False  # in this session
     unfit: bool = False  # it cannot become the master now
     disk: str = DiskState.OK  # as the worker reports it
+    expired: bool = False  # its certificate, as it reports
     lag: Lag = Lag.IN_TIME  # kept while the worker reconnects
     connected_at: float = 0.0
     last_heard: float = 0.0  # on a stream that this master opened
@@ -122,7 +123,7 @@ class Progress:
     @property
     def is_ready(self) -> bool:
         """Whether this worker is in sync: it can replace another node at once, also the master."""
-        return self.is_storing and not (self.is_degraded or self.unfit)
+        return self.is_storing and not (self.is_degraded or self.unfit or self.expired)
 
     @property
     def shown_health(self) -> Health:

@@ -96,6 +96,8 @@ def choose(to: str, settings: CoreSettings, voting: Sequence[Progress], *, tip: 
 def _fault(worker: Progress) -> str:
     if worker.partial:
         return "its data directory is new, and it is not in sync yet"
+    if worker.expired:
+        return "its certificate has expired"
     if worker.unfit:
         return "its disk is full or damaged, or it is stopping"
     return f"its disk is {worker.disk}" if worker.disk else worker.fault or worker.detail or "it does not keep up"

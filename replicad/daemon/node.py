@@ -16,7 +16,7 @@ from replicad import __version__
 from replicad.config.digests import digests_of
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
-from replicad.core.effects import Follow, Reconfigured, State
+from replicad.core.effects import CertificateChecked, Follow, Reconfigured, State
 from replicad.core.instances import ANOTHER_INSTANCE
 from replicad.core.master import Master
 from replicad.core.progress import Phase
@@ -261,7 +261,7 @@ class Node:
         ]
         running += [self._audit.run(), self._server.auditing.run()]
         if self._tls is not None:
-            running.append(self._tls.run())
+            running += [self._tls.run(), self._watch_certificate(self._tls)]
         self._tasks = [loop.create_task(part) for part in running]
         reading = (self._scrubbing.run(), self._watch_space(), self._watch_keys(), self._monitoring.run())
         self._readers = [loop.create_task(part) for part in reading]
@@ -389,6 +389,11 @@ class Node:
                     _log.warning("disk_full", f"{no_space}; until there is free space, this node cannot be the master")
             self._runtime.quarantined = await self._runtime.read(lambda: quarantined_records(data_dir))
             await asyncio.sleep(SPACE_CHECK_S)
+
+    async def _watch_certificate(self, node_tls: tls.NodeTls) -> None:
+        while True:
+            self._runtime.feed(CertificateChecked(node_tls.identity.expires_ms <= time.time() * 1000))
+            await asyncio.sleep(CHECK_S)
 
     async def _watch_keys(self) -> None:
         """Check after each change of the config whether it has all public keys that signed the log."""

@@ -119,6 +119,17 @@ class Dial:
             raise ConnectionError(f"{self._address}: {reason}") from exc
 
 
+async def try_connect(targets: Sequence[str], timeout_s: float) -> None:
+    """Open a TCP connection to one of these IP:PORT, and close it. Raises OSError, which includes TimeoutError."""
+
+    async def connect(target: str) -> None:
+        _, writer = await asyncio.open_connection(*_split(target))
+        writer.close()
+
+    async with asyncio.timeout(timeout_s):
+        await first_success([partial(connect, target) for target in targets])
+
+
 def plain(details: str) -> str:
     """Return gRPC's ``details`` of a failed call without its internals."""
     return _GRPC_CONNECT.sub("cannot be reached: ", details)

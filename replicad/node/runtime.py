@@ -337,7 +337,11 @@ class Runtime:
         machine = self.machine
         if self.is_changing_role:
             return False
-        return machine.has_majority if isinstance(machine, Master) else machine.is_in_sync(self._loop.time())
+        if isinstance(machine, Master):
+            return machine.has_majority
+        return machine.is_in_sync(self._loop.time()) and not self.monitor.is_behind(
+            machine.master, machine.log.stored_size
+        )
 
     def check_readable(self, level: str) -> None:
         """Raise Unavailable if this node's records must not be read as committed: the cluster has another history."""

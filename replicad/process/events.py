@@ -74,6 +74,9 @@ EVENTS: dict[str, EventKind] = {
         "A small synced write to the disk of the data directory takes five seconds or more, or fails.",
         repeats=True,
     ),
+    "certificate_expired": EventKind(
+        "42e9fd6ecff54dc0b018aff6ce43f0c0", "The certificate of this node has expired, so nobody can connect to it."
+    ),
     "not_callable": EventKind(
         "157f5f9874e840438dc07571cc96227f",
         "So many voters cannot call this node that it cannot serve as the master.",

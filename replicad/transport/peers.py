@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import itertools
 import random
+import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
@@ -20,7 +22,7 @@ from grpc import aio
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config, Node
-from replicad.core.effects import State
+from replicad.core.effects import PortChecked, State
 from replicad.core.messages import (
     Ack,
     AppendBatch,
@@ -35,7 +37,7 @@ from replicad.core.messages import (
 from replicad.errors import PeerError
 from replicad.net.backoff import backoff_s
 from replicad.net.calls import is_cancelled, next_message
-from replicad.net.dial import Dial
+from replicad.net.dial import Dial, resolve, try_connect
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.security.roles import NODE_REFUSAL
@@ -49,9 +51,12 @@ ELECTION_RECONNECT_S = 1.0  # the longest such wait of a node without a master
 REFUSED_S = 60.0  # until a worker that was refused tries again: other nodes may not list it yet, or not any more
 REDIAL_EVERY_S = 2.0  # between two workers; a worker on the same machine is in sync again after a tenth of it
 HURRIED_S = 1.0  # left for a connection attempt from before a repair of the network; TCP would wait longer to retry
+PORT_CHECK_S = 1.5  # between two checks of a node's port, and for each: TCP sends a lost request again after 1 s
+PORT_FAILURES = 2  # in a row, until the port counts as closed
 HANG_UP_S = 1.0  # to send the last frames; a peer that hangs would otherwise keep the stream open
 
 
+_CLOSED = (None, errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EPERM)  # None: a timeout
 _REFUSALS = (grpc.StatusCode.UNAUTHENTICATED.name, grpc.StatusCode.PERMISSION_DENIED.name)
 
 
@@ -210,6 +215,27 @@ class Dialer:
         finally:
             self._attempt = None
 
+    async def _watch_port(self) -> None:
+        """Check that the node accepts new connections, until cancelled.
+
+        Only its system must answer, so clients that occupy the node cannot make the check fail.
+        """
+        await asyncio.sleep(PORT_CHECK_S)
+        try:
+            targets = await resolve(self._node.mutual_address if self._tls else self._node.address)
+        except ConnectionError:
+            return
+        failures = 0
+        while True:
+            due = time.monotonic() + PORT_CHECK_S
+            try:
+                await try_connect(targets, PORT_CHECK_S)
+                failures = 0
+            except OSError as exc:
+                failures += exc.errno in _CLOSED  # other errors are those of this process
+            self._runtime.feed(PortChecked(self.name, is_open=failures < PORT_FAILURES))
+            await asyncio.sleep(due - time.monotonic())
+
     async def _stream(self) -> tuple[bool, str]:
         """Run one stream, from the connection attempt to its end. Return whether it was useful, and why it ended.
 
@@ -228,6 +254,7 @@ class Dialer:
                 is_up, self._outbox = True, outbox
                 outbox.on_hang_up = lambda: loop.call_later(HANG_UP_S, call.cancel)
                 self._runtime.peer_up(name, outbox)
+                stack.callback(asyncio.create_task(self._watch_port()).cancel)
                 if redials != self._redials:
                     outbox.hang_up("the connection must be renewed")
                 while (data := await next_message(call)) is not aio.EOF:

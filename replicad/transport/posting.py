@@ -20,6 +20,7 @@ from grpc import aio
 
 from replicad.config.live import LiveConfig
 from replicad.core.admission import Posts
+from replicad.core.backlog import PACE_S
 from replicad.core.effects import State
 from replicad.core.settings import WAITING_FRAMES
 from replicad.core.shares import Shares
@@ -158,7 +159,11 @@ class PostMethods:
     async def _wait_for_room(self, author: str) -> None:
         """Return when a frame of this principal may be decoded and submitted."""
         async with self._order[author]:
+            began = time.monotonic()
             await self._runtime.wait_for_posts(lambda posts: posts.backlog.has_room(author, QUEUE_BYTES))
+            if time.monotonic() - began >= PACE_S:
+                text = f"posts of {author} wait: it sends faster than a majority stores"
+                self._limit_log.reached("backlog", text, principal=author)
             await self._turns.of(author).wait()
 
     def _results(self, author: str) -> PostResults:

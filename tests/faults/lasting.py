@@ -71,6 +71,13 @@ async def master_not_callable(nemesis: Nemesis) -> str:
         return await _last(nemesis, "node_unreachable")
 
 
+async def master_takes_no_new_calls(nemesis: Nemesis) -> str:
+    """Close the master's ports as most firewalls do: established connections continue."""
+    async with _giving_way(nemesis) as name:
+        await nemesis.call(lambda: nemesis.cluster.network.close_ports(name, [PORT, MUTUAL_PORT], only_new=True))
+        return await _last(nemesis, "not_callable", "node_unreachable")
+
+
 async def master_sends_small_packets(nemesis: Nemesis) -> str:
     async with _giving_way(nemesis) as name:
         for worker in nemesis.workers():
@@ -191,6 +198,7 @@ async def no_inodes(nemesis: Nemesis) -> str:
 LASTING_FAULTS: dict[str, Fault] = {
     "no fault": nothing,
     "master not callable": master_not_callable,
+    "no new connections": master_takes_no_new_calls,
     "small packets only": master_sends_small_packets,
     "master syncs slowly": master_syncs_slowly,
     "one disk frozen": one_disk_frozen,

@@ -95,13 +95,11 @@ class Network:
             chain, option = _CHAINS[direction]
             run(*self.command(name, "iptables", "-A", chain, option, ip, "-j", "DROP"))
 
-    def close_ports(self, name: str, ports: Sequence[int], caller: str = "") -> None:
+    def close_ports(self, name: str, ports: Sequence[int], caller: str = "", *, only_new: bool = False) -> None:
         """Drop the packets to these ports of the host, from all hosts or from one. Its own calls still work."""
-        source = ("-s", self.ip[caller]) if caller else ()
+        match = [*(("-s", self.ip[caller]) if caller else ()), "-p", "tcp", *(("--syn",) if only_new else ())]
         for port in ports:
-            run(
-                *self.command(name, "iptables", "-A", "INPUT", *source, "-p", "tcp", "--dport", str(port), "-j", "DROP")
-            )
+            run(*self.command(name, "iptables", "-A", "INPUT", *match, "--dport", str(port), "-j", "DROP"))
 
     def drop_large(self, source: str, target: str) -> None:
         """Drop packets of the full size from one host to another, like a link with a wrong MTU."""

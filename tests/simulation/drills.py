@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 from copy import deepcopy
 from itertools import combinations
 
-from replicad.core.effects import Obstacle, Promote
+from replicad.core.effects import CertificateChecked, Obstacle, Promote
 from replicad.core.health import Reason
 from replicad.core.master import Master
 from replicad.core.messages import Truncate
@@ -349,6 +349,20 @@ def disks_of_idle_workers_are_full(d: Drill) -> None:
     d.expect_same_master(FOUND_S)
     if d.machine.obstacle is not Obstacle.NO_MAJORITY:
         d.fail(28, f"no worker has space for records, and the master reports {d.machine.obstacle}")
+
+
+@drill
+def expired_certificate(d: Drill) -> None:
+    """The master gives way, and not to a preferred worker whose certificate has expired too."""
+    expired = [d.master, *d.workers[: d.spare - 1]]
+    d.prefer(expired)
+    for node in expired:
+        node.happen(CertificateChecked(has_expired=True))
+    d.expect_new_master(GIVEN_WAY_S)
+    if d.cluster.master in expired:
+        d.fail(21, "the new master's certificate has expired")
+    for node in expired:
+        node.happen(CertificateChecked(has_expired=False))
 
 
 @drill

@@ -139,7 +139,7 @@ def _calm(cluster: Cluster, posters: list[Poster], what: str, *, dead: frozenset
 
 
 def _stays_calm(cluster: Cluster) -> None:
-    """Without faults, no node takes an epoch (26). An operator's last command, or the last fault, may take effect first."""
+    """Without faults, no node takes an epoch (26). The last command or fault may still take effect first."""
 
     def is_settled() -> bool:
         workers = [node.machine for node in cluster.running if isinstance(node.machine, Worker)]

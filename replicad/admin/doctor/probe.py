@@ -10,7 +10,6 @@ import os
 import time
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
-from functools import partial
 
 import grpc
 from grpc import aio
@@ -21,8 +20,8 @@ from replicad.client.connection import STATUS, service_error
 from replicad.client.status import status_of
 from replicad.config.model import Config, Node
 from replicad.errors import Forbidden, PeerError, ServiceError, Unauthorized, Unavailable
-from replicad.net.dial import Dial, first_success
-from replicad.transport.listeners import Targets, host_and_port
+from replicad.net.dial import Dial, try_connect
+from replicad.transport.listeners import Targets
 from replicad.transport.peers import token_metadata
 
 NODE_STATUS = "/replicad.wire.v1.Replication/Status"
@@ -87,9 +86,7 @@ class Prober:
             probe.unresolved.append(address)
             return None
         try:
-            await asyncio.wait_for(
-                first_success([partial(_try_connect, target) for target in targets]), self._timeout_s
-            )
+            await try_connect(targets, self._timeout_s)
         except OSError as exc:
             probe.closed[address] = os.strerror(exc.errno).lower() if exc.errno else "no answer"
             return None
@@ -126,9 +123,3 @@ class Prober:
         else:
             probe.margin_s = (time.time() - sent_s) / 2
             probe.ahead_s = probe.status.time_ms / 1000 - (sent_s + probe.margin_s)
-
-
-async def _try_connect(target: str) -> None:
-    """Open a TCP connection to IP:PORT and close it. Raises OSError."""
-    _, writer = await asyncio.open_connection(*host_and_port(target))
-    writer.close()

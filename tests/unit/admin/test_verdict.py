@@ -79,5 +79,5 @@ def test_only_a_node_that_nobody_hears_must_be_started() -> None:
     assert judged(whole(n3=gone)).endswith("; start n3")
     calling = whole(n2=seeing(node_status("n2"), "n3", calls=True), n3=gone)
     assert judged(calling).endswith(
-        "other nodes hear n3: check the address in `nodes`, and open the ports in the firewalls"
+        "other nodes hear n3: check the address in `nodes`, the firewalls and the certificate"
     )

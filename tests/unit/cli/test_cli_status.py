@@ -220,7 +220,7 @@ def test_the_no_master_error_names_the_failed_master_and_the_remedy() -> None:
     verdict = verdict_of(rows_of(whole(n1=Unavailable("gone"))))
     assert (verdict.accepts_posts, verdict.message) == (
         False,
-        "the cluster accepts no posts: the master n1 does not answer",
+        "the cluster may accept no posts: the master n1 does not answer",
     )
     assert verdict.remedy.startswith("other nodes hear n1: check the address")
 
@@ -357,7 +357,7 @@ def with_nodes(status: Status, **changes: Any) -> Status:
         (
             whole(n1=Unavailable("gone")),
             "critical: critical warning warning",
-            "The cluster accepts no posts: the master n1 does not answer",
+            "The cluster may accept no posts: the master n1 does not answer",
         ),
     ],
 )

@@ -7,7 +7,8 @@ import time
 
 import pytest
 
-from replicad.core.admission import EXPIRED_MESSAGES, MESSAGE_BYTES, POST_BYTES
+from replicad.core.admission import EXPIRED_MESSAGES
+from replicad.core.backlog import MESSAGE_BYTES, POST_BYTES
 from replicad.core.effects import Answer
 from replicad.errors import OutcomeUnknown, RateLimited, StorageFull
 from replicad.log.body import decode_records
@@ -682,19 +683,19 @@ def test_a_post_that_is_withdrawn_during_its_look_up_expires_after_it() -> None:
     stage.posts.withdraw([2])
     stage.disk()
     assert stage.posts.next_deadline() == 0
-    stage.posts.committed(1)
-    assert stage.posts.backlog.total == 0
+    stage.posts.backlog.committed(1, 0.0)
+    assert stage.posts.backlog.cost.total == 0
 
 
 def test_empty_messages_count_in_their_authors_backlog_until_they_are_committed() -> None:
     stage = PostStage()
     stage.post("a", "b", payloads=[b"", b""])
-    assert stage.posts.backlog.of("frame 1") == stage.posts.backlog.total == 2 * MESSAGE_BYTES + POST_BYTES
+    assert stage.posts.backlog.cost.of("frame 1") == stage.posts.backlog.cost.total == 2 * MESSAGE_BYTES + POST_BYTES
     stage.seal()
-    stage.posts.committed(1)
-    assert stage.posts.backlog.total
-    stage.posts.committed(2)
-    assert stage.posts.backlog.total == 0
+    stage.posts.backlog.committed(1, 0.0)
+    assert stage.posts.backlog.cost.total
+    stage.posts.backlog.committed(2, 0.0)
+    assert stage.posts.backlog.cost.total == 0
 
 
 def test_very_many_messages_expire_in_several_steps() -> None:

@@ -390,7 +390,7 @@ def test_a_suspected_worker_still_counts_as_reachable() -> None:
 
 def test_a_backlog_counts_until_it_is_committed_unless_there_is_no_majority() -> None:
     script = opened(batch_bytes=1)
-    backlog = script.machine.posts.backlog
+    backlog = script.machine.posts.backlog.cost
     script.post("a", w=1)
     script.disk()
     assert backlog.total
@@ -401,6 +401,19 @@ def test_a_backlog_counts_until_it_is_committed_unless_there_is_no_majority() ->
     script.down("n2")
     assert backlog.total
     script.down("n3")
+    assert not backlog.total
+
+
+def test_a_backlog_counts_while_the_workers_lag_until_nothing_has_committed_for_long() -> None:
+    script = opened()
+    backlog = script.machine.posts.backlog.cost
+    script.post("a", w=1)
+    script.disk()
+    for second in range(1, 11):
+        assert backlog.total, second
+        script.tick(1.01)
+        for worker in ("n2", "n3"):
+            script.acks(worker, 1)
     assert not backlog.total
 
 

@@ -6,7 +6,19 @@ from dataclasses import replace
 
 import pytest
 
-from replicad.core.effects import DiskProbed, Event, FrameArrived, Hangup, Note, PeerUp, ProbeDisk, Send, Tick
+from replicad.core.effects import (
+    CertificateChecked,
+    DiskProbed,
+    Event,
+    FrameArrived,
+    Hangup,
+    Note,
+    PeerUp,
+    PortChecked,
+    ProbeDisk,
+    Send,
+    Tick,
+)
 from replicad.core.messages import Ping, PreVote
 from replicad.core.monitor import Monitor
 from replicad.core.ownlog import OwnLog
@@ -134,6 +146,28 @@ def test_a_node_learns_that_the_others_cannot_call_it(nodes: Nodes) -> None:
     nodes.cut.clear()
     assert nodes.run(2) == {}
     assert nodes.notes == [("n1", "not_callable"), ("n1", "problem_ended")]
+
+
+def test_a_node_that_accepts_no_new_connections_is_not_callable(nodes: Nodes) -> None:
+    for caller in ("n2", "n3"):
+        nodes.feed(caller, PortChecked("n1", is_open=False))
+    assert nodes.run(15) == {"n1": ["not_callable"]}
+    assert nodes.hangups == []
+
+
+def test_the_others_learn_of_an_expired_certificate(nodes: Nodes) -> None:
+    nodes.feed("n3", CertificateChecked(has_expired=True))
+    assert nodes.run(3) == {"n3": ["certificate_expired"]}
+    assert nodes.monitors["n1"].observed.fault_of("n3", nodes.settings["n1"]) == "its certificate has expired"
+
+
+def test_a_node_is_behind_when_it_has_lacked_anothers_records_for_two_seconds(nodes: Nodes) -> None:
+    nodes.feed("n2", FrameArrived("n1", Ping(0, is_answer=True, time_ms=WALL_MS, size=50)))
+    nodes.cut = {("n1", "n2"), ("n2", "n1")}
+    nodes.run(1.5)
+    assert not nodes.monitors["n2"].is_behind("n1", 49)
+    nodes.run(1)
+    assert [nodes.monitors["n2"].is_behind("n1", size) for size in (49, 50)] == [True, False]
 
 
 def test_one_broken_link_is_the_problem_of_the_caller_who_connects_again(nodes: Nodes) -> None:
