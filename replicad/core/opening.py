@@ -65,6 +65,7 @@ class Opening:
         self._membership = self._log.membership  # the latest value, which may not be on disk yet
         self._source: Progress | None = None  # the worker whose records are being fetched
         self._source_promise: Promise | None = None
+        self._source_since = 0.0
         self._search: RootSearch | None = None
         self._fetching = False  # a Fetch is outstanding
         self._truncating = False
@@ -163,6 +164,7 @@ class Opening:
         # A more recent log has all records that are committed here, and may show that an older list was replaced.
         ahead = max(self._promises.values(), key=_log_position, default=None)
         if ahead is not None and _log_position(ahead) > (log.last_epoch, log.tip):
+            self._source_since = now
             return effects + self._choose_source(ahead) + self._fetch()
         return effects + self._try_begin(counted, now)
 
@@ -232,7 +234,7 @@ class Opening:
 
     def _skip_stuck_source(self, now: float) -> list[Effect]:
         """Give up a source that promises and then sends nothing, like a former master with a broken link or disk."""
-        source, waited_s = self._source, now - self.progress_at
+        source, waited_s = self._source, now - max(self.progress_at, self._source_since)
         if source is None or waited_s < self._replication.settings.unhealthy_s / 2 or self._is_writing:
             return []
         others = self._counted() - {source.name}

@@ -69,6 +69,7 @@ RARE_SEEDS = {
     "two candidates that cannot reach each other tie": 4089388,
     "a promotion begins just as the other nodes are in sync": 4096504,
     "a slow write outlasts the repair of its disk": 7006164,
+    "a new master refuses the records of one source after another": 7010902,
 }
 
 
