@@ -387,7 +387,7 @@ class Node:
     # --- streams -----------------------------------------------------------------------------------
 
     def _dial(self, life: int, worker: str) -> None:
-        if life != self.life:
+        if life != self.life or self.machine is None:  # the end of its last stream may have stopped the process
             return
         target = self.cluster.nodes[worker]
         if not self.still and target.machine is not None and self.network.reachable(self.name, worker):
