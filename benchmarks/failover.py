@@ -10,6 +10,7 @@ import asyncio
 import signal
 import statistics
 import sys
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from time import perf_counter
@@ -17,8 +18,10 @@ from time import perf_counter
 from benchmarks import workloads
 from benchmarks.command import DEFAULT_DIR
 from benchmarks.rig import MIB, Rig, own_rig
+from replicad.admin.status import rows_of, survey, verdict_of
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster
+from replicad.errors import ServiceError
 
 PACE_S = 0.005  # between two posts: small compared with the measured time
 LOAD_S = 2.0  # of W1 and of W2 in a round of the load
@@ -79,6 +82,8 @@ async def changes_under_load(rig: Rig, *, until: float, disk_bytes: int) -> int:
     directory = rig.cluster.layout.directory
     async with rig.client() as client:
         first = await client.post("first", write_concern="all")
+        verdicts = Counter[str]()
+        watching = asyncio.create_task(_count_verdicts(client, [node.address for node in rig.cluster.nodes], verdicts))
         while True:
             for payload in (bytes(100), bytes(1024)):
                 await workloads.one_at_a_time(workloads.library_post(client, payload), seconds=LOAD_S)
@@ -87,10 +92,21 @@ async def changes_under_load(rig: Rig, *, until: float, disk_bytes: int) -> int:
             await workloads.read_all(client)
             if perf_counter() >= until or sum(path.stat().st_size for path in directory.rglob("*")) >= disk_bytes:
                 break
+        watching.cancel()
         last = await client.post("last", write_concern="all")
         changes = (await client.outcome(last.id)).epoch - (await client.outcome(first.id)).epoch
-    print(f"{last.offset:,} records, {changes} changes of master", flush=True)
+    print(f"{last.offset:,} records, {changes} changes of master; verdicts: {dict(verdicts)}", flush=True)
     return changes
+
+
+async def _count_verdicts(client: AsyncClient, addresses: list[str], verdicts: Counter[str]) -> None:
+    """Count the verdicts by their reason, about one a second, until cancelled."""
+    while True:
+        try:
+            verdicts[verdict_of(rows_of(await survey(client.status, addresses))).reason or "ok"] += 1
+        except ServiceError:
+            verdicts["no answer"] += 1
+        await asyncio.sleep(1)
 
 
 def main() -> int:
