@@ -90,7 +90,10 @@ groups:
       - alert: ReplicadNodeProblem
         expr: |
           max_over_time(replicad_problem{reason!="disk_full"}[1m]) == 1
-          unless (max_over_time(replicad_problem{reason="not_callable"}[1m]) and on (job, instance) ALERTS{alertname="ReplicadWorkerUnreachable"})
+          unless (
+            max_over_time(replicad_problem{reason="not_callable"}[1m])
+            and on (job, instance) ALERTS{alertname="ReplicadWorkerUnreachable"}
+          )
         for: 2m
         labels:
           severity: warning
