@@ -167,7 +167,8 @@ async def test_the_library_reads_past_a_damaged_node(cluster: DevCluster, scene:
     await scene.flip(cluster.node("node-2"), 777)
     addresses = [cluster.node(name).address for name in ("node-2", "node-1", "node-3")]
     async with AsyncClient(addresses, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        records = [record.payload async for record in client.list(offsets[0])]
+        # At another level, the reader would leave node-2 unread while it is not in sync after its restart.
+        records = [record.payload async for record in client.list(offsets[0], level="local")]
     assert [scene.payload(number) for number in offsets] == [each for each in records if each.startswith(b"payload-")]
     eventually_true(lambda: scene.repaired(cluster.node("node-2")), what="what was read is repaired")
 
