@@ -48,7 +48,7 @@ class GivingWay:
             if fault and (to := switchover.successor(settings, voting, observed)):
                 found["fault"] = Decision(fault, to), 2 * settings.failover_s
             if cut := _cut_off_from(settings, voting, observed):
-                # A ping can wait behind a large batch. That on the next stream goes first.
+                # A ping can wait behind a client's large batch. The first ping of a new stream cannot.
                 wait_s = settings.unhealthy_s + 2 * settings.check_s
                 found["links"] = Decision(f"its pings do not reach {', '.join(cut)}", ""), wait_s
         self._since = {cause: self._since.get(cause, now) for cause in found}

@@ -17,17 +17,12 @@ class _Mark(NamedTuple):
 class SizeHistory:
     """Rising samples of the log's size and the time. A record's age counts from the first sample that includes it."""
 
-    def __init__(self, resolution_s: float = 0.0) -> None:
-        """Samples within ``resolution_s`` become one, with the time of the first."""
-        self._resolution_s = resolution_s
+    def __init__(self) -> None:
         self._marks: list[_Mark] = []
 
     def note(self, size: int, now: float) -> None:
         """Note that the log has ``size`` records at ``now``, in seconds of a monotonic clock."""
         if self._marks and size <= self._marks[-1].size:
-            return
-        if self._marks and now < self._marks[-1].at + self._resolution_s:
-            self._marks[-1] = _Mark(size, self._marks[-1].at)
             return
         self._marks.append(_Mark(size, now))
         if len(self._marks) > MARKS:

@@ -48,7 +48,7 @@ SLOW_CHECKS = 3  # a disk is slow when consecutive writes of more than one check
 QUICK_PROBES = 3  # in a row, until a slow disk counts as working again
 REPORT_CHECKS = 3  # a report is valid for this long
 SETTLE_CHECKS = 2  # nodes notice a restart or a reload at different moments: shorter differences are no problem
-SIZES = 16  # of another node's log: it reports two at each check
+KEPT_SIZES = 16  # of another node's log; it reports two at each check, so these cover more than behind_s
 JUMP_S = 60.0  # NTP does not step the clock of a running host this far
 JUMP_CHECKS = 600  # a node without another clock to compare with reports a jump for this long
 
@@ -105,7 +105,7 @@ class _Peer:
     is_down: bool = False  # until a ping is answered
     is_closed: bool = False  # it accepts no new connection
     report: Ping | None = None
-    sizes: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=SIZES))  # of its log, with the times
+    sizes: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=KEPT_SIZES))  # (time, size)
     reported_at: float = 0.0
     ahead_s: float | None = None  # the least by which its clock is ahead of this node's
 
@@ -137,7 +137,7 @@ class Monitor:
     def is_behind(self, node: str, stored_size: int) -> bool:
         """Return whether that node had more records ``behind_s`` ago than this one has now.
 
-        The master's own word on that can be late: it waits behind the batches.
+        The master's heartbeats also report the lag, but they wait behind the batches that cause it.
         """
         since, sizes = self._now - self._settings.behind_s, self._peers[node].sizes if node in self._peers else ()
         return stored_size < next((size for at, size in reversed(sizes) if at <= since), 0)
@@ -304,7 +304,7 @@ class Monitor:
         if callers := self.observed.failed_callers(node, settings):
             remedy = f"open the ports of {node} in the firewalls; replicad-cli doctor on {callers[0]} checks them"
             yield Problem(Reason.NOT_CALLABLE.value, f"{', '.join(callers)} cannot call it", remedy)
-        if cut := list(filter(self._is_callable, self._links_down())):
+        if cut := list(filter(self._others_can_call, self._links_down())):
             remedy = f"check the firewalls and the MTU between these hosts; run replicad-cli doctor on {node}"
             yield Problem(Reason.LINK_DOWN.value, f"no connection to {', '.join(cut)}", remedy)
         if text := self._settings_problem():
@@ -313,8 +313,8 @@ class Monitor:
         if text := self._clock_problem():
             yield Problem(Reason.CLOCK_DIFFERS.value, text, f"on the host with the wrong time: {SYNCHRONIZE}")
 
-    def _is_callable(self, name: str) -> bool:
-        """Return whether the node runs, and not all nodes fail to call it: else the problem is not this node's."""
+    def _others_can_call(self, name: str) -> bool:
+        """Return whether a third node can call that node, or, without a third node, whether it reports."""
         others = [each for each in self.observed.reports if each not in (name, self._settings.node)]
         is_reached = any(self.observed.reached_by(each, [name]) for each in others)
         return is_reached or (not others and name in self.observed.reports)

@@ -27,7 +27,7 @@ class Replication:
         self.voting = [worker for worker in self.workers.values() if worker.name not in settings.non_voters]
         self.is_promised = False
         self.probe = 0  # the number of the latest probe; each heartbeat includes it
-        self._growth = SizeHistory(settings.check_s / 4)
+        self._growth = SizeHistory()
 
     def reconfigure(self, settings: CoreSettings) -> None:
         self.settings = settings

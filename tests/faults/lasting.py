@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 
 from tests.faults.cluster import FAKETIME, MUTUAL_PORT, PORT
 from tests.faults.history import Violation
-from tests.faults.nemesis import Fault, Nemesis, syncs_changed
+from tests.faults.nemesis import Fault, Nemesis, clock_shifted, syncs_changed
 from tests.faults.network import run
 
 LASTING_S = 30.0
@@ -171,19 +171,8 @@ async def settings_differ(nemesis: Nemesis) -> str:
 
 
 async def clock_differs(nemesis: Nemesis) -> str:
-    """Shift the clock of a node by hours. It gets libfaketime by a restart, and loses it by another."""
-    cluster, name, master = nemesis.cluster, nemesis.master_or_any(), nemesis.master
-    cluster.set_clock(name, 0)
-    await nemesis.call(cluster.stop, name)
-    cluster.start(name, with_clock=True)
-    await nemesis.recovered()
-    if name == master:
-        await nemesis.switch(name)
-    cluster.set_clock(name, 3 * 3600)
-    result = await _last(nemesis, "clock_differs")
-    await nemesis.call(cluster.kill, name)
-    cluster.start(name)
-    return result
+    async with clock_shifted(nemesis, 3 * 3600):
+        return await _last(nemesis, "clock_differs")
 
 
 async def no_inodes(nemesis: Nemesis) -> str:

@@ -7,8 +7,8 @@ import os
 import random
 import signal
 import subprocess
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 
 from replicad import __version__
 from replicad.client import AsyncClient, Status
@@ -404,8 +404,9 @@ async def restored_backup(nemesis: Nemesis) -> str:
 # --- clocks and operators -------------------------------------------------------------------------------------------
 
 
-async def clock_jump(nemesis: Nemesis) -> str:
-    """Change the clock of a running node. Restarts the node before and after, to enable and disable libfaketime."""
+@asynccontextmanager
+async def clock_shifted(nemesis: Nemesis, ahead_s: int) -> AsyncIterator[str]:
+    """Shift the clock of a running node, and yield its name. Restarts load and unload libfaketime."""
     cluster, name, master = nemesis.cluster, nemesis.master_or_any(), nemesis.master
     cluster.set_clock(name, 0)
     await nemesis.call(cluster.stop, name)
@@ -413,11 +414,16 @@ async def clock_jump(nemesis: Nemesis) -> str:
     await nemesis.recovered()
     if name == master:
         await nemesis.switch(name)
-    ahead_s = nemesis.rng.choice((-86_400, -60, -1, 1, 60, 86_400))
     cluster.set_clock(name, ahead_s)
-    await asyncio.sleep(LONG_S[0])
+    yield name
     await nemesis.call(cluster.kill, name)
     cluster.start(name)
+
+
+async def clock_jump(nemesis: Nemesis) -> str:
+    ahead_s = nemesis.rng.choice((-86_400, -60, -1, 1, 60, 86_400))
+    async with clock_shifted(nemesis, ahead_s) as name:
+        await asyncio.sleep(LONG_S[0])
     return f"{name} by {ahead_s} s"
 
 

@@ -19,6 +19,7 @@ from replicad.log.tree import TILE_WIDTH
 from tests.support.commandline import CommandLine
 from tests.support.daemon import run as daemon
 from tests.support.nodes import TOKEN, edit, events, raw_logs, reload, wait_in_sync
+from tests.support.public_log import PublicLog
 from tests.support.rawlog import RawLog, new_id
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
@@ -165,10 +166,15 @@ async def test_a_reader_gets_no_damaged_record_and_continues_on_another_node(clu
 async def test_the_library_reads_past_a_damaged_node(cluster: DevCluster, scene: Scene) -> None:
     offsets = await scene.fill()
     await scene.flip(cluster.node("node-2"), 777)
+    async with raw_logs(cluster) as logs:
+
+        async def is_in_sync() -> bool:  # until then a reader leaves node-2 before it meets the damage
+            return not (await PublicLog(logs["node-2"]).call("List", from_offset=1 << 40)).stale
+
+        await eventually(is_in_sync, what="node-2 is in sync")
     addresses = [cluster.node(name).address for name in ("node-2", "node-1", "node-3")]
     async with AsyncClient(addresses, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        # At another level, the reader would leave node-2 unread while it is not in sync after its restart.
-        records = [record.payload async for record in client.list(offsets[0], level="local")]
+        records = [record.payload async for record in client.list(offsets[0])]
     assert [scene.payload(number) for number in offsets] == [each for each in records if each.startswith(b"payload-")]
     eventually_true(lambda: scene.repaired(cluster.node("node-2")), what="what was read is repaired")
 

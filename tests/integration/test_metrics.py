@@ -124,7 +124,7 @@ def test_a_failed_worker_lags_and_a_node_without_a_master_is_live_and_not_ready(
     lag, age = 'worker_lag_records{worker="node-3"}', 'worker_lag_seconds{worker="node-3"}'
     after = eventually_true(lambda: found if (found := scrape(cluster.master))[age] >= 0.5 else None, what="it lags")
     assert after[lag] == before[lag] + 1
-    assert before[lag] or after[age] <= time.monotonic() - began + 0.25  # the resolution of the age
+    assert before[lag] or after[age] <= time.monotonic() - began
 
     cluster.kill("node-1")
     cluster.start("node-3", timeout_s=PATIENCE_S)
