@@ -108,7 +108,7 @@ limits:
   # quarters of it, the node closes idle ones. Set at least twice limits.connections. Default: 4096.
   sockets: 4096
   # Concurrent calls of one principal, on all its connections. Default: 4096.
-  principal_calls: 4096
+  principal_calls: 1024
   # Messages a second that a principal may post if its entry in the tokens file has no rate. Further posts fail with 429
   # and the time to wait. 0: no limit. Default: 0.
   principal_rate: 0

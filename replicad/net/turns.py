@@ -23,6 +23,10 @@ REST = 1.0  # for each second of work while other callers are active, so a calle
 REST_ALONE = 0.1  # the same without other callers: enough for heartbeats and new connections
 LONG_S = 0.03  # work without a break that always needs the full rest; the library's frames take less
 PREEMPTED = 8  # work counts at most so many times its processor time: the process may have been stopped meanwhile
+CROWD = 128  # calls of one caller at a time, from which it also rests for their work outside the turns
+STEP_S = 0.0002  # of such work for each step of a call, in gRPC and in the event loop; it cannot be measured
+REFUSAL_S = 0.001  # of rest for a refused call: the node must accept it, and then the calls behind it
+REFUSALS_S = 0.1  # at most so much is owed for them, so that a caller that stops is soon served again
 ACTIVE_S = 1.0  # a caller counts as active for this time after its last work
 MAX_CALLERS = 8192  # that are remembered: twice the largest number of principals
 SLOWED_S = 1.0  # a longer wait for a turn is reported
@@ -61,8 +65,9 @@ class Turn:
     def __init__(self, name: str, turns: Turns) -> None:
         self._name, self._turns = name, turns
         self._order = asyncio.Lock()
-        self._waiting = 0
+        self._waiting = self._running = 0
         self._rested_at = self._began = self._began_cpu = 0.0
+        self._thread_s = self._counted_thread_s = 0.0  # processor time in threads; only they write the first
 
     async def wait(self) -> None:
         """Return when the caller may work. Its calls get their turns in order."""
@@ -86,25 +91,47 @@ class Turn:
         now, used_s = time.monotonic(), time.thread_time() - self._began_cpu
         owed_s = max(0.0, self._rested_at - self._began)
         rest = REST if self._turns.worked(self, now) or used_s >= LONG_S else REST_ALONE
+        counted_s, self._counted_thread_s = self._counted_thread_s, self._thread_s
+        if self._running >= CROWD:
+            # gRPC accepts one call in several rounds of the loop, so other callers may be waiting there, unseen.
+            rest = REST
+            owed_s += (1 + rest) * (STEP_S + self._counted_thread_s - counted_s)
         self._rested_at = now + owed_s + rest * min(now - self._began, PREEMPTED * used_s)
+
+    def refused(self) -> None:
+        """Count a call that was beyond the caller's limits. Its other calls rest for it."""
+        now = time.monotonic()
+        if self._rested_at < now + REFUSALS_S:
+            self._rested_at = max(self._rested_at, now) + REFUSAL_S
+
+    def in_thread(self, function: Callable[[], T]) -> T:
+        """Return ``function()``, and note its processor time. Call it in one thread at a time."""
+        began_cpu = time.thread_time()
+        try:
+            return function()
+        finally:
+            self._thread_s += time.thread_time() - began_cpu
 
     @types.coroutine
     def run(self, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
         """Await ``work``, with a turn for each of its steps from one await to the next."""
         waits: Generator[Any, None, None] | list[Any] = []
-        while True:
-            step: Callable[[], Any] = partial(work.send, None)
-            try:
-                yield from waits
-                yield from self.wait().__await__()
-            except BaseException as exc:  # such as a cancellation, which is for ``work`` and must not wait
-                step = partial(work.throw, exc)
-            try:
+        self._running += 1
+        try:
+            while True:
+                step: Callable[[], Any] = partial(work.send, None)
+                try:
+                    yield from waits
+                    yield from self.wait().__await__()
+                except BaseException as exc:  # such as a cancellation, which is for ``work`` and must not wait
+                    step = partial(work.throw, exc)
                 with self:
                     waits = _pass_on(step())
-            except StopIteration as end:
-                result: T = end.value
-                return result
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        finally:
+            self._running -= 1
 
 
 def _pass_on(awaited: object) -> Generator[Any, None, None]:

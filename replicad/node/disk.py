@@ -12,12 +12,13 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, TypeVar, cast
 
 from replicad.errors import DiskFullError, DuplicateIdError
 from replicad.log.batch import Append
-from replicad.net.turns import FairThreads
+from replicad.net.turns import FairThreads, Turns
 from replicad.process.histogram import Histogram
 from replicad.storage.store import READ_THREADS, Store, StoreState
 
@@ -77,6 +78,7 @@ class Disk:
         self.syncs, self.written_bytes = Histogram(), 0  # of appends; only the writing thread changes them
         self._readers = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="replicad-read")
         self._fair_readers = FairThreads(self._readers)
+        self.turns = Turns()  # of the principals
         self._writer = threading.Thread(target=self._run, name="replicad-write", daemon=True)
         self._writer.start()
 
@@ -106,7 +108,7 @@ class Disk:
     def read(self, function: Callable[[], T], principal: str = "") -> asyncio.Future[T]:
         """Run ``function`` in a reading thread. The reads for one ``principal`` use one thread at a time."""
         if principal:
-            return self._fair_readers.run(principal, function)
+            return self._fair_readers.run(principal, partial(self.turns.of(principal).in_thread, function))
         return self._loop.run_in_executor(self._readers, function)
 
     def probe(self, function: Callable[[], T], done: Callable[[T], None]) -> None:

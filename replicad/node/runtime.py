@@ -72,7 +72,6 @@ from replicad.log.body import decode_records
 from replicad.log.record import SALT_BYTES, Messages, Records
 from replicad.log.results import FrameResult
 from replicad.net.event_loop import TICK_S
-from replicad.net.turns import Turns
 from replicad.node.disk import Disk
 from replicad.node.fork import ForkMark
 from replicad.node.rate_limit import Bucket
@@ -164,7 +163,7 @@ class Runtime:
         )
         self.links: dict[str, Link] = {}
         self.sizes = SizeWatch()
-        self.turns = Turns()  # of the principals
+        self.turns = self.disk.turns
         self._commit_on_disk = machine.log.commit_size
         self._commit_write: asyncio.Future[bool] | None = None
         self._tickets = itertools.count(1)

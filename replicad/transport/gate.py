@@ -161,6 +161,7 @@ class Gate:
             with _held((self._exempt, peer), (self._of_admin, name)):
                 yield
         else:
+            self.turns.of(name).refused()
             raise self.limit_log.refusal(*reached, principal=name)
 
     def _limit_reached(self, peer: str, principal: str) -> tuple[Limit, str] | None:

@@ -6,24 +6,30 @@ The cluster has small limits or, in the slow tests, the default ones. `make test
 from __future__ import annotations
 
 import asyncio
+import json
 import resource
 import ssl
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from subprocess import PIPE
 
 import pytest
 from grpc import aio
 
+from replicad.cli.lines import LineIds
 from replicad.client import AsyncClient, IdConflict, NewMessage, Posted
+from replicad.client.ids import PROCESS_IDS
 from replicad.config.principals import Role
 from replicad.core.settings import BATCH_RECORDS, WAITING_FRAMES
 from replicad.core.shares import SHARE
 from replicad.dev import DevCluster
 from replicad.errors import RateLimited, TooLarge
 from replicad.log.record import encode_headers
+from replicad.logging import AuditHandler
+from replicad.logging.spool import encode_entry
 from replicad.net import dial
 from replicad.net.calls import next_message
 from replicad.net.listening import raise_file_limit
@@ -33,6 +39,7 @@ from replicad.wire.posts import encode_post_frame
 from replicad.wire.v1 import log_pb2 as internal
 from tests.support import rawhttp2
 from tests.support.certificates import Shown
+from tests.support.commandline import PROGRAM
 from tests.support.gateway import add_token, running_gateway
 from tests.support.nodes import PATIENT, log_lines, running_cluster
 from tests.support.ports import free_ports
@@ -129,7 +136,7 @@ def stage(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 
 
 @contextmanager
-def running_stage(directory: Path, sizes: Sizes) -> Iterator[Stage]:
+def running_stage(directory: Path, sizes: Sizes, **more: object) -> Iterator[Stage]:
     raise_file_limit()
     file = directory / "tokens.yaml"
     tokens = {name: add_token(file, name, role) for name, role in ROLES.items()}
@@ -140,7 +147,7 @@ def running_stage(directory: Path, sizes: Sizes) -> Iterator[Stage]:
         "limits": {"connections": sizes.connections, "sockets": sizes.sockets},
         "constants": PATIENT_PORT | {"transport.posting.WAITING_FRAMES": sizes.waiting_posts},
     }
-    with running_cluster(directory / "cluster", tls=True, metrics=True, settings=settings) as cluster:
+    with running_cluster(directory / "cluster", tls=True, metrics=True, settings=settings | more) as cluster:
         yield Stage(cluster, tokens, sizes)
 
 
@@ -279,6 +286,32 @@ async def test_one_token_gets_a_share_of_the_waiting_posts_which_is_free_when_it
         await asyncio.to_thread(stage.cluster.start, "node-3")
 
 
+async def test_a_writer_that_takes_the_next_id_of_a_pipe_or_a_handler_stops_neither(
+    stage: Stage, tmp_path: Path
+) -> None:
+    env = stage.cluster.client_env() | {"AUTH_TOKEN": stage.tokens["shop"]}
+    async with stage.honest_callers() as some_rounds, stage.client("writer") as thief, stage.client("reader") as reader:
+        command = (*PROGRAM, "post", "--lines", "--output", "json")
+        pipe = await asyncio.create_subprocess_exec(*command, env=env, stdin=PIPE, stdout=PIPE)
+        assert pipe.stdin
+        assert pipe.stdout
+        pipe.stdin.write(b"first\n")
+        first = json.loads(await pipe.stdout.readline())
+        for taken in (*LineIds(first["id"]).of_lines(2, [b"a line"]), spooled := PROCESS_IDS.one()):
+            await thief.post(b"thief", id=taken)
+        (tmp_path / "left.spool").write_bytes(encode_entry(NewMessage("a log record", spooled, {})))
+        await pipe.communicate(b"a line\n")
+        handler = AuditHandler(env["REPLICAD_ADDRESS"], token=env["AUTH_TOKEN"], ca=env["REPLICAD_CA"], spool=tmp_path)
+
+        async def both_are_posted() -> bool:
+            return {b"a line", b"a log record"} <= {each.payload async for each in reader.list(first["offset"])}
+
+        with closing(handler):
+            await eventually(both_are_posted, what="both are posted under new ids")
+        await some_rounds()
+    assert (pipe.returncode, handler.dropped) == (0, 0)
+
+
 def memory_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * resource.getpagesize()
 
@@ -385,3 +418,29 @@ async def test_a_flood_of_costly_calls_delays_no_other_caller_for_long(name: str
             assert not any(each.done() for each in floods)
             await stack.aclose()  # all calls end at once
             await some_rounds()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("principal", ["reader", "monitor"], ids=["permitted", "forbidden"])
+async def test_thousands_of_calls_that_begin_and_end_at_once_do_not_replace_the_master(
+    principal: str, tmp_path: Path
+) -> None:
+    request = public.TailRequest(filter=public.Filter(author="nobody")).SerializeToString()
+    with running_stage(tmp_path, DEFAULT, timeouts={}) as stage:
+        host, _, port = stage.cluster.master.address.rpartition(":")
+        context = ssl.create_default_context(cafile=stage.cluster.layout.ca_file)
+        context.set_alpn_protocols(["h2"])
+        body = b"\0" + len(request).to_bytes(4, "big") + request
+        calls = rawhttp2.call(f"{PUBLIC}/Tail", token=stage.tokens[principal], body=body, end=True, count=1000)
+        async with stage.client("shop") as shop:
+            for _ in range(300):  # each search reads so many batches
+                await shop.post(b"one by one")
+        async with stage.honest_callers() as some_rounds:
+            for _ in range(ROUNDS):
+                writers = [(await asyncio.open_connection(host, port, ssl=context))[1] for _ in range(4)]
+                for writer in writers:
+                    writer.write(calls)
+                await some_rounds()
+                for writer in writers:
+                    writer.transport.abort()
+                await some_rounds()

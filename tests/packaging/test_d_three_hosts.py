@@ -7,14 +7,16 @@ import re
 import ssl
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from datetime import datetime
+from itertools import pairwise
 from typing import Any
 
 import pytest
 
 from replicad.errors import ExitCode
 from tests.packaging.cluster import HOST_ADDRESSES, MASTER, NAMES, WITH_CREDENTIAL, WORKERS, ThreeHosts, documented
-from tests.packaging.lab import Failed, Host, properties
+from tests.packaging.lab import Failed, Host, control_groups, own_control_groups, properties
 from tests.support.programs import ROOT
 from tests.support.waiting import eventually_true
 
@@ -26,11 +28,11 @@ RELOADED_S = 30.0  # it takes a tenth of a second, but for a machine that boots 
 #: Posts that continue until they are stopped: each on a new connection, and many on one connection.
 #: Each answer is a line of /run/one or /run/line.
 ONE_BY_ONE = """n=0; until [ -e /run/enough ]; do
-    n=$((n+1)); replicad-cli post -w all --output json "one $n" >>/run/one || exit
+    n=$((n+1)); replicad-cli post -w $w --output json "${prefix}one $n" >>/run/one || exit
 done"""
 A_STREAM = """n=0; until [ -e /run/enough ]; do
-    n=$((n+1)); echo "line $n"; sleep 0.05
-done | replicad-cli post -w all --output json --lines >>/run/line"""
+    n=$((n+1)); echo "${prefix}line $n"; sleep 0.05
+done | replicad-cli post -w $w --output json --lines >>/run/line"""
 
 
 def posted(three: ThreeHosts, kind: str) -> list[str]:
@@ -43,8 +45,8 @@ def answers(three: ThreeHosts, kind: str) -> int:
 
 
 @contextmanager
-def posts_going_on(three: ThreeHosts) -> Iterator[Callable[[], None]]:
-    """Post at w=all in the background; no post may fail. Yields a function that waits for more acknowledged posts."""
+def posts_going_on(three: ThreeHosts, *, w: str = "all", prefix: str = "") -> Iterator[Callable[[], None]]:
+    """Post in the background; no post may fail. Yields a function that waits for more acknowledged posts."""
 
     def go_on() -> None:
         for kind in ("one", "line"):
@@ -56,7 +58,7 @@ def posts_going_on(three: ThreeHosts) -> Iterator[Callable[[], None]]:
             )
 
     three.desk.ssh("rm -f /run/enough; : >/run/one; : >/run/line")
-    address = f"export REPLICAD_ADDRESS={','.join(HOST_ADDRESSES.values())};"
+    address = f"export REPLICAD_ADDRESS={','.join(HOST_ADDRESSES.values())} w={w} prefix={prefix};"
     with ThreadPoolExecutor() as threads:
         running = [threads.submit(three.client.run, f"{address} {each}") for each in (ONE_BY_ONE, A_STREAM)]
         try:
@@ -67,9 +69,11 @@ def posts_going_on(three: ThreeHosts) -> Iterator[Callable[[], None]]:
             three.desk.ssh("touch /run/enough")
     for each in running:
         each.result()  # Failed, with what it said, if one post failed
+    three.client.post("the end", w="all")
     for kind in ("one", "line"):
-        texts = posted(three, kind)
-        assert texts == [f"{kind} {number}" for number in range(1, len(texts) + 1)]
+        texts = posted(three, prefix + kind)
+        assert len(texts) >= answers(three, kind)
+        assert texts == [f"{prefix}{kind} {number}" for number in range(1, len(texts) + 1)]
 
 
 def shows_its_certificate(three: ThreeHosts, name: str) -> bool:
@@ -348,3 +352,49 @@ def test_the_masters_host_returns_from_a_crash_with_all_acknowledged_posts(three
     )
     three.client.post("on all hosts again", w=3)
     assert three.client.listed(name) == [*before, "to the elected master", "on all hosts again"]
+
+
+HUGE_REQUEST = """
+import grpc, sys
+credentials = grpc.ssl_channel_credentials(open("pki/ca.crt", "rb").read())
+channel = grpc.secure_channel(sys.argv[1], credentials, [("grpc.max_send_message_length", -1)])
+channel.unary_unary("/grpc.health.v1.Health/Check")(bytes(600 << 20), timeout=60)
+"""
+MEMORY_BYTES = 200 << 20
+FAILOVER_S = 5.0  # between two posts of the command line, on a busy machine
+
+
+@contextmanager
+def little_memory(host: Host) -> Iterator[None]:
+    """Limit the node's memory: by the unit, and from outside if this machine has the controller in cgroup v1."""
+    host.ssh(f"systemctl set-property --runtime replicad MemoryMax={MEMORY_BYTES}")
+    with ExitStack() as stack:
+        stack.callback(host.ssh, "systemctl set-property --runtime replicad MemoryMax=50%")
+        for parent in (each for each in control_groups() if (each / "memory.limit_in_bytes").exists()):
+            (group := parent / f"{host.machine}-node").mkdir()
+            stack.callback(lambda group=group: (group / "cgroup.procs").read_text() or group.rmdir())  # type: ignore[misc]
+            (group / "memory.limit_in_bytes").write_text(str(MEMORY_BYTES))
+            for unit in (each for each in own_control_groups(host.machine) if each.name == "replicad.service"):
+                (group / "cgroup.procs").write_text((unit / "cgroup.procs").read_text())
+        yield
+
+
+def test_a_master_that_is_killed_for_a_huge_request_restarts_and_posts_go_on(three: ThreeHosts) -> None:
+    name = three.client.wait_for_master()
+    host = three.by_name[name]
+    restarts, start = int(properties(host, "replicad")["NRestarts"]), len(three.client.listed(name))
+    with little_memory(host), posts_going_on(three, w="majority", prefix="huge-") as go_on:
+        three.desk.ssh(f"python3 - {HOST_ADDRESSES[name]}", stdin=HUGE_REQUEST, check=False)
+        go_on()
+        eventually_true(
+            lambda: (
+                (unit := properties(host, "replicad"))["ActiveState"] == "active"
+                and int(unit["NRestarts"]) == restarts + 1
+            ),
+            within_s=BACK_S,
+            what=f"restart of {name}",
+        )
+    times = [datetime.fromisoformat(record["time"]).timestamp() for record in three.client.records(name)[start:-1]]
+    pause_s = max(after - before for before, after in pairwise(times))
+    print(f"posts paused for {pause_s:.2f} s")
+    assert pause_s < FAILOVER_S

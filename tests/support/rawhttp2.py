@@ -30,8 +30,8 @@ def headers(pairs: Sequence[tuple[str, str | bytes]]) -> bytes:
     return block
 
 
-def call(path: str | bytes, *, token: str, body: bytes, end: bool) -> bytes:
-    """Return the first bytes of a connection: preface, settings, and a gRPC call with ``body``."""
+def call(path: str | bytes, *, token: str, body: bytes, end: bool, count: int = 1) -> bytes:
+    """Return the first bytes of a connection: preface, settings, and ``count`` gRPC calls with ``body``."""
     pairs: list[tuple[str, str | bytes]] = [
         (":method", "POST"),
         (":scheme", "http"),
@@ -41,12 +41,11 @@ def call(path: str | bytes, *, token: str, body: bytes, end: bool) -> bytes:
         ("te", "trailers"),
         ("authorization", f"Bearer {token}"),
     ]
-    return (
-        PREFACE
-        + frame(SETTINGS, 0, 0, b"")
-        + frame(HEADERS, END_HEADERS, 1, headers(pairs))
-        + frame(DATA, END_STREAM if end else 0, 1, body)
+    calls = (
+        frame(HEADERS, END_HEADERS, stream, headers(pairs)) + frame(DATA, END_STREAM if end else 0, stream, body)
+        for stream in range(1, 2 * count, 2)
     )
+    return PREFACE + frame(SETTINGS, 0, 0, b"") + b"".join(calls)
 
 
 def exchange(address: str, sent: bytes, *, wait_s: float) -> bytes:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
+from collections.abc import Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from typing import Any
 
 import pytest
 
@@ -42,6 +44,34 @@ async def test_many_calls_of_one_caller_let_another_caller_in_and_rest(monkeypat
     assert order.index("shop") < len(order) - 1
     assert time.monotonic() - began >= 0.1
     assert set(slowed) == {"flood"}
+
+
+async def test_a_caller_with_a_crowd_of_calls_also_rests_for_its_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(turns, "CROWD", 2)
+    turn, ends = Turns().of("flood"), asyncio.Event()
+
+    async def read() -> float:
+        await asyncio.to_thread(turn.in_thread, partial(compute, 0.05))
+        began = time.monotonic()
+        await asyncio.sleep(0)
+        return time.monotonic() - began
+
+    async def in_turn(work: Coroutine[Any, Any, Any]) -> Any:
+        return await turn.run(work)
+
+    idle = asyncio.create_task(in_turn(ends.wait()))
+    assert await in_turn(read()) >= 0.08
+    ends.set()
+    await idle
+
+
+async def test_refused_calls_make_the_other_calls_of_their_caller_rest_but_not_for_long() -> None:
+    turn = Turns().of("flood")
+    began = time.monotonic()
+    for _ in range(100_000):
+        turn.refused()
+    await asyncio.wait_for(turn.wait(), 10)
+    assert time.monotonic() - began >= 0.08
 
 
 async def test_a_timeout_reaches_work_that_waits_for_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
