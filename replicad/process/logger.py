@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import logging
 import re
+import select
 import sys
 import time
 from collections.abc import Callable, Mapping
@@ -25,6 +26,8 @@ Value = str | int | float | bool | bytes | None
 VALUE_CHARS = 4096  # longer values are cut
 TRACE_CHARS = 16_384  # of a traceback; journald splits lines at 48 KiB, and escapes make the text longer
 BYTES_SHOWN = 64  # as hex: enough for a hash or a key id
+
+READER_WAIT_MS = 100  # for the reader of a full pipe; much less than a heartbeat interval
 
 BURST = 10  # lines with the same event, peer and reason that are logged before the limit applies
 REFILL_S = 600.0  # one more line is allowed after this time
@@ -134,23 +137,50 @@ _REPEATS = RepeatLimit()  # one for the process: a reload sets up the log again
 
 
 class _Handler(logging.StreamHandler[TextIO]):
-    """Writes to the stream or, with ``send``, to the journal."""
+    """Writes to the stream or, with ``send``, to the journal.
+
+    If the reader of a pipe or socket stops, lines are dropped and counted: a write would stop the event loop.
+    """
 
     def __init__(self, stream: TextIO, send: Send | None, program: str) -> None:
         super().__init__(stream)
         self._send, self._program = send, program
+        self._dropped, self._has_cut = 0, False  # since the last whole line
 
     def emit(self, record: logging.LogRecord) -> None:
-        if self._send is None:
-            super().emit(record)
-            return
         try:
-            self._send(*journal_fields(record, self.format(record), _plain_fields(record), self._program))
+            if self._send is not None:
+                self._send(*journal_fields(record, self.format(record), _plain_fields(record), self._program))
+                return
+            if self._dropped:
+                record.replicad_fields = {**getattr(record, "replicad_fields", {}), "lines_dropped": self._dropped}
+            is_written = self._write("\n" * self._has_cut + self.format(record) + "\n")
+            self._dropped = 0 if is_written else self._dropped + 1
         except Exception:
             self.handleError(record)
 
+    def _write(self, line: str) -> bool:
+        """Write ASCII text in parts that cannot block. Return whether all of it was written."""
+        for at in range(0, len(line), select.PIPE_BUF):
+            if not _is_writable(self.stream, 0 if self._dropped else READER_WAIT_MS):
+                return False
+            self.stream.write(part := line[at : at + select.PIPE_BUF])
+            self.stream.flush()
+            self._has_cut = not part.endswith("\n")
+        return True
+
     def handleError(self, record: logging.LogRecord) -> None:
         """Ignore the error: the node goes on if its log can't be written."""
+
+
+def _is_writable(stream: TextIO, wait_ms: int) -> bool:
+    """Return whether a write of PIPE_BUF bytes would end at once, within ``wait_ms``."""
+    poll = select.poll()
+    try:
+        poll.register(stream.fileno(), select.POLLOUT)
+    except OSError:  # it is in memory
+        return True
+    return bool(poll.poll(wait_ms))
 
 
 class _Formatter(logging.Formatter):

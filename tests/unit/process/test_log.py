@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import logging
+import os
 import re
 import shlex
 import subprocess
@@ -227,3 +228,16 @@ def test_standard_error_is_the_default_and_standard_output_stays_clean(tmp_path:
     assert done.stdout == b""
     assert done.stderr.count(b"\n") == 1
     assert b"event=e" in done.stderr
+
+
+def test_lines_are_dropped_and_counted_while_the_reader_of_a_pipe_is_stopped() -> None:
+    reading, writing = os.pipe()
+    with os.fdopen(reading, "rb", buffering=0) as reader, os.fdopen(writing, "w") as stream:
+        set_up_logging(stream=stream)
+        for _ in range(100):  # more than a pipe holds
+            get_logger("replicad").info("starting", "x" * 4000, detail="y" * 2000)
+        whole = reader.read(1 << 20).count(b"\n")
+        get_logger("replicad").info("stopped")
+        last = reader.read(1 << 20).splitlines()[-1]
+    assert last.startswith(b"time=")
+    assert last.endswith(b"event=stopped lines_dropped=%d" % (100 - whole))
