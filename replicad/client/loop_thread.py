@@ -101,8 +101,7 @@ class LoopThread:
     def call_soon(self, callback: Callable[[], object]) -> None:
         """Run the callback in the loop's thread, if the loop exists."""
         if self._loop is not None:
-            with suppress(RuntimeError):  # it is closed
-                self._loop.call_soon_threadsafe(callback)
+            self._loop.call_soon_threadsafe(callback)
 
     def close(self) -> None:
         """End all calls and the thread, and wait for that."""
@@ -130,7 +129,7 @@ class LoopThread:
             return
         self._id, self._serves = threads.current_id(), True
         try:
-            loop = forking.never_free(asyncio.new_event_loop())
+            loop = forking.never_free(_Loop())
             loop.set_default_executor(_Executor())
             self._loop = loop
             loop.call_soon(self._take_calls)
@@ -155,6 +154,18 @@ class LoopThread:
             task.cancel()
         await asyncio.gather(*others, return_exceptions=True)
         await asyncio.get_running_loop().shutdown_asyncgens()
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    """Drops callbacks after it is closed. gRPC reports the end of a connection attempt late, from any other loop."""
+
+    def call_soon_threadsafe(self, callback: Callable[..., object], *args: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]
+        try:
+            return super().call_soon_threadsafe(callback, *args, context=context)
+        except RuntimeError:
+            if not self.is_closed():
+                raise
+            return asyncio.Handle(callback, args, self, context)
 
 
 class _Executor(ThreadPoolExecutor):

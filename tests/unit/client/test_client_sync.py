@@ -21,6 +21,7 @@ from replicad.wire.v1 import log_pb2
 from tests.support.builders import LogBuilder
 from tests.support.commandline import ROOT
 from tests.support.scripted_server import PostCall, ScriptedServer, forever, listing, soon
+from tests.support.silent_port import silent_port
 from tests.support.waiting import eventually_true
 
 THREADS = 8
@@ -267,3 +268,20 @@ async def test_closing_during_post_many_reports_an_unknown_outcome(server: Scrip
             next(posting)
 
     await soon(asyncio.to_thread(work))
+
+
+async def test_a_connection_attempt_that_outlives_its_client_causes_no_traceback(
+    server: ScriptedServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    server.on_frame = PostCall.accept
+
+    def work() -> None:
+        with silent_port() as silent, Client(server.address, token="") as other:
+            other.post(b"keeps gRPC running")
+            for _ in range(20):
+                with Client(silent, token="", timeout_s=0.02) as client, pytest.raises(Unavailable):
+                    client.status()
+                other.post(b"its loop gets the events of gRPC")
+
+    await soon(asyncio.to_thread(work))
+    assert [each.message for each in caplog.records if each.name == "asyncio"] == []
