@@ -23,8 +23,7 @@ REST = 1.0  # for each second of work while other callers are active, so a calle
 REST_ALONE = 0.1  # the same without other callers: enough for heartbeats and new connections
 LONG_S = 0.03  # work without a break that always needs the full rest; the library's frames take less
 PREEMPTED = 8  # work counts at most so many times its processor time: the process may have been stopped meanwhile
-CROWD = 128  # calls of one caller at a time, from which it also rests for their work outside the turns
-STEP_S = 0.0002  # of such work for each step of a call, in gRPC and in the event loop; it cannot be measured
+CROWD = 128  # calls of one caller at a time, from which it also rests for their work in threads
 REFUSAL_S = 0.001  # of rest for a refused call: the node must accept it, and then the calls behind it
 REFUSALS_S = 0.1  # at most so much is owed for them, so that a caller that stops is soon served again
 ACTIVE_S = 1.0  # a caller counts as active for this time after its last work
@@ -95,7 +94,7 @@ class Turn:
         if self._running >= CROWD:
             # gRPC accepts one call in several rounds of the loop, so other callers may be waiting there, unseen.
             rest = REST
-            owed_s += (1 + rest) * (STEP_S + self._counted_thread_s - counted_s)
+            owed_s += (1 + rest) * (self._counted_thread_s - counted_s)
         self._rested_at = now + owed_s + rest * min(now - self._began, PREEMPTED * used_s)
 
     def refused(self) -> None:

@@ -9,6 +9,7 @@ import asyncio
 import json
 import resource
 import ssl
+import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager, suppress
@@ -43,6 +44,7 @@ from tests.support.commandline import PROGRAM
 from tests.support.gateway import add_token, running_gateway
 from tests.support.nodes import PATIENT, log_lines, running_cluster
 from tests.support.ports import free_ports
+from tests.support.programs import ROOT
 from tests.support.rawlog import LOG, PUBLIC, RawLog, new_id
 from tests.support.results import all_posted_async
 from tests.support.scraping import PATIENT_PORT, get, samples_in
@@ -387,13 +389,12 @@ FLOODS: dict[str, tuple[str, str, int, Callable[[], Callable[[], bytes]]]] = {
 }
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", FLOODS)
-async def test_a_flood_of_costly_calls_delays_no_other_caller_for_long(name: str, tmp_path: Path) -> None:
-    principal, path, calls, prepare = FLOODS[name]
-    next_request = prepare()
+async def flood(name: str, address: str, ca_file: str, token: str) -> None:
+    """Repeat the calls of a flood without pause, for at most PATIENCE_S. Print a line when all have begun."""
+    _, path, calls, prepare = FLOODS[name]
+    next_request, credentials = prepare(), Shown(Path(ca_file)).credentials()
 
-    async def flood(log: RawLog) -> None:
+    async def repeat(log: RawLog) -> None:
         method: aio.UnaryStreamMultiCallable[bytes, bytes] = log.channel.unary_stream(path)
         while True:
             with suppress(aio.AioRpcError):
@@ -401,22 +402,39 @@ async def test_a_flood_of_costly_calls_delays_no_other_caller_for_long(name: str
                 while await next_message(call) is not aio.EOF:
                     pass
 
+    logs = [RawLog(address, token=token, credentials=credentials) for _ in range(4)]
+    async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as tasks:
+        for number in range(calls):
+            tasks.create_task(repeat(logs[number % len(logs)]))
+            await asyncio.sleep(0)
+        print("begun", flush=True)
+
+
+#: In a process of its own: gRPC would serve the honest callers of the same process only after the flood's calls.
+FLOOD = "import asyncio, sys; from tests.integration.test_one_caller import flood; asyncio.run(flood(*sys.argv[1:]))"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", FLOODS)
+async def test_a_flood_of_costly_calls_delays_no_other_caller_for_long(name: str, tmp_path: Path) -> None:
     with running_stage(tmp_path, DEFAULT) as stage:
         async with stage.client("shop", timeout_s=PATIENCE_S) as shop:
             messages = [NewMessage(bytes(100), "first-id"), *(NewMessage(bytes(100)) for _ in range(BATCH_RECORDS))]
             await all_posted_async(shop.post_many(messages))
-        async with stage.honest_callers() as some_rounds, AsyncExitStack() as stack:
-            logs = [await stack.enter_async_context(stage.log(principal)) for _ in range(4)]
-            floods: list[asyncio.Task[None]] = []
-            stack.push_async_callback(lambda: asyncio.wait(floods))
-            for number in range(calls):
-                floods.append(asyncio.create_task(flood(logs[number % len(logs)])))
-                stack.callback(floods[-1].cancel)
-                await asyncio.sleep(0)
-            await asyncio.sleep(FLOOD_S)
-            await some_rounds()
-            assert not any(each.done() for each in floods)
-            await stack.aclose()  # all calls end at once
+        arguments = (stage.cluster.master.address, stage.cluster.layout.ca_file, stage.tokens.get(FLOODS[name][0], ""))
+        async with stage.honest_callers() as some_rounds:
+            command = (sys.executable, "-c", FLOOD, name, *map(str, arguments))
+            process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, stdout=PIPE)
+            try:
+                assert process.stdout
+                assert await process.stdout.readline() == b"begun\n"
+                await asyncio.sleep(FLOOD_S)
+                await some_rounds()
+                assert process.returncode is None
+            finally:
+                with suppress(ProcessLookupError):
+                    process.kill()  # all calls end at once
+                await process.wait()
             await some_rounds()
 
 
