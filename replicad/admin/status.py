@@ -305,6 +305,9 @@ def failover_text(rows: Sequence[Row]) -> str:
 def _tolerance_text(master: Status, workers: Sequence[Row]) -> str:
     spare = master.spare or 0
     ready = [row for row in workers if row.seen and row.seen.ready]
+    obstacles = [_why_not_electable(row, ready, master.commit_quorum) for row in ready]
+    if spare >= 0 and len(ready) >= master.commit_quorum and all(obstacles) and not master.obstacle:
+        return f"NONE, no node can take over: {'; '.join(dict.fromkeys(obstacles))}"
     if spare <= 0:
         causes = "".join(f", {row.name} is {_why_not_ready(row)}" for row in workers if row not in ready)
         if len(ready) >= master.commit_quorum:
@@ -315,9 +318,6 @@ def _tolerance_text(master: Status, workers: Sequence[Row]) -> str:
         return f"NONE{causes}: {has_stopped if spare < 0 else 'posts stop if one more node fails'}"
     if master.obstacle:
         return "NONE, no master accepts posts"
-    obstacles = [_why_not_electable(row, ready, master.commit_quorum) for row in ready]
-    if all(obstacles):
-        return f"NONE, no node can take over: {'; '.join(dict.fromkeys(obstacles))}"
     return f"automatic, {'one more node' if spare == 1 else f'{spare} more nodes'} may fail"
 
 

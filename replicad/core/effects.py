@@ -357,6 +357,7 @@ class PortChecked:
 
     peer: str
     is_open: bool
+    for_clients: bool = False  # the port for callers with a token, if it is not the one that nodes use
 
 
 @dataclass(frozen=True, slots=True)

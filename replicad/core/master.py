@@ -323,6 +323,8 @@ class Master:
         needed = max(settings.commit_quorum, settings.min_nodes, min(settings.default_nodes, settings.voters))
         if self._storing < needed:
             return self._storing - needed
+        if settings.elects and not switchover.successor(settings, voting, self._observed):
+            return 0  # this node may not fail
         return max(0, 1 + sum(worker.is_ready for worker in voting) - needed)
 
     def lag_s(self, worker: Progress) -> float:

@@ -72,6 +72,7 @@ class Ping:
     asked_ms: int = 0
     size: int = 0
     expired: bool = False
+    client_ports_closed: tuple[str, ...] = ()
     padding: bytes = field(default=b"", repr=False)
 
 

@@ -104,6 +104,7 @@ class _Peer:
     pings: int = 0  # on this stream
     is_down: bool = False  # until a ping is answered
     is_closed: bool = False  # it accepts no new connection
+    is_closed_for_clients: bool = False  # never evidence against a master: clients may take other ways
     report: Ping | None = None
     sizes: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=KEPT_SIZES))  # (time, size)
     reported_at: float = 0.0
@@ -171,6 +172,8 @@ class Monitor:
         match event:
             case DiskProbed():
                 self._disk.probed(event, self._now, self._settings)
+            case PortChecked(for_clients=True):
+                self._peers[event.peer].is_closed_for_clients = not event.is_open
             case PortChecked():
                 self._peers[event.peer].is_closed = not event.is_open
             case CertificateChecked():
@@ -204,7 +207,7 @@ class Monitor:
 
     def _stream_changed(self, name: str, *, is_up: bool) -> list[Effect]:
         peer = self._peers[name]
-        peer.has_stream, peer.pings, peer.is_closed = is_up, 0, False
+        peer.has_stream, peer.pings, peer.is_closed, peer.is_closed_for_clients = is_up, 0, False, False
         peer.silent_since = self._now if is_up and peer.is_down else min(peer.silent_since, self._now)
         return [self._ping(name)] if is_up else []
 
@@ -216,7 +219,8 @@ class Monitor:
 
     def _own_ping(self) -> Ping:
         report, digests = self._own_report()._asdict(), self._settings.digests
-        return Ping(0, **report, digests=digests, time_ms=self._wall_ms, size=self._size)
+        closed = tuple(name for name, peer in self._peers.items() if peer.is_closed_for_clients and not peer.is_closed)
+        return Ping(0, **report, digests=digests, time_ms=self._wall_ms, size=self._size, client_ports_closed=closed)
 
     def _own_report(self) -> Report:
         disk = DiskState.FULL if self._is_disk_full else self._disk.state
@@ -298,14 +302,20 @@ class Monitor:
             yield Problem(reason.value, f"its disk is {disk.state}: {disk.detail}", remedy)
         if self._has_expired:
             remedy = "replicad-cli pki renew, and copy the new files to the nodes; check the clock, too"
-            yield Problem(
-                Reason.CERTIFICATE_EXPIRED.value, "no caller can connect: its certificate has expired", remedy
-            )
+            text = "new connections fail: its certificate, or that of its CA, has expired"
+            yield Problem(Reason.CERTIFICATE_EXPIRED.value, text, remedy)
         if callers := self.observed.failed_callers(node, settings):
             remedy = f"open the ports of {node} in the firewalls; replicad-cli doctor on {callers[0]} checks them"
             yield Problem(Reason.NOT_CALLABLE.value, f"{', '.join(callers)} cannot call it", remedy)
+        reports = {name: peer.report for name, peer in self._peers.items() if peer.report}
+        if callers := [name for name, report in reports.items() if node in report.client_ports_closed]:
+            text = f"its port for clients no longer accepts connections from {', '.join(callers)}"
+            remedy = f"check the firewalls of {node}; if only nodes are meant to be locked out, restart the other nodes"
+            yield Problem(Reason.CLIENT_PORT_CLOSED.value, text, remedy)
         if cut := list(filter(self._others_can_call, self._links_down())):
-            remedy = f"check the firewalls and the MTU between these hosts; run replicad-cli doctor on {node}"
+            remedy = (
+                f"check the firewalls, the MTU and the bandwidth between these hosts; run replicad-cli doctor on {node}"
+            )
             yield Problem(Reason.LINK_DOWN.value, f"no connection to {', '.join(cut)}", remedy)
         if text := self._settings_problem():
             remedy = "copy the current config and tokens file to all nodes, then reload or restart them"

@@ -256,7 +256,7 @@ class Node:
         running = [
             self._supervision.run(),
             self._reloader.run(),
-            listening.watch(_log, besides=self._monitoring.listener),
+            listening.watch(self._runtime.set_no_files, besides=self._monitoring.listener),
             self._server.sockets.run(),
         ]
         running += [self._audit.run(), self._server.auditing.run()]

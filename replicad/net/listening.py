@@ -11,12 +11,11 @@ import os
 import resource
 import socket
 from collections import defaultdict, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 
 from replicad.address import join_address
 from replicad.errors import BusyError, PortError
-from replicad.process.logger import Logger
 
 OWN_FILES = 512  # for the log, links to other nodes, and gRPC itself
 BACKLOG = 1000  # connections that wait for accept() at an HTTP port
@@ -53,27 +52,24 @@ def listening_socket(host: str, port: int, *, key: str) -> socket.socket:
     return server
 
 
-async def watch(journal: Logger, *, besides: socket.socket | None = None) -> None:
+async def watch(no_files: Callable[[str], None], *, besides: socket.socket | None = None) -> None:
     """Check this process's listening sockets until cancelled. Raises PortError if one no longer accepts connections.
 
+    After each check, ``no_files`` gets the error if the process has no free file descriptor, else "".
     ``besides`` is not checked: Python accepts there, so slowly that a flood could look like a stuck port.
     """
     own = set(_own_files())
     if besides is not None:
         own.discard(f"socket:[{os.fstat(besides.fileno()).st_ino}]")
     samples: defaultdict[str, deque[int]] = defaultdict(lambda: deque(maxlen=STUCK_CHECKS))
-    has_files = True
     while True:
         await asyncio.sleep(CHECK_INTERVAL_S)
         try:
             queues = [queue for queue in _queues() if queue[0] in own]
         except OSError as exc:  # no free file descriptor: no release of gRPC can accept now
-            if has_files:
-                remedy = "raise LimitNOFILE= in the unit, or limit connections in a firewall"
-                journal.warning("no_file_descriptors", f"new connections have to wait: {exc.strerror}; {remedy}")
-            has_files = False
+            no_files(exc.strerror or str(exc))
             continue
-        has_files = True
+        no_files("")
         for file, port, waiting in queues:
             samples[file].append(waiting)
             if is_stuck(samples[file]):

@@ -6,8 +6,9 @@ _WRONG_NAME = "its certificate is not valid for the name that was dialled"
 _EXPIRED = "its certificate has expired"
 _UNTRUSTED = "its certificate is not from a CA in the bundle, or has expired"
 _NO_TLS = "the port does not use TLS"
-_REFUSED = "it ended the TLS handshake: it refuses our certificate (expired, or from an unknown CA)"
-_ASKED = "it ended the TLS handshake: it requires a client certificate"
+_OR_PROXY = ", or it is a proxy without a ready node"
+_REFUSED = f"it ended the TLS handshake: it refuses our certificate (expired, or from an unknown CA){_OR_PROXY}"
+_ASKED = f"it ended the TLS handshake: it requires a client certificate{_OR_PROXY}"
 _PLAIN = "the node may require TLS: pass a CA"
 
 #: Texts of gRPC's C core, of all its releases, and their meaning.
@@ -24,7 +25,8 @@ _REMEDIES = {
     _UNTRUSTED: "pass the CA bundle of these nodes: --ca FILE or REPLICAD_CA",
     _NO_TLS: "correct --address, or omit --ca and unset REPLICAD_CA",
     _REFUSED: "renew the client's certificate, and check that the nodes' `tls.ca` contains its CA",
-    _ASKED: "pass --certificate and --key, or use the nodes' addresses for callers with a token",
+    _ASKED: "pass --certificate and --key, or use the nodes' addresses for callers with a token; behind a proxy,"
+    " check that the nodes run",
     _PLAIN: "pass the nodes' CA bundle: --ca FILE or REPLICAD_CA; for a cluster of `replicad dev`: . replicad-dev/env",
 }
 _CUT_OFF = ("Socket closed", "Connection reset", "connection reset")

@@ -154,6 +154,7 @@ class Runtime:
         self._damaged_since: dict[int, float] = {}  # by ticket: when its records were first found damaged
         self._unfit = Unfit("")
         self.no_space = ""  # why the disk accepts no records, from the latest check
+        self._no_files: Problem | None = None
         self.quarantined = 0  # records in this node's quarantine, as last counted
         self._state_changed, self._fatal = state_changed, fatal
         self._loop = asyncio.get_running_loop()
@@ -328,7 +329,17 @@ class Runtime:
         """The problems that this node has found, causes first."""
         remedy = f"free disk space on {self.machine.settings.node}; delete nothing in its data directory"
         full = Problem(Reason.DISK_FULL.value, self.no_space, remedy) if self.no_space else None
-        return [*filter(None, [self._fork.problem, full]), *self.monitor.problems.values()]
+        return [*filter(None, [self._fork.problem, full, self._no_files]), *self.monitor.problems.values()]
+
+    def set_no_files(self, error: str) -> None:
+        """Set why the process has no free file descriptor; "" if it has. Clients can cause that, so a master stays."""
+        remedy = "raise LimitNOFILE= in the unit, or limit connections in a firewall"
+        found = Problem(Reason.NO_FILE_DESCRIPTORS.value, f"new connections have to wait: {error}", remedy)
+        if error and self._no_files is None:
+            self._log.warning(Reason.NO_FILE_DESCRIPTORS.value, f"{found.text}; {remedy}")
+        elif self._no_files is not None and not error:
+            self._log.info("problem_ended", f"no longer: {self._no_files.text}", reason=found.reason)
+        self._no_files = found if error else None
 
     @property
     def is_in_sync(self) -> bool:

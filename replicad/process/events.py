@@ -82,6 +82,9 @@ EVENTS: dict[str, EventKind] = {
         "So many voters cannot call this node that it cannot serve as the master.",
         repeats=True,
     ),
+    "client_port_closed": EventKind(
+        "d4a433646f1b4bcb97e66ba8b2ea483d", "Other nodes can no longer connect to the port for clients.", repeats=True
+    ),
     "link_down": EventKind(
         "0b5ed2e33bef4693b061bd8189375f39", "This node cannot call another node that runs.", repeats=True
     ),

@@ -53,6 +53,8 @@ def why_no_posts(runtime: Runtime) -> str:
 def why_not_in_sync(runtime: Runtime) -> str:
     """Return why this node cannot stand in for another one that restarts; "" if it can."""
     machine = runtime.machine
+    if runtime.monitor.observed.has_expired(machine.settings.node):
+        return "the node's certificate has expired"
     if runtime.is_in_sync:
         return ""
     if not isinstance(machine, Worker):

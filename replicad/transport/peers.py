@@ -158,6 +158,7 @@ class Dialer:
         self._node, self._runtime, self._live, self._tls, self._log = node, runtime, live, tls, log
         self._outbox: Outbox | None = None
         self._redials = 0
+        self._reaches_client_port = False  # at any time since the start
         self._attempt: asyncio.Timeout | None = None  # of the connection attempt in progress
         self._reconnect_now = asyncio.Event()
         self._rng = random.Random()  # noqa: S311 - jitter
@@ -215,14 +216,24 @@ class Dialer:
         finally:
             self._attempt = None
 
-    async def _watch_port(self) -> None:
-        """Check that the node accepts new connections, until cancelled.
+    async def _watch_ports(self) -> None:
+        node = self._node
+        if self._tls:
+            await asyncio.gather(
+                self._watch_port(node.mutual_address), self._watch_port(node.address, for_clients=True)
+            )
+        else:
+            await self._watch_port(node.address)
 
-        Only its system must answer, so clients that occupy the node cannot make the check fail.
+    async def _watch_port(self, address: str, *, for_clients: bool = False) -> None:
+        """Check that the node accepts new connections at this address, until cancelled.
+
+        Only its system must answer, so clients that occupy the node cannot make the check fail. A firewall may keep
+        nodes from the port for clients, so that port counts only once it has accepted a connection.
         """
-        await asyncio.sleep(PORT_CHECK_S)
+        await asyncio.sleep(0 if for_clients else PORT_CHECK_S)  # the stream has just used the port for nodes
         try:
-            targets = await resolve(self._node.mutual_address if self._tls else self._node.address)
+            targets = await resolve(address)
         except ConnectionError:
             return
         failures = 0
@@ -231,9 +242,12 @@ class Dialer:
             try:
                 await try_connect(targets, PORT_CHECK_S)
                 failures = 0
+                self._reaches_client_port |= for_clients
             except OSError as exc:
                 failures += exc.errno in _CLOSED  # other errors are those of this process
-            self._runtime.feed(PortChecked(self.name, is_open=failures < PORT_FAILURES))
+            if for_clients and failures >= PORT_FAILURES and not self._reaches_client_port:
+                return
+            self._runtime.feed(PortChecked(self.name, failures < PORT_FAILURES, for_clients))
             await asyncio.sleep(due - time.monotonic())
 
     async def _stream(self) -> tuple[bool, str]:
@@ -254,7 +268,7 @@ class Dialer:
                 is_up, self._outbox = True, outbox
                 outbox.on_hang_up = lambda: loop.call_later(HANG_UP_S, call.cancel)
                 self._runtime.peer_up(name, outbox)
-                stack.callback(asyncio.create_task(self._watch_port()).cancel)
+                stack.callback(asyncio.create_task(self._watch_ports()).cancel)
                 if redials != self._redials:
                     outbox.hang_up("the connection must be renewed")
                 while (data := await next_message(call)) is not aio.EOF:

@@ -181,7 +181,7 @@ def _root(value: bytes) -> bytes:
 _CHECKS: dict[str, Callable[[Any], Any]] = {
     **dict.fromkeys(("epoch", "last_epoch", "promised_epoch", "log_id"), _int64),
     **dict.fromkeys(("size", "commit_size", "from_offset", "max_bytes"), _int64),
-    **dict.fromkeys(("links_down", "digests"), _names),
+    **dict.fromkeys(("links_down", "digests", "client_ports_closed"), _names),
     "root": _root,
     "batches": _batches,
 }

@@ -78,6 +78,17 @@ async def master_takes_no_new_calls(nemesis: Nemesis) -> str:
         return await _last(nemesis, "not_callable", "node_unreachable")
 
 
+async def master_takes_no_new_clients(nemesis: Nemesis) -> str:
+    """Close only the port for clients, and only for new connections. The master must report it, and stay."""
+    name, cluster = nemesis.master, nemesis.cluster
+    before = len(cluster.log_text(name))
+    await nemesis.call(lambda: cluster.network.close_ports(name, [PORT], only_new=True))
+    result = await _last(nemesis, "client_port_closed", "node_unreachable")
+    if "event=client_port_closed" not in (logged := cluster.log_text(name)[before:]) or "event=giving_way" in logged:
+        raise Violation(f"{name} has not reported that its port for clients is closed, or has given way for it")
+    return result
+
+
 async def master_sends_small_packets(nemesis: Nemesis) -> str:
     async with _giving_way(nemesis) as name:
         for worker in nemesis.workers():
@@ -187,6 +198,7 @@ async def no_inodes(nemesis: Nemesis) -> str:
 LASTING_FAULTS: dict[str, Fault] = {
     "no fault": nothing,
     "master not callable": master_not_callable,
+    "no new clients": master_takes_no_new_clients,
     "no new connections": master_takes_no_new_calls,
     "small packets only": master_sends_small_packets,
     "master syncs slowly": master_syncs_slowly,

@@ -89,6 +89,7 @@ async def test_a_node_recovers_after_unauthenticated_clients_held_all_file_descr
             async with connections(node.address, FILES, greeting):
                 await eventually(no_file_is_free, what="the node says so")
                 await log.post(b"beside them")
+                assert [each.reason for each in (await log.status()).problems] == ["no_file_descriptors"]
 
         async def post() -> bool:
             if cluster.pid(node.name) is None:  # Debian 12's gRPC gave up the port: see replicad/net/listening.py

@@ -143,8 +143,9 @@ class MasterFrame(_message.Message):
     def __init__(self, prepare: _Optional[_Union[Prepare, _Mapping]] = ..., root_query: _Optional[_Union[RootQuery, _Mapping]] = ..., truncate: _Optional[_Union[Truncate, _Mapping]] = ..., append: _Optional[_Union[Append, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., fetch: _Optional[_Union[Fetch, _Mapping]] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., ping: _Optional[_Union[Ping, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ...) -> None: ...
 
 class Ping(_message.Message):
-    __slots__ = ["asked_ms", "digests", "disk", "expired", "is_answer", "links_down", "number", "padding", "size", "time_ms"]
+    __slots__ = ["asked_ms", "client_ports_closed", "digests", "disk", "expired", "is_answer", "links_down", "number", "padding", "size", "time_ms"]
     ASKED_MS_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_PORTS_CLOSED_FIELD_NUMBER: _ClassVar[int]
     DIGESTS_FIELD_NUMBER: _ClassVar[int]
     DISK_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_FIELD_NUMBER: _ClassVar[int]
@@ -155,6 +156,7 @@ class Ping(_message.Message):
     SIZE_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     asked_ms: int
+    client_ports_closed: _containers.RepeatedScalarFieldContainer[str]
     digests: _containers.RepeatedScalarFieldContainer[str]
     disk: str
     expired: bool
@@ -164,7 +166,7 @@ class Ping(_message.Message):
     padding: bytes
     size: int
     time_ms: int
-    def __init__(self, number: _Optional[int] = ..., is_answer: bool = ..., disk: _Optional[str] = ..., links_down: _Optional[_Iterable[str]] = ..., digests: _Optional[_Iterable[str]] = ..., time_ms: _Optional[int] = ..., asked_ms: _Optional[int] = ..., padding: _Optional[bytes] = ..., size: _Optional[int] = ..., expired: bool = ...) -> None: ...
+    def __init__(self, number: _Optional[int] = ..., is_answer: bool = ..., disk: _Optional[str] = ..., links_down: _Optional[_Iterable[str]] = ..., digests: _Optional[_Iterable[str]] = ..., time_ms: _Optional[int] = ..., asked_ms: _Optional[int] = ..., padding: _Optional[bytes] = ..., size: _Optional[int] = ..., expired: bool = ..., client_ports_closed: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PreVote(_message.Message):
     __slots__ = ["cluster", "log_id", "node", "size", "start_id", "uptime_ms"]

@@ -155,6 +155,16 @@ def test_a_node_that_accepts_no_new_connections_is_not_callable(nodes: Nodes) ->
     assert nodes.hangups == []
 
 
+def test_a_closed_port_for_clients_is_a_problem_but_no_evidence_against_a_master(nodes: Nodes) -> None:
+    for caller in ("n2", "n3"):
+        nodes.feed(caller, PortChecked("n1", is_open=False, for_clients=True))
+    assert nodes.run(5) == {"n1": ["client_port_closed"]}
+    assert nodes.monitors["n1"].observed.fault_of("n1", nodes.settings["n1"]) == ""
+    for caller in ("n2", "n3"):
+        nodes.feed(caller, PortChecked("n1", is_open=True, for_clients=True))
+    assert nodes.run(2) == {}
+
+
 def test_the_others_learn_of_an_expired_certificate(nodes: Nodes) -> None:
     nodes.feed("n3", CertificateChecked(has_expired=True))
     assert nodes.run(3) == {"n3": ["certificate_expired"]}

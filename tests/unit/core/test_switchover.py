@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from replicad.core.effects import FrameArrived, State
+from replicad.core.health import Observed, Report
 from replicad.core.messages import Ack, Prepare, PreVote, Refused, Truncated
 from tests.support.builders import CLUSTER
 from tests.support.script import MasterScript, opened, promise_up_to
@@ -218,3 +219,10 @@ def test_a_master_refuses_another_master_of_the_same_or_a_lower_epoch() -> None:
 def test_frames_of_an_unknown_stream_are_ignored() -> None:
     script = opened()
     assert script.feed(FrameArrived("n9", Refused("epoch", "text", 99, "n9"))) == []
+
+
+def test_no_voter_is_spare_if_no_worker_can_take_over() -> None:
+    master = opened(automatic_failover=True).machine
+    assert (master.spare, master.successor) == (1, "n2")
+    master.step(Observed({"n2": Report(links_down=("n3",)), "n3": Report(links_down=("n2",))}), now=0.0, wall_ms=0)
+    assert (master.spare, master.successor) == (0, "")

@@ -11,7 +11,6 @@ import pytest
 from replicad.errors import ExitCode, PortError
 from replicad.net import listening
 from replicad.net.listening import STUCK_CHECKS, is_stuck, max_connections
-from replicad.process.logger import get_logger
 
 
 @pytest.mark.parametrize(
@@ -50,7 +49,7 @@ async def test_a_stuck_port_ends_the_watch(
             socket.create_connection((host, port)),
             pytest.raises(PortError, match=f"^port {port} no longer") as caught,
         ):
-            await listening.watch(get_logger("replicad"))
+            await listening.watch(lambda _: None)
     assert caught.value.exit_code is ExitCode.TRY_AGAIN  # the unit starts the node again
 
 
