@@ -107,7 +107,7 @@ limits:
   # Open connections, with or without calls. gRPC 1.67 and later closes further connections at once. Above three
   # quarters of it, the node closes idle ones. Set at least twice limits.connections. Default: 4096.
   sockets: 4096
-  # Concurrent calls of one principal, on all its connections. Default: 4096.
+  # Concurrent calls of one principal, on all its connections. Default: 1024.
   principal_calls: 1024
   # Messages a second that a principal may post if its entry in the tokens file has no rate. Further posts fail with 429
   # and the time to wait. 0: no limit. Default: 0.
