@@ -85,7 +85,8 @@ test-deb: $(READY) deb  ## test the Debian packages on one host with Debian 12; 
 # Go: as in docs/use/other-languages.md. npm may have been installed without apt.
 test-programs:  ## install the programs without which some tests are skipped; needs root on Debian
 	scripts/apt_install.sh curl jq nginx-light faketime prometheus chromium chromium-driver fonts-dejavu-core \
-	    golang-go golang-google-grpc-dev golang-github-golang-protobuf-1-5-dev protoc-gen-go protoc-gen-go-grpc
+	    golang-go golang-google-grpc-dev golang-github-golang-protobuf-1-5-dev protoc-gen-go protoc-gen-go-grpc \
+	    golang-golang-x-mod-dev
 	command -v npm >/dev/null || scripts/apt_install.sh npm
 
 test-release: test-programs  ## run all tests that CI leaves out: the next eight targets; needs root

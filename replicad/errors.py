@@ -1,8 +1,10 @@
 """All exceptions of replicad, with their status codes and exit codes.
 
 Each branch of the tree has its own cause: the configuration (:class:`OperatorError`), another node
-(:class:`PeerError`), the disk (:class:`StorageError`), a request (:class:`ServiceError`) or a bug in replicad
-(:class:`InvariantError`). Service errors are the same classes on both sides of the wire: the server raises them, the
+(:class:`PeerError`), the disk (:class:`StorageError`), a request (:class:`ServiceError`), a proof
+(:class:`VerificationError`) or a bug in replicad (:class:`InvariantError`).
+
+Service errors are the same classes on both sides of the wire: the server raises them, the
 codec turns them into a gRPC status with an ``ErrorDetail``, and the client library raises the same class again.
 """
 
@@ -34,7 +36,7 @@ class ExitCode(IntEnum):
     TRY_AGAIN = 7  # nothing was applied: no master, unavailable, rate limited or disk full
     CONCERN_TIMEOUT = 8  # applied, but the write concern was not met within the timeout
     UNKNOWN_OUTCOME = 9  # the message may or may not be in the log
-    VERIFY_FAILED = 10  # verification of a log or backup failed
+    VERIFY_FAILED = 10  # verification of a log, a backup, a receipt or a checkpoint failed
     STORAGE = 11  # the disk failed, or the data on it is damaged
     NO_POSTS = 12  # the nodes answer, but a post with the default write concern cannot commit
     CHECK_FAILED = 13  # a check of `replicad-cli doctor` failed
@@ -139,6 +141,20 @@ class PeerError(ReplicadError):
         self.reason = reason  # a stable name: signature, epoch, gap, root, duplicate, ...
 
 
+# --- proofs ---------------------------------------------------------------------------------------------------------
+
+
+class VerificationError(ReplicadError):
+    """A receipt or a checkpoint does not prove what it should. ``check`` is a stable name of the failed check."""
+
+    exit_code = ExitCode.VERIFY_FAILED
+
+    def __init__(self, check: str, text: str) -> None:
+        super().__init__(text)
+        self.check = check  # docs/use/receipts.md lists them
+        self.checkpoint = ""  # the note that a cluster has just sent, if it was refused: keep it as evidence
+
+
 # --- storage --------------------------------------------------------------------------------------------------------
 
 
@@ -162,6 +178,10 @@ class DamagedError(StorageError):
     def __init__(self, text: str, *, offset: int | None = None) -> None:
         super().__init__(text)
         self.offset = offset  # of the first record that can't be read; None if the damage is outside the records
+
+
+class TreeDamagedError(DamagedError):
+    """The stored Merkle tree does not match the signed roots. A scrub finds the place, and repairs it."""
 
 
 class PromiseLostError(DamagedError):

@@ -31,11 +31,19 @@ def tour(cluster: DevCluster) -> None:
     from replicad.dev.status import status_of  # noqa: PLC0415 - the cluster's start configures gRPC first
 
     master, worker, *_ = sorted(cluster.nodes, key=lambda node: status_of(cluster.layout, node).role != "master")
+    verify = f"replicad-cli verify-receipt {directory}/receipt --policy {directory}/policy --payload /dev/stdin"
     steps = {
         "Post a message. It is acknowledged when a majority of the nodes has it on disk.": [
             'replicad-cli post "hello, log"',
         ],
-        f"Read it from {worker.name}. All nodes have the same log.": [
+        "Get a receipt. With the public keys, anyone can check it offline. One changed byte, and it is refused.": [
+            f"replicad-cli policy > {directory}/policy",
+            f'replicad-cli post --receipt {directory}/receipt "pay 100 EUR"',
+            f"cat {directory}/receipt",
+            f'printf "pay 100 EUR" | {verify}',
+            f'printf "pay 900 EUR" | {verify} 2>&1; [ $? = 10 ]',
+        ],
+        f"Read the first message from {worker.name}. All nodes have the same log.": [
             f"replicad-cli list --address {worker.address} --from 1 --min-offset 1 --limit 1",
         ],
         f"Kill the master, {master.name}. The other two nodes elect a new master, which accepts messages.": [

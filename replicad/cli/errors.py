@@ -31,6 +31,7 @@ from replicad.errors import (
     TooLarge,
     Unauthorized,
     Unavailable,
+    VerificationError,
     WriteConcernTimeout,
 )
 from replicad.errors import ExitCode as Exit
@@ -56,7 +57,7 @@ EXIT_CODES: dict[int, str] = {
     Exit.TRY_AGAIN: "temporarily unavailable; nothing was applied",
     Exit.CONCERN_TIMEOUT: "applied, but not on the requested number of nodes in time",
     Exit.UNKNOWN_OUTCOME: "no answer; the message may have been applied",
-    Exit.VERIFY_FAILED: "verification of a data directory or a backup failed",
+    Exit.VERIFY_FAILED: "verification of a log, a backup, a receipt or a checkpoint failed",
     Exit.STORAGE: "disk error, full disk or damaged data",
     Exit.NO_POSTS: "status: the nodes answer, but the cluster accepts no posts",
     Exit.CHECK_FAILED: "doctor: at least one check failed",
@@ -84,7 +85,7 @@ _REMEDIES: dict[type[ReplicadError], str] = {
 RAISE_LIMIT = "raise limits.payload in every node's config (maximum: 64MiB)"
 
 #: Exit codes that mean that the message is not in the log.
-_NOTHING_APPLIED = (Exit.USAGE, Exit.DENIED, Exit.TRY_AGAIN)
+NOTHING_APPLIED = (Exit.USAGE, Exit.DENIED, Exit.TRY_AGAIN)
 
 #: Errors of the disk; all others are errors of the path.
 _DISK_ERRORS = (errno.EIO, errno.ENOSPC, errno.EDQUOT, errno.EROFS)
@@ -121,7 +122,7 @@ class Failure(Exception):
     def of_post(self, error: ServiceError) -> Failure:
         """Add whether the message was applied. If that is unknown, the exit code must not mean "not applied"."""
         self.applied = error.applied
-        if self.applied is Applied.UNKNOWN and self.exit_code in _NOTHING_APPLIED:
+        if self.applied is Applied.UNKNOWN and self.exit_code in NOTHING_APPLIED:
             self.exit_code = Exit.UNKNOWN_OUTCOME
         return self
 
@@ -231,6 +232,8 @@ def expected_failure(exc: BaseException) -> Failure | None:
             failure = service_failure(exc)
         case CommandRefused():
             failure = Failure(str(exc), exit_code=exc.exit_code, remedy=exc.remedy)
+        case VerificationError():
+            failure = verification_failure(exc)
         case PeerError():
             failure = Failure(f"invalid answer from a node: {exc}", exit_code=Exit.FAILED, remedy=_remedy(exc))
         case ReplicadError() if not isinstance(exc, InvariantError):
@@ -247,6 +250,12 @@ def expected_failure(exc: BaseException) -> Failure | None:
         case OSError():
             failure = Failure(str(exc), exit_code=Exit.FAILED)
     return failure
+
+
+def verification_failure(error: VerificationError, *, remedy: str = "") -> Failure:
+    """Return the message for a receipt or a checkpoint that was refused."""
+    text = f"Verification failed at the check {error.check}: {error}"
+    return Failure(text, exit_code=error.exit_code, remedy=remedy, facts={"check": error.check})
 
 
 def file_failure(exc: OSError, path: str) -> Failure:

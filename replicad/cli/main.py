@@ -41,6 +41,12 @@ SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
         "tail": ("tail", "Print records of the log, and wait for new ones."),
         "outcome": ("outcome", "Show whether a message is in the log, and at which offset."),
     },
+    "Proofs": {
+        "receipt": ("receipt", "Print the proof that a record is in the log."),
+        "verify-receipt": ("verify_receipt", "Verify a receipt offline."),
+        "policy": ("policy", "Print the public keys that verify receipts and checkpoints."),
+        "checkpoint": ("checkpoint", "Print the log's signed size and root, or compare them with saved ones."),
+    },
     "Cluster": {
         "status": ("status", "Show the state of all nodes."),
         "switchover": ("switchover", "Move the master role to another node without data loss."),

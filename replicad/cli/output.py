@@ -51,6 +51,16 @@ class Output:
         """Print a result: a line of text, or its fields as a JSON object."""
         self.write(f"{to_json(fields) if self.json else text}\n")
 
+    def document(self, text: str, fields: Mapping[str, object]) -> None:
+        """Print a signed text unchanged, or its fields as a JSON object."""
+        self.as_utf8()
+        self.show(text.removesuffix("\n"), fields)
+
+    def as_utf8(self) -> None:
+        """Print UTF-8 from now on, in any locale."""
+        if isinstance(self._stream, TextIOWrapper):
+            self._stream.reconfigure(encoding="utf-8", errors=self._stream.errors)
+
     def table(self, titles: Sequence[str], rows: Iterable[tuple[Sequence[str], Mapping[str, object]]]) -> None:
         """Print results, given as cells and fields: a table of the cells, or the fields of each as a JSON object."""
         rows = list(rows)

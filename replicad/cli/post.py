@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -11,9 +12,19 @@ from typing import TextIO
 import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT_S, find_encryption, make_client, run_posts
-from replicad.cli.errors import Failure, Interrupted, input_failure, interrupted_post, post_failure
+from replicad.cli.errors import (
+    NOTHING_APPLIED,
+    Failure,
+    Interrupted,
+    expected_failure,
+    input_failure,
+    interrupted_post,
+    post_failure,
+    unexpected_failure,
+)
 from replicad.cli.lines import LineIds, TextIds, post_lines
 from replicad.cli.options import (
+    FilePath,
     Session,
     common_options,
     epilog,
@@ -25,9 +36,10 @@ from replicad.cli.options import (
     write_concern_option,
 )
 from replicad.cli.output import Output, posted_fields, posted_text
+from replicad.cli.proofs import cosigners_option, write_file
 from replicad.client import Encryption, Posted
 from replicad.client.ids import PROCESS_IDS
-from replicad.errors import ServiceError, TooLarge
+from replicad.errors import ExitCode, NotFound, ReplicadError, ServiceError, TooLarge, VerificationError
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.security import fernet_keys
 
@@ -48,6 +60,9 @@ Examples:
 
   # Wait until all nodes have the message; the id makes a retry safe
   replicad-cli post -w all --timeout 5s --id order-7 --header kind=order '{"n": 1}'
+
+  # Keep a receipt that others can verify
+  replicad-cli post --receipt report.tlog-proof - < report.pdf
 
   # Post a file as one message
   replicad-cli post - < report.pdf
@@ -92,6 +107,14 @@ Examples:
     help="Encrypt the payload with the first key of FERNET_KEY or of the key file; ids and headers are not encrypted.",
 )
 @key_file_option("File with the key for --encrypt.  [default: FERNET_KEY, else REPLICAD_FERNET_KEY_FILE]")
+@click.option(
+    "--receipt",
+    "receipt_file",
+    type=FilePath(),
+    metavar="FILE",
+    help="Write the proof that the message is in the log to this file. Waits until a majority has the message.",
+)
+@cosigners_option("With --receipt: how many nodes must cosign.  [default: a majority]")
 @click.option("--lines", is_flag=True, help="Post each line of standard input as one message.")
 @click.option(
     "--line-max",
@@ -119,6 +142,8 @@ def command(
     expected_size: int | None,
     encrypt: bool,
     key_file: Path | None,
+    receipt_file: Path | None,
+    cosigners: int | None,
     lines: bool,
     line_max: int | None,
     unique: bool,
@@ -130,17 +155,13 @@ def command(
     message.
     """
     encryption = _encryption(key_file, encrypt=encrypt)
+    if cosigners is not None and receipt_file is None:
+        raise click.UsageError("--cosigners requires --receipt.")
     if lines:
-        if text not in (None, "-"):
-            raise click.UsageError("--lines reads standard input: omit TEXT, or omit --lines.")
-        if expected_size is not None:
-            raise click.UsageError("--expected-size is for one message: omit it, or omit --lines.")
-        if unique and message_id is not None:
-            raise click.UsageError("--unique derives the ids from the lines: omit --id.")
-        if unique and encrypt:
-            raise click.UsageError(
-                "--unique derives ids from the text, and ids are not encrypted: omit --unique or --encrypt."
-            )
+        for option, value in (("--expected-size", expected_size), ("--receipt", receipt_file)):
+            if value is not None:
+                raise click.UsageError(f"{option} is for one message: omit it, or omit --lines.")
+        _check_line_options(text, message_id, unique=unique, encrypt=encrypt)
         post_lines(
             session,
             _standard_input().fileno(),
@@ -156,22 +177,61 @@ def command(
         raise click.UsageError(f"{'--unique' if unique else '--line-max'} requires --lines.")
     own_id = PROCESS_IDS.one() if message_id is None else message_id
 
-    async def work(payload: bytes) -> Posted:
+    done: list[Posted] = []
+
+    async def work(payload: bytes) -> None:
         async with make_client(session, timeout_s=timeout_s or DEFAULT_TIMEOUT_S, encryption=encryption) as client:
-            return await client.post(
-                payload, id=own_id, headers=headers, expected_size=expected_size, write_concern=write_concern
+            done.append(
+                await client.post(
+                    payload, id=own_id, headers=headers, expected_size=expected_size, write_concern=write_concern
+                )
             )
+            if receipt_file is not None:
+                receipt, record = await client.receipt(own_id, cosigners=cosigners)
+                plain = encryption.open(record) if encryption else record
+                if (plain.payload, plain.headers) != (payload, headers):
+                    raise VerificationError("record", "the record with this id has another payload or other headers")
+                done[0] = done[0]._replace(offset=record.offset)  # a failover can move a post below a majority
+                write_file(receipt_file, receipt.encode())
 
     try:
-        posted = run_posts(work(_payload(text)))
-    except ServiceError as error:
-        raise post_failure(error, message_id=own_id) from error
+        run_posts(work(_payload(text)))
+    except (ReplicadError, OSError) as error:
+        if done:
+            raise _receipt_failure(error, done[0]) from error
+        raise post_failure(error, message_id=own_id) if isinstance(error, ServiceError) else error from None
     except Interrupted as interrupted:
         raise interrupted_post(own_id, interrupted.exit_code) from None
+    [posted] = done
     try:
         Output(session).show_completed(posted_text(posted), posted_fields(posted))
     except Failure as failure:
         raise failure.of_posted(posted) from None
+
+
+def _receipt_failure(error: Exception, posted: Posted) -> Failure:
+    """Return the error for a message that was posted, but has no receipt."""
+    failure, quoted = expected_failure(error) or unexpected_failure(error), shlex.quote(posted.id)
+    if isinstance(error, NotFound | VerificationError):
+        failure.message = f"the message was acknowledged, but the log does not prove it: {failure.message}"
+        failure.remedy = f"post it again with --id {quoted} and -w majority"
+        return failure
+    failure.message = f"the message is in the log, but there is no receipt: {failure.message}"
+    failure.remedy = f"replicad-cli receipt {quoted}"
+    if failure.exit_code in NOTHING_APPLIED:
+        failure.exit_code = ExitCode.CONCERN_TIMEOUT
+    return failure.of_posted(posted)
+
+
+def _check_line_options(text: str | None, message_id: str | None, *, unique: bool, encrypt: bool) -> None:
+    if text not in (None, "-"):
+        raise click.UsageError("--lines reads standard input: omit TEXT, or omit --lines.")
+    if unique and message_id is not None:
+        raise click.UsageError("--unique derives the ids from the lines: omit --id.")
+    if unique and encrypt:
+        raise click.UsageError(
+            "--unique derives ids from the text, and ids are not encrypted: omit --unique or --encrypt."
+        )
 
 
 def _encryption(key_file: Path | None, *, encrypt: bool) -> Encryption | None:

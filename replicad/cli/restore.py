@@ -11,6 +11,7 @@ import click
 
 from replicad.address import split_address
 from replicad.cli.errors import Failure
+from replicad.cli.evidence import evidence_of, evidence_options, proof_fields, proof_text
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output, confirm, count_text
 from replicad.config.file import load_config
@@ -22,6 +23,10 @@ from replicad.security.keyring import keyring_of
 _WARNING = """\
 Restore only after the loss of all nodes. Every node of the cluster must be stopped, and must get the same file.
 Records that are newer than the backup are lost. To replace a single node, start it with an empty data directory."""
+_UNPROVED = (
+    "give the --policy of the backup's time, or a --checkpoint that covers it; if you know that nobody has changed the "
+    "file, give --unproved"
+)
 _CONNECT_TIMEOUT_S = 2.0  # a node that accepts no connection in this time counts as stopped
 
 
@@ -38,15 +43,15 @@ def _parse_log_id(context: click.Context, parameter: click.Parameter, text: str 
     epilog=epilog(
         """\
 JSON fields: data_dir, cluster, node, size, commit_size, last_epoch, root,
-  log_id.
-Exit code 10: verification failed, or the backup is damaged or incomplete; 3:
+  log_id, proved, proved_size, origin, cosigners.
+Exit code 10: the backup is damaged, incomplete, rewritten or not proved; 3:
   the file is not a backup, or belongs to another cluster, or the data
   directory is in use or not empty, or a node runs; 11: disk error or full
   disk.""",
         """\
 Examples:
   # On the first node, while all nodes are stopped
-  replicad-cli restore prod-node-2-20261125T031500Z.backup
+  replicad-cli restore prod-node-2-20261125T031500Z.backup --checkpoint kept.checkpoint
 
   # On each other node, with the log id that the first restore printed
   replicad-cli restore log.backup --log-id 5f3a9c0e71d2b846 --yes""",
@@ -57,23 +62,41 @@ Examples:
 @click.option(
     "--log-id", metavar="HEX", callback=_parse_log_id, help="The log id that the restore on the first node printed."
 )
+@evidence_options
+@click.option(
+    "--unproved",
+    is_flag=True,
+    help="Also restore records that no checkpoint proves, as in backups of release 0.3. The nodes then cosign them.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @output_option
 @click.pass_obj
-def command(session: Session, *, backup: Path, config_file: Path, log_id: int | None, yes: bool) -> None:
+def command(
+    session: Session,
+    *,
+    backup: Path,
+    config_file: Path,
+    log_id: int | None,
+    policy_file: Path | None,
+    checkpoint_files: tuple[Path, ...],
+    unproved: bool,
+    yes: bool,
+) -> None:
     """Restore a node's log from a backup, after all nodes of a cluster were lost.
 
     Stop all nodes. Restore the same file on every node. The first restore prints a new log id; pass it to the others
     with --log-id. Then start all nodes. Records that are newer than the backup are lost; new records reuse their
     offsets.
 
-    The file is verified first. An existing log is never overwritten: move it to another directory before you restore.
+    The file is verified first, as by replicad-cli verify, and checkpoints must prove all its records.
+    An existing log is never overwritten: move it to another directory before you restore.
     """
     from replicad.storage.bootstrap import new_log_id  # noqa: PLC0415
-    from replicad.storage.restore import check_source, restore  # noqa: PLC0415 - slow to import
+    from replicad.storage.restore import UNPROVED, check_source, restore  # noqa: PLC0415 - slow to import
 
     output = Output(session)
     config = load_config(config_file, signs=False, dials=False)
+    evidence = evidence_of(config, policy_file, checkpoint_files)
     if not yes:
         confirm(f"{_WARNING}\nRestore this node of cluster {config.cluster}?", config.cluster)
     data_dir = Path(config.data_dir)
@@ -90,6 +113,8 @@ def command(session: Session, *, backup: Path, config_file: Path, log_id: int | 
                 log_id=log_id,
                 leads=config.role == "master",
                 keyring=keyring_of(config),
+                evidence=evidence,
+                unproved=unproved,
             )
         except DamagedError as exc:
             raise Failure(
@@ -98,16 +123,18 @@ def command(session: Session, *, backup: Path, config_file: Path, log_id: int | 
                 remedy="use another copy of this backup, or another backup",
             ) from exc
     if report.fault is not None:
+        remedy = _UNPROVED if report.fault.check == UNPROVED else "use another backup"
         raise Failure(
             f"Verification failed: {backup}: {report.fault.reason}; nothing was restored",
             exit_code=ExitCode.VERIFY_FAILED,
-            remedy="; ".join(each.remedy for each in missing_keys(config, backup)) or "use another backup",
-            facts={"offset": report.fault.offset},
+            remedy="; ".join(each.remedy for each in missing_keys(config, backup)) or remedy,
+            facts={"offset": report.fault.offset, "check": report.fault.check or None},
         )
     advice = f"; restore the other nodes with --log-id {log_id:016x}" if is_first and len(config.nodes) > 1 else ""
     output.show_completed(
         f"{data_dir}: node {config.node} of cluster {report.cluster} has "
-        f"{count_text(report.records, 'record')}, epoch {report.last_epoch}, root {report.root.hex()}{advice}",
+        f"{count_text(report.records, 'record')}, epoch {report.last_epoch}, root {report.root.hex()}{advice}\n"
+        + proof_text(report),
         {
             "data_dir": str(data_dir),
             "cluster": report.cluster,
@@ -117,6 +144,7 @@ def command(session: Session, *, backup: Path, config_file: Path, log_id: int | 
             "last_epoch": report.last_epoch,
             "root": report.root.hex(),
             "log_id": f"{log_id:016x}",
+            **proof_fields(report),
         },
     )
 

@@ -42,7 +42,8 @@ JSON fields, one object per node: cluster, node, address, reachable, error,
   role, state, epoch, size, commit_size, lag, root (hex), rss_bytes, health,
   voter, version, uptime_ms, master, commit_quorum, certificate_expires_ms,
   damage, missing_keys, quarantined (records), scrubbed_ms, detail, note,
-  failover, spare, changes, heard_ms, log_id, priority, partial, links_down,
+  failover, spare, changes, heard_ms, log_id, origin, priority, partial,
+  links_down,
   successor, problems (reasons), condition, in_sync, can_restart, can_remove;
   null if unknown.
   Each object also has verdict, with condition, reason, summary and remedy.""",
@@ -194,6 +195,7 @@ def _fields(row: Row) -> dict[str, object]:
         "certificate_expires_ms": own_fields["certificate_expires_ms"] or None,
         "scrubbed_ms": own_fields["scrubbed_ms"] or None,
         "log_id": own_fields["log_id"] or None,
+        "origin": own_fields["origin"] or None,
         "lag": row.lag,
         "health": row.health,
         "voter": seen.voter if seen else None,

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import time
+from itertools import groupby
 from pathlib import Path
 
 import click
 
 from replicad.cli.errors import Failure
+from replicad.cli.evidence import evidence_of, evidence_options, proof_fields, proof_text
 from replicad.cli.options import FilePath, Session, epilog, offset, output_option
-from replicad.cli.output import Output, count_text
+from replicad.cli.output import Output, count_text, escape_text
+from replicad.cli.proofs import read_policy
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode, KeyFileError
-from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.checkpoint import cluster_of
+from replicad.log.keyring import Keyring, NodeKey, NoKeyring
 from replicad.log.public_key import parse_vkey
 from replicad.node.missing_keys import missing_keys
 from replicad.security.keyring import keyring_of
@@ -21,6 +25,8 @@ from replicad.storage.verify import Report, verify_directory
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log from the other nodes: replicad-cli rebuild"
+_OTHER_POLICY = "check that the policy is the one of the checkpoint's time"
+_POLICY_CHECKS = ("origin", "signature", "quorum")
 _COMPARE = "do not change the directory; run `replicad-cli verify` on the other nodes and compare the results"
 
 
@@ -28,12 +34,13 @@ _COMPARE = "do not change the directory; run `replicad-cli verify` on the other 
     "verify",
     epilog=epilog(
         """\
-JSON fields: ok, data_dir, cluster, node, records, batches, epochs,
-  last_epoch, root, commit_size, bad_offset (null if no record is damaged),
-  reason.
-Exit code 10: verification failed, the log is damaged, or the config lacks a
-  public key; 3: it is neither a data directory nor a backup, belongs to
-  another cluster, or is in use; 11: the disk could not be read.""",
+JSON fields: ok (nothing is wrong), proved (checkpoints cover all records),
+  proved_size, origin, cosigners, data_dir, cluster, node, records, batches,
+  epochs, last_epoch, root, commit_size, signers, signatures_checked,
+  bad_offset (null if no record is damaged), reason.
+Exit code 10: the log is damaged or contradicts a checkpoint, or the config
+  lacks a public key; 3: it is neither a data directory nor a backup, belongs
+  to another cluster, or is in use; 11: the disk could not be read.""",
         """\
 Examples:
   # Verify the log of this host's node, which must be stopped
@@ -41,6 +48,9 @@ Examples:
 
   # Verify a backup
   replicad-cli verify prod-node-2-20261125T031500Z.backup --config node.yaml
+
+  # Prove that it is complete, with a checkpoint that was kept elsewhere
+  replicad-cli verify log.backup --policy prod.policy --checkpoint log.checkpoint
 
   # Without a config: give the cluster's name and the public keys
   replicad-cli verify ./data --cluster prod --key node-1+5d8a...+AZ... --key node-2+...
@@ -65,6 +75,7 @@ Examples:
     help="Public key of a node; repeat it for every key, old ones too, of every node that ever was the master.",
 )
 @click.option("--cluster", metavar="NAME", help="Name of the cluster; required with --key.")
+@evidence_options
 @output_option
 @click.pass_obj
 def command(
@@ -74,6 +85,8 @@ def command(
     config_file: Path | None,
     key_lines: tuple[str, ...],
     cluster: str | None,
+    policy_file: Path | None,
+    checkpoint_files: tuple[Path, ...],
 ) -> None:
     """Verify a data directory or a backup offline.
 
@@ -81,18 +94,19 @@ def command(
     every Merkle root and every signature. It needs only public keys, and changes nothing. If verification fails, it
     reports the first bad offset.
 
-    It cannot find that the last records were removed, or that the log was rewritten with a node's key. To find that,
-    compare the printed root with one that you have kept elsewhere.
+    That shows a copy to be undamaged. Only a checkpoint proves that it was not rewritten; a backup has one. Only a
+    checkpoint that you have kept elsewhere proves that no records were removed from its end.
     """
     output = Output(session)
     if config_file is not None and (key_lines or cluster):
         raise click.UsageError("--config already has the keys and the cluster's name: omit --key and --cluster.")
     config = None if config_file is None else load_config(config_file, signs=False, dials=False)
-    directory, name, keyring = _target(data_dir, config, key_lines, cluster)
+    directory, name, keyring = _target(data_dir, config, key_lines, cluster, policy_file)
+    evidence, checks_signatures = evidence_of(config, policy_file, checkpoint_files), not isinstance(keyring, NoKeyring)
     began = time.monotonic()
     with output.busy(f"verifying {directory} ..."):
         try:
-            report = verify_directory(directory, cluster=name, keyring=keyring)
+            report = verify_directory(directory, cluster=name, keyring=keyring, evidence=evidence)
         except DamagedError as exc:
             raise Failure(
                 f"Verification failed: {directory} is damaged or incomplete: {exc}",
@@ -100,7 +114,8 @@ def command(
                 remedy=_ANOTHER_COPY if directory.is_file() else _REBUILD,
             ) from exc
     missing = missing_keys(config, directory) if config and report.fault and report.fault.unknown_key else []
-    output.show(_text(report, time.monotonic() - began, key_is_missing=bool(missing)), _fields(report, directory))
+    text = _text(report, time.monotonic() - began, key_is_missing=bool(missing), checks_signatures=checks_signatures)
+    output.show(text, _fields(report, directory) | {"signatures_checked": checks_signatures})
     if missing:
         raise Failure(
             f"Verification failed: {directory}: {'; '.join(each.fault for each in missing)}",
@@ -108,25 +123,36 @@ def command(
             remedy="; ".join(each.remedy for each in missing),
         )
     if report.fault is not None:
+        remedy = _ANOTHER_COPY if directory.is_file() else _COMPARE
         where = "" if report.fault.offset is None else f"first bad offset {report.fault.offset}: "
         raise Failure(
             f"Verification failed: {directory}: {where}{report.fault.reason}",
             exit_code=ExitCode.VERIFY_FAILED,
-            remedy=_ANOTHER_COPY if directory.is_file() else _COMPARE,
-            facts={"offset": report.fault.offset},
+            remedy=_OTHER_POLICY if report.fault.check in _POLICY_CHECKS else remedy,
+            facts={"offset": report.fault.offset, "check": report.fault.check or None},
         )
 
 
 def _target(
-    data_dir: Path | None, config: Config | None, key_lines: tuple[str, ...], cluster: str | None
+    data_dir: Path | None,
+    config: Config | None,
+    key_lines: tuple[str, ...],
+    cluster: str | None,
+    policy_file: Path | None,
 ) -> tuple[Path, str, Keyring]:
     """Return the directory or file to verify, the cluster's name and the public keys by node."""
     if config is not None:
         return data_dir or Path(config.data_dir), config.cluster, keyring_of(config)
     if data_dir is None:
         raise click.UsageError("Missing data directory: give DATA_DIR, or --config FILE.")
+    if policy_file is not None:
+        cluster = cluster or cluster_of(read_policy(policy_file)[1].logs[0].name)
+        if cluster and not key_lines:
+            return data_dir, cluster, NoKeyring()
     if not key_lines or not cluster:
-        raise click.UsageError("Missing public keys: give --config FILE, or --cluster NAME and a --key for each node.")
+        raise click.UsageError(
+            "Missing public keys: give --config FILE, or --cluster NAME and a --key for each node, or --policy FILE."
+        )
     return data_dir, cluster, _keyring(key_lines)
 
 
@@ -147,23 +173,36 @@ def _keyring(key_lines: tuple[str, ...]) -> Keyring:
     return Keyring({node: list(each.values()) for node, each in keys.items()})
 
 
-def _text(report: Report, seconds: float, *, key_is_missing: bool) -> str:
+def _text(report: Report, seconds: float, *, key_is_missing: bool, checks_signatures: bool) -> str:
     verified = (
         f"{count_text(report.records, 'record')} in {report.batches} batch{'' if report.batches == 1 else 'es'}, "
         f"epoch {report.last_epoch}, root {report.root.hex()}"
         f"  ({seconds:.1f} s)"
     )
-    node = f"node {report.node} of cluster {report.cluster}"
+    node = f"node {escape_text(report.node)} of cluster {report.cluster}"
     if report.ok:
-        return f"valid: {node}: {verified}"
+        signers = _signers_text(report) if checks_signatures else "not checked; give --config or --key"
+        return f"{proof_text(report)}\n{node}: {verified}\nsignatures of batches: {signers}"
+    if report.fault is not None and report.fault.check:
+        return f"INVALID: {node}: {verified}"
     return (
         f"{'not verified, a public key is missing' if key_is_missing else 'INVALID'}: {node}: verified only {verified}"
     )
 
 
+def _signers_text(report: Report) -> str:
+    """Return who has signed which epochs: "node-1 in epochs 1 to 3, node-2 in epoch 4"."""
+    parts = []
+    for signer, run in groupby(report.signers, lambda each: each.signer):
+        first, *_, last = 2 * [each.epoch for each in run]
+        parts.append(f"{signer} in epoch {first}" if first == last else f"{signer} in epochs {first} to {last}")
+    return ", ".join(parts) or "none"
+
+
 def _fields(report: Report, directory: Path) -> dict[str, object]:
     return {
         "ok": report.ok,
+        **proof_fields(report),
         "data_dir": str(directory),
         "cluster": report.cluster,
         "node": report.node,
@@ -173,6 +212,7 @@ def _fields(report: Report, directory: Path) -> dict[str, object]:
         "last_epoch": report.last_epoch,
         "root": report.root.hex(),
         "commit_size": report.commit_size,
+        "signers": [each._asdict() for each in report.signers],
         "bad_offset": report.fault.offset if report.fault else None,
         "reason": report.fault.reason if report.fault else "",
     }

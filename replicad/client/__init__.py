@@ -6,7 +6,8 @@
 ...         print(record.offset, record.text)
 
 :class:`Client` has the same methods for programs without asyncio. :class:`Encryption` has the keys for end-to-end
-encryption. The ``applied`` of an error shows whether a posted message is in the log.
+encryption. The ``applied`` of an error shows whether a posted message is in the log. :func:`verify_receipt`
+needs no client.
 """
 
 import replicad.net.forking  # noqa: F401 - before anything imports gRPC
@@ -22,6 +23,7 @@ from replicad.client.types import (
     Posted,
     PostResult,
     Problem,
+    Receipt,
     Status,
 )
 from replicad.errors import (
@@ -45,14 +47,18 @@ from replicad.errors import (
     TooLarge,
     Unauthorized,
     Unavailable,
+    VerificationError,
     WriteConcernTimeout,
 )
+from replicad.log.checkpoint import Checkpoint
+from replicad.log.receipt import Verified, verify_receipt
 from replicad.wire.records import Record
 
 __all__ = [
     "Applied",
     "AsyncClient",
     "BadRequest",
+    "Checkpoint",
     "Client",
     "ConfigError",
     "Encryption",
@@ -74,6 +80,7 @@ __all__ = [
     "Posted",
     "Problem",
     "RateLimited",
+    "Receipt",
     "Record",
     "ReplicadError",
     "ServiceError",
@@ -83,5 +90,8 @@ __all__ = [
     "TooLarge",
     "Unauthorized",
     "Unavailable",
+    "VerificationError",
+    "Verified",
     "WriteConcernTimeout",
+    "verify_receipt",
 ]

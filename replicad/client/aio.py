@@ -10,7 +10,7 @@ from pathlib import Path
 from random import Random
 from typing import Self, Unpack
 
-from replicad.client import control
+from replicad.client import control, proofs
 from replicad.client.availability import Availability
 from replicad.client.connection import OUTCOME, STATUS
 from replicad.client.cursors import Range
@@ -44,10 +44,22 @@ from replicad.client.settings import (
 )
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls
-from replicad.client.types import Filters, NewMaster, Outcome, Posted, PostResult, Record, RecordBatches, Status
+from replicad.client.types import (
+    Filters,
+    NewMaster,
+    Outcome,
+    Posted,
+    PostResult,
+    Receipt,
+    Record,
+    RecordBatches,
+    Status,
+)
 from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
+from replicad.log.checkpoint import Checkpoint, parse_checkpoint
 from replicad.log.limits import LEVELS, MAX_PAYLOAD_BYTES, MAX_UINT32
 from replicad.log.parsing import parse_peer
+from replicad.log.policy import parse_policy
 from replicad.log.record import decode_headers
 from replicad.net import forking
 from replicad.v1 import log_pb2 as pb
@@ -417,6 +429,63 @@ class AsyncClient:
             raise Unavailable(f"no master answers, and no other node has the id ({error.message})") from error
         found = parse_peer(pb.OutcomeResponse, data)
         return Outcome(id, found.offset, found.epoch, found.time.ToMilliseconds(), found.committed, found.nodes)
+
+    # --- prove ------------------------------------------------------------------------------------------------------
+
+    async def receipt(
+        self,
+        id: str | None = None,
+        *,
+        offset: int | None = None,
+        cosigners: int | None = None,
+        bare: bool = False,
+        policy: str | bytes | None = None,
+    ) -> Receipt:
+        """Return a record and the proof that it is in the log, which :func:`verify_receipt` checks offline.
+
+        Waits until the record is committed. Needs the role reader, or writer for this client's own records.
+
+        **Parameters:**
+
+        * **id**, **offset** - The record; give one of them. After a post, use the id.
+        * **cosigners** - How many nodes must cosign. Default: as many as ``policy`` requires, else a majority.
+        * **bare** - Leave out the salt. The receipt then proves neither payload nor headers.
+        * **policy** - Verify the signatures with this policy. Without it, the node that answers is trusted.
+
+        Raises NotFound; Forbidden; Unavailable without a master or enough cosigners; VerificationError.
+        """
+        if (id is None) == (offset is None):
+            raise BadRequest("give either id or offset")
+        trusted = None if policy is None else parse_policy(policy)
+        request = pb.ReceiptRequest(
+            id=None if id is None else checked_id(id),
+            offset=checked_number("offset", offset),
+            cosigners=proofs.checked_cosigners(cosigners, trusted),
+        )
+        return await proofs.receipt(self._nodes, request, trusted, bare=bare)
+
+    async def checkpoint(
+        self, *, policy: str | bytes | None = None, since: str | bytes | None = None, cosigners: int | None = None
+    ) -> Checkpoint:
+        """Return a checkpoint that covers all committed records. Keep its ``note`` outside the cluster.
+
+        **Parameters:**
+
+        * **policy** - Verify the signatures with this policy.
+        * **since** - The note of an earlier checkpoint. Verify that the log still begins with those records.
+        * **cosigners** - As for :meth:`receipt`.
+
+        Raises VerificationError, with the check "consistency" if the log was rewritten. Raises Unavailable, with a
+        policy also if the cosignatures are older than ten minutes.
+        """
+        trusted = None if policy is None else parse_policy(policy)
+        earlier = None if since is None else parse_checkpoint(since)
+        wanted = proofs.checked_cosigners(cosigners, trusted)
+        return await proofs.checkpoint(self._nodes, cosigners=wanted, policy=trusted, since=earlier)
+
+    async def policy(self, *, cosigners: int | None = None) -> str:
+        """Return the current public keys, as a policy that requires so many cosignatures; by default a majority."""
+        return await proofs.policy(self._nodes, proofs.checked_cosigners(cosigners))
 
     # --- operate ----------------------------------------------------------------------------------------------------
 

@@ -29,6 +29,7 @@ OnOutage = Callable[[ServiceError | None], None]
 TAIL_SILENCE_S = 10.0  # a node sends something on an idle tail each second
 MIN_ATTEMPT_S = 1.0  # the shortest wait for an answer
 GRACE_S = 1.0  # extra time for the last attempt of a post, so that the master's own timeout is reported
+COSIGN_PART = 0.8  # of an attempt, for the master's wait for cosignatures
 STALE_S = 5.0  # if all nodes are stale, one of them is used for this long before the others are asked again
 EMPTY_BYTES = 64  # a response without records is smaller
 MAX_DOUBLINGS = 6  # of a wait: enough for the largest record, 64 MiB, at 1 Mbit/s
@@ -96,6 +97,20 @@ class Nodes:
             return await connection.unary(method, request, token=token, timeout_s=min(left_s, self._attempt_s))
         except OutcomeUnknown as exc:  # of a worker that has lost the master's answer
             raise Unavailable(exc.message) from exc
+
+    async def cosigned(
+        self, method: str, request: pb.ReceiptRequest | pb.CheckpointRequest, *, token: str | None = None
+    ) -> bytes:
+        """Return the response to a request for cosignatures, within ``request.timeout_ms`` if it has one.
+
+        The master gives up before each attempt ends, so that the error names the nodes that are missing.
+        """
+
+        def attempt(connection: Connection, left_s: float) -> Awaitable[bytes]:
+            request.timeout_ms = max(1, int(min(left_s, self._attempt_s * COSIGN_PART, MAX_UINT32 // 1000) * 1000))
+            return self._query_at(connection, method, request.SerializeToString(), token, left_s + GRACE_S)
+
+        return await self.retry(attempt, request.timeout_ms / 1000 or None)
 
     async def page(self, request: pb.ListRequest, *, token: str | None = None) -> pb.ListResponse:
         """Return a page of records, from a node that is in sync if there is one. Raises ServiceError, PeerError."""

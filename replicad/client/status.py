@@ -15,6 +15,7 @@ def status_of(response: bytes) -> Status:
     same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields}
     same |= {name: None for name in ("spare", "heard_ms", "obstacle") if not message.HasField(name)}
     same["nodes"] = tuple(map(_node_status, message.nodes))
+    same["not_upgraded"] = tuple(message.not_upgraded)
     same["problems"] = tuple(Problem(each.reason, each.text, each.remedy) for each in message.problems)
     return Status(**same)
 

@@ -151,6 +151,12 @@ class Client:
     tail = _each_record(AsyncClient.tail, AsyncClient.tail_batches)
     tail_batches = _each_batch(AsyncClient.tail_batches)  # calls ``waits`` in the thread of the client
 
+    # --- prove ------------------------------------------------------------------------------------------------------
+
+    receipt = _blocking(AsyncClient.receipt)
+    checkpoint = _blocking(AsyncClient.checkpoint)
+    policy = _blocking(AsyncClient.policy)
+
     # --- operate ----------------------------------------------------------------------------------------------------
 
     outcome = _blocking(AsyncClient.outcome)

@@ -58,6 +58,13 @@ class Outcome(NamedTuple):
     nodes: int  # voters known to have it on disk; a worker counts only itself
 
 
+class Receipt(NamedTuple):
+    """The proof that a record is in the log. Keep ``text``, encoded as UTF-8, beside the policy."""
+
+    text: str
+    record: Record  # as it is in the log: an encrypted one is not decrypted
+
+
 class NodeKey(NamedTuple):
     """A public key of a node."""
 
@@ -128,3 +135,5 @@ class Status(NamedTuple):
     obstacle: str | None = None  # only from a master of 0.4 or later: why a default post cannot commit; "" if it can
     successor: str = ""  # only from a master of 0.4 or later: the worker that it would choose in a switchover
     problems: tuple[Problem, ...] = ()  # that the node has found by itself, causes first
+    origin: str = ""  # the name of its log in checkpoints; "" until all nodes have run release 0.4
+    not_upgraded: tuple[str, ...] = ()  # only from a master without an origin: the nodes that it waits for

@@ -30,7 +30,7 @@ from replicad.errors import (
     Unavailable,
     WriteConcernTimeout,
 )
-from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, is_marked_encrypted
+from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, headers_digest, is_marked_encrypted
 from replicad.log.results import FrameResult, Run
 from replicad.log.seal import Part
 
@@ -424,9 +424,9 @@ def _same_content(messages: Messages, index: int, stored: SaltedLeaf, *, author:
     headers are, because they hold a tag of the plain content. That counts only for the author of the stored record:
     anyone can copy a tag.
     """
-    _, _, _, _, length, digest, headers_digest, id_length, _ = LEAF_HEAD.unpack_from(stored.leaf)
+    version, _, _, _, length, digest, of_headers, id_length, _ = LEAF_HEAD.unpack_from(stored.leaf)
     payload, headers = messages.payloads[index], messages.headers[index] if messages.headers else NO_HEADERS
-    if len(payload) != length or sha256(headers).digest() != headers_digest:
+    if len(payload) != length or headers_digest(version, stored.salt, headers) != of_headers:
         return False
     if sha256(stored.salt + payload).digest() == digest:
         return True

@@ -84,7 +84,7 @@ from replicad.log.record import Messages, epoch_record_id
 from replicad.log.results import FrameResult
 from replicad.log.seal import Part, Sealer
 from replicad.log.state import StoreState
-from replicad.log.voters import EpochLists, has_majority
+from replicad.log.voters import HISTORY_BYTES, EpochLists, has_majority
 
 _REQUESTS = (Submit, Confirm, Switchover)  # each needs an answer
 HUNG_DISK_TIMEOUTS = 4  # the disk counts as hung if a write takes this many times `failover_s`
@@ -118,7 +118,11 @@ class Master:
         self.workers = self._replication.workers
         self._sealer, self._keyring = sealer, keyring
         self._opening: Opening | None = Opening(
-            self._replication, lead, append_fetched=self._append_fetched, append_first=self._append_first
+            self._replication,
+            lead,
+            append_fetched=self._append_fetched,
+            append_first=self._append_first,
+            new_history=lambda: self._sealer.random_bytes(HISTORY_BYTES).hex(),
         )
         self._unstored: deque[Append] = deque()
         self._disk_progress_at = 0.0  # when the current write began
@@ -133,6 +137,7 @@ class Master:
         self._now, self._wall_ms = 0.0, 0
         self._began = self._check_at = 0.0
         self._committed_at = 0.0  # when the commit size last rose, or all records were committed
+        self._reopen_at = float("inf")  # when the epoch ends for the upgrade, even if posts still wait
         self._has_ended = False
         self._handlers: dict[type, Callable[..., list[Effect]]] = {
             Submit: self._submit,
@@ -187,6 +192,8 @@ class Master:
             effects += self._advance_switchover(self._switchover)
         elif self._next_voters:
             effects += self._take_next_voters()
+        elif not self.log.history:
+            effects += self._begin_history()
         return effects
 
     def wake_at(self) -> float:
@@ -355,7 +362,10 @@ class Master:
 
     def _append(self, parts: list[Part], lists: EpochLists | None = None) -> list[Effect]:
         log = self.log
-        append = self._sealer.seal(parts, tree=log.tree, epoch=self.epoch, time_ms=self._wall_ms, lists=lists)
+        version = 2 if (lists.history if lists else log.history) else 1
+        append = self._sealer.seal(
+            parts, tree=log.tree, epoch=self.epoch, time_ms=self._wall_ms, lists=lists, version=version
+        )
         log.appended(append, log.tree)
         self._replication.appended(self._now)
         if not self._unstored:
@@ -544,6 +554,25 @@ class Master:
         if not has_majority(self._next_voters, ready) or self.state is not State.OPEN:
             return []
         return self._step_down("the new voters are in sync", Lead(self.epoch, self._next_voters))
+
+    @property
+    def not_upgraded(self) -> list[str]:
+        """The nodes for which the log's first history waits, and with it receipts."""
+        return [] if self.log.history else self._replication.not_upgraded
+
+    def _begin_history(self) -> list[Effect]:
+        """Open one more epoch when all nodes have the current format, as soon as the posts in flight are answered."""
+        effects: list[Effect] = []
+        if self.state is State.OPEN and not self.not_upgraded and self.has_majority and not self._is_disk_full:
+            self._reopen_at = self._now + self.settings.failover_s
+            effects += self._set_state(State.HANDING_OVER, "all nodes are upgraded; the next epoch has receipts")
+        if self.state is not State.HANDING_OVER:
+            return effects
+        effects += self._refuse_queued(Unavailable(self.detail, retry_after_s=0.02))
+        sizes = [self.log.commit_size, *(worker.acked_size for worker in self._replication.voting if worker.is_ready)]
+        if min(sizes) < self.log.tip and self._now < self._reopen_at:
+            return effects
+        return effects + self._step_down(self.detail, Lead(self.epoch, self.settings.voter_list, is_upgraded=True))
 
     def _step_down(self, text: str, role_change: Follow | Lead) -> list[Effect]:
         """End this machine and answer all posts. The outcome of those that are in a batch is unknown."""

@@ -107,6 +107,7 @@ class Promise:
     root: bytes
     commit_size: int
     partial: bool = False
+    format: int = 0
 
 
 @dataclass(frozen=True, slots=True)

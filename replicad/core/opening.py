@@ -44,6 +44,7 @@ from replicad.core.progress import Progress
 from replicad.core.replication import Replication
 from replicad.errors import PeerError
 from replicad.log.batch import Batch
+from replicad.log.limits import EPOCHS_SKIPPED
 from replicad.log.voters import MAX_IN_FORCE, EpochLists, VoterList, has_majority
 
 
@@ -57,10 +58,11 @@ class Opening:
         *,
         append_fetched: Callable[[Batch], StoreBatch],
         append_first: Callable[[EpochLists], list[Effect]],
+        new_history: Callable[[], str],
     ) -> None:
         """``append_fetched`` checks and appends a batch, or raises PeerError. ``append_first`` begins the epoch."""
         self._replication, self._log, self.lead = replication, replication.log, lead
-        self._append_fetched, self._append_first = append_fetched, append_first
+        self._append_fetched, self._append_first, self._new_history = append_fetched, append_first, new_history
         self._node, self._voters = replication.settings.node, replication.settings.voter_list
         self._membership = self._log.membership  # the latest value, which may not be on disk yet
         self._source: Progress | None = None  # the worker whose records are being fetched
@@ -305,14 +307,23 @@ class Opening:
         if self._counts_partial:
             self._founding_sessions = {name: replication.workers[name].session for name in self._promises}
         prior = tuple(each for each in lists if each != self._voters)
-        effects = self._append_first(EpochLists(self._voters, prior, waived)) + replication.began()
         whole = [name for name, promise in self._promises.items() if not promise.partial]
         whole += [] if self._membership.partial else [self._node]
         at_risk = [*waived, *(each for each in lists if not has_majority(each, whole))]
+        history = self._history(may_lose_records=bool(at_risk))
+        effects = self._append_first(EpochLists(self._voters, prior, waived, history)) + replication.began()
         if at_risk and self.lead.accept_data_loss:
             text = voters_text.waived(at_risk, size=size, commit_size=log.commit_size)
             effects.append(Note("error", "data_loss_accepted", text, {"epoch": replication.epoch, "size": size}))
         return effects
+
+    def _history(self, *, may_lose_records: bool) -> str:
+        """Return the epoch's history. All committed logs of one history are prefixes of one log."""
+        log, replication = self._log, self._replication
+        if not log.history:
+            return self._new_history() if self.lead.is_upgraded or not replication.not_upgraded else ""
+        is_restored = replication.epoch - log.last_epoch >= EPOCHS_SKIPPED
+        return self._new_history() if may_lose_records or is_restored else log.history
 
     def _await_first_record(self, now: float) -> list[Effect]:
         log, workers = self._log, self._replication.workers.values()

@@ -77,6 +77,11 @@ class OwnLog:
         """The number of appended records, on disk or not."""
         return self.tree.size
 
+    @property
+    def history(self) -> str:
+        """The history of the last epoch; "" if it has none."""
+        return self.lists.history if self.lists else ""
+
     def appended(self, append: Append, tree: Tree) -> None:
         if append.batch.epoch > self.last_epoch:
             self.epoch_offset, self.lists = append.batch.first_offset, append.lists

@@ -16,6 +16,7 @@ from replicad.core.messages import Ack, Prepare, Promise, RootAnswer, Truncated,
 from replicad.core.ownlog import OwnLog
 from replicad.core.progress import Health, Lag, Phase, Progress
 from replicad.core.settings import CoreSettings
+from replicad.log.limits import FORMAT
 
 
 class Replication:
@@ -49,6 +50,12 @@ class Replication:
     def majority_heard_at(self) -> float:
         """Return when a majority was last heard, for a cluster of at least two voters."""
         return sorted((worker.heard_at for worker in self.voting), reverse=True)[self.settings.commit_quorum - 2]
+
+    @property
+    def not_upgraded(self) -> list[str]:
+        """The nodes, also those without a vote, that have not reported the current format to this master."""
+        formats = {self.settings.node: self.settings.format} | {name: w.format for name, w in self.workers.items()}
+        return [name for name, each in formats.items() if each < FORMAT]
 
     # --- progress ----------------------------------------------------------------------------------
 
@@ -145,6 +152,7 @@ class Replication:
         if effects or worker.partial or promise.partial:  # the acknowledgements may be those of another disk
             worker.acked_size = 0
         worker.promise, worker.phase, worker.partial = promise, Phase.HELD, promise.partial
+        worker.format = promise.format
         return effects + (self._begin_session(worker) if self.log.last_epoch == self.epoch else [])
 
     def feed(self) -> list[Effect]:

@@ -279,9 +279,8 @@ class Worker:
             return []
         self._promise_sent = True
         log = self.log
-        promise = Promise(
-            self.settings.node, log.last_epoch, log.tip, log.tree.root(), log.commit_size, log.membership.partial
-        )
+        position = (log.last_epoch, log.tip, log.tree.root(), log.commit_size)
+        promise = Promise(self.settings.node, *position, log.membership.partial, self.settings.format)
         self.state, self._detail = State.FOLLOWING, f"connected to master {self.master}, epoch {self.epoch}"
         fields: dict[str, object] = {"peer": self.master, "epoch": self.epoch, "size": log.tip}
         return [

@@ -212,6 +212,7 @@ class Node:
             self._live,
             self._runtime,
             node_state=self._node_state,
+            signer=lambda: self._signer,
             on_peer=self._on_peer,
             audit=self._audit,
             log=_log,

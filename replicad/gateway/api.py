@@ -25,6 +25,7 @@ from replicad.gateway.page import page_files
 from replicad.gateway.problems import HEADERS, MethodNotAllowed, RequestTimeout, json_response, problem, problem_json
 from replicad.gateway.settings import Settings
 from replicad.gateway.status import status_fields
+from replicad.log.checkpoint import to_base64
 from replicad.process.logger import get_logger
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.json_text import record_parts, to_json
@@ -36,7 +37,7 @@ SEND_TIMEOUT_S = 60.0  # for the client to read a response, or a part of a strea
 STATUS_TIMEOUT_S = 3.0  # to verify a token for the status, which must report an outage quickly
 WRITE_BYTES = 64 << 10  # of a response that are encoded and sent at a time
 
-_RECORD = "/v1/records/"
+_RECORD, _RECEIPT = "/v1/records/", "/v1/receipts/"  # an id follows
 _GET = ("GET", "HEAD")
 _PROBE = (*_GET, "OPTIONS")  # the default method of HAProxy's checks
 
@@ -65,6 +66,10 @@ class Api:
             "/v1/records": (_GET, self._list),
             _RECORD: (_GET, self._record),
             "/v1/stream": (_GET, self._stream),
+            "/v1/receipts": (_GET, self._receipt),
+            _RECEIPT: (_GET, self._receipt),
+            "/v1/checkpoint": (_GET, self._checkpoint),
+            "/v1/policy": (_GET, self._policy),
             "/v1/status": (_GET, self._status),
             "/livez": (_PROBE, self._live),
             "/readyz": (_PROBE, self._ready),
@@ -75,7 +80,7 @@ class Api:
         """Answer a request of this peer. The response is sent when this returns."""
         path = request.rel_url.raw_path
         try:
-            if (route := self._routes.get(_RECORD if path.startswith(_RECORD) else path)) is None:
+            if (route := self._routes.get(next(filter(path.startswith, (_RECORD, _RECEIPT)), path))) is None:
                 raise NotFound("the gateway does not have this path; see /openapi.json")
             methods, endpoint = route
             if request.method not in methods:
@@ -174,6 +179,29 @@ class Api:
             await _write(request, response, f"event: problem\ndata: {problem_json(_service_error(exc))}\n\n".encode())
         return await _end_stream(request, response)
 
+    async def _receipt(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        token, path = requests.token_of(request), request.rel_url.raw_path
+        wanted = requests.percent_decoded(path.removeprefix(_RECEIPT)) if path.startswith(_RECEIPT) else None
+        query = requests.receipt_request(request, wanted)
+        async with self._admitted(request, token, peer, self._payload_bytes):  # the node also sends the record
+            receipt = await self._cluster.receipt(token, query)
+        return await _send(request, _text_response(receipt))
+
+    async def _checkpoint(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        token, query = requests.token_of(request), requests.checkpoint_request(request)
+        async with self._admitted(request, token, peer):
+            found = await self._cluster.checkpoint(token, query)
+        # As in a request to a witness: C2SP tlog-witness, add-checkpoint.
+        proof = "".join(f"{to_base64(each)}\n" for each in found.consistency_proof)
+        head = f"old {query.old_size}\n{proof}\n" if "old_size" in request.query else ""
+        return await _send(request, _text_response(head + found.checkpoint))
+
+    async def _policy(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        token, cosigners = requests.token_of(request), requests.policy_cosigners(request)
+        async with self._admitted(request, token, peer):
+            policy = await self._cluster.policy(token, cosigners)
+        return await _send(request, _text_response(policy))
+
     async def _status(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token = requests.token_of(request)
         requests.no_query(request)
@@ -206,6 +234,10 @@ class Api:
             self._limits.request(token, peer, size_bytes, timeout_s=timeout_s),
         ):
             yield
+
+
+def _text_response(text: str) -> web.Response:
+    return web.Response(text=text, headers=HEADERS)
 
 
 async def _send_json(request: web.BaseRequest, parts: Iterable[str]) -> web.StreamResponse:

@@ -10,14 +10,15 @@ from contextlib import suppress
 
 from replicad.address import is_local
 from replicad.admin.status import Answer, survey
-from replicad.client import availability
-from replicad.client.connection import STATUS, Connection, Connections, first_ready
+from replicad.client import availability, proofs
+from replicad.client.connection import CHECKPOINT, RECEIPT, STATUS, Connection, Connections, first_ready
 from replicad.client.cursors import Range, Search
 from replicad.client.nodes import Nodes
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import RecordBatches, Status
 from replicad.errors import Applied, Forbidden, ServiceError, Unavailable
+from replicad.log.parsing import parse_peer
 from replicad.net.guard import AUTH_DELAY_S, LOCKED_OUT
 from replicad.process.logger import get_logger
 from replicad.v1 import log_pb2 as pb
@@ -122,6 +123,18 @@ class Cluster:
     async def list_records(self, token: str, request: pb.ListRequest) -> pb.ListResponse:
         """Return a page of records. Raises ServiceError."""
         return await self._nodes.page(request, token=token)
+
+    async def receipt(self, token: str, request: pb.ReceiptRequest) -> str:
+        """Return a receipt. Raises ServiceError."""
+        return parse_peer(pb.ReceiptResponse, await self._nodes.cosigned(RECEIPT, request, token=token)).receipt
+
+    async def checkpoint(self, token: str, request: pb.CheckpointRequest) -> pb.CheckpointResponse:
+        """Return a checkpoint. Raises ServiceError."""
+        return parse_peer(pb.CheckpointResponse, await self._nodes.cosigned(CHECKPOINT, request, token=token))
+
+    async def policy(self, token: str, cosigners: int) -> str:
+        """Return the policy. Raises ServiceError."""
+        return await proofs.policy(self._nodes, cosigners, token=token)
 
     def tail(self, token: str, wanted: Range) -> RecordBatches:
         """Yield each record once, in order, and an empty list about once a second. Raises ServiceError.

@@ -109,6 +109,71 @@ paths:
           content: {application/json: {schema: {$ref: "#/components/schemas/Record"}}}
         default: {$ref: "#/components/responses/Problem"}
 
+  /v1/receipts/{id}:
+    get:
+      operationId: receipt
+      summary: Get the receipt of the record with this id
+      description: >-
+        Needs the role reader, or writer for the caller's own records. Waits until the record is committed.
+      parameters:
+        - {name: id, in: path, required: true, schema: {type: string, minLength: 1}, example: order-17}
+        - {$ref: "#/components/parameters/cosigners"}
+        - {$ref: "#/components/parameters/timeout_ms"}
+        - {$ref: "#/components/parameters/bare"}
+      responses:
+        "200":
+          description: The receipt, in the format C2SP tlog-proof.
+          content: {text/plain: {schema: {type: string}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/receipts:
+    get:
+      operationId: receiptAtOffset
+      summary: Get the receipt of the record at an offset
+      description: >-
+        As for an id.
+      parameters:
+        - {name: offset, in: query, required: true, schema: {$ref: "#/components/schemas/Offset"}, example: 0}
+        - {$ref: "#/components/parameters/cosigners"}
+        - {$ref: "#/components/parameters/timeout_ms"}
+        - {$ref: "#/components/parameters/bare"}
+      responses:
+        "200":
+          description: The receipt, in the format C2SP tlog-proof.
+          content: {text/plain: {schema: {type: string}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/checkpoint:
+    get:
+      operationId: checkpoint
+      summary: Get a signed statement of the log's size and root
+      description: >-
+        Needs the role reader, admin or monitor. With `old_size`, the checkpoint follows the line `old N`, the hashes of
+        the consistency proof in base64, and an empty line.
+      parameters:
+        - {name: old_size, in: query, description: The size of an earlier checkpoint., schema: {$ref: "#/components/schemas/Offset"}}
+        - {$ref: "#/components/parameters/cosigners"}
+        - {$ref: "#/components/parameters/timeout_ms"}
+      responses:
+        "200":
+          description: The checkpoint, in the format C2SP tlog-checkpoint.
+          content: {text/plain: {schema: {type: string}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/policy:
+    get:
+      operationId: policy
+      summary: Get the public keys that verify receipts and checkpoints
+      description: >-
+        Needs any role of a client.
+      parameters:
+        - {$ref: "#/components/parameters/cosigners"}
+      responses:
+        "200":
+          description: The policy, in the format C2SP tlog-policy.
+          content: {text/plain: {schema: {type: string}}}
+        default: {$ref: "#/components/responses/Problem"}
+
   /v1/stream:
     get:
       operationId: stream
@@ -200,6 +265,21 @@ components:
       in: query
       description: Also return each new master's first record, and audit records. Without these, the offsets have gaps.
       schema: {type: boolean, default: false}
+    cosigners:
+      name: cosigners
+      in: query
+      description: How many voting nodes must cosign. The default is a majority.
+      schema: {type: integer, minimum: 1, maximum: 31}
+    timeout_ms:
+      name: timeout_ms
+      in: query
+      description: How long to wait for the cosignatures. The default is 20 seconds.
+      schema: {type: integer, minimum: 1, maximum: 60000}
+    bare:
+      name: bare
+      in: query
+      description: Leave out the salt. The receipt then proves neither payload nor headers.
+      schema: {type: boolean, default: false}
 
   responses:
     Problem:
@@ -271,6 +351,7 @@ components:
           description: How many more voters may fail; negative if too many have; null if no master reports it.
         cluster: {type: string}
         log_id: {type: string, description: It changes when the log is restored from a backup.}
+        origin: {type: string, description: The name of the log in checkpoints. Empty until all nodes have run release 0.4.}
         node: {type: string}
         version: {type: string}
         role: {$ref: "#/components/schemas/Role"}

@@ -21,6 +21,7 @@ from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.logins import REFUSAL
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import id_fault
+from replicad.log.voters import MAX_VOTERS
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
@@ -95,6 +96,40 @@ def tail_range(request: web.BaseRequest) -> Range:
     return Range((start or 0) if last is None else last + 1, filter=_filter(options, headers), follow=True)
 
 
+def receipt_request(request: web.BaseRequest, wanted_id: str | None) -> pb.ReceiptRequest:
+    """Return the request for the receipt of the record with this id; without one, of that at ``offset``."""
+    known = ("cosigners", "timeout_ms", "bare", *(["offset"] if wanted_id is None else []))
+    options, _ = _options(request.query.items(), known)
+    if not wanted_id and "offset" not in options:
+        raise BadRequest("the request names no record; use /v1/receipts/ID or /v1/receipts?offset=N")
+    return pb.ReceiptRequest(
+        id=wanted_id,
+        offset=_number(options, "offset"),
+        cosigners=_cosigners(options),
+        timeout_ms=_number(options, "timeout_ms", least=1, most=MAX_TIMEOUT_MS),
+        bare=_flag(options, "bare"),
+    )
+
+
+def checkpoint_request(request: web.BaseRequest) -> pb.CheckpointRequest:
+    """Return the request for a checkpoint."""
+    options, _ = _options(request.query.items(), ("old_size", "cosigners", "timeout_ms"))
+    return pb.CheckpointRequest(
+        old_size=_number(options, "old_size"),
+        cosigners=_cosigners(options),
+        timeout_ms=_number(options, "timeout_ms", least=1, most=MAX_TIMEOUT_MS),
+    )
+
+
+def policy_cosigners(request: web.BaseRequest) -> int:
+    """Return how many cosignatures the policy must require; 0 for a majority."""
+    return _cosigners(_options(request.query.items(), ("cosigners",))[0])
+
+
+def _cosigners(options: Mapping[str, str]) -> int:
+    return _number(options, "cosigners", least=1, most=MAX_VOTERS) or 0
+
+
 def no_query(request: web.BaseRequest) -> None:
     """Check that the request has no query."""
     if request.query:
@@ -110,7 +145,7 @@ def percent_decoded(text: str) -> str:
 
 
 def _options(
-    given: Iterable[tuple[str, str]], known: tuple[str, ...], repeatable: str
+    given: Iterable[tuple[str, str]], known: tuple[str, ...], repeatable: str | None = None
 ) -> tuple[dict[str, str], list[str]]:
     """Return the ``known`` options by name, and all values of the option ``repeatable``."""
     options, values = {}, []
@@ -122,7 +157,8 @@ def _options(
         elif name in known and name not in options:
             options[name] = value
         else:
-            raise BadRequest(f"{name[:32]!r} is unknown or repeated; the options are {', '.join(known)}, {repeatable}")
+            names = ", ".join(filter(None, (*known, repeatable)))
+            raise BadRequest(f"{name[:32]!r} is unknown or repeated; the options are {names}")
     return options, values
 
 
@@ -145,16 +181,20 @@ def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int 
 
 
 def _filter(options: Mapping[str, str], headers: Iterable[str]) -> Filter:
-    if (system := options.get("include_system", "false")) not in ("true", "false"):
-        raise BadRequest(f"include_system is {system[:32]!r}; give true or false")
     return Filter.of(
         id=options.get("id"),
         author=options.get("author"),
         headers=_pairs(headers),
         since=_time(options, "since"),
         until=_time(options, "until"),
-        include_system=system == "true",
+        include_system=_flag(options, "include_system"),
     )
+
+
+def _flag(options: Mapping[str, str], name: str) -> bool:
+    if (text := options.get(name, "false")) not in ("true", "false"):
+        raise BadRequest(f"{name} is {text[:32]!r}; give true or false")
+    return text == "true"
 
 
 def _time(options: Mapping[str, str], name: str) -> datetime | None:

@@ -14,7 +14,7 @@ def status_fields(answers: Mapping[str, Answer]) -> dict[str, object]:
     first = next(answer for answer in answers.values() if isinstance(answer, Status))
     rows = rows_of(answers)
     master, verdict = open_master(rows), verdict_of(rows)
-    names = ("cluster", "log_id", "node", "version", "role", "size", "commit_size", "master")
+    names = ("cluster", "log_id", "origin", "node", "version", "role", "size", "commit_size", "master")
     return {
         **asdict(verdict),
         "accepts_posts": verdict.accepts_posts,

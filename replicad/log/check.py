@@ -11,11 +11,12 @@ from replicad.log.keyring import Keyring
 from replicad.log.record import (
     LEAF_HEAD,
     LEAF_POSITION,
-    LEAF_VERSION,
     NO_HEADERS,
+    NO_HEADERS_DIGEST,
     SALT_BYTES,
     Records,
     epoch_record_id,
+    headers_digest,
 )
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import EpochLists, parse_lists
@@ -90,20 +91,19 @@ def check_records(batch: Batch, records: Records) -> list[str]:
     salts, unpack, position, head = records.salts, LEAF_HEAD.unpack_from, LEAF_POSITION.pack, LEAF_HEAD.size
     epoch, time_ms, offset, salt_at = batch.epoch, batch.time_ms, batch.first_offset, 0
     headers = records.headers or [NO_HEADERS] * batch.count
-    last_headers, last_digest = NO_HEADERS, sha256(NO_HEADERS).digest()
+    version = 2 if records.leaves[0].startswith(b"\x02") else 1  # of all leaves
     for leaf, payload, encoded_headers in zip(records.leaves, records.payloads, headers, strict=True):
-        if len(leaf) < head or not leaf.startswith(position(LEAF_VERSION, epoch, offset, time_ms)):
+        if len(leaf) < head or not leaf.startswith(position(version, epoch, offset, time_ms)):
             raise PeerError(
                 "leaf", f"the leaf at offset {offset} has another version, epoch, offset or time than its batch"
             )
-        _, _, _, _, length, payload_digest, headers_digest, id_length, author_length = unpack(leaf)
+        _, _, _, _, length, payload_digest, digest, id_length, author_length = unpack(leaf)
         if len(leaf) != head + id_length + author_length or not id_length:
             raise PeerError("leaf", f"the leaf at offset {offset} has {len(leaf)} bytes, which does not match its head")
-        if length != len(payload) or sha256(salts[salt_at : salt_at + SALT_BYTES] + payload).digest() != payload_digest:
+        salt = salts[salt_at : salt_at + SALT_BYTES]
+        if length != len(payload) or sha256(salt + payload).digest() != payload_digest:
             raise PeerError("payload", f"the payload at offset {offset} does not match its hash")
-        if encoded_headers != last_headers:
-            last_headers, last_digest = encoded_headers, sha256(encoded_headers).digest()
-        if headers_digest != last_digest:
+        if digest != (headers_digest(version, salt, encoded_headers) if encoded_headers else NO_HEADERS_DIGEST):
             raise PeerError("headers", f"the headers at offset {offset} do not match their hash")
         try:
             ids.append(leaf[head : head + id_length].decode("ascii"))

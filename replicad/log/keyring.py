@@ -81,3 +81,13 @@ def _refusal(batch: Batch, statement: bytes, keys: Sequence[NodeKey]) -> PeerErr
         " if it lost its old key, add the old public key to its former_keys"
     )
     return PeerError("signature", text)
+
+
+class NoKeyring(Keyring):
+    """Accepts every signature. For a copy of the log that a checkpoint proves: its root covers all records."""
+
+    def __init__(self) -> None:
+        super().__init__({})
+
+    def check(self, batch: Batch, statement: bytes) -> None:
+        pass

@@ -4,3 +4,8 @@ MAX_INT64 = (1 << 63) - 1  # the largest offset, size, epoch or time in ms: the 
 MAX_UINT32 = (1 << 32) - 1  # the largest timeout in ms that a request can carry
 MAX_PAYLOAD_BYTES = 64 << 20  # the largest limits.payload: a node holds several copies of a payload in memory
 LEVELS = ("committed", "local", "linearizable")  # of a read; a tail has only the first two
+FORMAT = 2  # of the log, as a node reports it: it knows histories and leaves of version 2. Release 0.3 reports none
+
+#: Epochs that a restored node skips. The cluster may have used some after the backup, and other records must not get
+#: the same epoch. A master uses one epoch at each start, so this number is enough for years.
+EPOCHS_SKIPPED = 1_000_000

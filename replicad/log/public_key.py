@@ -2,6 +2,7 @@
 
 A line is NAME+HHHHHHHH+BASE64(0x01 || 32-byte Ed25519 key), where HHHHHHHH, the key id, is the first 4 bytes of
 SHA-256(NAME || 0x0A || 0x01 || key) in lower-case hex. Source: C2SP signed-note, golang.org/x/mod/sumdb/note.
+A key for cosignatures has the type 0x04 instead of 0x01 (C2SP tlog-cosignature).
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from replicad.errors import KeyFileError
 
 ED25519 = b"\x01"  # the signature type byte of C2SP signed notes
+COSIGNATURE = b"\x04"  # the same for cosignature/v1, which is Ed25519 with a time
 KEY_BYTES = 32
 KEY_ID_BYTES = 4
 LINE_CHARS = 512  # a node's name has at most 64; another log's name is a URL
@@ -35,6 +37,7 @@ class Verifier:
     name: str
     key_id: bytes
     line: str
+    public_key: bytes = field(repr=False)
     _public: Ed25519PublicKey = field(repr=False, compare=False)
 
     def verify(self, signature: bytes, statement: bytes) -> bool:
@@ -46,7 +49,7 @@ class Verifier:
         return True
 
 
-def make_verifier(name: str, public_key: bytes) -> Verifier:
+def make_verifier(name: str, public_key: bytes, kind: bytes = ED25519) -> Verifier:
     """Return the verifier for a raw 32-byte Ed25519 key. Raises KeyFileError if the key or the name is invalid."""
     if not name or "+" in name or not name.isprintable() or any(c.isspace() for c in name):
         raise KeyFileError("invalid name of a key: it must not be empty and must not contain a space or '+'")
@@ -54,13 +57,13 @@ def make_verifier(name: str, public_key: bytes) -> Verifier:
         public = Ed25519PublicKey.from_public_bytes(public_key)
     except (ValueError, UnsupportedAlgorithm) as exc:
         raise KeyFileError(f"not an Ed25519 public key: {len(public_key)} bytes, {KEY_BYTES} expected") from exc
-    typed_key = ED25519 + public_key
+    typed_key = kind + public_key
     key_id = hashlib.sha256(name.encode() + b"\n" + typed_key).digest()[:KEY_ID_BYTES]
     line = f"{name}+{key_id.hex()}+{base64.b64encode(typed_key).decode()}"
-    return Verifier(name=name, key_id=key_id, line=line, _public=public)
+    return Verifier(name=name, key_id=key_id, line=line, public_key=public_key, _public=public)
 
 
-def parse_vkey(line: str) -> Verifier:
+def parse_vkey(line: str, kind: bytes = ED25519) -> Verifier:
     """Parse a vkey line. White space around it is ignored.
 
     Raises KeyFileError, which never quotes the line: it may be a private key, pasted by mistake.
@@ -76,9 +79,9 @@ def parse_vkey(line: str) -> Verifier:
         typed_key = base64.b64decode(encoded, validate=True)
     except (binascii.Error, ValueError) as exc:
         raise KeyFileError(f"the last part is not base64; {_FORM}") from exc
-    if typed_key[:1] != ED25519:
-        raise KeyFileError("the key type is not 0x01 (Ed25519), the only one supported")
-    verifier = make_verifier(name, typed_key[1:])
+    if typed_key[:1] != kind:
+        raise KeyFileError(f"the key type is not 0x{kind.hex()} (Ed25519), the only one supported")
+    verifier = make_verifier(name, typed_key[1:], kind)
     if verifier.key_id.hex() != key_id:
         raise KeyFileError(
             "the key id does not match the name and key: a character is missing or wrong; copy the line again"

@@ -1,7 +1,9 @@
 """Messages, records and leaves. A leaf is the part of a record that the Merkle tree is built over.
 
 A leaf, big-endian: version u8, epoch u64, offset u64, time u64 (ms since 1970 UTC), payload length u32, SHA-256(salt ||
-payload), SHA-256(headers), id length u8, author length u8, id, author. Leaves are stored and sent as these bytes and
+payload), :func:`headers_digest`, id length u8, author length u8, id, author.
+
+Leaves are stored and sent as these bytes and
 never encoded again. The payload is stored beside the leaf, so that leaves stay small, and a payload could be erased
 without changing the tree.
 """
@@ -15,7 +17,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from typing import NamedTuple
 
-LEAF_VERSION = 1
+LEAF_VERSIONS = (1, 2)  # a master writes 2 if its epoch has a history; release 0.3 knows only 1
 SALT_BYTES = 16  # per record, so that a short payload cannot be guessed from its digest
 MAX_ID_BYTES = 128
 MAX_AUTHOR_BYTES = 255  # one length byte
@@ -65,14 +67,14 @@ class Leaf(NamedTuple):
 
 
 def parse_leaf(leaf: bytes) -> Leaf:
-    """Parse a leaf. Raises ValueError if the bytes are not exactly one leaf of version 1."""
+    """Parse a leaf. Raises ValueError if the bytes are not exactly one leaf of a known version."""
     if len(leaf) < LEAF_HEAD.size:
         raise ValueError(f"leaf of {len(leaf)} bytes is shorter than its head of {LEAF_HEAD.size}")
     version, epoch, offset, time_ms, length, payload_digest, headers_digest, id_len, author_len = LEAF_HEAD.unpack_from(
         leaf
     )
-    if version != LEAF_VERSION:
-        raise ValueError(f"leaf version {version} is not supported, only {LEAF_VERSION}")
+    if version not in LEAF_VERSIONS:
+        raise ValueError(f"leaf version {version} is not supported, only 1 and 2")
     end_of_id = LEAF_HEAD.size + id_len
     if len(leaf) != end_of_id + author_len:
         raise ValueError(f"leaf of {len(leaf)} bytes, but its head declares {end_of_id + author_len}")
@@ -92,6 +94,13 @@ def parse_leaf(leaf: bytes) -> Leaf:
 def payload_digest(salt: bytes, payload: bytes) -> bytes:
     """Return the payload digest of a leaf: SHA-256(salt || payload)."""
     return sha256(salt + payload).digest()
+
+
+def headers_digest(version: int, salt: bytes, headers: bytes) -> bytes:
+    """Return the digest of encoded headers in a leaf. From version 2 on it has the salt, so nobody can test a guess."""
+    if not headers:
+        return NO_HEADERS_DIGEST
+    return sha256(headers if version == 1 else salt + headers).digest()
 
 
 def encode_headers(headers: Mapping[str, str]) -> bytes:

@@ -8,7 +8,7 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from replicad.log.batch import Append, Batch, signed_bytes
-from replicad.log.record import LEAF_HEAD, LEAF_VERSION, NO_HEADERS, NO_HEADERS_DIGEST, SALT_BYTES, Messages, Records
+from replicad.log.record import LEAF_HEAD, NO_HEADERS, NO_HEADERS_DIGEST, SALT_BYTES, Messages, Records, headers_digest
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import EpochLists
 
@@ -31,16 +31,24 @@ class Sealer:
     random_bytes: Callable[[int], bytes]
 
     def seal(
-        self, parts: Sequence[Part], *, tree: Tree, epoch: int, time_ms: int, lists: EpochLists | None = None
+        self,
+        parts: Sequence[Part],
+        *,
+        tree: Tree,
+        epoch: int,
+        time_ms: int,
+        lists: EpochLists | None = None,
+        version: int = 1,
     ) -> Append:
         """Return the next batch, with the parts' messages from offset ``tree.size`` on. Appends them to ``tree``.
 
         ``lists`` are the lists of voters in the batch's first record, if that is an epoch's first record.
+        ``version`` is that of the leaves.
         """
         first_offset = tree.size
         count = sum(len(part.messages) for part in parts)
         salts = self.random_bytes(SALT_BYTES * count)
-        records = _records(parts, salts, first_offset=first_offset, epoch=epoch, time_ms=time_ms)
+        records = _records(parts, salts, first_offset=first_offset, epoch=epoch, time_ms=time_ms, version=version)
         tiles = tree.append(leaf_hashes(records.leaves))
         signed_fields = (epoch, first_offset, count, time_ms, tree.root(), self.signer)
         signature = self.sign(signed_bytes(Batch(*signed_fields, b"", b""), cluster=self.cluster))
@@ -48,7 +56,9 @@ class Sealer:
         return Append(batch, [message_id for part in parts for message_id in part.messages.ids], tiles, lists)
 
 
-def _records(parts: Sequence[Part], salts: bytes, *, first_offset: int, epoch: int, time_ms: int) -> Records:
+def _records(
+    parts: Sequence[Part], salts: bytes, *, first_offset: int, epoch: int, time_ms: int, version: int
+) -> Records:
     """Return the records of all parts. This loop is most of the master's cost per message."""
     payloads: list[bytes] = []
     headers: list[bytes] = []
@@ -60,20 +70,20 @@ def _records(parts: Sequence[Part], salts: bytes, *, first_offset: int, epoch: i
     for messages, author_name in parts:
         author = author_name.encode()
         author_length = len(author)
-        part_headers = messages.headers or [NO_HEADERS] * len(messages) if with_headers else ()
-        digests = [sha256(h).digest() for h in part_headers] if with_headers else [NO_HEADERS_DIGEST] * len(messages)
-        for message_id, payload, headers_digest in zip(messages.ids, messages.payloads, digests, strict=True):
-            digest = sha256(salts[salt_at : salt_at + SALT_BYTES] + payload).digest()
+        part_headers = messages.headers or [NO_HEADERS] * len(messages)
+        for message_id, payload, encoded in zip(messages.ids, messages.payloads, part_headers, strict=True):
+            salt = salts[salt_at : salt_at + SALT_BYTES]
+            digest = sha256(salt + payload).digest()
             name = message_id.encode()
             leaves.append(
                 pack(
-                    LEAF_VERSION,
+                    version,
                     epoch,
                     offset,
                     time_ms,
                     len(payload),
                     digest,
-                    headers_digest,
+                    headers_digest(version, salt, encoded) if encoded else NO_HEADERS_DIGEST,
                     len(name),
                     author_length,
                 )
@@ -83,5 +93,5 @@ def _records(parts: Sequence[Part], salts: bytes, *, first_offset: int, epoch: i
             offset += 1
             salt_at += SALT_BYTES
         payloads += messages.payloads
-        headers += part_headers
+        headers += part_headers if with_headers else ()
     return Records(leaves, salts, payloads, headers)

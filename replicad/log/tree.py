@@ -5,7 +5,8 @@ SHA-256(""). A node is identified by (level, index): it covers the leaves from i
 including, (index + 1) * 2**level.
 
 The hashes at the right edge are enough to append and to compute the current root (:class:`Tree`). Complete hashes are
-stored in tiles of 256, as in C2SP tlog-tiles. :func:`root_at` computes earlier roots from them.
+stored in tiles of 256, as in C2SP tlog-tiles. :func:`root_at` computes earlier roots from them, and
+:func:`inclusion_proof` and :func:`consistency_proof` the proofs of RFC 9162, sections 2.1.3 and 2.1.4.
 """
 
 from __future__ import annotations
@@ -175,9 +176,77 @@ def tile_of(level: int, index: int) -> tuple[int, int]:
 
 def root_at(hashes: Hashes, size: int) -> bytes:
     """Return the root of the tree's first ``size`` leaves."""
-    peaks, start = [], 0
-    while start < size:
-        level = (size - start).bit_length() - 1
+    return _root_of(hashes, 0, size)
+
+
+def _root_of(hashes: Hashes, start: int, stop: int) -> bytes:
+    """Return the root of the subtree with the leaves ``start`` to ``stop - 1``."""
+    peaks = []
+    while start < stop:
+        level = (stop - start).bit_length() - 1
         peaks.append(hashes(level, start >> level))
         start += 1 << level
     return _fold(reversed(peaks))
+
+
+def _siblings(index: int, size: int) -> list[tuple[int, int]]:
+    """Return the leaves (start, stop) of each subtree beside the path from leaf ``index`` up to the root."""
+    siblings, start, stop = [], 0, size
+    while stop - start > 1:
+        split = start + (1 << ((stop - start - 1).bit_length() - 1))
+        siblings.append((split, stop) if index < split else (start, split))
+        start, stop = (start, split) if index < split else (split, stop)
+    return siblings[::-1]
+
+
+def inclusion_proof(hashes: Hashes, index: int, size: int) -> list[bytes]:
+    """Return the proof that leaf ``index`` is in the tree of ``size`` leaves: hashes from its sibling upwards."""
+    invariant(0 <= index < size, f"no leaf {index} in a tree of {size}")
+    return [_root_of(hashes, *each) for each in _siblings(index, size)]
+
+
+def is_included(leaf: bytes, proof: Sequence[bytes], *, index: int, size: int, root: bytes) -> bool:
+    """Return whether the proof shows this leaf at ``index`` in the tree with this size and root."""
+    siblings = _siblings(index, size)
+    if not 0 <= index < size or not _has_hashes(proof, len(siblings)):
+        return False
+    node = leaf_hash(leaf)
+    for (start, _), sibling in zip(siblings, proof, strict=True):
+        node = node_hash(sibling, node) if start < index else node_hash(node, sibling)
+    return node == root
+
+
+def _consistency_subtrees(old_size: int, size: int) -> list[tuple[int, int]]:
+    """Return the last complete subtree of the old tree, and the subtrees beside its path to the new root."""
+    width = old_size & -old_size
+    return [(old_size - width, old_size), *_siblings(old_size - 1, size)[width.bit_length() - 1 :]]
+
+
+def consistency_proof(hashes: Hashes, old_size: int, size: int) -> list[bytes]:
+    """Return the proof that the tree of ``size`` leaves begins with that of ``old_size``; none for equal sizes."""
+    invariant(0 < old_size <= size, f"no consistency proof from size {old_size} to {size}")
+    if old_size == size:
+        return []
+    subtrees = _consistency_subtrees(old_size, size)
+    return [_root_of(hashes, *each) for each in subtrees if each != (0, old_size)]  # the verifier has the old root
+
+
+def is_consistent(proof: Sequence[bytes], *, old_size: int, old_root: bytes, size: int, root: bytes) -> bool:
+    """Return whether the proof shows that the new tree begins with the old one. An empty old tree proves nothing."""
+    if not 0 < old_size < size:
+        return 0 < old_size == size and not proof and old_root == root
+    first, *siblings = _consistency_subtrees(old_size, size)
+    nodes = [old_root, *proof] if first == (0, old_size) else proof
+    if not _has_hashes(nodes, 1 + len(siblings)):
+        return False
+    old = new = nodes[0]
+    for (start, _), sibling in zip(siblings, nodes[1:], strict=True):
+        if start < old_size:
+            old, new = node_hash(sibling, old), node_hash(sibling, new)
+        else:
+            new = node_hash(new, sibling)
+    return (old, new) == (old_root, root)
+
+
+def _has_hashes(proof: Sequence[bytes], count: int) -> bool:
+    return len(proof) == count and all(len(each) == HASH_BYTES for each in proof)

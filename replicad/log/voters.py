@@ -18,6 +18,7 @@ VoterList = tuple[str, ...]  # node names: sorted, no duplicates
 MAX_VOTERS = 31  # the limit for nodes in a config
 MAX_PRIOR = 16  # each one needs a quorum of its own; a real change of voters leaves one or two
 MAX_IN_FORCE = MAX_PRIOR + 1
+HISTORY_BYTES = 8  # random
 MAX_LISTS_BYTES = 65_536  # the longest valid payload has 36 KB
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}")  # the same as in a config
@@ -35,7 +36,7 @@ def has_majority(voters: VoterList, nodes: Container[str]) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class EpochLists:
-    """The lists of voters in an epoch's first record.
+    """The lists of voters in an epoch's first record, and the history to which the epoch belongs.
 
     ``prior`` and ``waived`` are sorted. No list is in both or twice in one of them, and ``voters`` is in neither.
     """
@@ -43,6 +44,7 @@ class EpochLists:
     voters: VoterList  # those of the epoch's master
     prior: tuple[VoterList, ...] = ()  # earlier lists that may still have been in force when the epoch began
     waived: tuple[VoterList, ...] = ()  # the same, but without a quorum: an operator accepted data loss
+    history: str = ""  # 16 hex digits, new whenever committed records may be lost; "" while a node runs release 0.3
 
     def encode(self) -> bytes:
         """Return the record's payload: compact ASCII JSON with the keys in this order, without empty lists."""
@@ -51,6 +53,8 @@ class EpochLists:
             fields["prior"] = self.prior
         if self.waived:
             fields["waived"] = self.waived
+        if self.history:
+            fields["history"] = self.history
         return json.dumps(fields, separators=(",", ":")).encode("ascii")
 
 
@@ -67,10 +71,14 @@ def parse_lists(payload: bytes) -> EpochLists | None:
         fields = json.loads(payload)
     except (ValueError, RecursionError) as exc:
         raise ValueError("not valid JSON") from exc
-    if not isinstance(fields, dict) or not {"voters"} <= fields.keys() <= {"voters", "prior", "waived"}:
-        raise ValueError("not an object with the key voters and, optionally, prior and waived")
+    if not isinstance(fields, dict) or not {"voters"} <= fields.keys() <= {"voters", "prior", "waived", "history"}:
+        raise ValueError("not an object with the key voters and, optionally, prior, waived and history")
     voters = _voter_list(fields["voters"])
-    lists = EpochLists(voters, *(_voter_lists(fields.get(key, []), key) for key in ("prior", "waived")))
+    prior, waived = (_voter_lists(fields.get(key, []), key) for key in ("prior", "waived"))
+    history = fields.get("history", "")
+    if not isinstance(history, str) or not re.fullmatch("([0-9a-f]{16})?", history):
+        raise ValueError("history is not 16 hex digits")
+    lists = EpochLists(voters, prior, waived, history)
     others = [*lists.prior, *lists.waived]
     if len(others) > MAX_PRIOR:
         raise ValueError(f"{len(others)} lists in prior and waived, at most {MAX_PRIOR} are allowed")

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from math import inf
 
-from replicad.errors import DamagedError
+from replicad.errors import DamagedError, TreeDamagedError
 from replicad.process.logger import Logger
 
 _NO_OFFSET = -1  # damage outside of any record
@@ -20,6 +20,7 @@ class Damage:
         self._log, self._changed = log, changed
         self._found: dict[int, str] = {}
         self.noticed = asyncio.Event()
+        self.scrubs_needed = 0  # at once, for a damaged tree: one repairs it, and the next one clears the damage
 
     @property
     def offsets(self) -> list[int]:
@@ -43,6 +44,8 @@ class Damage:
             return
         self._found[offset] = str(fault)
         remedy = "the node replaces it with another node's copy if there is one"
+        if isinstance(fault, TreeDamagedError):
+            self.scrubs_needed = 2
         if fault.offset is None:
             remedy = "if the scrub cannot repair it, stop the node and run `replicad-cli rebuild`"
         text = f"{fault}; the node does not serve these records; {remedy}"

@@ -69,6 +69,7 @@ from replicad.core.worker import Worker
 from replicad.errors import DamagedError, DiskFullError, ExcludedError, OutcomeUnknown, Unavailable
 from replicad.log.batch import Batch
 from replicad.log.body import decode_records
+from replicad.log.checkpoint import origin_of
 from replicad.log.record import SALT_BYTES, Messages, Records
 from replicad.log.results import FrameResult
 from replicad.net.event_loop import TICK_S
@@ -95,6 +96,12 @@ RoleChange = Lead | Follow
 def role_of(machine: Machine) -> str:
     """Return the current role, which may differ from the configured one."""
     return "worker" if isinstance(machine, Worker) else "master"
+
+
+def origin_at(machine: Machine) -> str:
+    """Return the origin of this node's log; "" while it has no history."""
+    log = machine.log
+    return log.history and origin_of(machine.settings.cluster, log.membership.log_id, log.history)
 
 
 def waits_for_next_machine(event: Event, former: Machine) -> bool:

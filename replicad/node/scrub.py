@@ -58,7 +58,9 @@ class Scrubber:
             await self._sleep_until(since + min(wait_s, self._live.config.timeouts.scrub_interval_s))
             await self._repair_all()
             interval_s = self._live.config.timeouts.scrub_interval_s
-            if self._live.config.limits.scrub_rate and loop.time() >= since + min(wait_s, interval_s):
+            is_due = self._damage.scrubs_needed or loop.time() >= since + min(wait_s, interval_s)
+            if self._live.config.limits.scrub_rate and is_due:
+                self._damage.scrubs_needed = max(0, self._damage.scrubs_needed - 1)
                 await self._recording_damage(self._scrub())
                 since, wait_s = loop.time(), float("inf")
 
@@ -80,7 +82,7 @@ class Scrubber:
 
     async def _sleep_until(self, due: float) -> None:
         """Sleep until ``due``, new damage, a change of the config, or the next retry of failed repairs."""
-        left_s = due - asyncio.get_running_loop().time()
+        left_s = 0.0 if self._damage.scrubs_needed else due - asyncio.get_running_loop().time()
         wait_s = max(0.0, left_s) if self._live.config.limits.scrub_rate else None
         if self._damage.offsets:
             wait_s = min(RETRY_S, RETRY_S if wait_s is None else wait_s)

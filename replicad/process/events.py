@@ -231,6 +231,9 @@ EVENTS: dict[str, EventKind] = {
         "f167fa0177d74a8baff0ce89823e51a2",
         "Another program keeps a long read transaction open on the database, so its write-ahead log only grows.",
     ),
+    "wrong_cosignature": EventKind(
+        "a60c12568ff840e78485371e191b98c8", "A node has cosigned another log, or with an unknown key.", repeats=True
+    ),
     "no_file_descriptors": EventKind(
         "cda3b37fb9ab42458c772ad21ee35b9c",
         "The process has no free file descriptor, so it accepts no new connections.",

@@ -1,10 +1,12 @@
-"""Creates the keyring that verifies batches, from the public keys in a config."""
+"""Create the keyring that verifies batches, and the policy that verifies checkpoints, from the keys in a config."""
 
 from __future__ import annotations
 
 from replicad.config.model import Config, Node
 from replicad.log.keyring import Keyring, NodeKey
-from replicad.log.public_key import parse_vkey
+from replicad.log.policy import policy_text
+from replicad.log.public_key import Verifier, parse_vkey
+from replicad.log.voters import VoterList, commit_quorum
 
 
 def node_key(line: str, until: int | None = None) -> NodeKey:
@@ -28,3 +30,15 @@ def keys_by_node(config: Config) -> dict[str, list[NodeKey]]:
 def keyring_of(config: Config) -> Keyring:
     """Return the keyring of all nodes in a config."""
     return Keyring(keys_by_node(config))
+
+
+def current_keys(node: Node) -> list[Verifier]:
+    """Return the keys with which a node may sign today: more than one during a rotation."""
+    former = [each.public_key for each in node.former_keys if each.until is None]
+    return [parse_vkey(line) for line in (node.public_key, *former)]
+
+
+def policy_of(config: Config, origin: str, *, voters: VoterList = (), cosigners: int = 0) -> str:
+    """Return the policy for a log of this cluster. By default it requires a majority of the config's voters."""
+    keys = {node.name: current_keys(node) for node in config.nodes if (node.name in voters if voters else node.voter)}
+    return policy_text(origin, config.cluster, keys, cosigners=cosigners or commit_quorum(len(keys)))

@@ -30,6 +30,9 @@ RULES: Mapping[str, Rule] = {
     "/replicad.v1.Log/Tail": (Role.READER,),
     "/replicad.v1.Log/Outcome": (Role.READER,),
     "/replicad.v1.Log/Status": (Role.READER, Role.ADMIN, Role.MONITOR),
+    "/replicad.v1.Log/Receipt": (Role.READER, Role.WRITER),  # a writer only for its own records
+    "/replicad.v1.Log/Checkpoint": (Role.READER, Role.ADMIN, Role.MONITOR),
+    "/replicad.v1.Log/Policy": (Role.READER, Role.WRITER, Role.ADMIN, Role.MONITOR),
     "/replicad.wire.v1.Log/PostStream": WRITERS,
     "/replicad.wire.v1.Log/List": (Role.READER,),
     "/replicad.wire.v1.Log/Tail": (Role.READER,),
@@ -42,6 +45,8 @@ RULES: Mapping[str, Rule] = {
     "/replicad.wire.v1.Replication/Batches": NODES,
     "/replicad.wire.v1.Replication/End": NODES,
     "/replicad.wire.v1.Replication/Audit": NODES,
+    "/replicad.wire.v1.Replication/Cosign": NODES,
+    "/replicad.wire.v1.Replication/Checkpoint": NODES,
     "/grpc.health.v1.Health/Check": OPEN,
     "/grpc.health.v1.Health/Watch": OPEN,
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": OPEN,

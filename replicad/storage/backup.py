@@ -1,6 +1,7 @@
 """Back up a node's log to one file while the daemon runs.
 
-Every batch passes the checks of a worker, so a new backup is valid. The file appears complete or not at all.
+Every batch passes the checks of a worker, so a new backup is undamaged. With a checkpoint, it has exactly the
+records that the checkpoint proves. The file appears complete or not at all.
 
 SQLite's online backup is not suitable: it restarts whenever the daemon commits between two steps, so it never ends
 under load. In a single transaction it would prevent checkpoints, and eventually block the daemon. Instead, this module
@@ -13,6 +14,7 @@ import contextlib
 import os
 import shutil
 import stat
+import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -23,6 +25,7 @@ from replicad.errors import DamagedError, DataDirectoryError, DiskFullError, Pee
 from replicad.files import sync_directory
 from replicad.log.batch import Append
 from replicad.log.check import check_batch
+from replicad.log.checkpoint import Checkpoint, cluster_of, origin_of
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
 from replicad.storage import schema
@@ -33,6 +36,7 @@ from replicad.storage.sqlite import SqliteStore
 
 #: The size of one read and one transaction. It keeps the disk busy for about 20 ms, which may delay a daemon's commit.
 STEP_BYTES = 4 << 20
+CATCH_UP_S, POLL_S = 5.0, 0.05  # a worker in sync lags by less than two seconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,15 +51,20 @@ class Backup:
     commit_size: int  # the number of records that were known to be committed
     last_epoch: int
     root: bytes
+    checkpoint: Checkpoint | None  # that is stored in it
 
 
-def back_up(data_dir: Path, target: Path, *, cluster: str, keyring: Keyring) -> Backup:
+def back_up(
+    data_dir: Path, target: Path, *, cluster: str, keyring: Keyring, checkpoint: Checkpoint | None = None
+) -> Backup:
     """Copy the current log in ``data_dir`` to the new file ``target`` (mode 0600, synced).
+
+    ``checkpoint`` must be verified. It is left out if the node does not get its records within CATCH_UP_S.
 
     Works with and without a running daemon. The next backup of the same node to the same directory deletes the files of
     an interrupted one. Raises DataDirectoryError if there is no log, it is of another cluster, or ``target`` exists or
-    cannot be created; DamagedError if a batch is not valid, or the log was truncated meanwhile; DiskFullError;
-    DiskFailedError.
+    cannot be created; DamagedError if a batch is not valid, or the log contradicts the checkpoint or was truncated
+    meanwhile; DiskFullError; DiskFailedError.
     """
     path = schema.existing_database(data_dir)
     if os.path.lexists(target):
@@ -65,7 +74,8 @@ def back_up(data_dir: Path, target: Path, *, cluster: str, keyring: Keyring) -> 
             reader.prepare(1)
         with reader.snapshot() as connection:
             node = schema.read_meta(connection, path, cluster=cluster).get("node", "")
-        begin, _ = _read_state(reader)
+        checkpoint = checkpoint if checkpoint and _has_records_of(reader, checkpoint) else None
+        begin = checkpoint.size if checkpoint else _read_state(reader)[0]
         check_free_space(path, target.parent, remedy="free some space, or use another --out")
         with draft_directory(target.parent / f".replicad-backup-{cluster}-{node}.unfinished") as draft:
             store = SqliteStore(draft, cluster=cluster, node=node)
@@ -75,14 +85,43 @@ def back_up(data_dir: Path, target: Path, *, cluster: str, keyring: Keyring) -> 
                 end, state = _read_state(reader)  # again, so that the promise is not below the copied epochs
                 if end < begin or reader.root_at(begin) != tree.root():
                     raise _truncated(begin)
-                commit_size = min(state.commit_size, begin)
+                if checkpoint and checkpoint.root != tree.root():
+                    raise DamagedError(
+                        f"the first {begin} records of this node contradict the cluster's checkpoint, so they were not"
+                        " backed up: run `replicad-cli status`, and back up another node"
+                    )
+                commit_size = begin if checkpoint else min(state.commit_size, begin)
                 store.set_promise(state.promised_epoch, state.promised_to, state.membership)
                 store.set_commit_size(commit_size)
             finished = schema.database_path(draft)
+            if checkpoint:
+                _store_checkpoint(finished, checkpoint)
             sync_closed(finished)
             file_bytes = finished.stat().st_size
             _publish(finished, target)
-    return Backup(target, file_bytes, cluster, node, tree.size, commit_size, last_epoch, tree.root())
+    return Backup(target, file_bytes, cluster, node, tree.size, commit_size, last_epoch, tree.root(), checkpoint)
+
+
+def _has_records_of(reader: LogReader, checkpoint: Checkpoint) -> bool:
+    """Wait until the node has the records of a checkpoint of its log. Return whether it has them in time."""
+    deadline = time.monotonic() + CATCH_UP_S
+    while True:
+        size, state = _read_state(reader)
+        if not checkpoint.origin.startswith(origin_of(cluster_of(checkpoint.origin), state.membership.log_id, "")):
+            return False
+        # Above its commit size, a former master may still have other records.
+        if state.commit_size >= checkpoint.size or (
+            size >= checkpoint.size and reader.root_at(checkpoint.size) == checkpoint.root
+        ):
+            return True
+        if time.monotonic() >= deadline:
+            return False
+        time.sleep(POLL_S)
+
+
+def _store_checkpoint(database: Path, checkpoint: Checkpoint) -> None:
+    with translated(f"write {database}"), closing(schema.connect(database, mode="rw")) as connection:
+        connection.execute("INSERT INTO meta VALUES (?, ?)", (schema.CHECKPOINT_KEY, checkpoint.note))
 
 
 def sync_closed(database: Path) -> None:

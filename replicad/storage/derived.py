@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import json
 import sqlite3
+from contextlib import suppress
 from typing import NamedTuple
 
+from replicad.errors import DamagedError
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.tree import HASH_BYTES, TILE_HEIGHT, TILE_WIDTH
 from replicad.storage.reader import stored_tile
+
+_TILE_BYTES = TILE_WIDTH * HASH_BYTES
 
 _WRONG_ID = """SELECT wanted.key, wanted.value, ids."offset" FROM json_each(?) AS wanted
 LEFT JOIN ids ON ids.id = wanted.value WHERE ids."offset" IS NOT wanted.key + ? ORDER BY wanted.key LIMIT 1"""
@@ -25,11 +29,11 @@ class Corruption(NamedTuple):
 
 
 def find_entry_damage(connection: sqlite3.Connection, append: Append) -> Corruption | None:
-    """Check the batch's ids in the index and its full tiles. Return the first one that is missing or wrong."""
+    """Check the batch's ids in the index and its hashes in the tiles. Return the first one that is missing or wrong."""
     first = append.batch.first_offset
     row = connection.execute(_WRONG_ID, (json.dumps(list(append.ids)), first)).fetchone()
     if row is None:
-        return next(filter(None, (find_tile_damage(connection, tile) for tile in full_tiles(append))), None)
+        return next(filter(None, (find_tile_damage(connection, tile, may_grow=True) for tile in append.tiles)), None)
     index, message_id, indexed = row
     where = "is missing in the index of ids" if indexed is None else f"is indexed at offset {indexed}"
     return Corruption(first + index, f"id {message_id!r} {where}")
@@ -42,15 +46,21 @@ def find_time_index_damage(connection: sqlite3.Connection, batch: Batch) -> Corr
     return Corruption(batch.first_offset, "the batch is missing in the index by time")
 
 
-def full_tiles(append: Append) -> list[Tile]:
-    """Return the batch's tiles that no later batch changes."""
-    return [tile for tile in append.tiles if len(tile.hashes) == TILE_WIDTH * HASH_BYTES]
+def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]:
+    """Return the batch's tiles, each followed by the stored hashes that later batches have added."""
+    tiles = []
+    for tile in append.tiles:
+        stored = None
+        with suppress(DamagedError):
+            stored = stored_tile(connection, tile.level, tile.index)
+        tiles.append(Tile(tile.level, tile.index, tile.hashes + (stored or b"")[len(tile.hashes) : _TILE_BYTES]))
+    return tiles
 
 
-def find_tile_damage(connection: sqlite3.Connection, tile: Tile) -> Corruption | None:
-    """Compare a tile with the stored one."""
+def find_tile_damage(connection: sqlite3.Connection, tile: Tile, *, may_grow: bool = False) -> Corruption | None:
+    """Compare a tile with the stored one. ``may_grow`` accepts hashes that later batches have added to it."""
     stored = stored_tile(connection, tile.level, tile.index)
-    if stored == tile.hashes:
+    if stored == tile.hashes or (may_grow and stored and len(stored) <= _TILE_BYTES and stored.startswith(tile.hashes)):
         return None
     what = "is missing" if stored is None else "does not match the log"
     # The first record under the first hash that differs.

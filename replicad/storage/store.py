@@ -6,16 +6,18 @@ same time, and see only what is on disk.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Callable, Sequence
+from typing import Protocol, TypeVar
 
 from replicad.errors import invariant
 from replicad.log.batch import Append, Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership, StoreState
-from replicad.log.tree import Tree
+from replicad.log.tree import Hashes, Tree
 
 __all__ = ["MAX_INT64", "READ_THREADS", "Store", "StoreState", "check_appends", "check_promise", "check_truncate"]
+
+T = TypeVar("T")
 
 READ_THREADS = 2  # so that one slow read, such as a long List, does not block the others
 
@@ -85,6 +87,9 @@ class Store(Protocol):
 
     def root_at(self, size: int) -> bytes:
         """Return the root of the tree over the first ``size`` records, which must be on disk."""
+
+    def with_tree(self, size: int, use: Callable[[Hashes], T]) -> T:
+        """Return ``use(hashes)``, for the tree over the first ``size`` records, which must be on disk."""
 
     def close(self) -> None: ...
 

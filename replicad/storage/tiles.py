@@ -8,10 +8,10 @@ from replicad.errors import DamagedError
 from replicad.log.tree import (
     HASH_BYTES,
     TILE_WIDTH,
+    Hashes,
     Tree,
     edge_length,
     edge_start,
-    root_at,
     tile_levels,
     tile_node,
     tile_of,
@@ -43,8 +43,8 @@ def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tre
     return Tree.restore(size, edge)
 
 
-def stored_root_at(size: int, *, log_size: int, tile: StoredTile, leaf_hashes: LeafHashes) -> bytes:
-    """Return the root at ``size`` in a log of ``log_size`` records. Raises DamagedError if a tile is missing."""
+def stored_hashes(log_size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Hashes:
+    """Return the hashes of the tree of ``log_size`` records. That function raises DamagedError if a tile is missing."""
     tiles: dict[tuple[int, int], bytes] = {}  # successive nodes are mostly in the same tile
 
     def hashes(level: int, index: int) -> bytes:
@@ -61,4 +61,4 @@ def stored_root_at(size: int, *, log_size: int, tile: StoredTile, leaf_hashes: L
         except LookupError as exc:
             raise DamagedError(f"tile {place} lacks node ({level}, {index}) of a log of {log_size} records") from exc
 
-    return root_at(hashes, size)
+    return hashes

@@ -1,7 +1,8 @@
 """Verify a log offline, with only the public keys.
 
-The log is valid if every batch passes the checks of a worker, from the first one on, and if the indexes and tiles match
-it exactly. Nothing in the data directory is trusted, and nothing is changed.
+The log is undamaged if every batch passes the checks of a worker, from the first one on, and if the indexes and tiles
+match it exactly. Only checkpoints prove it (:mod:`replicad.storage.evidence`). Nothing in the data directory is
+trusted, and nothing is changed.
 """
 
 from __future__ import annotations
@@ -12,20 +13,29 @@ from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
-from replicad.errors import DamagedError, DataDirectoryError, PeerError, PromiseLostError, StorageError
+from replicad.errors import (
+    DamagedError,
+    DataDirectoryError,
+    PeerError,
+    PromiseLostError,
+    StorageError,
+    VerificationError,
+)
 from replicad.log.batch import Batch, Tile
 from replicad.log.body import decode_records
 from replicad.log.check import check_batch, check_records
 from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
-from replicad.log.tree import Tree
+from replicad.log.tree import Tree, root_at
 from replicad.storage import schema
 from replicad.storage.derived import Corruption, find_entry_damage, find_tile_damage
 from replicad.storage.errors import opening, translated
+from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, Evidence, Proof
 from replicad.storage.lock import DirectoryLock
-from replicad.storage.reader import StoredState, has_valid_ranges, stored_batches, stored_state
+from replicad.storage.reader import StoredState, has_valid_ranges, stored_batches, stored_state, tree_hashes
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +45,15 @@ class Violation:
     offset: int | None  # of the first invalid record; None if the error concerns no record
     reason: str
     unknown_key: bool = False  # the signature matches none of the given keys: it is forged, or a key is missing
+    check: str = ""  # the failed check of a checkpoint; "" if the log is damaged
+
+
+class Signing(NamedTuple):
+    """Consecutive batches of one epoch with one signer."""
+
+    epoch: int
+    first_offset: int
+    signer: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +73,8 @@ class Report:
     root: bytes
     commit_size: int  # from the table state
     fault: Violation | None
+    signers: tuple[Signing, ...] = ()
+    proof: Proof = NO_PROOF
 
     @property
     def ok(self) -> bool:
@@ -73,8 +94,9 @@ def verify_directory(
     *,
     cluster: str,
     keyring: Keyring,
+    evidence: Evidence = NO_EVIDENCE,
 ) -> Report:
-    """Verify all records, roots and signatures of a log, and its indexes and tiles.
+    """Verify all records, roots and signatures of a log, and its indexes and tiles. Compare it with checkpoints.
 
     ``data_dir`` is the data directory of a stopped node, a copy of one, or a backup. Keeps only a few batches in
     memory. Returns a report even if the log is not valid. Raises DataDirectoryError, with the remedy, if there is no
@@ -91,6 +113,9 @@ def verify_directory(
             try:
                 with translated(f"read {path}"):
                     verification.run()
+                    verification.prove(evidence)
+            except VerificationError as exc:
+                violation = Violation(None, str(exc), check=exc.check)
             except _ViolationError as exc:
                 violation = exc.violation
             except StorageError as exc:
@@ -141,13 +166,15 @@ class _Verification:
         self.tree = Tree()
         self._last_tiles: dict[int, Tile] = {}  # of each level
         self._batches = self._epochs = self._last_epoch = 0
+        self._signers: list[Signing] = []
+        self._proof = NO_PROOF
         self._meta = schema.read_meta(connection, path, cluster=cluster)
         self._state = StoredState(0, "", 0, Membership(), intact=True)
 
     def run(self) -> None:
         """Verify the log. Raises _ViolationError for the first invalid record."""
         schema.check_schema(self._connection)
-        if self._meta.keys() != schema.META_KEYS:
+        if self._meta.keys() - {schema.CHECKPOINT_KEY} != schema.META_KEYS:
             raise _ViolationError(None, f"meta has the rows {sorted(self._meta)}, not {sorted(schema.META_KEYS)}")
         self._connection.execute("BEGIN")  # all statements see the same state of the log
         try:
@@ -166,6 +193,11 @@ class _Verification:
         self._check_surplus_ids(MAX_INT64)
         self._check_end()
 
+    def prove(self, evidence: Evidence) -> None:
+        """Compare the verified log with checkpoints. Raises VerificationError."""
+        root = partial(root_at, tree_hashes(self._connection, self.tree.size))
+        self._proof = evidence.prove(self._meta.get(schema.CHECKPOINT_KEY), size=self.tree.size, root_at=root)
+
     def report(self, violation: Violation | None) -> Report:
         return Report(
             cluster=self._meta["cluster"],
@@ -177,6 +209,8 @@ class _Verification:
             root=self.tree.root(),
             commit_size=self._state.commit_size,
             fault=violation,
+            signers=tuple(self._signers),
+            proof=self._proof,
         )
 
     def _check_batch(self, batch: Batch) -> None:
@@ -191,6 +225,8 @@ class _Verification:
         self._last_tiles |= {tile.level: tile for tile in append.tiles}
         self.tree = tree
         self._batches += 1
+        if batch.epoch != self._last_epoch or batch.signer != self._signers[-1].signer:
+            self._signers.append(Signing(batch.epoch, batch.first_offset, batch.signer))
         self._epochs += batch.epoch != self._last_epoch
         self._last_epoch = batch.epoch
 
@@ -206,6 +242,8 @@ class _Verification:
             return batch.first_offset
         for index in range(batch.count):
             offset = batch.first_offset + index
+            if records.leaves[index][:1] != records.leaves[0][:1]:  # another version
+                return offset
             try:
                 check_records(replace(batch, first_offset=offset, count=1), records.cut(index, index + 1))
             except PeerError:

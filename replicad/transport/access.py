@@ -85,6 +85,11 @@ class Access:
         """Check that the caller would still be accepted. Raises Unauthorized or Forbidden."""
         self.principals.recheck(caller.principal, roles, now_s=time.time(), secure=caller.secure)
 
+    def has_role(self, name: str, role: Role) -> bool:
+        """Return whether the principal of that name, whose call was accepted, has the role."""
+        found = self.principals.names.get(name, ANONYMOUS if self.principals.is_open else None)
+        return found is not None and role in found.roles
+
     def rate_of(self, name: str) -> Rate:
         """Return how much the principal of that name may post per second."""
         own, limits = self.principals.names.get(name, ANONYMOUS), self._live.config.limits

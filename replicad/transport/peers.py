@@ -98,8 +98,7 @@ class Outbox:
 # --- the side that connects --------------------------------------------------------------------------------------
 
 
-@asynccontextmanager
-async def connected(node: Node, tls: NodeTls | None, *, timeout_s: float) -> AsyncIterator[aio.Channel]:
+async def connect(node: Node, tls: NodeTls | None, *, timeout_s: float) -> aio.Channel:
     """Connect to another node. Over TLS its certificate must have the node's name.
 
     Raises ConnectionError with the reason if there is no connection within ``timeout_s``.
@@ -113,10 +112,15 @@ async def connected(node: Node, tls: NodeTls | None, *, timeout_s: float) -> Asy
     )
     try:
         async with asyncio.timeout(timeout_s):
-            channel = await dial.connect()
+            return await dial.connect()
     except TimeoutError:
         raise ConnectionError(dial.obstacle) from None
-    async with channel:
+
+
+@asynccontextmanager
+async def connected(node: Node, tls: NodeTls | None, *, timeout_s: float) -> AsyncIterator[aio.Channel]:
+    """Keep a connection to another node during the block. Raises as :func:`connect` does."""
+    async with await connect(node, tls, timeout_s=timeout_s) as channel:
         yield channel
 
 

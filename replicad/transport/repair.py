@@ -15,8 +15,9 @@ from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.core.messages import Supply
 from replicad.core.settings import READ_BYTES
-from replicad.errors import BadRequest, PeerError, Unavailable
+from replicad.errors import BadRequest, PeerError, ReplicadError, Unavailable
 from replicad.log.batch import Batch
+from replicad.log.checkpoint import Checkpoint, parse_checkpoint
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer, parse_request
 from replicad.net.calls import next_message
@@ -31,6 +32,7 @@ from replicad.wire.v1 import replication_pb2 as pb
 
 BATCHES = "/replicad.wire.v1.Replication/Batches"
 END = "/replicad.wire.v1.Replication/End"
+CHECKPOINT = "/replicad.wire.v1.Replication/Checkpoint"
 MAX_FETCH_BYTES = 256 << 20  # held in memory until it is verified
 PEER_TIMEOUT_S = 10.0  # longest wait for the other node
 END_WAIT_S = 4.0  # for each of the two waits of End; together less than PEER_TIMEOUT_S
@@ -79,7 +81,7 @@ class RepairMethods:
 
 
 class RepairClient:
-    """Calls Batches and End on another node, over a new connection for each call.
+    """Calls Batches, End and Checkpoint with a node's credentials, over a new connection for each call.
 
     With ``log_id``, a node with another log refuses the call.
     """
@@ -120,6 +122,31 @@ class RepairClient:
             async with asyncio.timeout(PEER_TIMEOUT_S):
                 data = await ask(request, metadata=token_metadata(self._config))
         return parse_peer(pb.EndResponse, data).size
+
+    async def checkpoint(self) -> Checkpoint:
+        """Return the newest checkpoint, without verifying it. Asks all voters, of which the master answers.
+
+        Raises Unavailable with the reasons.
+        """
+
+        async def ask(name: str) -> Checkpoint:
+            async with calling(self._config, name, self._tls) as channel, asyncio.timeout(PEER_TIMEOUT_S):
+                call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(CHECKPOINT)
+                data = await call(b"", metadata=token_metadata(self._config))
+            return parse_checkpoint(parse_peer(pb.CheckpointResponse, data).checkpoint)
+
+        calls, faults = [asyncio.create_task(ask(node.name)) for node in self._config.nodes if node.voter], list[str]()
+        try:
+            for each in asyncio.as_completed(calls):
+                try:
+                    return await each
+                except ReplicadError as error:
+                    faults.append(str(error))
+        finally:
+            for call in calls:
+                call.cancel()
+            await asyncio.gather(*calls, return_exceptions=True)
+        raise Unavailable("; ".join(dict.fromkeys(faults)))
 
 
 @asynccontextmanager

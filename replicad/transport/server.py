@@ -24,13 +24,16 @@ from replicad.node.audit.auditor import Auditor
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.security.roles import RULES, Rule
+from replicad.security.signing_key import Signer
 from replicad.transport.auditing import Auditing
 from replicad.transport.control import ControlMethods
+from replicad.transport.cosigning import Checkpoints, Cosigner
 from replicad.transport.forwarding import Forwarder
 from replicad.transport.gate import ErrorEncoder, Gate, StreamingMethod, UnaryMethod, options
 from replicad.transport.health import Health, why_no_posts, why_not_in_sync
 from replicad.transport.peers import Acceptor
 from replicad.transport.posting import FRAME_BYTES, PostMethods
+from replicad.transport.proofs import ProofMethods
 from replicad.transport.public import PUBLIC, PublicMethods
 from replicad.transport.reading import ReadMethods
 from replicad.transport.reflection import Reflection
@@ -59,6 +62,7 @@ class Server:
         runtime: Runtime,
         *,
         node_state: Callable[[], NodeState],
+        signer: Callable[[], Signer],
         on_peer: Callable[[str], None],
         audit: Auditor,
         log: Logger,
@@ -83,6 +87,8 @@ class Server:
         self._control = ControlMethods(runtime, live, audit=audit, log=log)
         self.auditing = Auditing(runtime, live, audit, check_master=self.posting.check_master, tls=tls, log=log)
         self._repair = RepairMethods(runtime, live)
+        self._cosigner = Cosigner(runtime, signer)
+        self.checkpoints = Checkpoints(runtime, live, self._cosigner, tls=tls, log=log)
         limits = config.limits
         records = BATCH_RECORDS * RECORD_OVERHEAD_BYTES
         # The largest message is a master's batch: at most one whole frame of a client, and the leaves of its records.
@@ -124,6 +130,15 @@ class Server:
         public = PublicMethods(
             self._runtime, self._live, posting=self.posting, reading=reading, status=status, forwarder=self._forwarder
         )
+        proofs = ProofMethods(
+            self._runtime,
+            self._live,
+            self.checkpoints,
+            access=self._gate.access,
+            status=status,
+            quota=reading.quota,
+            forwarder=self._forwarder,
+        )
         methods = {
             f"{PUBLIC}/Post": self._unary_post(public.post),
             f"{PUBLIC}/PostStream": self._both_streams(public.post_stream, post_failure, interrupted_posts_failure),
@@ -131,6 +146,9 @@ class Server:
             f"{PUBLIC}/Tail": self._server_stream(public.tail, query_failure),
             f"{PUBLIC}/Outcome": self._unary(public.outcome, query_failure),
             f"{PUBLIC}/Status": self._unary(public.status, query_failure),
+            f"{PUBLIC}/Receipt": self._server_stream(proofs.receipt, query_failure),
+            f"{PUBLIC}/Checkpoint": self._unary(proofs.checkpoint, query_failure),
+            f"{PUBLIC}/Policy": self._unary(proofs.policy, query_failure),
             f"{LOG}/PostStream": self._both_streams(self.posting.post_stream),
             f"{LOG}/List": self._server_stream(reading.list_records),
             f"{LOG}/Tail": self._server_stream(reading.tail),
@@ -142,6 +160,8 @@ class Server:
             f"{REPLICATION}/Batches": self._server_stream(self._repair.batches),
             f"{REPLICATION}/End": self._unary(self._repair.end),
             f"{REPLICATION}/Audit": self._server_stream(self.auditing.audit),
+            f"{REPLICATION}/Cosign": self._unary(self._cosigner.handle),
+            f"{REPLICATION}/Checkpoint": self._unary(proofs.checkpoint_here),
             f"{HEALTH}/Check": self._unary(self.health.check),
             f"{HEALTH}/Watch": self._server_stream(self.health.watch),
         }
@@ -192,6 +212,7 @@ class Server:
         await self._runtime.drain(deadline - time.monotonic())
         await self._server.stop(STOP_CALLS_S)
         await self._forwarder.close()
+        await self.checkpoints.close()
 
 
 STOP_CALLS_S = 0.5  # for the last responses to be sent; tails and replication never end by themselves

@@ -17,7 +17,7 @@ from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DamagedError, NotFound, Unavailable
 from replicad.log.parsing import parse_request
 from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
-from replicad.node.runtime import Runtime, read_contents, role_of
+from replicad.node.runtime import Runtime, origin_at, read_contents, role_of
 from replicad.security.keyring import keys_of
 from replicad.transport.addresses import address_for_caller, address_of
 from replicad.transport.health import why_no_posts
@@ -89,11 +89,13 @@ class StatusMethods:
             log_id=f"{log.membership.log_id:016x}",
             time_ms=int(time.time() * 1000),
             problems=[pb.Problem(**problem._asdict()) for problem in runtime.problems],
+            origin=origin_at(machine),
             **self._node_state()._asdict(),
         )
         if isinstance(machine, Master):
             response.spare, response.successor = machine.spare, machine.switchover_target
             response.obstacle, response.refusal = machine.obstacle or "", why_no_posts(runtime)
+            response.not_upgraded.extend(machine.not_upgraded)
         return response
 
     def _nodes(self, machine: Master | Worker, master: str) -> list[pb.NodeStatus]:

@@ -18,6 +18,24 @@ ROLE_MASTER: Role
 ROLE_UNSPECIFIED: Role
 ROLE_WORKER: Role
 
+class CheckpointRequest(_message.Message):
+    __slots__ = ["cosigners", "old_size", "timeout_ms"]
+    COSIGNERS_FIELD_NUMBER: _ClassVar[int]
+    OLD_SIZE_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    cosigners: int
+    old_size: int
+    timeout_ms: int
+    def __init__(self, old_size: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+
+class CheckpointResponse(_message.Message):
+    __slots__ = ["checkpoint", "consistency_proof"]
+    CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_PROOF_FIELD_NUMBER: _ClassVar[int]
+    checkpoint: str
+    consistency_proof: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, checkpoint: _Optional[str] = ..., consistency_proof: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
 class ErrorDetail(_message.Message):
     __slots__ = ["applied", "code", "master", "master_address", "message", "name", "nodes", "offset", "retry_after_ms"]
     APPLIED_FIELD_NUMBER: _ClassVar[int]
@@ -138,6 +156,18 @@ class OutcomeResponse(_message.Message):
     time: _timestamp_pb2.Timestamp
     def __init__(self, offset: _Optional[int] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., committed: bool = ..., epoch: _Optional[int] = ..., nodes: _Optional[int] = ...) -> None: ...
 
+class PolicyRequest(_message.Message):
+    __slots__ = ["cosigners"]
+    COSIGNERS_FIELD_NUMBER: _ClassVar[int]
+    cosigners: int
+    def __init__(self, cosigners: _Optional[int] = ...) -> None: ...
+
+class PolicyResponse(_message.Message):
+    __slots__ = ["policy"]
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    policy: str
+    def __init__(self, policy: _Optional[str] = ...) -> None: ...
+
 class PostRequest(_message.Message):
     __slots__ = ["expected_size", "headers", "id", "payload", "timeout_ms", "write_concern"]
     class HeadersEntry(_message.Message):
@@ -201,6 +231,28 @@ class PostStreamResponse(_message.Message):
     sequence: int
     def __init__(self, sequence: _Optional[int] = ..., results: _Optional[_Iterable[_Union[PostResult, _Mapping]]] = ..., error: _Optional[_Union[ErrorDetail, _Mapping]] = ...) -> None: ...
 
+class ReceiptRequest(_message.Message):
+    __slots__ = ["bare", "cosigners", "id", "offset", "timeout_ms"]
+    BARE_FIELD_NUMBER: _ClassVar[int]
+    COSIGNERS_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    bare: bool
+    cosigners: int
+    id: str
+    offset: int
+    timeout_ms: int
+    def __init__(self, id: _Optional[str] = ..., offset: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., bare: bool = ...) -> None: ...
+
+class ReceiptResponse(_message.Message):
+    __slots__ = ["receipt", "record"]
+    RECEIPT_FIELD_NUMBER: _ClassVar[int]
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    receipt: str
+    record: Record
+    def __init__(self, receipt: _Optional[str] = ..., record: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
+
 class Record(_message.Message):
     __slots__ = ["author", "committed", "epoch", "headers", "id", "offset", "payload", "time"]
     class HeadersEntry(_message.Message):
@@ -233,13 +285,14 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ["cluster", "commit_size", "detail", "master", "node", "nodes", "role", "size", "version"]
+    __slots__ = ["cluster", "commit_size", "detail", "master", "node", "nodes", "origin", "role", "size", "version"]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -249,10 +302,11 @@ class StatusResponse(_message.Message):
     master: str
     node: str
     nodes: _containers.RepeatedCompositeFieldContainer[Node]
+    origin: str
     role: Role
     size: int
     version: str
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., detail: _Optional[str] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., master: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., detail: _Optional[str] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., master: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., origin: _Optional[str] = ...) -> None: ...
 
 class TailRequest(_message.Message):
     __slots__ = ["filter", "from_offset", "level"]

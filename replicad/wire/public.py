@@ -100,16 +100,7 @@ def fill_page(page: pb.ListResponse | pb.TailResponse, records: Iterable[Record]
     room_bytes, start = PAGE_BYTES, page.next_offset
     for record in records:
         if query.filter.matches(record):
-            added = page.records.add(
-                offset=record.offset,
-                id=record.id,
-                author=record.author,
-                headers=dict(record.headers),
-                payload=record.payload,
-                committed=record.committed,
-                epoch=record.epoch,
-            )
-            added.time.FromMilliseconds(record.time_ms)
+            set_record(added := page.records.add(), record)
             room_bytes -= field_bytes(added.ByteSize())
             # An oversized record begins its page, so that a client which cannot receive it knows its offset.
             if len(page.records) > query.limit or (room_bytes < 0 and record.offset > start):
@@ -117,6 +108,15 @@ def fill_page(page: pb.ListResponse | pb.TailResponse, records: Iterable[Record]
                 page.next_offset = record.offset
                 return
         page.next_offset = record.offset + 1
+
+
+def set_record(message: pb.Record, record: Record) -> None:
+    """Fill an empty message with the record."""
+    message.offset, message.id, message.author, message.epoch = record.offset, record.id, record.author, record.epoch
+    message.payload, message.committed = record.payload, record.committed
+    if record.headers:
+        message.headers.update(record.headers)
+    message.time.FromMilliseconds(record.time_ms)
 
 
 def record_of(record: pb.Record) -> Record:
@@ -138,6 +138,7 @@ def encode_status(status: internal.StatusResponse) -> bytes:
         size=status.size,
         commit_size=status.commit_size,
         master=status.master,
+        origin=status.origin,
         nodes=[
             pb.Node(name=node.name, address=node.address, role=_ROLES[node.role], voter=not node.no_vote)
             for node in status.nodes

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
+import sys
 from pathlib import Path
+
+from replicad.dev import DevCluster
 
 ROOT = Path(__file__).parents[2]
 
@@ -21,3 +25,12 @@ def previous_release(directory: Path) -> str:
     )
     subprocess.run(["tar", "-x", "-C", directory], input=packed.stdout, timeout=60, check=True)
     return ""
+
+
+def on_previous_release(cluster: DevCluster, directory: Path) -> DevCluster:
+    """Return the same nodes with the release in ``directory``, which creates the data directory of node-1 anew."""
+    python = ["env", f"PYTHONPATH={directory}", sys.executable, "-P", "-m"]
+    shutil.rmtree(cluster.master.data_dir)
+    init = [*python, "replicad.cli", "init", "--config", str(cluster.master.config_file)]
+    subprocess.run(init, capture_output=True, timeout=60, check=True)
+    return DevCluster(cluster.layout, command=[*python, "replicad"])

@@ -14,9 +14,9 @@ import pytest
 
 from replicad.client import Client
 from replicad.dev import DevCluster, DevNode
-from replicad.storage.restore import EPOCHS_SKIPPED
+from replicad.log.limits import EPOCHS_SKIPPED
 from tests.support.commandline import CommandLine
-from tests.support.nodes import running_cluster, verified
+from tests.support.nodes import TOKEN, running_cluster, verified
 from tests.support.waiting import eventually_true
 
 POSTED_BEFORE = 5_000  # what it takes for a backup not to be over at once
@@ -71,7 +71,8 @@ def fill(cluster: DevCluster) -> None:
 
 @pytest.fixture
 def cli(tmp_path: Path) -> CommandLine:
-    return CommandLine({}, cwd=tmp_path)
+    """The command line with the nodes' credentials, with which a backup gets its checkpoint."""
+    return CommandLine({"AUTH_TOKEN": TOKEN}, cwd=tmp_path)
 
 
 def restore_on(nodes: Sequence[DevNode], file: str, cli: CommandLine) -> None:

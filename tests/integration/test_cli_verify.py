@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterator
@@ -13,13 +12,7 @@ import pytest
 
 from replicad.config.file import load_config
 from replicad.dev import DevCluster
-from replicad.log.body import decode_records, encode_records
-from replicad.log.record import Messages, parse_leaf
-from replicad.log.seal import Part, Sealer
-from replicad.log.tree import Tree, leaf_hashes
-from replicad.security.signing_key import generate, load_signer
-from replicad.storage import schema
-from replicad.storage.reader import stored_batches, stored_state
+from replicad.security.signing_key import generate
 from tests.support.commandline import CommandLine
 from tests.support.nodes import running_cluster
 
@@ -68,7 +61,9 @@ def test_a_valid_directory_verifies_with_only_the_config(cli: CommandLine, stopp
 
 def test_a_copy_verifies_with_only_public_keys(cli: CommandLine, stopped: DevCluster, copy: Path) -> None:
     out = cli.good("verify", str(copy), "--cluster", "dev", *keys_of(stopped)).out
-    assert out.startswith(f"valid: node node-2 of cluster dev: {3 * LINES + 1} records in ")
+    assert out.startswith("undamaged, not proved: it may be incomplete or rewritten; it has no checkpoint\n")
+    assert f"\nnode node-2 of cluster dev: {3 * LINES + 1} records in " in out
+    assert out.endswith("signatures of batches: node-1 in epoch 1\n")
 
 
 def flip_a_payload(directory: Path) -> int:
@@ -113,55 +108,6 @@ def test_the_first_bad_offset_is_named(
     assert f"first bad offset {offset}: " in text.err
 
 
-def rewrite(directory: Path, *, drop: int = 0, sealer: Sealer | None = None) -> None:
-    """Write a consistent log without its last ``drop`` batches. With ``sealer``, forge a payload and sign all again."""
-    with closing(sqlite3.connect(directory / "log.db")) as database, database:
-        state, batches, tree = stored_state(database), [batch for batch, _ in stored_batches(database, 0)], Tree()
-        database.executescript("DELETE FROM batches; DELETE FROM ids; DELETE FROM tiles")
-        for original in batches[: len(batches) - drop]:
-            batch, records = original, decode_records(original.body)
-            leaves = list(map(parse_leaf, records.leaves))
-            if sealer is None:
-                tiles = tree.append(leaf_hashes(records.leaves))
-            else:
-                payloads = [payload.replace(b"1 500", b"FORGED") for payload in records.payloads]
-                messages = Messages([leaf.id for leaf in leaves], payloads, [], sum(map(len, payloads)))
-                parts = [Part(messages, leaves[0].author)]
-                sealed = sealer.seal(parts, tree=tree, epoch=batch.epoch, time_ms=batch.time_ms)
-                batch, tiles = sealed.batch, list(sealed.tiles)
-            head = (batch.first_offset, batch.count, batch.epoch, batch.time_ms, batch.root, batch.signer)
-            row = (*head, batch.signature, batch.body, schema.checksum_of(batch))
-            database.execute("INSERT INTO batches VALUES (?,?,?,?,?,?,?,?,?)", row)
-            ids = [(leaf.id, offset) for offset, leaf in enumerate(leaves, batch.first_offset)]
-            database.executemany("INSERT INTO ids VALUES (?,?)", ids)
-            rows = [(tile.level, tile.index, tile.hashes) for tile in tiles]
-            database.executemany("INSERT OR REPLACE INTO tiles VALUES (?,?,?)", rows)
-        commit_size = min(state.commit_size, tree.size)
-        state_row = schema.state_row(state.promised_epoch, state.promised_to, commit_size, state.membership)
-        database.execute(schema.WRITE_STATE, state_row)
-
-
-def test_only_size_and_root_reveal_a_truncated_or_re_signed_copy(
-    cli: CommandLine, stopped: DevCluster, copy: Path
-) -> None:
-    """The documentation names these two limits of `verify`, and the comparison as the remedy."""
-    worker = stopped.nodes[2]
-    verify = ("verify", str(copy), "--config", str(worker.config_file))
-    [original] = cli.objects(*verify)
-
-    rewrite(copy, drop=1)
-    [cut] = cli.objects(*verify)
-    assert cut["ok"]
-    assert cut["records"] < original["records"]
-    assert cut["root"] != original["root"]
-
-    signer = load_signer(worker.config_file.with_name("key"), worker.name)
-    rewrite(copy, sealer=Sealer("dev", worker.name, signer.sign, encode_records, os.urandom))
-    [forged] = cli.objects(*verify)
-    assert (forged["ok"], forged["records"]) == (True, cut["records"])
-    assert forged["root"] != cut["root"]
-
-
 def test_verification_fails_with_a_wrong_key(cli: CommandLine, copy: Path, tmp_path: Path) -> None:
     line = generate("node-1", tmp_path / "other.key")
     ran = cli.run("verify", str(copy), "--cluster", "dev", "--key", line, "--output", "json")
@@ -191,7 +137,7 @@ def test_verify_distinguishes_a_foreign_file_from_a_truncated_backup(
 ) -> None:
     config = ("--config", str(stopped.nodes[1].config_file))
     file = tmp_path / "one.backup"
-    cli.good("backup", *config, "--out", str(file))
+    assert cli.run("backup", *config, "--out", str(file)).code == 0
     whole = file.read_bytes()
     file.write_bytes(whole[:50_000])
     error = cli.fails(10, "verify", str(file), *config)
@@ -221,7 +167,7 @@ def test_each_key_of_a_node_is_valid_up_to_its_limit(
     keys = [word for line in (newer, *others) for word in ("--key", line)]
     for until in ("", f"@{size}", f"@{size + 5}"):
         out = cli.good("verify", str(copy), "--cluster", "dev", *keys, "--key", master + until).out
-        assert out.startswith("valid: ")
+        assert out.startswith("undamaged, ")
     for end in (0, 1, size - 1):
         ran = cli.run("verify", str(copy), "--cluster", "dev", *keys, "--key", f"{master}@{end}", "--output", "json")
         assert (ran.code, ran.objects[0]["ok"]) == (10, False)

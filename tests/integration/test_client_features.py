@@ -5,8 +5,7 @@ All tests also run against nodes of the previous release, as during a rolling up
 
 from __future__ import annotations
 
-import sys
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from datetime import UTC, datetime
 from pathlib import Path
@@ -20,13 +19,12 @@ from replicad.client.reading import FIRST_WINDOW
 from replicad.dev import DevCluster
 from replicad.errors import NotFound, TooLarge
 from replicad.wire.json_text import time_text
-from tests.faults.release import previous_release
+from tests.faults.release import on_previous_release, previous_release
 from tests.support.commandline import CommandLine
 from tests.support.gateway import running_gateway
 from tests.support.nodes import PATIENT, TOKEN, running_cluster
 from tests.support.rawlog import new_id
 from tests.support.results import all_posted
-from tests.support.tuned_node import NODE_PROGRAM
 from tests.support.waiting import PATIENCE_S
 
 COUNT = 3 * FIRST_WINDOW
@@ -37,12 +35,12 @@ KEY = "bOYbM4qT3ZX7mUSrSLQJQmXyyOAaXtGWbJh1Ynm0YfE="
 def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     """Two nodes with COUNT records, of which every thousandth is rare."""
     directory = tmp_path_factory.mktemp("features")
-    command: Sequence[str] = NODE_PROGRAM
-    if request.param == "previous release":
-        if why := previous_release(directory / "previous"):
-            pytest.skip(why)
-        command = ("env", f"PYTHONPATH={directory / 'previous'}", sys.executable, "-P", "-m", "replicad")
-    with running_cluster(directory / "cluster", nodes=2, settings=PATIENT, command=command) as made:
+    is_previous = request.param == "previous release"
+    if is_previous and (why := previous_release(directory / "previous")):
+        pytest.skip(why)
+    with running_cluster(directory / "cluster", nodes=2, settings=PATIENT, start=()) as new:
+        made = on_previous_release(new, directory / "previous") if is_previous else new
+        made.start(timeout_s=PATIENCE_S)
         with Client(made.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
             assert (client.status().version == __version__) == (request.param == "this release")
             kinds = ("common" if n % 1000 else "rare" for n in range(COUNT))

@@ -179,7 +179,7 @@ async def verifies_up_to(cluster: DevCluster, node: DevNode, until: int) -> None
     """Check that each directory verifies, and that it fails if the key's limit is one record lower."""
     for each in cluster.nodes:
         await asyncio.to_thread(verified, cluster, each)
-        assert CommandLine({}).good("verify", "--config", str(each.config_file)).out.startswith("valid: ")
+        assert CommandLine({}).good("verify", "--config", str(each.config_file)).out.startswith("undamaged, ")
     if until:
         config = load_config(node.config_file, env={})
         keys = {each.name: keys_of(each) for each in config.nodes}

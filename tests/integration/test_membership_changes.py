@@ -15,7 +15,6 @@ from replicad.client import AsyncClient
 from replicad.config.file import load_config
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, Unavailable
-from replicad.log.state import EpochRecord
 from replicad.log.voters import EpochLists, parse_lists
 from replicad.storage.sqlite import SqliteStore
 from replicad.wire.v1 import log_pb2 as pb
@@ -101,10 +100,17 @@ async def seen_level(master: RawLog, name: str) -> pb.NodeStatus:
     return await eventually(look, what=f"{name} is level")
 
 
-async def last_lists(log: RawLog) -> EpochLists | None:
+async def last_lists(log: RawLog) -> EpochLists:
     """Return the voter lists in the first record of the node's last epoch."""
     records = (await log.list()).records
-    return parse_lists(next(each.payload for each in reversed(records) if each.id.startswith("replicad:epoch:")))
+    return without_history(next(each.payload for each in reversed(records) if each.id.startswith("replicad:epoch:")))
+
+
+def without_history(payload: bytes) -> EpochLists:
+    lists = parse_lists(payload)
+    assert lists is not None
+    assert lists.history
+    return EpochLists(lists.voters, lists.prior, lists.waived)
 
 
 async def in_force(log: RawLog, lists: EpochLists) -> None:
@@ -288,11 +294,9 @@ async def test_an_idle_master_remembers_after_a_restart_that_its_voter_list_took
     store = SqliteStore(node.data_dir, cluster=config.cluster, node=node.name)
     try:
         state = store.load()
-        assert (state.size, state.commit_size, state.epoch_record) == (
-            1,
-            1,
-            EpochRecord(0, EpochLists(("node-1", "node-2", "node-3")).encode()),
-        )
+        assert state.epoch_record is not None
+        assert (state.size, state.commit_size, state.epoch_record.offset) == (1, 1, 0)
+        assert without_history(state.epoch_record.payload) == EpochLists(("node-1", "node-2", "node-3"))
     finally:
         store.close()
 

@@ -16,10 +16,12 @@ from tests.support.results import all_posted
 
 pytest.importorskip("selenium", reason="only in the environment for development")
 
+from pathlib import Path
+
 from cryptography.fernet import Fernet
 from selenium.webdriver import Keys
 
-from replicad.client import Client, Encryption, NewMessage
+from replicad.client import Client, Encryption, NewMessage, verify_receipt
 from replicad.config.principals import Role
 from replicad.dev import DevCluster
 from replicad.wire.json_text import time_text
@@ -188,6 +190,18 @@ def test_hostile_records_are_only_text(page: Browser, site: Site) -> None:
     attempt = "(() => { try { document.body.innerHTML = 'x' } catch (error) { return error.name } })()"
     assert page.value(attempt) == "TypeError"
     assert "TrustedHTML" in "".join(page.errors())
+
+
+def test_the_receipt_of_a_record_can_be_downloaded(page: Browser, site: Site, tmp_path: Path) -> None:
+    page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
+    addresses = [node.address for node in site.cluster.nodes]
+    with Client(addresses, token=TOKEN, ca=site.cluster.layout.ca_file, timeout_s=PATIENCE_S) as client:
+        offset, policy = client.post("to be proved").offset, client.policy()
+    open_record(page, offset)
+    page.find("#receipt").click()
+    page.wait_for("#record-state", f"Saved record-{offset}.tlog-proof")
+    eventually_true((file := tmp_path / f"record-{offset}.tlog-proof").exists, what="the download")
+    assert verify_receipt(file.read_bytes(), policy, payload="to be proved").offset == offset
 
 
 def test_the_latest_records_are_bounded_and_do_not_move_while_focused(page: Browser, site: Site) -> None:

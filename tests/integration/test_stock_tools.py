@@ -50,7 +50,17 @@ def test_stock_stubs_find_health_and_services_and_post_by_reflection(cluster: De
     assert {"replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication", "grpc.health.v1.Health"} <= set(
         found["services"]
     )  # type: ignore[call-overload]
-    assert found["methods"] == ["List", "Outcome", "Post", "PostStream", "Status", "Tail"]
+    assert found["methods"] == [
+        "Checkpoint",
+        "List",
+        "Outcome",
+        "Policy",
+        "Post",
+        "PostStream",
+        "Receipt",
+        "Status",
+        "Tail",
+    ]
     assert found["posted"] == [3, False]
 
 

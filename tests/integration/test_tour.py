@@ -45,7 +45,12 @@ def test_the_tour_runs_and_ends_without_a_terminal(cluster: DevCluster, tmp_path
 
     assert ran.returncode == 0, ran.stdout + ran.stderr
     assert ran.stdout.count("hello, log") == 2, f"posted once, listed once:\n{ran.stdout}"
-    assert sum("not ready yet" not in line for line in ran.stdout.splitlines()) <= 28, ran.stdout
+    receipt = ran.stdout[ran.stdout.index("2. Get a receipt") : ran.stdout.index("3. Read")]
+    assert sum("not ready yet" not in line for line in ran.stdout.replace(receipt, "").splitlines()) <= 28, ran.stdout
+    assert len(receipt.splitlines()) <= 26, receipt
+    assert re.search(
+        r"\nc2sp.org/tlog-proof@v1\n.*\npayload: proved\n.*failed at the check payload", receipt, re.DOTALL
+    )
     assert ('"duplicate":false' in ran.stdout) == bool(shutil.which("curl"))
     assert cluster.running() == {}
 
@@ -84,7 +89,7 @@ def test_on_a_terminal_the_cluster_stays_up_until_ctrl_c(cluster: DevCluster, tm
 
 def test_a_failed_command_ends_the_tour_and_its_exit_code_is_reported(cluster: DevCluster, tmp_path: Path) -> None:
     env = programs_env(tmp_path / "bin")
-    cat = tmp_path / "bin" / "cat"  # by which the tour reads a pid
+    cat = tmp_path / "bin" / "cat"  # by which the tour shows the receipt
     cat.write_text("#!/bin/sh\nexit 7\n")
     cat.chmod(0o755)
 
@@ -100,5 +105,5 @@ def test_a_failed_command_ends_the_tour_and_its_exit_code_is_reported(cluster: D
     )
 
     assert ran.returncode == 1
-    assert re.search(r"exit code \d+ of: kill -9 ", ran.stderr)
+    assert "exit code 7 of: cat replicad-dev/receipt" in ran.stderr
     assert cluster.running() == {}

@@ -12,7 +12,7 @@ import yaml
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.errors import ExitCode
-from tests.faults.release import previous_release
+from tests.faults.release import on_previous_release, previous_release
 from tests.support.commandline import CommandLine
 from tests.support.gateway import running_gateway
 from tests.support.nodes import PATIENT, edit, events, running_cluster
@@ -23,12 +23,12 @@ SETTINGS = {**PATIENT, "constants": PATIENT_PORT}
 
 
 @pytest.fixture(scope="module")
-def previous_program(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    """The daemon of the previous release."""
+def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The directory with the previous release."""
     directory = tmp_path_factory.mktemp("release") / "previous"
     if why := previous_release(directory):
         pytest.skip(why)
-    return ["env", f"PYTHONPATH={directory}", sys.executable, "-P", "-m", "replicad"]
+    return directory
 
 
 def wait_for_readiness(node: DevNode, status: int, text: str) -> None:
@@ -110,26 +110,22 @@ def test_a_worker_is_ready_only_while_the_default_write_concern_can_be_met(tmp_p
         wait_for_readiness(worker, 200, "ok")
 
 
-async def test_the_verdict_on_a_master_of_the_previous_release_is_correct(
-    tmp_path: Path, previous_program: list[str]
-) -> None:
+async def test_the_verdict_on_a_master_of_the_previous_release_is_correct(tmp_path: Path, previous: Path) -> None:
     with running_cluster(tmp_path / "cluster", nodes=2, metrics=True, settings=SETTINGS, start=["node-2"]) as cluster:
-        DevCluster(cluster.layout, command=previous_program).start("node-1", timeout_s=PATIENCE_S)
+        on_previous_release(cluster, previous).start("node-1", timeout_s=PATIENCE_S)
         assert CommandLine.of(cluster).objects("status")[0]["verdict"]["reason"] == "mixed_versions"
         wait_for_readiness(cluster.node("node-2"), 200, "ok")
         cluster.kill("node-2")
         await assert_critical(cluster, tmp_path, "no_majority", "start node-2")
 
 
-def test_masters_of_both_releases_choose_their_successor_by_priority(
-    tmp_path: Path, previous_program: list[str]
-) -> None:
+def test_masters_of_both_releases_choose_their_successor_by_priority(tmp_path: Path, previous: Path) -> None:
     with running_cluster(tmp_path, settings=PATIENT, start=()) as cluster:
         first, second, third = yaml.safe_load(cluster.master.config_file.read_text())["nodes"]
         for node in cluster.nodes:
             edit(node, nodes=[first, second | {"priority": 50}, third | {"priority": 100}])
         cluster.start("node-2", "node-3", timeout_s=PATIENCE_S)
-        DevCluster(cluster.layout, command=previous_program).start("node-1", timeout_s=PATIENCE_S)
+        on_previous_release(cluster, previous).start("node-1", timeout_s=PATIENCE_S)
         cli = CommandLine.of(cluster)
 
         assert cli.objects("switchover", "--dry-run")[0]["node"] is None

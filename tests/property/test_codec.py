@@ -32,7 +32,6 @@ from replicad.log.batch import Batch
 from replicad.log.body import decode_records, encode_records
 from replicad.log.record import (
     LEAF_HEAD,
-    LEAF_VERSION,
     MAX_ID_BYTES,
     RESERVED_HEADER_PREFIX,
     RESERVED_ID_PREFIX,
@@ -112,7 +111,7 @@ def post_frames(draw: st.DrawFn) -> PostFrame:
 def leaf_of(epoch: int, offset: int, time_ms: int, message_id: str, author: str) -> bytes:
     encoded_author = author.encode()
     digests = b"d" * 32, b"h" * 32
-    head = LEAF_HEAD.pack(LEAF_VERSION, epoch, offset, time_ms, 0, *digests, len(message_id), len(encoded_author))
+    head = LEAF_HEAD.pack(2, epoch, offset, time_ms, 0, *digests, len(message_id), len(encoded_author))
     return head + message_id.encode() + encoded_author
 
 

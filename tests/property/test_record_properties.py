@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from replicad.log.body import decode_records
 from replicad.log.record import (
     LEAF_HEAD,
-    LEAF_VERSION,
+    LEAF_VERSIONS,
     MAX_AUTHOR_BYTES,
     MAX_HEADER_KEY_BYTES,
     MAX_HEADER_VALUE_BYTES,
@@ -34,7 +34,7 @@ IDS = st.text(st.characters(min_codepoint=0x20, max_codepoint=0x7E), min_size=1,
 AUTHORS = st.text(max_size=60).filter(lambda text: len(text.encode()) <= MAX_AUTHOR_BYTES)
 LEAVES = st.builds(
     Leaf,
-    version=st.just(LEAF_VERSION),
+    version=st.sampled_from(LEAF_VERSIONS),
     epoch=PLACES,
     offset=PLACES,
     time_ms=PLACES,

@@ -648,3 +648,24 @@ def a_new_master_waits_for_a_source_that_sends_nothing() -> list[Replacement]:
 @breakage(within_seeds=5, fault_mix="disks-of-the-workers-hang")
 def a_worker_counts_because_it_answers() -> list[Replacement]:
     return [edited(Progress, "is_storing", "self.fault or is_stalled", "self.fault")]
+
+
+# --- histories --------------------------------------------------------------------------------------------------
+
+
+@breakage(within_seeds=10, fault_mix="data-loss-accepted")
+def the_history_is_kept_after_accepted_data_loss() -> list[Replacement]:
+    return [edited(Opening, "_history", "may_lose_records or ", "")]
+
+
+@breakage(within_seeds=1000, seed=82)
+def the_history_is_copied_before_the_fetch() -> list[Replacement]:
+    return [
+        edited(Opening, "start", "self.progress_at = now", "self.progress_at, self._early = now, self._log.history"),
+        edited(Opening, "_history", "if not log.history:", "if not self._early:"),
+    ]
+
+
+@breakage(within_seeds=300, seed=42)
+def a_history_begins_before_all_nodes_are_upgraded() -> list[Replacement]:
+    return [edited(Replication, "not_upgraded", "w.format for", "w.format if w.promise else FORMAT for")]

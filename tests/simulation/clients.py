@@ -176,9 +176,10 @@ class LinearizableReader:
 
         def confirmed(yes: bool) -> None:
             if yes and node.running.log.commit_size < committed:
-                self._world.fail(
+                self._cluster.checker.fail(
+                    8,
                     f"linearizable read: {node.name} confirms itself with commit size {node.running.log.commit_size}, "
-                    f"{committed} were committed when it was asked"
+                    f"{committed} were committed when it was asked",
                 )
 
         node.confirm(confirmed)

@@ -9,6 +9,7 @@ from replicad.core.master import Master
 from replicad.core.settings import CoreSettings
 from replicad.log.state import Membership, StoreState
 from tests.simulation.disk import StableStorage
+from tests.simulation.histories import Histories
 from tests.simulation.history import History
 from tests.simulation.invariants import Checker, DurableLog
 from tests.simulation.keys import Keys
@@ -33,9 +34,12 @@ class Cluster:
     def __init__(self, world: World, profile: Profile) -> None:
         self.world, self.profile = world, profile
         self.history = History()
-        self.checker = Checker(world, self.history, voters=profile.nodes, same_lists=not profile.changes_nodes)
         self.network = Network(world, profile)
         names = [f"node-{number}" for number in range(1, profile.nodes + profile.spare_nodes + 1)]
+        histories = Histories(world, names[: profile.nodes], may_upgrade=not profile.drill)
+        self.checker = Checker(
+            world, self.history, histories, voters=profile.nodes, same_lists=not profile.changes_nodes
+        )
         self.name = CLUSTER
         self.keys = Keys(self, names)
         self.nodes = {name: Node(self, name) for name in names}
@@ -81,6 +85,7 @@ class Cluster:
             retry_store_s=0.05,
             check_s=CHECK_S,
             give_way_s=GIVE_WAY_S,
+            format=self.checker.histories.format_of(name),
         )
 
     def loaded(self, node: Node) -> StoreState:
@@ -92,6 +97,7 @@ class Cluster:
         node = self.nodes[name]
         if node.machine is None:
             self.members.read(name)
+            self.checker.histories.starts(node)
             if self.members.knows(name):
                 node.start()
 
@@ -173,7 +179,7 @@ class Cluster:
             node.wake_up()
             node.watch_space()
             stale = node.machine is not None and self.members.is_stale(name)
-            if node.machine is None or stale:
+            if node.machine is None or stale or name in self.checker.histories.old:
                 self.restart(name)
 
     def tend(self) -> None:
@@ -195,6 +201,8 @@ class Cluster:
         if master is None or any(node.unanswered for node in self.running):
             return False
         if master.running.settings.voter_list != tuple(self.members.voters):
+            return False
+        if self.calm and not but and not master.running.log.history:
             return False
         tip = master.running.log.tip
         return all(

@@ -475,6 +475,32 @@ def promotion_over_an_emptied_disk(d: Drill) -> None:
 
 
 @drill
+def data_loss_accepted(d: Drill) -> None:
+    """Invariant 29: a majority loses committed records, and the operator goes on without them while nodes crash."""
+    cluster, world, nodes = d.cluster, d.world, [d.master, *d.workers]
+    behind, lost = d.workers[: d.spare], [d.master, *d.workers[d.spare :]]
+    history = d.master.running.log.history
+    for node in behind:
+        node.crash()
+    d.wait(FAILOVER_S)
+    for node in lost:
+        node.crash()
+    for node in lost:
+        cluster.lose_disk(node)
+    cluster.checker.histories.data_loss_accepted = True
+    for crashes in (*[True] * 6, *[False] * 4):
+        for node in nodes:
+            cluster.start(node.name)
+        if cluster.master is None:
+            world.rng.choice(nodes).happen(Promote(accept_data_loss=True))
+        d.wait(world.around(HEARTBEAT_S) if crashes else LIVE_S)
+        if crashes:
+            world.rng.choice(nodes).crash()
+    if (master := cluster.master) is None or master.running.log.history in ("", history):
+        world.fail("invariant 29: no master has begun a new history after the data loss")
+
+
+@drill
 def emptied_disk_meets_old_master(d: Drill) -> None:
     """The old master is cut off and still open when a voter of the new one returns without its disk."""
     d.set_manual([d.master])

@@ -37,6 +37,7 @@ from replicad.log.record import RESERVED_ID_PREFIX, parse_leaf
 from replicad.log.results import FrameResult
 from replicad.log.state import Membership
 from replicad.log.voters import VoterList, parse_lists
+from tests.simulation.histories import Histories
 from tests.simulation.history import Attempt, History, Message
 from tests.simulation.world import World
 
@@ -75,9 +76,9 @@ class Checker:
     ``committed`` holds every batch that any node ever called committed, in order: nothing ever leaves it.
     """
 
-    def __init__(self, world: World, history: History, *, voters: int, same_lists: bool) -> None:
+    def __init__(self, world: World, history: History, histories: Histories, *, voters: int, same_lists: bool) -> None:
         """``same_lists``: all nodes have the same voters, ``voters`` of them, all the time."""
-        self.world, self.history = world, history
+        self.world, self.history, self.histories = world, history, histories
         self.same_lists, self._voters = same_lists, voters
         self.fenced = 0  # the highest epoch that a majority of whole disks had promised at one time
         self.copies: dict[Node, DurableLog] = {}  # of cloned nodes
@@ -98,7 +99,8 @@ class Checker:
         self.may_open: set[str] = set()  # nodes that were promoted and have not been the master since
 
     def fail(self, invariant: int, text: str) -> None:
-        self.world.fail(f"invariant {invariant}: {text}")
+        if not self.histories.data_loss_accepted:  # the operator has then given up all but invariant 29
+            self.world.fail(f"invariant {invariant}: {text}")
 
     def log_of(self, node: Node) -> DurableLog:
         if node.is_copy:
@@ -194,6 +196,7 @@ class Checker:
                 self.fail(5, f"{node.name}: commit size {commit_size} passes what is on disk, {log.size}")
             log.commit_in_memory = commit_size
             self._compare_committed(node, log, commit_size)
+            self.histories.committed(node, log.batches)
         if machine.log.stored_size > log.size and not node.cutting:
             self.fail(3, f"{node.name} believes {machine.log.stored_size} records on disk, {log.size} are")
 
@@ -292,6 +295,7 @@ class Checker:
     def _began(self, node: Node, batch: Batch) -> None:
         """A master begins its epoch: every record that was committed in an earlier one is in its log."""
         log = self.log_of(node)
+        self.histories.began(node, batch, log.batches)
         if log.promise != (batch.epoch, node.name):
             self.fail(7, f"{node.name} begins epoch {batch.epoch}, has promised {log.promise}")
         self.moved = self.moved or any(name != node.name for name in self.epoch_masters.values())

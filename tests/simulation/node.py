@@ -57,6 +57,7 @@ from replicad.log.body import encode_records
 from replicad.log.keyring import Keyring
 from replicad.log.results import FrameResult
 from replicad.log.seal import Sealer
+from replicad.log.voters import HISTORY_BYTES
 from replicad.node.runtime import Machine, waits_for_next_machine
 from tests.simulation.disk import CommitWrite, Disk, StableStorage, TurnWrite
 from tests.simulation.election_checks import ElectionChecks
@@ -201,8 +202,12 @@ class Node:
         return self.cluster.keys.ring(self.name)
 
     def _sealer(self) -> Sealer:
-        sign, salts = self.cluster.keys.signer(self.name).sign, self.world.rng.randbytes
-        return Sealer(self.cluster.name, self.name, sign, encode_records, salts)
+        def random_bytes(count: int) -> bytes:
+            return (self.checker.histories.rng if count == HISTORY_BYTES else self.world.rng).randbytes(count)
+
+        return Sealer(
+            self.cluster.name, self.name, self.cluster.keys.signer(self.name).sign, encode_records, random_bytes
+        )
 
     def reload(self) -> None:
         """The process, if there is one, reads its config and its key file again."""

@@ -89,6 +89,8 @@ def _run(cluster: Cluster) -> None:
         world.run(world.now + world.between(0.05, 0.15))
         world.log("fault", "DRILL", name)
         DRILLS[name](Drill(cluster))
+        if cluster.checker.histories.data_loss_accepted:  # the logs no longer agree with the answers to clients
+            return
     else:
         _storm(cluster, posters)
     _calm(cluster, posters, "all nodes well", dead=frozenset())

@@ -22,7 +22,7 @@ class World:
     """The simulated clock and random generator. Actions run in order of time, and then of scheduling."""
 
     def __init__(self, seed: int) -> None:
-        self.rng = random.Random(seed)
+        self.seed, self.rng = seed, random.Random(seed)
         self.now = 0.0
         self.actions = 0
         self._queue: list[tuple[float, int, Callable[..., None], tuple[object, ...]]] = []

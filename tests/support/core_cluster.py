@@ -243,7 +243,10 @@ class ManualCluster(CoreCluster[Script]):
         store, voters, adjust = self.stores[node], self._voters, self._adjust
         if node == self.master_name:
             self._generation += 1  # the seed of the salts: no two runs of a master make the same ones
-            self.master = MasterScript(node=node, voters=voters, store=store, adjust=adjust, seed=self._generation)
+            # A real new cluster waits for the promises of all voters, which report their format.
+            self.master = MasterScript(
+                node=node, voters=voters, store=store, adjust=adjust, seed=self._generation, is_upgraded=True
+            )
             self.nodes[node] = self.master
             self._out(node, self.master.start())
         else:

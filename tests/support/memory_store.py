@@ -5,17 +5,20 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from copy import copy
+from typing import TypeVar
 
 from replicad.errors import DuplicateIdError, invariant
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import RESERVED_ID_PREFIX, Records, epoch_record_id, parse_leaf
 from replicad.log.state import NEW_MEMBER, EpochRecord, Membership, StoreState
-from replicad.log.tree import HASH_BYTES, Tree, leaf_hashes
+from replicad.log.tree import HASH_BYTES, Hashes, Tree, leaf_hashes, root_at
 from replicad.storage.reader import stored_tile
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store, check_appends, check_promise, check_truncate
-from replicad.storage.tiles import partial_tiles, restore_tree, stored_root_at
+from replicad.storage.tiles import partial_tiles, restore_tree, stored_hashes
+
+T = TypeVar("T")
 
 
 def tile_in(store: Store, level: int, index: int) -> bytes | None:
@@ -190,9 +193,12 @@ class MemoryStore:
         return self._tiles.get((level, index))
 
     def root_at(self, size: int) -> bytes:
+        return self.with_tree(size, lambda hashes: root_at(hashes, size))
+
+    def with_tree(self, size: int, use: Callable[[Hashes], T]) -> T:
         self._check_open()
         invariant(0 <= size <= self._size, f"no root at size {size}: the log has {self._size} records")
-        return stored_root_at(size, log_size=self._size, tile=self.tile, leaf_hashes=self._leaf_hashes)
+        return use(stored_hashes(self._size, tile=self.tile, leaf_hashes=self._leaf_hashes))
 
     def close(self) -> None:
         self._closed = True

@@ -230,6 +230,9 @@ class Cluster:
         if set(others.values()) - {__version__}:
             text = f"{__version__} is installed here; the other nodes run {'; '.join(_grouped(others))}"
             findings.append(warning("versions", text, "upgrade the older nodes, one at a time, the master last"))
+        if waited_for := ", ".join(name for each in self._answers.values() for name in each.not_upgraded):
+            text = f"there are no receipts yet: the master has not met {waited_for} with release 0.4 or later"
+            findings.append(warning("versions", text, f"upgrade and start {waited_for}"))
         return findings or [ok("versions", f"{__version__} is installed, and runs on {', '.join(self._answers)}")]
 
     def _clock(self) -> Finding:

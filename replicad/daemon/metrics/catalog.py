@@ -67,6 +67,7 @@ METRICS = (
         "write_concern",
     ),
     Metric("forwarding_failures_total", "Calls that this worker failed to forward to the master.", "counter"),
+    Metric("checkpoints_total", "Checkpoints that this node has asked the voters to cosign.", "counter", "result"),
     Metric("queue_bytes", "Bytes of messages that wait for a batch. Only on the master."),
     Metric("queue_limit_bytes", "Size of the queue. If it is full, streams of posts wait."),
     Metric("connections", "Connections of clients that have open calls."),

@@ -108,6 +108,7 @@ class Meter:
         return {
             "posts_total": {str(code): count for code, count in posts.by_code.items()},
             "post_duration_seconds": {concern: each.copy() for concern, each in posts.durations.items()},
+            "checkpoints_total": server.checkpoints.results,
             "forwarding_failures_total": server.forwarding_failures,
             "queue_limit_bytes": QUEUE_BYTES,
             "connections": server.connections,

@@ -40,10 +40,13 @@ export function parse(text) {
 }
 
 /** Return the JSON of a path. Throws Problem. */
-export async function get(path, query, signal) {
+export const get = (path, query, signal) => getText(path, query, signal, parse);
+
+/** Return the text of a path, after `convert`. Throws Problem. */
+export async function getText(path, query, signal, convert = String) {
   try {
     const response = await call(path, query, AbortSignal.any([signal, AbortSignal.timeout(RESPONSE_TIMEOUT_MS)]));
-    return parse(await response.text());
+    return convert(await response.text());
   } catch (error) {
     throw problemOf(error);
   }

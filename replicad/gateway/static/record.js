@@ -1,6 +1,6 @@
 // One record: as a row of a table, and in full. Everything in a record is untrusted.
 
-import { get } from "./api.js";
+import { get, getText } from "./api.js";
 import { $, countText, element, hexDump, oneLine, setText, visible } from "./text.js";
 
 const PREVIEW_CHARS = 160;
@@ -74,8 +74,24 @@ function showRecord(record) {
   $("download").href = URL.createObjectURL(new Blob([bytes], { type: "application/octet-stream" }));
   $("download").download = `record-${record.offset}.bin`;
   setText($("record-state"), record.encrypted ? "The writer has encrypted the payload; the gateway has no keys." : "");
+  $("receipt").onclick = () => downloadReceipt(record.offset, loading.signal);
   $("record-body").hidden = false;
   showPayload(record.text, bytes, FIRST_PART);
+}
+
+async function downloadReceipt(offset, signal) {
+  setText($("record-state"), "Waiting for the nodes to cosign…");
+  try {
+    const receipt = await getText("v1/receipts", { offset }, signal);
+    const link = element("a", "");
+    link.href = URL.createObjectURL(new Blob([receipt], { type: "application/octet-stream" }));
+    link.download = `record-${offset}.tlog-proof`;
+    link.click();
+    URL.revokeObjectURL(link.href);
+    setText($("record-state"), `Saved ${link.download}. Check it with: replicad-cli verify-receipt`);
+  } catch (error) {
+    if (!signal.aborted) setText($("record-state"), `Cannot get a receipt: ${visible(error.message)}`);
+  }
 }
 
 function showPayload(text, bytes, length) {

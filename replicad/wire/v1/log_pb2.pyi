@@ -172,7 +172,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ["certificate_expires_ms", "changes", "cluster", "commit_quorum", "commit_size", "damage", "detail", "epoch", "failover", "heard_ms", "key_id", "log_id", "master", "master_address", "missing_keys", "node", "nodes", "obstacle", "problems", "quarantined", "refusal", "role", "root", "rss_bytes", "scrubbed_ms", "size", "spare", "state", "successor", "time_ms", "uptime_ms", "version"]
+    __slots__ = ["certificate_expires_ms", "changes", "cluster", "commit_quorum", "commit_size", "damage", "detail", "epoch", "failover", "heard_ms", "key_id", "log_id", "master", "master_address", "missing_keys", "node", "nodes", "not_upgraded", "obstacle", "origin", "problems", "quarantined", "refusal", "role", "root", "rss_bytes", "scrubbed_ms", "size", "spare", "state", "successor", "time_ms", "uptime_ms", "version"]
     CERTIFICATE_EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
@@ -190,7 +190,9 @@ class StatusResponse(_message.Message):
     MISSING_KEYS_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
+    NOT_UPGRADED_FIELD_NUMBER: _ClassVar[int]
     OBSTACLE_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
@@ -222,7 +224,9 @@ class StatusResponse(_message.Message):
     missing_keys: str
     node: str
     nodes: _containers.RepeatedCompositeFieldContainer[NodeStatus]
+    not_upgraded: _containers.RepeatedScalarFieldContainer[str]
     obstacle: str
+    origin: str
     problems: _containers.RepeatedCompositeFieldContainer[Problem]
     quarantined: int
     refusal: str
@@ -237,7 +241,7 @@ class StatusResponse(_message.Message):
     time_ms: int
     uptime_ms: int
     version: str
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., damage: _Optional[str] = ..., scrubbed_ms: _Optional[int] = ..., missing_keys: _Optional[str] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., damage: _Optional[str] = ..., scrubbed_ms: _Optional[int] = ..., missing_keys: _Optional[str] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., not_upgraded: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class TailRequest(_message.Message):
     __slots__ = ["from_offset", "level"]

@@ -82,6 +82,34 @@ class BatchesRequest(_message.Message):
     until_offset: int
     def __init__(self, cluster: _Optional[str] = ..., from_offset: _Optional[int] = ..., until_offset: _Optional[int] = ..., log_id: _Optional[int] = ...) -> None: ...
 
+class CheckpointRequest(_message.Message):
+    __slots__ = []
+    def __init__(self) -> None: ...
+
+class CheckpointResponse(_message.Message):
+    __slots__ = ["checkpoint"]
+    CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
+    checkpoint: str
+    def __init__(self, checkpoint: _Optional[str] = ...) -> None: ...
+
+class CosignRequest(_message.Message):
+    __slots__ = ["cluster", "epoch", "log_id", "size"]
+    CLUSTER_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    LOG_ID_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    cluster: str
+    epoch: int
+    log_id: int
+    size: int
+    def __init__(self, cluster: _Optional[str] = ..., log_id: _Optional[int] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
+
+class CosignResponse(_message.Message):
+    __slots__ = ["signature"]
+    SIGNATURE_FIELD_NUMBER: _ClassVar[int]
+    signature: str
+    def __init__(self, signature: _Optional[str] = ...) -> None: ...
+
 class EndRequest(_message.Message):
     __slots__ = ["cluster", "log_id"]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
@@ -229,20 +257,22 @@ class Prepare(_message.Message):
     def __init__(self, cluster: _Optional[str] = ..., master: _Optional[str] = ..., epoch: _Optional[int] = ..., log_id: _Optional[int] = ...) -> None: ...
 
 class Promise(_message.Message):
-    __slots__ = ["commit_size", "last_epoch", "node", "partial", "root", "size"]
+    __slots__ = ["commit_size", "format", "last_epoch", "node", "partial", "root", "size"]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
+    FORMAT_FIELD_NUMBER: _ClassVar[int]
     LAST_EPOCH_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     PARTIAL_FIELD_NUMBER: _ClassVar[int]
     ROOT_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     commit_size: int
+    format: int
     last_epoch: int
     node: str
     partial: bool
     root: bytes
     size: int
-    def __init__(self, node: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., root: _Optional[bytes] = ..., commit_size: _Optional[int] = ..., partial: bool = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., root: _Optional[bytes] = ..., commit_size: _Optional[int] = ..., partial: bool = ..., format: _Optional[int] = ...) -> None: ...
 
 class Refused(_message.Message):
     __slots__ = ["promised_epoch", "promised_to", "reason", "text"]

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from replicad.cli.main import main
+from replicad.errors import ExitCode
 from replicad.log.batch import Append
 from replicad.storage.quarantine import write_quarantine
 from replicad.storage.sqlite import SqliteStore
@@ -77,14 +78,24 @@ def test_an_output_failure_reports_that_the_copy_was_made(config: Path, tmp_path
     copy, data = tmp_path / "copy", tmp_path / "data"
     commands = {
         copy: ("backup", "--out", str(copy)),
-        data: ("restore", str(copy), "--yes"),
+        data: ("restore", str(copy), "--yes", "--unproved"),
     }
     for made, command in commands.items():
         if made == data:
             data.rename(tmp_path / "before")
         code, error = run_with_full_stdout(config, *command)
+        if made == copy:  # no node runs
+            note, _, error = error.partition("\n")
+            assert note.startswith("note: the backup has no checkpoint, so `restore` will need --unproved: ")
         assert (code, error.startswith(f"{said}the command has completed: {made}: ")) == (11, True), error
     assert (data / "log.db").exists()
+
+
+def test_a_backup_without_the_requested_checkpoint_is_kept_and_fails(config: Path, tmp_path: Path) -> None:
+    copy, note = tmp_path / "copy", tmp_path / "checkpoint"
+    code, error = run_with_full_stdout(config, "backup", "--out", str(copy), "--checkpoint-out", str(note))
+    assert f"{copy} is complete, but has no checkpoint for {note}" in error
+    assert (code, copy.exists(), note.exists()) == (ExitCode.TRY_AGAIN, True, False)
 
 
 @pytest.mark.slow

@@ -40,6 +40,7 @@ def commands_of(name: str, command: click.Command) -> Iterator[tuple[str, click.
 
 ALL = dict(commands())
 OFFLINE = (
+    "verify-receipt",
     *("verify", "backup", "restore", "init", "rebuild", "quarantine", "keys", "tokens", "pki", "completion"),
     *("doctor", "reset"),  # they take the addresses from the config
 )

@@ -152,6 +152,7 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
         "changes": 0,
         "heard_ms": None,
         "log_id": None,
+        "origin": None,
         "priority": 1,
         "partial": False,
         "links_down": [],

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
+
+import pytest
 
 from replicad.core.effects import Promote, State
 from replicad.core.messages import RootAnswer, Supply
+from replicad.log.limits import EPOCHS_SKIPPED, FORMAT
 from replicad.log.voters import MAX_PRIOR, EpochLists, VoterList, parse_lists
 from tests.support.builders import LogBuilder, messages
 from tests.support.memory_store import MemoryStore
@@ -294,3 +298,38 @@ def test_waived_voters_are_not_required_at_the_next_start() -> None:
 
 def test_a_master_that_can_commit_waives_nothing() -> None:
     assert MasterScript().opened().feed(Promote(accept_data_loss=True)) == []
+
+
+# --- the history ------------------------------------------------------------------------------------------------
+
+HISTORY = "0123456789abcdef"
+
+
+def with_history(promised_epoch: int = 1) -> MemoryStore:
+    log = LogBuilder("n1")
+    log.add_epoch(1, lists=EpochLists(OLD, history=HISTORY))
+    store = stored(log)
+    store.set_promise(promised_epoch + 1, "n1")
+    return store
+
+
+@pytest.mark.parametrize(("promised_epoch", "is_kept"), [(1, True), (1 + EPOCHS_SKIPPED, False)])
+def test_the_history_is_kept_unless_the_log_was_restored(promised_epoch: int, is_kept: bool) -> None:
+    script = opening(with_history(promised_epoch), nodes=OLD)
+    all_promise(script, "n2")
+    lists = began(script)
+    assert lists
+    assert (len(lists.history), lists.history == HISTORY) == (16, is_kept)
+
+
+def test_the_first_history_waits_for_all_nodes_and_for_the_posts_in_flight() -> None:
+    script = opening(stored(), nodes=OLD, without_vote=["n3"])
+    script.says("n2", replace(promise("n2"), format=FORMAT))
+    assert began(script) == EpochLists(("n1", "n2"))
+    script.acks("n2", 1)
+    script.post("in flight", w=2)
+    assert (script.machine.state, script.machine.not_upgraded) == (State.OPEN, ["n3"])
+    assert "state handing-over" in script.says("n3", replace(promise("n3"), format=FORMAT))
+    assert script.post("late") == ["answer #2: all UNAVAILABLE applied=no"]
+    script.disk()
+    assert script.acks("n2", 2)[:2] == ["answer #1: [0]@1 new, on 2", "state opening"]

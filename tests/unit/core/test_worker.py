@@ -50,7 +50,7 @@ def test_the_promise_reports_the_end_of_the_log() -> None:
     log = master_log(2, 3)
     script = WorkerScript(store=stored(log, commit_size=4))
     script.prepare("n1#1", 1)
-    assert script.last_sent == Promise("n2", 1, 6, log.tree.root(), 4)
+    assert script.last_sent == Promise("n2", 1, 6, log.tree.root(), 4, format=2)
 
 
 def test_a_promise_that_is_on_disk_already_is_not_written_again() -> None:

@@ -67,7 +67,7 @@ def test_a_leaf_with_a_byte_too_many_does_not_parse() -> None:
         parse_leaf(GOLDEN_LEAF + b"x")
 
 
-@pytest.mark.parametrize("version", [0, 2, 255])
+@pytest.mark.parametrize("version", [0, 3, 255])
 def test_a_leaf_of_another_version_does_not_parse(version: int) -> None:
     with pytest.raises(ValueError, match="leaf version"):
         parse_leaf(bytes([version]) + GOLDEN_LEAF[1:])

@@ -158,12 +158,12 @@ def methods_of(role: Role) -> set[str]:
     return may - {"Check", "Watch", "ServerReflectionInfo"}
 
 
-def test_a_monitor_may_only_read_status() -> None:
-    assert methods_of(Role.MONITOR) == {"Status"}
+def test_a_monitor_may_only_read_status_and_checkpoints() -> None:
+    assert methods_of(Role.MONITOR) == {"Status", "Checkpoint", "Policy"}
 
 
 def test_an_admin_may_read_status_but_no_records() -> None:
-    assert methods_of(Role.ADMIN) == {"Promote", "Switchover", "Status"}
+    assert methods_of(Role.ADMIN) == {"Promote", "Switchover", "Status", "Checkpoint", "Policy"}
     with pytest.raises(Forbidden, match="shop lacks the role reader or admin, which"):
         authorize(SHOP, (Role.READER, Role.ADMIN), now_s=0.0, secure=False)
 

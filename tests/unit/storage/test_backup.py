@@ -14,12 +14,12 @@ from pathlib import Path
 import pytest
 
 from replicad.errors import DamagedError, DataDirectoryError, DiskFullError
+from replicad.log.limits import EPOCHS_SKIPPED
 from replicad.log.state import Membership
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.reader import LogReader
-from replicad.storage.restore import EPOCHS_SKIPPED
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.verify import Report, verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, keyring
@@ -87,6 +87,7 @@ def restored(file: Path, data_dir: Path, *, node: str = "n3", cluster: str = CLU
     return restore.restore(
         file,
         data_dir,
+        unproved=True,
         cluster=cluster,
         node=node,
         log_id=7,
@@ -269,6 +270,14 @@ def test_a_restored_node_owns_the_log_and_skips_far_ahead_in_epochs(node: Node, 
         state = store.load()
     assert (state.size, state.commit_size) == (made.size, COMMITTED)
     assert (state.promised_epoch, state.promised_to) == (4 + EPOCHS_SKIPPED, "")
+
+
+def test_a_forged_promise_in_a_backup_does_not_use_up_the_epochs(node: Node, outside: Path, tmp_path: Path) -> None:
+    node.store.set_promise(2**63 - 1, "n1")
+    backup_of(node, outside / "one")
+    assert restored(outside / "one", tmp_path / "new").ok
+    with closing(open_store(tmp_path / "new", "n3")) as store:
+        assert store.load().promised_epoch == 3 + 11 * EPOCHS_SKIPPED
 
 
 def test_restore_accepts_only_an_empty_directory(node: Node, outside: Path, tmp_path: Path) -> None:

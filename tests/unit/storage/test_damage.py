@@ -203,7 +203,7 @@ def test_a_log_without_checksums_is_verified_by_its_signatures(data_dir: Path) -
     assert (data_dir / "log.db").read_bytes() == before
 
 
-@pytest.mark.parametrize("version", ["1", "2", "4"])
+@pytest.mark.parametrize("version", ["1", "2", "5"])
 def test_another_schema_version_is_refused_with_the_remedy(data_dir: Path, version: str) -> None:
     log = filled(data_dir)
     damage(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)

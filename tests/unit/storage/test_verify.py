@@ -18,8 +18,9 @@ from replicad.errors import DamagedError, DataDirectoryError, ReplicadError
 from replicad.log.batch import Append, signed_bytes
 from replicad.log.body import decode_records, encode_records
 from replicad.log.record import Records, payload_digest
+from replicad.storage.evidence import Proof
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import Report, Violation, verify_directory
+from replicad.storage.verify import Report, Signing, Violation, verify_directory
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 
 ROOT = Path(__file__).parents[3]
@@ -77,6 +78,8 @@ def test_a_valid_log_verifies_and_is_counted(directory: Path) -> None:
         root=report.root,
         commit_size=565,
         fault=None,
+        signers=(Signing(1, 0, "node-1"), Signing(2, 254, "node-1")),
+        proof=Proof(remark="it has no checkpoint"),
     )
     store = SqliteStore(directory, cluster=CLUSTER, node=NODE)
     assert report.root == store.load().tree.root()
@@ -379,8 +382,8 @@ def test_another_schema_version_is_refused_and_an_altered_schema_fails(directory
     fault = verify(directory).fault
     assert fault is not None
     assert "batches_by_time" in fault.reason
-    change(directory, "UPDATE meta SET value = '4' WHERE key = 'schema_version'")
-    with pytest.raises(DataDirectoryError, match="schema version 4"):
+    change(directory, "UPDATE meta SET value = '5' WHERE key = 'schema_version'")
+    with pytest.raises(DataDirectoryError, match="schema version 5"):
         verify(directory)
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from replicad.errors import PeerError
 from replicad.log.body import decode_records, encode_records
-from replicad.log.record import LEAF_HEAD, LEAF_VERSION, NO_HEADERS_DIGEST, Records, encode_headers, payload_digest
+from replicad.log.record import LEAF_HEAD, NO_HEADERS_DIGEST, Records, encode_headers, payload_digest
 from replicad.log.v1 import body_pb2
 from replicad.wire.records import Record, decode_list_response, encode_list_response
 from replicad.wire.v1 import log_pb2
@@ -21,7 +21,7 @@ SALT = b"s" * 16
 def leaf(offset: int, message_id: str, *, epoch: int = 1, author: str = "anonymous", payload: bytes = b"p") -> bytes:
     encoded_id, encoded_author = message_id.encode(), author.encode()
     head = LEAF_HEAD.pack(
-        LEAF_VERSION,
+        1,
         epoch,
         offset,
         1_700_000_000_000,
@@ -136,7 +136,7 @@ def test_a_gap_inside_a_body_is_refused(count: int) -> None:
     [
         [b"short"],
         [leaf(0, "a") + b"x"],
-        [b"\x02" + leaf(0, "a")[1:]],
+        [b"\x03" + leaf(0, "a")[1:]],
         [leaf(i, "é") for i in range(10)],
         [leaf(i, f"{i}") + b"x" for i in range(10)],
     ],

@@ -1,0 +1,70 @@
+"""``replicad-cli verify-receipt``. :mod:`replicad.log.receipt` does the work."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+import click
+
+from replicad.cli.options import FilePath, Session, epilog, header_option, output_option
+from replicad.cli.output import Output, escape_text
+from replicad.cli.proofs import cosigners_fields, cosigners_text, policy_option, read_file, read_policy, second_text
+from replicad.log.limits import MAX_PAYLOAD_BYTES
+from replicad.log.receipt import Verified, verify_receipt
+from replicad.wire.json_text import time_text
+
+
+@click.command(
+    "verify-receipt",
+    epilog=epilog(
+        """\
+JSON fields: origin, offset, id, author, time, size, cosigners, nodes,
+  payload_checked, headers_checked.
+Exit code 10: the receipt was refused. The error names the check that failed.""",
+        """\
+Examples:
+  # Prove that this file is a record of the log
+  replicad-cli verify-receipt order-7.tlog-proof --policy prod.policy --payload order-7.json
+
+  # Also prove its headers
+  replicad-cli verify-receipt order-7.tlog-proof --policy prod.policy --payload order-7.json --header kind=order""",
+    ),
+)
+@click.argument("receipt_file", metavar="FILE", type=FilePath())
+@policy_option("The keys that you trust, from replicad-cli policy.", required=True)
+@click.option("--payload", "payload_file", type=FilePath(), metavar="FILE", help="File with the payload to prove.")
+@header_option("Header to prove; give all headers of the record.")
+@output_option
+@click.pass_obj
+def command(
+    session: Session, *, receipt_file: Path, policy_file: Path, payload_file: Path | None, headers: Mapping[str, str]
+) -> None:
+    """Verify a receipt offline.
+
+    The command needs no cluster, no config and no token. It prints what the receipt proves, and what was not checked.
+    """
+    _, policy = read_policy(policy_file)
+    payload = read_file(payload_file, MAX_PAYLOAD_BYTES) if payload_file else None
+    verified = verify_receipt(read_file(receipt_file), policy, payload=payload, headers=headers or None)
+    fields = verified._asdict() | {
+        "time": time_text(verified.time_ms),
+        "cosigners": cosigners_fields(verified.cosigners),
+    }
+    del fields["time_ms"]
+    Output(session).show(_text(verified, has_headers=bool(headers)), fields)
+
+
+def _text(verified: Verified, *, has_headers: bool) -> str:
+    cosigners = verified.cosigners
+    when = f", by {second_text(max(cosigners.values()))}" if cosigners else ""
+    headers = "proved" if has_headers else "none" if verified.headers_checked else "NOT CHECKED; give each --header"
+    lines = (
+        # The writer chooses the id, so nothing follows it.
+        f"proved: offset {verified.offset} of {escape_text(verified.origin)} has the record {escape_text(verified.id)}",
+        f"on disk: of {cosigners_text(cosigners, verified.nodes)}{when}",
+        f"payload: {'proved' if verified.payload_checked else 'NOT CHECKED; give --payload FILE'}",
+        f"headers: {headers}",
+        f"the master states: posted by {escape_text(verified.author)} at {time_text(verified.time_ms)}",
+    )
+    return "\n".join(lines)

@@ -1,0 +1,179 @@
+"""Policies: the keys that a verifier trusts, and how many cosignatures it requires.
+
+Source: C2SP tlog-policy at commit 5ba5ee8.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from replicad.errors import KeyFileError, VerificationError
+from replicad.log.checkpoint import MAX_TEXT_BYTES, Checkpoint, cosigner_key
+from replicad.log.public_key import COSIGNATURE, Verifier, make_verifier, parse_vkey
+
+NO_QUORUM = "none"
+MAX_LINES = 1000  # with keys and groups; 31 nodes in the middle of a key rotation need 157
+
+_VOTERS = "replicad/voters"  # no node has this name
+
+
+class Group(NamedTuple):
+    needed: int
+    members: tuple[str, ...]
+
+
+class Cosigned(NamedTuple):
+    """A checkpoint that a policy has accepted."""
+
+    checkpoint: Checkpoint
+    cosigners: Mapping[str, int]  # by node: the time of its cosignature, in seconds since 1970 UTC
+    nodes: int  # in the policy
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """A parsed policy. Each group comes after its members, and each name is a member of one group at most."""
+
+    logs: tuple[Verifier, ...]
+    witnesses: Mapping[str, Verifier]
+    groups: Mapping[str, Group]
+    quorum: str
+
+    @property
+    def cosigners(self) -> int:
+        """The least number of cosignatures that can be enough."""
+        least = dict.fromkeys(self.witnesses, 1)
+        for name, (needed, members) in self.groups.items():
+            least[name] = sum(sorted(least[each] for each in members)[:needed])
+        return least.get(self.quorum, 0)
+
+    def verify(self, checkpoint: Checkpoint) -> Cosigned:
+        """Check the signatures. Lines of unknown keys are ignored; a wrong line of a known key is an error.
+
+        Raises VerificationError for the check origin, signature, cosignature or quorum.
+        """
+        self._check_log_signature(checkpoint)
+        return self.verify_cosignatures(checkpoint)
+
+    def verify_cosignatures(self, checkpoint: Checkpoint) -> Cosigned:
+        """Check only that enough nodes have cosigned, whatever the origin. Raises VerificationError."""
+        met, cosigners = set[str](), dict[str, int]()
+        for name, key in self.witnesses.items():
+            for signature in (each for each in checkpoint.signatures if each.is_by(key)):
+                if not checkpoint.has_cosignature(signature, key):
+                    text = f"the cosignature of {key.name} is wrong: the checkpoint was changed"
+                    raise VerificationError("cosignature", text)
+                met.add(name)
+                cosigners[_node_of(key)] = signature.time_s
+        for name, (needed, members) in self.groups.items():
+            if len(met.intersection(members)) >= needed:
+                met.add(name)
+        if self.quorum not in (*met, NO_QUORUM):
+            raise VerificationError(
+                "quorum",
+                f"the policy requires cosignatures of {self.cosigners} nodes, and finds those of "
+                f"{', '.join(cosigners) or 'none'}; ask for more cosigners, or use the policy of that time",
+            )
+        return Cosigned(checkpoint, cosigners, len(set(map(_node_of, self.witnesses.values()))))
+
+    def _check_log_signature(self, checkpoint: Checkpoint) -> None:
+        keys = [key for key in self.logs if key.name == checkpoint.origin]
+        if not keys:
+            known = ", ".join(sorted({key.name for key in self.logs}))
+            text = f"the checkpoint is of the log {checkpoint.origin}, and the policy is for {known}"
+            raise VerificationError("origin", f"{text}; a restore or accepted data loss changes the origin")
+        signed = [(each, key) for each in checkpoint.signatures for key in keys if each.is_by(key)]
+        if not signed:
+            text = "no key of the policy has signed the checkpoint; if keys have changed, use the policy of that time"
+            raise VerificationError("signature", text)
+        if not all(key.verify(each.value, checkpoint.text.encode()) for each, key in signed):
+            raise VerificationError("signature", "the log's signature is wrong: the checkpoint was changed")
+
+
+def _node_of(key: Verifier) -> str:
+    return key.name.rpartition("/")[2] if key.name.startswith("replicad/") else key.name
+
+
+def policy_text(origin: str, cluster: str, voters: Mapping[str, Sequence[Verifier]], *, cosigners: int) -> str:
+    """Return the policy that requires so many of the voters. Each has its keys, of which any one counts."""
+    lines = [f"log {make_verifier(origin, key.public_key).line}" for keys in voters.values() for key in keys]
+    names = {node: f"{_VOTERS}/{node}" if node == NO_QUORUM else node for node in voters}
+    for node, keys in voters.items():
+        each = [names[node]] if len(keys) == 1 else [f"{node}/{key.key_id.hex()}" for key in keys]
+        lines += [f"witness {name} {cosigner_key(cluster, key).line}" for name, key in zip(each, keys, strict=True)]
+        lines += [f"group {names[node]} any {' '.join(each)}"] * (len(keys) > 1)
+    lines += [f"group {_VOTERS} {cosigners} {' '.join(names.values())}", f"quorum {_VOTERS}"]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def parse_policy(policy: str | bytes) -> Policy:
+    """Parse a policy. Raises KeyFileError, which names the line."""
+    if len(policy) > MAX_TEXT_BYTES:
+        raise KeyFileError(f"invalid policy: it has more than {MAX_TEXT_BYTES} bytes")
+    parser = _Parser()
+    for number, line in enumerate(
+        (policy if isinstance(policy, str) else policy.decode("utf-8", "replace")).split("\n"), 1
+    ):
+        try:
+            if (words := line.split()) and not words[0].startswith("#"):
+                parser.add(words)
+        except KeyFileError as exc:
+            raise KeyFileError(f"invalid policy: line {number}: {exc}") from exc
+    if not parser.logs or not parser.quorum:
+        raise KeyFileError("invalid policy: it must have a log and a quorum; `replicad-cli policy` prints a valid one")
+    return Policy(tuple(parser.logs), parser.witnesses, parser.groups, parser.quorum)
+
+
+class _Parser:
+    def __init__(self) -> None:
+        self.logs: list[Verifier] = []
+        self.witnesses: dict[str, Verifier] = {}
+        self.groups: dict[str, Group] = {}
+        self.quorum = ""
+        self._members = Counter[str]()
+
+    def add(self, words: list[str]) -> None:
+        if len(self.logs) + len(self.witnesses) + len(self.groups) >= MAX_LINES:
+            raise KeyFileError(f"at most {MAX_LINES} keys and groups are allowed")
+        match words:
+            case ["log", key] | ["log", key, _]:
+                self.logs.append(_new_key(parse_vkey(key), self.logs))
+            case ["witness", name, key] | ["witness", name, key, _]:
+                self.witnesses[self._new(name)] = _new_key(parse_vkey(key, COSIGNATURE), [*self.witnesses.values()])
+            case ["group", name, count, *members] if members:
+                self.groups[self._new(name)] = self._group(count, members)
+            case ["quorum", name] if not self.quorum:
+                self.quorum = name if name == NO_QUORUM else self._known(name)
+            case _:
+                raise KeyFileError(
+                    "expected `log KEY`, `witness NAME KEY`, `group NAME K NAME...` or one `quorum NAME`"
+                )
+
+    def _group(self, count: str, members: list[str]) -> Group:
+        self._members.update(map(self._known, members))
+        if any(self._members[each] > 1 for each in members):
+            raise KeyFileError("a name may be a member of one group only, and only once")
+        needed = int(count) if re.fullmatch("[0-9]{1,4}", count) else {"any": 1, "all": len(members)}.get(count, 0)
+        if not 1 <= needed <= len(members):
+            raise KeyFileError(f"a group must require any, all, or 1 to {len(members)} of its members")
+        return Group(needed, tuple(members))
+
+    def _new(self, name: str) -> str:
+        if name == NO_QUORUM or name in self.witnesses or name in self.groups:
+            raise KeyFileError(f"the name {name[:64]!r} is already defined")
+        return name
+
+    def _known(self, name: str) -> str:
+        if name not in self.witnesses and name not in self.groups:
+            raise KeyFileError(f"the name {name[:64]!r} is not defined on an earlier line")
+        return name
+
+
+def _new_key(key: Verifier, others: Sequence[Verifier]) -> Verifier:
+    if any(key.public_key == other.public_key for other in others):
+        raise KeyFileError("an earlier line has the same public key")
+    return key

@@ -1,0 +1,151 @@
+"""Receipts: the proof that one record is in a log, as a text (docs/use/receipts.md).
+
+Source: C2SP tlog-proof at commit 5ba5ee8. Its line ``extra`` has the record's leaf, and then its salt.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from replicad.errors import VerificationError
+from replicad.log.checkpoint import (
+    Checkpoint,
+    checked_text,
+    from_base64,
+    parse_checkpoint,
+    parse_hash,
+    parse_number,
+    to_base64,
+)
+from replicad.log.policy import Policy, parse_policy
+from replicad.log.record import (
+    LEAF_HEAD,
+    NO_HEADERS_DIGEST,
+    SALT_BYTES,
+    Leaf,
+    encode_headers,
+    headers_digest,
+    parse_leaf,
+    payload_digest,
+)
+from replicad.log.tree import is_included
+
+FIRST_LINE = "c2sp.org/tlog-proof@v1"
+
+
+class Verified(NamedTuple):
+    """What a receipt has proved. ``id``, ``author`` and ``time_ms`` are statements of the master."""
+
+    origin: str
+    offset: int
+    id: str
+    author: str
+    time_ms: int  # since 1970 UTC
+    size: int  # of the log, in the receipt's checkpoint
+    cosigners: Mapping[str, int]  # by node: when it had the record on disk, in seconds since 1970 UTC
+    nodes: int  # in the policy
+    payload_checked: bool
+    headers_checked: bool  # also True if the record has none
+
+
+@dataclass(frozen=True, slots=True)
+class RecordProof:
+    """The content of a receipt. ``leaf`` is valid; ``salt`` has 16 bytes, or none in a bare receipt."""
+
+    leaf: bytes
+    salt: bytes
+    index: int
+    hashes: tuple[bytes, ...]
+    checkpoint: Checkpoint
+
+    def encode(self, *, bare: bool = False) -> str:
+        """Return the receipt; with ``bare``, without the salt."""
+        extra = to_base64(self.leaf + (b"" if bare else self.salt))
+        lines = (FIRST_LINE, f"extra {extra}", f"index {self.index}", *map(to_base64, self.hashes), "")
+        return "".join(f"{line}\n" for line in lines) + self.checkpoint.note
+
+    def check(self, *, payload: bytes | None = None, headers: Mapping[str, str] | None = None) -> Leaf:
+        """Check all but the signatures, and return the leaf.
+
+        Raises VerificationError for the check inclusion, offset, salt, payload or headers.
+        """
+        size, leaf = self.checkpoint.size, parse_leaf(self.leaf)
+        if not is_included(self.leaf, self.hashes, index=self.index, size=size, root=self.checkpoint.root):
+            text = f"the proof does not show this record at offset {self.index} in the checkpoint's {size} records"
+            raise VerificationError("inclusion", text)
+        if leaf.offset != self.index:
+            raise VerificationError("offset", f"the record at offset {self.index} claims the offset {leaf.offset}")
+        if not self.salt and (payload is not None or (headers and leaf.version > 1)):
+            raise VerificationError("salt", "a bare receipt cannot prove payload or headers; get one that is not bare")
+        if payload is not None:
+            self._check_payload(leaf, payload)
+        if headers is not None and not self._has_headers(leaf, headers):
+            text = "these are not the headers of the record; give all of them, each with its exact value"
+            raise VerificationError("headers", text)
+        return leaf
+
+    def _check_payload(self, leaf: Leaf, payload: bytes) -> None:
+        if len(payload) != leaf.payload_length:
+            text = f"this is not the payload of the record: it has {len(payload)} bytes, not {leaf.payload_length}"
+            raise VerificationError("payload", text)
+        if payload_digest(self.salt, payload) != leaf.payload_digest:
+            raise VerificationError("payload", "this is not the payload of the record: its hash differs")
+
+    def _has_headers(self, leaf: Leaf, headers: Mapping[str, str]) -> bool:
+        try:
+            return headers_digest(leaf.version, self.salt, encode_headers(headers)) == leaf.headers_digest
+        except ValueError:  # no record can have them
+            return False
+
+
+def parse_receipt(receipt: str | bytes) -> RecordProof:
+    """Parse a receipt, without verifying it. Raises VerificationError for the check format."""
+    head, _, note = checked_text(receipt, "receipt").partition("\n\n")
+    match head.split("\n"):
+        case [first, extra, index, *hashes] if (first, extra[:6], index[:6]) == (FIRST_LINE, "extra ", "index "):
+            leaf, salt = _leaf_and_salt(from_base64(extra[6:], "line extra"))
+            offset, path = parse_number(index[6:], "index"), tuple(map(parse_hash, hashes))
+            return RecordProof(leaf, salt, offset, path, parse_checkpoint(note))
+    raise VerificationError("format", f"not a receipt: it must begin with the lines {FIRST_LINE}, extra and index")
+
+
+def _leaf_and_salt(extra: bytes) -> tuple[bytes, bytes]:
+    end = LEAF_HEAD.size + sum(extra[LEAF_HEAD.size - 2 : LEAF_HEAD.size])  # the lengths of id and author
+    leaf, salt = extra[:end], extra[end:]
+    try:
+        parse_leaf(leaf)
+    except ValueError as exc:
+        raise VerificationError("format", f"the line extra does not begin with a leaf: {exc}") from exc
+    if len(salt) not in (0, SALT_BYTES):
+        raise VerificationError("format", f"the salt in the line extra has {len(salt)} bytes, not {SALT_BYTES}")
+    return leaf, salt
+
+
+def verify_receipt(
+    receipt: str | bytes,
+    policy: str | bytes | Policy,
+    *,
+    payload: bytes | str | None = None,
+    headers: Mapping[str, str] | None = None,
+) -> Verified:
+    """Verify a receipt offline, and return what it proves.
+
+    **Parameters:**
+
+    * **receipt**, **policy** - The texts from ``receipt()`` and ``policy()`` of a client.
+    * **payload** - The payload to prove; text is encoded as UTF-8. For an encrypted record it is the ciphertext.
+    * **headers** - All headers of the record, to prove them.
+
+    Raises VerificationError, whose ``check`` names the check that failed, and KeyFileError for an invalid policy.
+    """
+    trusted = policy if isinstance(policy, Policy) else parse_policy(policy)
+    proof = parse_receipt(receipt)
+    checkpoint, cosigners, nodes = trusted.verify(proof.checkpoint)
+    leaf = proof.check(payload=payload.encode() if isinstance(payload, str) else payload, headers=headers)
+    return Verified(
+        *(checkpoint.origin, leaf.offset, leaf.id, leaf.author, leaf.time_ms, checkpoint.size, cosigners, nodes),
+        payload_checked=payload is not None,
+        headers_checked=headers is not None or leaf.headers_digest == NO_HEADERS_DIGEST,
+    )

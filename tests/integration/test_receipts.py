@@ -1,0 +1,224 @@
+"""Receipts, checkpoints and policies of a running cluster, through the library, the command line and the gateway."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sqlite3
+from collections.abc import Iterator, Mapping
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cryptography.fernet import Fernet
+from grpc import aio
+
+from replicad.client import AsyncClient, BadRequest, Forbidden, NotFound, Unavailable, verify_receipt
+from replicad.config.principals import Role
+from replicad.dev import DevCluster
+from replicad.errors import ServiceError
+from replicad.log.checkpoint import parse_checkpoint, parse_hash
+from replicad.log.policy import parse_policy
+from replicad.transport.cosigning import COSIGN
+from replicad.wire.errors import error_of_call
+from replicad.wire.v1.replication_pb2 import CosignRequest
+from tests.support.commandline import CommandLine
+from tests.support.gateway import add_token, running_gateway
+from tests.support.nodes import PATIENT, TOKEN, edit, events, reload, running_cluster
+from tests.support.rawlog import RawLog, new_id
+from tests.support.results import all_posted_async
+from tests.support.waiting import PATIENCE_S, eventually
+
+
+@pytest.fixture(scope="module")
+def tokens(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    file = tmp_path_factory.mktemp("tokens") / "tokens.yaml"
+    return {"file": str(file)} | {role.value: add_token(file, role.value, role) for role in (Role.WRITER, Role.MONITOR)}
+
+
+@pytest.fixture(scope="module")
+def settings(tokens: dict[str, str]) -> Mapping[str, object]:
+    return PATIENT | {"tokens_file": tokens["file"]}
+
+
+def client_of(cluster: DevCluster, *names: str, token: str = TOKEN, timeout_s: float = PATIENCE_S) -> AsyncClient:
+    nodes = map(cluster.node, names) if names else cluster.nodes
+    return AsyncClient([node.address for node in nodes], token=token, timeout_s=timeout_s)
+
+
+async def test_a_worker_returns_receipts_that_the_policy_verifies(cluster: DevCluster) -> None:
+    async with client_of(cluster, "node-2") as client:
+        policy, before = await client.policy(cosigners=3), await client.checkpoint()
+        posted = await client.post("pay", headers={"kind": "order"}, write_concern=1)
+        assert (await client.post("pay", id=posted.id, headers={"kind": "order"})).duplicate
+        text, record = await client.receipt(posted.id, policy=policy)
+        verified = verify_receipt(text, policy, payload="pay", headers={"kind": "order"})
+        assert (verified.offset, record.payload, len(verified.cosigners)) == (posted.offset, b"pay", 3)
+        assert verified.origin == (await client.status()).origin
+        assert verify_receipt((await client.receipt(offset=0, cosigners=3, bare=True)).text, policy).offset == 0
+        assert (await client.checkpoint(policy=policy, since=before.note)).size == posted.offset + 1
+        for missing in (client.receipt(new_id()), client.receipt(offset=posted.offset + 1)):
+            with pytest.raises(NotFound):
+                await missing
+        with pytest.raises(BadRequest, match="only 3 nodes have a vote"):
+            await client.receipt(posted.id, cosigners=4)
+
+
+async def test_concurrent_callers_share_checkpoints(cluster: DevCluster) -> None:
+    async with client_of(cluster) as client:
+        posts = await all_posted_async(client.post_many([b"one of many"] * 100))
+        receipts = await asyncio.gather(*(client.receipt(each.id) for each in posts))
+    assert len({text.partition("\n\n")[2].splitlines()[4] for text, _ in receipts}) == 1
+
+
+async def test_a_writer_gets_only_its_own_receipts_and_a_monitor_only_checkpoints(
+    cluster: DevCluster, tokens: dict[str, str]
+) -> None:
+    async with (
+        client_of(cluster) as other,
+        client_of(cluster, "node-3", token=tokens["writer"]) as writer,
+        client_of(cluster, token=tokens["monitor"]) as monitor,
+    ):
+        own, foreign = await writer.post("own"), await other.post("secret")
+        await writer.receipt(own.id, policy=await writer.policy())
+        await monitor.checkpoint(policy=await monitor.policy())
+        for call in (writer.receipt(foreign.id), writer.receipt(offset=foreign.offset), monitor.receipt(own.id)):
+            with pytest.raises(Forbidden):
+                await call
+
+
+async def test_a_silent_voter_delays_no_receipt_and_is_named_if_it_is_needed(cluster: DevCluster) -> None:
+    async with client_of(cluster, "node-1") as client, client_of(cluster, "node-1", timeout_s=4) as impatient:
+        cluster.send_signal("node-3", signal.SIGSTOP)
+        loop, waits_s = asyncio.get_running_loop(), list[float]()
+        offsets = list[int]()
+        for _ in range(5):
+            offsets.append((await client.post("without node-3")).offset)
+            began = loop.time()
+            await client.receipt(offset=offsets[-1])
+            waits_s.append(loop.time() - began)
+        assert sorted(waits_s)[2] < 1, "a round that waits for node-3 takes 2 s"
+        with pytest.raises(Unavailable, match=r"of the 3 required nodes .*node-3: "):
+            await impatient.receipt(offset=offsets[-1], cosigners=3)
+
+
+def test_the_command_line_posts_with_a_receipt_and_verifies_it_offline(cluster: DevCluster, tmp_path: Path) -> None:
+    cli, offline = CommandLine(cluster.client_env(), cwd=tmp_path), CommandLine({"LC_ALL": "C"}, cwd=tmp_path)
+    (tmp_path / "policy").write_text(cli.good("policy").out)
+    [posted] = cli.objects("post", "--receipt", "receipt", "--header", "kind=order", "pay 100 EUR")
+    verify = ("verify-receipt", "receipt", "--policy", "policy", "--payload", "/dev/stdin")
+    lines = offline.good(*verify, stdin=b"pay 100 EUR").out.splitlines()
+    assert lines[0].startswith(f"proved: offset {posted['offset']} of replicad/dev/")
+    assert lines[0].endswith(f" has the record {posted['id']}")
+    assert lines[2:4] == ["payload: proved", "headers: NOT CHECKED; give each --header"]
+    assert offline.fails(10, *verify, stdin=b"pay 900 EUR")["check"] == "payload"
+
+    error = cli.fails(8, "post", "--receipt", "none", "--cosigners", "4", "posted all the same")
+    assert (error["applied"], error["offset"]) == ("yes", posted["offset"] + 1)
+    assert error["message"].startswith("the message is in the log, but there is no receipt")
+
+    encrypting = cli.but(FERNET_KEY=Fernet.generate_key().decode(), PYTHONIOENCODING="latin-1")
+    [secret] = encrypting.objects("post", "--encrypt", "--receipt", "receipt", "secret")
+    assert "\n— replicad/dev/" in encrypting.good("receipt", secret["id"], "--payload-out", "ciphertext").out
+    offline.good(*verify, stdin=(tmp_path / "ciphertext").read_bytes())
+
+
+async def test_the_gateway_returns_receipts_checkpoints_and_the_policy(cluster: DevCluster, tmp_path: Path) -> None:
+    with running_gateway(tmp_path, cluster.client_env()) as gateway:
+        async with gateway.client() as http:
+
+            async def text(path: str) -> str:
+                async with http.session.get(path, headers={"Authorization": f"Bearer {TOKEN}"}) as response:
+                    assert (response.status, response.headers["Content-Type"]) == (200, "text/plain; charset=utf-8")
+                    return await response.text()
+
+            policy, old = await text("/v1/policy?cosigners=3"), parse_checkpoint(await text("/v1/checkpoint"))
+            posted = (await http.post(b"by HTTP")).json
+            receipt = await text(f"/v1/receipts/{posted['id']}?cosigners=3")
+            bare = await text(f"/v1/receipts?offset={posted['offset']}&bare=true&cosigners=3")
+            head, _, note = (await text(f"/v1/checkpoint?old_size={old.size}&cosigners=3")).partition("\n\n")
+            paths = ("/v1/receipts", "/v1/receipts/", "/v1/receipts/a?offset=1", "/v1/receipts/unknown")
+            assert [(await http.get(path)).status for path in paths] == [400, 400, 400, 404]
+    assert verify_receipt(receipt, policy, payload="by HTTP").id == verify_receipt(bare, policy).id == posted["id"]
+    assert len(bare.splitlines()[1]) < len(receipt.splitlines()[1])
+    first, *hashes = head.split("\n")
+    assert first == f"old {old.size}"
+    parse_policy(policy).verify(parse_checkpoint(note)).checkpoint.check_extends(old, list(map(parse_hash, hashes)))
+
+
+@pytest.fixture
+def own_cluster(tmp_path: Path) -> Iterator[DevCluster]:
+    with running_cluster(tmp_path, settings=PATIENT | {"failover": "manual", "limits": {"scrub_rate": 0}}) as cluster:
+        yield cluster
+
+
+async def cosign(cluster: DevCluster, name: str, size: int, **changes: object) -> str:
+    """Ask a node to cosign, as the master would. Return why it refuses, or ""."""
+    async with RawLog(cluster.node(name).address, token=TOKEN) as log:
+        status = await log.status()
+        fields: Any = {"cluster": status.cluster, "log_id": int(status.log_id, 16), "epoch": status.epoch} | changes
+        ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = log.channel.unary_unary(COSIGN)
+        try:
+            await ask(CosignRequest(size=size, **fields).SerializeToString(), metadata=log.metadata)
+        except aio.AioRpcError as exc:
+            return str(error_of_call(exc))
+    return ""
+
+
+async def test_a_node_cosigns_only_what_is_committed_on_its_disk_and_never_less_than_before(
+    own_cluster: DevCluster,
+) -> None:
+    cluster = own_cluster
+    async with client_of(cluster) as client:
+        sizes = [(await client.post("x", write_concern="all")).offset + 1 for _ in range(3)]
+        assert await cosign(cluster, "node-2", sizes[0]) == ""
+        assert "it has the log" in await cosign(cluster, "node-2", sizes[1], log_id=7)
+        assert "promised epoch 1" in await cosign(cluster, "node-2", sizes[1], epoch=2)
+        _, larger = await asyncio.gather(*(cosign(cluster, "node-2", size) for size in sizes[1:]))
+        assert larger == ""
+        assert "may have signed" in await cosign(cluster, "node-2", sizes[1])
+
+        await asyncio.to_thread(cluster.kill, "node-2", "node-3")
+        uncommitted = await client.post("only on the master", write_concern=1)
+        assert "committed only" in await cosign(cluster, "node-1", uncommitted.offset + 1)
+    async with client_of(cluster, "node-1", timeout_s=1) as client:
+        with pytest.raises(Unavailable):
+            await client.receipt(uncommitted.id)
+    await asyncio.to_thread(cluster.kill, "node-1")
+    await asyncio.to_thread(cluster.start, "node-2", wait=False)
+
+    async def refuses() -> bool:
+        with suppress(ServiceError, aio.AioRpcError):
+            return "may have signed" in await cosign(cluster, "node-2", sizes[1])
+        return False
+
+    await eventually(refuses, what="node-2 refuses the smaller size after a crash")
+
+
+def flip_a_bit_of_the_tree(cluster: DevCluster, name: str, level: int) -> None:
+    with closing(sqlite3.connect(cluster.node(name).data_dir / "log.db", timeout=PATIENCE_S)) as database, database:
+        where = f'WHERE level = {level} AND "index" = 0'
+        [(hashes,)] = database.execute(f"SELECT hashes FROM tiles {where}")  # noqa: S608
+        database.execute(f"UPDATE tiles SET hashes = ? {where}", (bytes([hashes[0] ^ 1]) + hashes[1:],))  # noqa: S608
+
+
+async def test_a_node_with_a_flipped_bit_in_its_tree_signs_and_proves_nothing_wrong(own_cluster: DevCluster) -> None:
+    cluster = own_cluster
+    async with client_of(cluster, "node-1") as client, client_of(cluster, "node-1", timeout_s=1) as impatient:
+        await all_posted_async(client.post_many([b"x"] * 300, write_concern="all"))
+        flip_a_bit_of_the_tree(cluster, "node-2", 1)
+        verified = verify_receipt((await client.receipt(offset=1)).text, await client.policy())
+        assert list(verified.cosigners) == ["node-1", "node-3"]
+        flip_a_bit_of_the_tree(cluster, "node-1", 0)
+        with pytest.raises(Unavailable):
+            await impatient.receipt(offset=1)
+        flip_a_bit_of_the_tree(cluster, "node-1", 1)
+        await client.post("one more")
+        with pytest.raises(Unavailable, match="only 0 of the 2"):
+            await impatient.checkpoint()
+        for name in ("node-1", "node-2"):
+            assert "damaged" in events(cluster.node(name))
+            edit(cluster.node(name), limits={"scrub_rate": "10MiB"})
+        await reload(cluster, "node-1", "node-2")
+        await client.receipt(offset=1, cosigners=3)  # the scrub has repaired both
