@@ -107,7 +107,7 @@ def test_a_purge_of_an_unused_installation_leaves_nothing_behind(single: Instanc
     single.host.ssh("rm -r /etc/replicad /var/lib/replicad@*")
     single.host.ssh(f"{APT} install {PACKAGES}")
     assert "kept" not in single.host.output(f"{APT} purge replicad")
-    assert (
-        single.host.output("ls -d /etc/replicad* /var/lib/replicad* /lib/systemd/system/replicad* 2>/dev/null; true")
-        == ""
-    )
+    left = "ls -d /etc/replicad* /var/lib/replicad* /lib/systemd/system/replicad* 2>/dev/null; true"
+    assert all("replicad-checkpoint" in path for path in single.host.output(left).split()), "files of replicad-cli"
+    single.host.ssh(f"{APT} purge replicad-cli")
+    assert single.host.output(left) == ""

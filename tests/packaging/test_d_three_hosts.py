@@ -17,6 +17,7 @@ import pytest
 from replicad.errors import ExitCode
 from tests.packaging.cluster import HOST_ADDRESSES, MASTER, NAMES, WITH_CREDENTIAL, WORKERS, ThreeHosts, documented
 from tests.packaging.lab import Failed, Host, control_groups, own_control_groups, properties
+from tests.packaging.user import readme_block
 from tests.support.programs import ROOT
 from tests.support.waiting import eventually_true
 
@@ -398,3 +399,23 @@ def test_a_master_that_is_killed_for_a_huge_request_restarts_and_posts_go_on(thr
     pause_s = max(after - before for before, after in pairwise(times))
     print(f"posts paused for {pause_s:.2f} s")
     assert pause_s < FAILOVER_S
+
+
+def test_the_checkpoint_timer_is_set_up_as_documented_and_fails_loudly_on_a_rewrite(three: ThreeHosts) -> None:
+    desk, unit, state = three.desk, "replicad-checkpoint.service", "/var/lib/replicad-checkpoint/checkpoint"
+    assert desk.ssh("systemctl is-enabled replicad-checkpoint.timer", check=False).stdout == "disabled\n"
+    set_up = readme_block("replicad-checkpoint.timer", page="docs/use/receipts.md")
+    three.client.run(f"set -e; export REPLICAD_ADDRESS={','.join(HOST_ADDRESSES.values())}\n{set_up}")
+    eventually_true(
+        lambda: "nothing was compared" in desk.output(f"journalctl -u {unit}"), what="the timer's first run"
+    )
+    three.client.post("after the first checkpoint", w="all")
+    desk.ssh(f"systemctl start {unit}; systemctl start {unit}")
+    assert "consistent: the log has" in desk.output(f"journalctl -u {unit}")
+    assert "rewritten" not in desk.output("journalctl -p emerg")
+
+    desk.ssh(f"sed -i '3s/.*/{'A' * 43}=/' {state}")  # as if the log had had other records
+    assert desk.ssh(f"systemctl start {unit}", check=False).returncode
+    assert properties(desk, unit)["ActiveState"] == "failed"
+    eventually_true(lambda: "may have been rewritten" in desk.output("journalctl -p emerg"), what="the emergency")
+    desk.ssh(f"test -s {state}.refused; systemctl disable --now replicad-checkpoint.timer")
