@@ -75,6 +75,7 @@ replicad_disk_free_percent: 10
 replicad_backup_dir: "{{ inventory_dir }}/backups"
 replicad_backup_space: /var/tmp
 replicad_backup_keep: 0
+replicad_restore_unproved: false
 
 # Decommissioning.
 replicad_decommission_purge: ""

@@ -315,6 +315,12 @@ argument_specs:
         description: Number of backups of this cluster to keep in replicad_backup_dir. 0 keeps all.
         type: int
         default: 0
+      replicad_restore_unproved:
+        description: >-
+          Let replicad.cluster.restore also restore records that no checkpoint proves, as in all backups of release 0.3.
+          The restored nodes cosign them.
+        type: bool
+        default: false
       replicad_decommission_purge:
         description: >-
           Set this to the cluster's name to make replicad.cluster.decommission also delete every node's log, keys and

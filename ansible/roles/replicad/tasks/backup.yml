@@ -83,6 +83,27 @@
           {{ replicad_backup_part }} differs from the copy on {{ inventory_hostname }}. Run
           replicad.cluster.backup again
 
+    - name: Create the directory for checkpoints on the controller
+      ansible.builtin.file:
+        path: "{{ replicad_checkpoint_dir }}"
+        state: directory
+        mode: "0700"
+      delegate_to: localhost
+      become: false
+      vars: *controller
+
+    - name: Keep the checkpoint and the policy apart from the backup
+      ansible.builtin.copy:
+        content: "{{ replicad_backup_info[replicad_kind] }}"
+        dest: "{{ replicad_checkpoint_dir }}/{{ replicad_backup_file | basename }}.{{ replicad_kind }}"
+        mode: "0644"
+      loop: "{{ replicad_checkpoint_kinds if replicad_backup_info.checkpoint | default('', true) else [] }}"
+      loop_control:
+        loop_var: replicad_kind
+      delegate_to: localhost
+      become: false
+      vars: *controller
+
     - name: Give the file its final name
       ansible.builtin.command:
         argv: [sh, -ec, 'chmod 600 "$1"; sync "$1"; mv "$1" "$2"', sh, "{{ replicad_backup_part }}", "{{ replicad_backup_destination }}"]
@@ -115,5 +136,6 @@
     msg: >-
       {{ replicad_backup_destination }}: {{ replicad_backup_info.size }} records of {{ replicad_node }},
       {{ replicad_backup_info.bytes }} bytes, root {{ replicad_backup_info.root }}. Back up {{ replicad_fleet_dir }}
-      too; replicad.cluster.restore needs it
+      too; replicad.cluster.restore needs it{{ '' if replicad_backup_info.checkpoint | default('', true) else
+      '. The backup has NO CHECKPOINT, so a restore needs -e replicad_restore_unproved=true' }}
   when: not ansible_check_mode

@@ -29,6 +29,15 @@
         dest: "{{ replicad_restore_temp_dir.path }}/backup"
         mode: "0600"
 
+    - name: Copy the checkpoint and the policy that were kept for this backup
+      ansible.builtin.copy:
+        src: "{{ replicad_restore_kept }}.{{ replicad_kind }}"
+        dest: "{{ replicad_restore_temp_dir.path }}/{{ replicad_kind }}"
+        mode: "0600"
+      loop: "{{ replicad_restore_evidence }}"
+      loop_control:
+        loop_var: replicad_kind
+
     # The log appears in one step after it is complete. This file tells the next run that the log comes from this
     # backup.
     - name: Record which backup is restored
@@ -41,7 +50,13 @@
 
     - name: Verify the backup and restore the log
       replicad.cluster.cli:
-        arguments: [restore, --yes, --log-id, "{{ replicad_restore_log_id }}", "{{ replicad_restore_temp_dir.path }}/backup"]
+        arguments: >-
+          {{ ['restore', '--yes', '--log-id', replicad_restore_log_id, replicad_directory ~ '/backup']
+             + (['--checkpoint', replicad_directory ~ '/checkpoint', '--policy', replicad_directory ~ '/policy']
+                if replicad_restore_evidence else [])
+             + (['--unproved'] if replicad_restore_unproved | bool else []) }}
+      vars:
+        replicad_directory: "{{ replicad_restore_temp_dir.path }}"
       register: replicad_restore_result
   always:
     - name: Remove the copy of the backup
@@ -66,5 +81,7 @@
     - name: Store the last offset of the old key
       ansible.builtin.include_tasks: node_file.yml
       vars:
-        replicad_node_record: "{{ replicad_node_info | replicad.cluster.with_former_keys_until(replicad_restore_count.objects[0].size) }}"
-        replicad_restore_count: "{{ replicad_restore_verified if replicad_restore_result is skipped else replicad_restore_result }}"
+        replicad_node_record: "{{ replicad_node_info | replicad.cluster.with_former_keys_until(replicad_restore_count | int) }}"
+        replicad_restore_count: >-
+          {{ replicad_restore_verified.objects[0].records if replicad_restore_result is skipped
+             else replicad_restore_result.objects[0].size }}

@@ -75,9 +75,15 @@ replicad_backup_file: "{{ replicad_backup_info.file }}"
 replicad_backup_destination: "{{ replicad_backup_dir }}/{{ replicad_backup_file | basename }}"
 # One name per node, so that the next run overwrites an incomplete file.
 replicad_backup_part: "{{ replicad_backup_dir }}/{{ replicad_cluster }}-{{ replicad_node }}.part"
+# The checkpoint and the policy of each backup are kept apart from it, under its name with these suffixes.
+replicad_checkpoint_dir: "{{ replicad_fleet_dir }}/checkpoints"
+replicad_checkpoint_kinds: [checkpoint, policy]
 
 # Records on the host which backup is being restored: its checksum and the new log id.
 replicad_restore_marker: /etc/replicad/restore.sha256
+replicad_restore_kept: "{{ replicad_checkpoint_dir }}/{{ backup | basename }}"
+replicad_restore_evidence: >-
+  {{ replicad_checkpoint_kinds if (replicad_restore_kept ~ '.checkpoint') is file else [] }}
 replicad_restore_checksum: "{{ replicad_restore_file.stat.checksum }}"
 
 # All current and former nodes.
