@@ -7,12 +7,14 @@ import random
 import signal
 import time
 from collections.abc import Callable, Collection
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from replicad.config.file import load_config
 from replicad.errors import ServiceError
 from replicad.security.keyring import keyring_of
+from replicad.storage.reader import LogReader
 from replicad.storage.verify import verify_directory
 from tests.faults.cluster import FaultCluster
 from tests.faults.history import History, Violation
@@ -175,6 +177,10 @@ class Campaign:
             if not report.ok:
                 raise Violation(f"the log of {name} fails the verification: {report.fault}")
             logs[name] = ids_of(node.data_dir, name)
+            with closing(LogReader(node.data_dir / "log.db")) as reader:
+                for size, root in self._history.roots:
+                    if size > report.records or reader.root_at(size) != root:
+                        raise Violation(f"a checkpoint of size {size} contradicts the log of {name}")
         self.result.lost = len(self._history.lost(logs))
         self._history.judge(logs)
 

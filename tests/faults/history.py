@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise, zip_longest
 
 from replicad.errors import Applied, ServiceError
+from replicad.log.checkpoint import Checkpoint
 
 RSS_MIB = 400  # the memory limit of a node under any fault: several times what it needs
 Logs = Mapping[str, Sequence[str]]  # each node's ids, in the order of their offsets
@@ -37,6 +38,8 @@ class History:
     committed: int = 0  # the commit size that clients know of, from acknowledgements and reads
     lowest_offsets: dict[str, int] = field(default_factory=dict)  # ``committed`` when the post of each id began
     linearizable_reads: int = 0
+    roots: set[tuple[int, bytes]] = field(default_factory=set)  # size and root of each cosigned checkpoint
+    proofs: Counter[str] = field(default_factory=Counter)  # receipts and checkpoints
 
     def began(self, message_id: str) -> None:
         """Record that a post begins now."""
@@ -61,6 +64,11 @@ class History:
         if self.seen.setdefault(offset, message_id) != message_id:
             raise Violation(f"offset {offset} was read as {self.seen[offset]}, and then as {message_id}")
         self.committed = max(self.committed, offset + 1)
+
+    def proved(self, checkpoint: Checkpoint, kind: str) -> None:
+        """Record a checkpoint that the policy has accepted."""
+        self.roots.add((checkpoint.size, checkpoint.root))
+        self.proofs[kind] += 1
 
     def read_linearizably(self, node: str, ids: Mapping[int, str], *, committed: int) -> None:
         """Record the ids of a linearizable read, by offset. ``committed`` is from the time when the read began."""

@@ -29,6 +29,8 @@ def lines(results: Sequence[Result]) -> Iterator[str]:
     reasons = ", ".join(f"{count} {reason}" for reason, count in outages.most_common())
     yield f"{outages.total():>8} times without a post for {PATIENCE_S:g} s; the verdicts: {reasons}"
     yield f"{sum(result.tally.kills for result in results):>8} voters killed after the verdict had called one spare"
+    for kind, count in sum((each.history.proofs for each in results if each.lost is not None), Counter[str]()).items():
+        yield f"{count:>8} {kind} were compared with the logs of all nodes"
     checked = sum(len(result.history.safe) for result in results if result.lost is not None)
     yield f"{checked:>8} posts acknowledged by a majority were looked up in the logs of all nodes"
     yield f"{sum(result.lost or 0 for result in results):>8} of them lost"

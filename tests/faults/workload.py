@@ -10,7 +10,8 @@ from itertools import count
 
 from replicad.client import AsyncClient
 from replicad.client.connection import LIST_STORED, Connections, read_response
-from replicad.errors import ServiceError
+from replicad.errors import NotFound, ServiceError, VerificationError
+from replicad.log.receipt import parse_receipt
 from replicad.wire.records import decode_list_response
 from replicad.wire.v1.log_pb2 import ListRequest
 from tests.faults.cluster import FaultCluster
@@ -24,6 +25,7 @@ PACE_S, BURST_PACE_S = 8.0, 0.02  # the mean time between two posts of one poste
 STEADY_S = 0.2  # between the posts of one more poster: the resolution of the time without a post
 READ_S = 0.7  # between two reads of one reader
 LOOK_S = 1.5
+PROVE_S = 0.3
 
 
 class Workload:
@@ -55,6 +57,7 @@ class Workload:
                 for name in self._cluster.names:
                     group.create_task(self._read_linearizably(connections, name))
                 tail = group.create_task(self._tail(clients[0]))
+                group.create_task(self._prove(clients[1]))
                 group.create_task(self._read(own))
                 group.create_task(self._look(own))
                 try:
@@ -98,6 +101,26 @@ class Workload:
                 raise Violation(f"a tail went on at {record.offset}, after {expected - 1}")
             self.history.read(record.offset, record.id)
             expected += 1
+
+    async def _prove(self, client: AsyncClient) -> None:
+        """Get receipts of new and old posts, and checkpoints that must continue each other. One policy verifies all."""
+        history, policy, since = self.history, "", None
+        while not self._over.is_set():
+            await asyncio.sleep(PROVE_S)
+            try:
+                if not (history.safe and (policy or (await client.status()).origin)):
+                    continue  # a node still runs release 0.3
+                policy = policy or await client.policy()
+                message_id = self._rng.choice([next(reversed(history.safe)), self._rng.choice(list(history.safe))])
+                text, record = await client.receipt(message_id, policy=policy)
+                history.read(record.offset, record.id)
+                history.proved(parse_receipt(text).checkpoint, "receipts")
+                history.proved(found := await client.checkpoint(policy=policy, since=since), "checkpoints")
+                since = found.note
+            except (VerificationError, NotFound) as error:
+                raise Violation(f"a receipt or a checkpoint was refused: {error}") from error
+            except ServiceError:
+                pass  # there is no master or no majority
 
     async def _read(self, own: dict[str, AsyncClient]) -> None:
         """Read the newest committed records of each node."""
