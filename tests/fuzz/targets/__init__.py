@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from tests.fuzz.registry import Target
-from tests.fuzz.targets import core, disk, text, wire, x509
+from tests.fuzz.targets import core, disk, proofs, text, wire, x509
 
 TARGETS: dict[str, Target] = {
-    target.name: target for target in (*wire.TARGETS, *core.TARGETS, *text.TARGETS, *disk.TARGETS, *x509.TARGETS)
+    target.name: target
+    for target in (*wire.TARGETS, *core.TARGETS, *text.TARGETS, *disk.TARGETS, *x509.TARGETS, *proofs.TARGETS)
 }
 
 #: Named like parsers, and none: what they read was made or checked elsewhere.
 EXEMPT = {
+    "cli.proofs.read_file": "returns bytes, which its callers parse",
+    "cli.proofs.read_policy": "reads a file by log.policy.parse_policy",
+    "cli.proofs.read_checkpoint": "reads a file by log.checkpoint.parse_checkpoint",
     "client.connection.read_response": "returns bytes, which its callers parse",
     "client.post.messages.split": "cuts what the caller of the library posts",
     "dev.layout.load": "reads configs by config.file.load_config",
