@@ -145,7 +145,7 @@ class PeerError(ReplicadError):
 
 
 class VerificationError(ReplicadError):
-    """A receipt or a checkpoint does not prove what it should. ``check`` is a stable name of the failed check."""
+    """Verification of a receipt or a checkpoint failed. ``check`` is a stable name of the failed check."""
 
     exit_code = ExitCode.VERIFY_FAILED
 

@@ -213,7 +213,7 @@ def _receipt_failure(error: Exception, posted: Posted) -> Failure:
     """Return the error for a message that was posted, but has no receipt."""
     failure, quoted = expected_failure(error) or unexpected_failure(error), shlex.quote(posted.id)
     if isinstance(error, NotFound | VerificationError):
-        failure.message = f"the message was acknowledged, but the log does not prove it: {failure.message}"
+        failure.message = f"the message was acknowledged, but its verification failed: {failure.message}"
         failure.remedy = f"post it again with --id {quoted} and -w majority"
         return failure
     failure.message = f"the message is in the log, but there is no receipt: {failure.message}"

@@ -161,7 +161,7 @@ def _prove_record(store: Store, offset: int, checkpoint: Checkpoint) -> tuple[Re
     one = decode_records(batches[0].body).cut(index, index + 1)
     hashes = store.with_tree(size, lambda tree: inclusion_proof(tree, offset, size))
     if not is_included(one.leaves[0], hashes, index=offset, size=size, root=checkpoint.root):
-        raise TreeDamagedError(f"the stored tree does not prove offset {offset} at size {size}")
+        raise TreeDamagedError(f"the stored tree gives a wrong proof for offset {offset} at size {size}")
     [record] = stored_records(encode_records(one), size)
     return RecordProof(one.leaves[0], one.salts, offset, tuple(hashes), checkpoint), record
 
@@ -173,7 +173,7 @@ def _prove_growth(store: Store, old_size: int, checkpoint: Checkpoint) -> list[b
     def prove(tree: Hashes) -> list[bytes]:
         proof, old_root = consistency_proof(tree, old_size, size), root_at(tree, old_size)
         if not is_consistent(proof, old_size=old_size, old_root=old_root, size=size, root=checkpoint.root):
-            raise TreeDamagedError(f"the stored tree does not prove that size {size} continues size {old_size}")
+            raise TreeDamagedError(f"the stored tree gives a wrong proof from size {old_size} to size {size}")
         return proof
 
     return store.with_tree(size, prove)

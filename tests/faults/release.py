@@ -28,7 +28,7 @@ def previous_release(directory: Path) -> str:
 
 
 def on_previous_release(cluster: DevCluster, directory: Path) -> DevCluster:
-    """Return the same nodes with the release in ``directory``, which creates the data directory of node-1 anew."""
+    """Return the same nodes with the release in ``directory``, which also recreates node-1's data directory."""
     python = ["env", f"PYTHONPATH={directory}", sys.executable, "-P", "-m"]
     shutil.rmtree(cluster.master.data_dir)
     init = [*python, "replicad.cli", "init", "--config", str(cluster.master.config_file)]
