@@ -1,7 +1,16 @@
-"""``python -m replicad.cli``."""
+"""The program ``replicad-cli``, and ``python -m replicad.cli``."""
 
+import gc
 import sys
 
-from replicad.cli.main import main
 
-sys.exit(main())
+def run() -> int:
+    """Run the command line. Most of a short run is imports, which leave little garbage, so none is collected then."""
+    gc.disable()
+    from replicad.cli.main import main  # noqa: PLC0415
+
+    return main()
+
+
+if __name__ == "__main__":
+    sys.exit(run())

@@ -8,7 +8,7 @@ import signal
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
@@ -16,10 +16,12 @@ from replicad.cli.errors import TERMINATED, Interrupted
 from replicad.cli.options import Session
 from replicad.client import AsyncClient, Encryption, Status
 from replicad.client.settings import ADDRESS_VARIABLE, CA_VARIABLE, CERTIFICATE_VARIABLE, checked_address, make_settings
-from replicad.config.model import Config, Node
 from replicad.errors import Unavailable
 from replicad.net.dial import resolve_patiently
 from replicad.security import fernet_keys
+
+if TYPE_CHECKING:  # slow to import, and only for the commands that read a config
+    from replicad.config.model import Config, Node
 
 DEFAULT_TIMEOUT_S = 10.0  # enough for the restart of a node
 DEFAULT_TIMEOUT = f"{DEFAULT_TIMEOUT_S:g}s"

@@ -6,6 +6,7 @@ A command's module is imported only when the command is called, so that ``--help
 from __future__ import annotations
 
 import contextlib
+import gc
 import importlib
 import os
 import sys
@@ -115,6 +116,9 @@ class Commands(click.Group):
         if cmd_name not in COMMANDS:
             return None
         command: click.Command = importlib.import_module(f"replicad.cli.{COMMANDS[cmd_name][0]}").command
+        if not gc.isenabled():  # __main__.py has paused it for the imports
+            gc.freeze()
+            gc.enable()
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

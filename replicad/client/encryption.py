@@ -17,10 +17,6 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import NamedTuple, NoReturn, Self
 
-from cryptography.fernet import Fernet, InvalidToken
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
 from replicad.errors import BadRequest, KeyFileError
 from replicad.log.record import ENCRYPTION_HEADER, MAX_HEADERS, decode_headers, encode_headers
 from replicad.security import fernet_keys
@@ -116,7 +112,7 @@ class Encryption:
         for key in self._keys:
             try:
                 payload = key.fernet.decrypt(record.payload)
-            except InvalidToken:
+            except key.refusal:
                 continue
             if compare_digest(_SCHEME + key.tag(record.id, encoded, payload), value):
                 return record._replace(headers=MappingProxyType(headers), payload=payload, decrypted=True)
@@ -126,10 +122,14 @@ class Encryption:
 class _Key:
     """A Fernet key and the key of its content tags."""
 
-    __slots__ = ("_hmac", "fernet")
+    __slots__ = ("_hmac", "fernet", "refusal")
 
     def __init__(self, key: str) -> None:
-        self.fernet = Fernet(key)
+        from cryptography.fernet import Fernet, InvalidToken  # noqa: PLC0415 - slow, and most clients have no key
+        from cryptography.hazmat.primitives.hashes import SHA256  # noqa: PLC0415
+        from cryptography.hazmat.primitives.kdf.hkdf import HKDF  # noqa: PLC0415
+
+        self.fernet, self.refusal = Fernet(key), InvalidToken
         tag_key = HKDF(SHA256(), length=32, salt=None, info=TAG_CONTEXT).derive(urlsafe_b64decode(key))
         self._hmac = new_hmac(tag_key, digestmod="sha256")  # a copy for each message is faster than a new one
 

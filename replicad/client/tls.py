@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import ssl
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import grpc
 
-from replicad.errors import ConfigError
+from replicad.errors import ConfigError, KeyFileError
+from replicad.security.key_files import CERTIFICATES_BYTES, read_file
 
 CHECK_INTERVAL_S = 1.0  # between two checks of the files
 
@@ -80,6 +83,11 @@ def _stat(path: str) -> tuple[int, int, int] | None:
 
 
 def _read(files: TlsFiles) -> Pem:
-    from replicad.security import certificates  # noqa: PLC0415 - its import takes 50 ms, which only TLS needs
+    if not files.certificate:
+        with suppress(KeyFileError, OSError, ValueError):  # load_client() reports what is wrong
+            _, ca = read_file(Path(files.ca), "file", at_most=CERTIFICATES_BYTES, if_missing="", if_denied="")
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=ca.decode("ascii"))
+            return ca, b"", b""
+    from replicad.security import certificates  # noqa: PLC0415 - its import takes 50 ms
 
     return certificates.load_client(files.ca, files.certificate, files.key, now_s=time.time())

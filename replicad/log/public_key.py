@@ -10,10 +10,8 @@ from __future__ import annotations
 import base64
 import binascii
 import hashlib
+from collections.abc import Callable
 from dataclasses import dataclass, field
-
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from replicad.errors import KeyFileError
 
@@ -32,25 +30,29 @@ class Verifier:
 
     1. ``line`` is the canonical vkey line. Two verifiers are equal if their lines are.
     2. ``key_id`` has 4 bytes.
+    3. ``verify(signature, statement)`` returns whether the signature (64 bytes, RFC 8032) is by this key. It never
+       raises.
     """
 
     name: str
     key_id: bytes
     line: str
     public_key: bytes = field(repr=False)
-    _public: Ed25519PublicKey = field(repr=False, compare=False)
-
-    def verify(self, signature: bytes, statement: bytes) -> bool:
-        """Return whether ``signature`` (64 bytes, RFC 8032) over ``statement`` is by this key. Never raises."""
-        try:
-            self._public.verify(signature, statement)
-        except InvalidSignature:
-            return False
-        return True
+    verify: Callable[[bytes, bytes], bool] = field(repr=False, compare=False)
 
 
 def make_verifier(name: str, public_key: bytes, kind: bytes = ED25519) -> Verifier:
     """Return the verifier for a raw 32-byte Ed25519 key. Raises KeyFileError if the key or the name is invalid."""
+    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm  # noqa: PLC0415 - a post needs no key
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey  # noqa: PLC0415
+
+    def verify(signature: bytes, statement: bytes) -> bool:
+        try:
+            public.verify(signature, statement)
+        except InvalidSignature:
+            return False
+        return True
+
     if not name or "+" in name or not name.isprintable() or any(c.isspace() for c in name):
         raise KeyFileError("invalid name of a key: it must not be empty and must not contain a space or '+'")
     try:
@@ -60,7 +62,7 @@ def make_verifier(name: str, public_key: bytes, kind: bytes = ED25519) -> Verifi
     typed_key = kind + public_key
     key_id = hashlib.sha256(name.encode() + b"\n" + typed_key).digest()[:KEY_ID_BYTES]
     line = f"{name}+{key_id.hex()}+{base64.b64encode(typed_key).decode()}"
-    return Verifier(name=name, key_id=key_id, line=line, public_key=public_key, _public=public)
+    return Verifier(name=name, key_id=key_id, line=line, public_key=public_key, verify=verify)
 
 
 def parse_vkey(line: str, kind: bytes = ED25519) -> Verifier:

@@ -23,9 +23,8 @@ from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from replicad.errors import CertificateDateError, ConfigError, KeyFileError
-from replicad.security.signing_key import read_file, read_private
+from replicad.security.key_files import CERTIFICATES_BYTES, read_file, read_private
 
-FILE_BYTES = 1 << 20  # a bundle of all public CAs has 220 KiB
 CHAIN_MAX = 8  # certificates from a node's own to its CA; usually two, or three with an intermediate
 
 _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
@@ -135,7 +134,7 @@ def _own_files(
     certificate_pem, chain = _certificates(f"{prefix}certificate", files.certificate, remedy, faults)
     try:
         key_pem = read_private(
-            Path(files.key), if_missing=remedy, at_most=FILE_BYTES, env=env
+            Path(files.key), if_missing=remedy, at_most=CERTIFICATES_BYTES, env=env
         )  # it may hold the chain too
     except KeyFileError as exc:
         faults.append(f"{prefix}key: {exc}")
@@ -340,7 +339,9 @@ def _key_faults(certificate_file: str, certificate: x509.Certificate, key_pem: b
 def _certificates(key: str, path: str, remedy: str, faults: list[str]) -> tuple[bytes, tuple[x509.Certificate, ...]]:
     """Return the content of a file and the certificates in it. Add errors to ``faults``."""
     try:
-        _, pem = read_file(Path(path), "file", at_most=FILE_BYTES, if_missing=remedy, if_denied="chmod a+r {path}")
+        _, pem = read_file(
+            Path(path), "file", at_most=CERTIFICATES_BYTES, if_missing=remedy, if_denied="chmod a+r {path}"
+        )
         found = parse_certificates(pem)
     except KeyFileError as exc:
         faults.append(f"{key}: {exc}")

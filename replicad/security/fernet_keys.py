@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import os
 import re
+from base64 import urlsafe_b64encode
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from cryptography.fernet import Fernet
-
 from replicad.errors import KeyFileError
-from replicad.security import signing_key
+from replicad.security import key_files
 
 KEY_VARIABLE = "FERNET_KEY"
 FILE_VARIABLE = "REPLICAD_FERNET_KEY_FILE"
@@ -28,7 +27,7 @@ _KEY = re.compile(r"[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]=")
 
 def generate() -> str:
     """Return a new key."""
-    return Fernet.generate_key().decode()
+    return urlsafe_b64encode(os.urandom(32)).decode()
 
 
 def write_new_file(path: Path, key: str) -> None:
@@ -37,7 +36,7 @@ def write_new_file(path: Path, key: str) -> None:
     Raises KeyFileError if the file cannot be written, or if it exists: data that was encrypted with an overwritten key
     would be lost.
     """
-    signing_key.write_private(path, f"{key}\n".encode(), if_exists="add the new key to the file as the first line")
+    key_files.write_private(path, f"{key}\n".encode(), if_exists="add the new key to the file as the first line")
 
 
 def checked(given: Iterable[tuple[str, str]]) -> tuple[str, ...]:
@@ -58,7 +57,7 @@ def from_file(path: str | Path, *, env: Mapping[str, str] = os.environ) -> tuple
     Raises KeyFileError if the file is not valid, or if its group or others have any permission for it.
     """
     path = Path(path)
-    content = signing_key.read_private(path, env=env, if_missing=f"create one: {MAKE} --out {path}")
+    content = key_files.read_private(path, env=env, if_missing=f"create one: {MAKE} --out {path}")
     lines = content.decode("latin-1").splitlines()
     stripped = [(number, line.partition("#")[0].strip()) for number, line in enumerate(lines, start=1)]
     found_keys = checked((f"{path}: line {number}", line) for number, line in stripped if line)

@@ -8,7 +8,6 @@ logs never contain key bytes.
 from __future__ import annotations
 
 import os
-import stat
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
@@ -25,10 +24,8 @@ from cryptography.hazmat.primitives.serialization import (
 
 from replicad.config.values import is_name
 from replicad.errors import KeyFileError
-from replicad.files import access_of_others, read_with_stat, unreadable, write_new
 from replicad.log.public_key import make_verifier, parse_vkey
-
-FILE_BYTES = 16 << 10  # a key file has less than 700; a larger file is not one
+from replicad.security.key_files import read_private, write_private
 
 
 class Signer:
@@ -74,21 +71,6 @@ def generate(name: str, path: str | Path, *, owner: tuple[int, int] | None = Non
     return line
 
 
-def write_private(
-    path: Path, content: bytes, *, if_exists: str, owner: tuple[int, int] | None = None, mode: int = 0o600
-) -> None:
-    """Create a new key file. ``if_exists`` is a remedy if it exists. Raises KeyFileError."""
-    try:
-        write_new(path, content, owner=owner, mode=mode)
-    except FileExistsError as exc:
-        raise KeyFileError(f"{path} exists and is not overwritten; use another path, or {if_exists}") from exc
-    except FileNotFoundError as exc:
-        raise KeyFileError(f"{path}: its directory does not exist; create it: mkdir -p {path.parent}") from exc
-    except OSError as exc:
-        remedy = "use another path, or run this as the owner of the directory"
-        raise KeyFileError(f"{path}: cannot be written ({exc.strerror}); {remedy}") from exc
-
-
 def load_signer(path: str | Path, name: str | None, *, env: Mapping[str, str] = os.environ) -> Signer:
     """Return the signer of node ``name``, or of the node that the file names if it is None.
 
@@ -106,43 +88,6 @@ def _name_in(path: Path, pem: bytes) -> str:
         return parse_vkey(pem.partition(b"\n")[0].decode()).name
     except (KeyFileError, UnicodeDecodeError) as exc:  # release 0.2 and openssl write none
         raise KeyFileError(f"{path}: does not contain the node's name; add --node NAME") from exc
-
-
-def read_private(
-    path: Path, *, if_missing: str, at_most: int = FILE_BYTES, env: Mapping[str, str] = os.environ
-) -> bytes:
-    """Return the content of a key file that no other user may read. ``if_missing`` is the remedy if there is none.
-
-    A systemd credential may appear as readable by its group, because of its access control list, but only the service
-    can read it. Raises KeyFileError.
-    """
-    remedy = "chown {user} {path}"
-    found, content = read_file(path, "key file", at_most=at_most, if_missing=if_missing, if_denied=remedy)
-    if access_of_others(path, found) & ~(stat.S_IRGRP if _is_credential(path, env) else 0):
-        raise KeyFileError(
-            f"{path}: group or others have permissions for it (mode {stat.S_IMODE(found.st_mode):04o});"
-            f" chmod 600 {path}, and create a new key if others could read this one"
-        )
-    return content
-
-
-def read_file(path: Path, what: str, *, at_most: int, if_missing: str, if_denied: str) -> tuple[os.stat_result, bytes]:
-    """Return the status and the content of a file of at most ``at_most`` bytes.
-
-    ``what`` is the kind of file, ``if_missing`` the remedy if it does not exist, ``if_denied`` the one if this process
-    may not read it: see :func:`replicad.files.unreadable`. Raises KeyFileError.
-    """
-    try:
-        found, content = read_with_stat(path, at_most=at_most + 1)
-    except FileNotFoundError as exc:
-        raise KeyFileError(f"{path}: no such {what}; {if_missing}") from exc
-    except OSError as exc:
-        raise KeyFileError(f"{path}: {unreadable(path, exc, remedy=if_denied)}") from exc
-    if not stat.S_ISREG(found.st_mode):
-        raise KeyFileError(f"{path}: is not a regular file; use the path of the file itself")
-    if len(content) > at_most:
-        raise KeyFileError(f"{path}: has more than {at_most} bytes; is it the right file? If not, {if_missing}")
-    return found, content
 
 
 def check_matches(signer: Signer, public_keys: Sequence[str]) -> None:
@@ -189,8 +134,3 @@ def _parse_private(path: Path, pem: bytes, create: str) -> Ed25519PrivateKey:
     if not isinstance(private, Ed25519PrivateKey):
         raise KeyFileError(f"{path}: is not an Ed25519 key; {remedy}")
     return private
-
-
-def _is_credential(path: Path, env: Mapping[str, str]) -> bool:
-    directory = env.get("CREDENTIALS_DIRECTORY", "")
-    return bool(directory) and path.resolve().is_relative_to(Path(directory).resolve())

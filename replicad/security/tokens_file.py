@@ -20,7 +20,7 @@ from replicad.config.model import Config
 from replicad.config.principals import Principal, Role, parse_tokens, time_text
 from replicad.errors import ConfigError, KeyFileError, OperatorError
 from replicad.files import access_of_others, replace_atomically, take_lock
-from replicad.security.signing_key import read_file
+from replicad.security.key_files import read_file
 
 MODE = 0o640  # root writes it, the daemon's group reads it
 _FORBIDDEN = stat.S_IWGRP | stat.S_IRWXO

@@ -33,8 +33,8 @@ import grpc.aio
 
 from replicad.client.availability import UNAVAILABLE_S, Availability
 from replicad.client.connection import (
-    POST_FORWARDED,
     POST_STREAM,
+    PUBLIC_POST_STREAM,
     Connections,
     DuplexStream,
     first_ready,
@@ -210,7 +210,7 @@ class Poster:
             return None
         self._route.current = connection.address
         is_detour = self._detour.is_needed(self._last_error, connection.address, self._loop.time())
-        call = connection.duplex(POST_FORWARDED if is_detour else POST_STREAM)
+        call = connection.duplex(PUBLIC_POST_STREAM if is_detour else POST_STREAM)
         stream = PostStream(connection.address, call, is_detour=is_detour)
         self._streams.add(stream)
         stream.reader = self._run(self._read(stream))

@@ -229,6 +229,11 @@ def test_help_imports_neither_grpc_nor_rich() -> None:
     assert not {"grpc", "rich", "asyncio", "cryptography", "yaml"} & modules_after("--help")
 
 
+def test_posting_and_reading_import_neither_cryptography_nor_the_config() -> None:
+    for command in ("post", "list", "tail"):
+        assert not {"cryptography", "replicad.config.model"} & modules_after(command, "--help")
+
+
 def test_a_piped_command_does_not_import_rich() -> None:
     for command in ("post", "list", "tail", "status", "verify"):
         assert "rich" not in modules_after(command, "--help")
