@@ -1,9 +1,11 @@
-"""Write the table of metrics in docs/operate/metrics.md from replicad/daemon/metrics/catalog.py."""
+"""Write the table of metrics in docs/operate/metrics.md from the lists of the node and of the gateway."""
 
 import re
 from pathlib import Path
 
-from replicad.daemon.metrics.catalog import METRICS, PREFIX
+from replicad.daemon.metrics.catalog import METRICS
+from replicad.gateway import metrics as gateway
+from replicad.process.metric import PREFIX
 
 PAGE = Path(__file__).resolve().parents[1] / "docs/operate/metrics.md"
 HEAD = "| metric | type | meaning |\n|---|---|---|\n"
@@ -13,7 +15,7 @@ def with_current_table(page: str) -> str:
     """Return the text of the page with the table of all metrics."""
     rows = (
         f"| `{PREFIX}{each.name}{f'{{{each.label}}}' if each.label else ''}` | {each.kind} | {each.help} |\n"
-        for each in METRICS
+        for each in (*METRICS, *gateway.METRICS)
     )
     before, after = re.split(rf"{re.escape(HEAD)}(?:\|.*\n)*", page)
     return "".join((before, HEAD, *rows, after))

@@ -1,7 +1,7 @@
 ---
 # Prometheus alerting rules for replicad. docs/operate/alerts.md explains them.
 #
-# Scrape each cluster as one job whose name contains "replicad".
+# Scrape each cluster as one job whose name contains "replicad". Give the targets of its gateways the label component="gateway".
 #
 # The order matters: causes come before their effects, and "unless ALERTS" omits an effect while its cause is pending or firing.
 groups:
@@ -10,7 +10,7 @@ groups:
       # If only Prometheus cannot reach the master, the workers still hear it, and ReplicadNodeDown is the alert.
       - alert: ReplicadAcceptsNoPosts
         expr: |
-          group by (job) (up{job=~".*replicad.*"})
+          group by (job) (up{job=~".*replicad.*", component!="gateway"})
           unless on (job) (replicad_accepts_posts == 1 unless on (job, instance) replicad_problem{reason="not_callable"} == 1)
           unless on (job) (replicad_has_master == 1 unless on (job) replicad_is_master == 1)
         for: 1m
@@ -30,7 +30,7 @@ groups:
           description: Run `replicad-cli status`. It names the master to stop. Delete no data directory.
 
       - alert: ReplicadNodeDown
-        expr: up{job=~".*replicad.*"} == 0 and on (job) up == 1
+        expr: up{job=~".*replicad.*", component!="gateway"} == 0 and on (job) up{component!="gateway"} == 1
         for: 5m
         labels:
           severity: warning
@@ -171,6 +171,45 @@ groups:
         annotations:
           summary: "{{ $labels.job }} keeps refusing callers without a valid token or certificate."
           description: Run `journalctl -u replicad EVENT=unauthorized` on the nodes. It shows the callers' addresses and the reasons.
+
+      - alert: ReplicadGatewayDown
+        expr: |
+          up{job=~".*replicad.*", component="gateway"} == 0
+          unless on (job) ALERTS{alertname="ReplicadAcceptsNoPosts"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prometheus cannot scrape the gateway at {{ $labels.instance }}.
+          description: >-
+            Run `systemctl status replicad-gateway` on its host. If it runs, the Targets page of Prometheus shows the error.
+
+      # One refusal is enough: the sender drops the request. Anybody can cause the reason "token", so it does not count here.
+      - alert: ReplicadEventsDropped
+        expr: |
+          sum by (job, source, reason) (
+            increase(replicad_gateway_refusals_total{source!~"journal|other", reason=~"malformed|too_large"}[15m])
+          ) > 0
+          or sum by (job, source, reason) (increase(replicad_gateway_refusals_total{source="webhook", reason!="token"}[15m])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A gateway of {{ $labels.job }} has refused {{ $labels.source }} events ({{ $labels.reason }}), which are probably lost.
+          description: Run `journalctl -u replicad-gateway EVENT=source_refused` on the gateways. It shows the senders and the errors.
+
+      - alert: ReplicadSenderRefused
+        expr: |
+          sum by (job, source, reason) (increase(replicad_gateway_refusals_total[2m])) > 0
+          unless on (job, source, reason) ALERTS{alertname="ReplicadEventsDropped"}
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: A gateway of {{ $labels.job }} keeps refusing {{ $labels.source }} events ({{ $labels.reason }}).
+          description: >-
+            Run `journalctl -u replicad-gateway EVENT=source_refused` on the gateways. Some senders drop their events after a
+            minute of retries.
 
       # One alert for the cluster, because its certificates usually expire together.
       - alert: ReplicadCertificateExpires

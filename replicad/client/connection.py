@@ -46,7 +46,7 @@ def _as_is(data: bytes) -> bytes:
 
 
 POST: Final = "/replicad.v1.Log/Post"
-POST_FORWARDED: Final = "/replicad.v1.Log/PostStream"
+PUBLIC_POST_STREAM: Final = "/replicad.v1.Log/PostStream"
 LIST: Final = "/replicad.v1.Log/List"
 TAIL: Final = "/replicad.v1.Log/Tail"
 OUTCOME: Final = "/replicad.v1.Log/Outcome"
@@ -57,6 +57,7 @@ POST_STREAM: Final = "/replicad.wire.v1.Log/PostStream"
 LIST_STORED: Final = "/replicad.wire.v1.Log/List"
 TAIL_STORED: Final = "/replicad.wire.v1.Log/Tail"
 STATUS: Final = "/replicad.wire.v1.Log/Status"
+PRINCIPAL: Final = "/replicad.wire.v1.Log/Principal"
 _CONTROL: Final = "/replicad.wire.v1.Control/"
 PROMOTE: Final = _CONTROL + "Promote"
 SWITCHOVER: Final = _CONTROL + "Switchover"

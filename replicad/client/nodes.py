@@ -8,18 +8,29 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from random import Random
 from typing import TypeVar
 
 from replicad.client.availability import Availability
-from replicad.client.connection import LIST, POST, Connection, Connections, ResponseStream, first_ready, read_response
+from replicad.client.connection import (
+    LIST,
+    POST,
+    PUBLIC_POST_STREAM,
+    Connection,
+    Connections,
+    ResponseStream,
+    first_ready,
+    read_response,
+)
 from replicad.client.cursors import Cursor
 from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import RecordBatches
 from replicad.errors import Applied, InternalError, OutcomeUnknown, RateLimited, ServiceError, Unavailable
 from replicad.log.limits import MAX_UINT32
-from replicad.log.parsing import parse_peer
+from replicad.log.parsing import malformed, parse_peer
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.errors import error_from_detail
 
 T = TypeVar("T")
 
@@ -131,22 +142,58 @@ class Nodes:
 
         Raises ServiceError, whose ``applied`` covers all attempts.
         """
+        return await self._post(POST, request, partial(parse_peer, pb.PostResponse), token)
+
+    async def post_batch(
+        self, request: pb.PostStreamRequest, *, token: str | None = None
+    ) -> list[pb.PostResponse | ServiceError]:
+        """Post several messages with one call, and return a result for each. Otherwise as :meth:`post`.
+
+        All messages are sent again if the error of one is worth a retry.
+        """
+
+        def results_of(data: bytes) -> list[pb.PostResponse | ServiceError]:
+            response = parse_peer(pb.PostStreamResponse, data)
+            if response.HasField("error"):
+                raise error_from_detail(response.error)
+            if len(response.results) != len(request.messages):
+                raise malformed(f"{len(response.results)} results for {len(request.messages)} messages")
+            results: list[pb.PostResponse | ServiceError] = [
+                each.posted if each.HasField("posted") else error_from_detail(each.error) for each in response.results
+            ]
+            errors = [each for each in results if isinstance(each, ServiceError)]
+            for error in filter(self._retries, errors):
+                refused = sum(each.applied is Applied.NO for each in errors)
+                raise error if refused == len(results) else OutcomeUnknown(error.message)
+            return results
+
+        return await self._post(PUBLIC_POST_STREAM, request, results_of, token)
+
+    async def _post(
+        self,
+        method: str,
+        request: pb.PostRequest | pb.PostStreamRequest,
+        decode: Callable[[bytes], T],
+        token: str | None,
+    ) -> T:
         maybe_applied = False
 
-        async def attempt(connection: Connection, left_s: float) -> bytes:
+        async def attempt(connection: Connection, left_s: float) -> T:
             nonlocal maybe_applied
             if request.timeout_ms:
                 request.timeout_ms = min(max(1, int(left_s * 1000)), MAX_UINT32)
             wait_s = left_s + GRACE_S if left_s <= self._attempt_s else self._attempt_s
             try:
-                return await connection.unary(POST, request.SerializeToString(), token=token, timeout_s=wait_s)
+                return decode(
+                    await connection.unary(method, request.SerializeToString(), token=token, timeout_s=wait_s)
+                )
             except ServiceError as error:
                 is_lost = isinstance(error, Unavailable | InternalError) and not error.from_node
                 maybe_applied |= is_lost or error.applied is not Applied.NO
                 raise
 
         try:
-            return parse_peer(pb.PostResponse, await self.retry(attempt, request.timeout_ms / 1000 or None))
+            return await self.retry(attempt, request.timeout_ms / 1000 or None)
         except ServiceError as error:
             if maybe_applied and not (error.from_node and error.applied in (Applied.YES, Applied.UNKNOWN)):
                 text = f"an attempt got no answer (last error: {error.message}); post the same id again"

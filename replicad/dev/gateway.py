@@ -16,10 +16,13 @@ DEFAULT_PORT = 8080
 
 
 @contextlib.contextmanager
-def running_gateway(layout: Layout, *, say: Callable[[str], None]) -> Iterator[str]:
+def running_gateway(
+    layout: Layout, *, say: Callable[[str], None], port: int = DEFAULT_PORT, ends_with_parent: bool = True
+) -> Iterator[str]:
     """Run the gateway as plain HTTP on loopback, and return its URL; "" without aiohttp. Raises OperatorError.
 
-    Call this before gRPC starts its threads: the process forks.
+    If ``port`` is in use, it takes a free one. With ``ends_with_parent``, call this before gRPC starts its threads: the
+    process forks.
     """
     if find_spec("aiohttp") is None:
         say("no HTTP gateway: aiohttp is missing; install python3-aiohttp, or run: pip install 'replicad[gateway]'")
@@ -27,12 +30,12 @@ def running_gateway(layout: Layout, *, say: Callable[[str], None]) -> Iterator[s
         return
     (directory := layout.directory / "gateway").mkdir(exist_ok=True)
     nodes = ("--address", layout.client_env()["REPLICAD_ADDRESS"], "--ca", layout.ca_file or "")
-    for port in (DEFAULT_PORT, *free_ports(1)):
-        gateway = DevNode("the gateway", "", f"127.0.0.1:{port}", directory)
+    for tried in (port, *free_ports(1)):
+        gateway = DevNode("the gateway", "", f"127.0.0.1:{tried}", directory)
         command = [*process.node_command("replicad.gateway"), "--listen", gateway.address, *nodes]
-        starting = process.launch(gateway, command, ends_with_parent=True)
+        starting = process.launch(gateway, command, ends_with_parent=ends_with_parent)
         try:
-            if _is_listening(starting, may_be_taken=port == DEFAULT_PORT, say=say):
+            if _is_listening(starting, may_be_taken=tried == port, say=say):
                 yield f"http://{gateway.address}"
                 return
         finally:

@@ -3,30 +3,45 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import aclosing, asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import aclosing
 from importlib.resources import files
 from itertools import chain
 
 import yaml
-from aiohttp import HttpVersion11, web
-from aiohttp.http import HttpProcessingError
+from aiohttp import web
 
 from replicad import __version__
+from replicad.config.principals import Role
 from replicad.core.settings import READ_BYTES
-from replicad.errors import BadRequest, InternalError, NotFound, ServiceError, TooLarge, Unavailable
+from replicad.errors import (
+    BadRequest,
+    IdConflict,
+    NotFound,
+    Unavailable,
+)
 from replicad.gateway import requests
+from replicad.gateway.body import Body
 from replicad.gateway.cluster import TIMEOUT_S, Cluster
-from replicad.gateway.connections import while_connected
-from replicad.gateway.encoding import Gunzip, is_gzip
+from replicad.gateway.ingest import Ingest
 from replicad.gateway.limits import TokenLimits
-from replicad.gateway.logins import Logins
+from replicad.gateway.logins import Logins, require_role
+from replicad.gateway.metrics import METRICS, Meter
 from replicad.gateway.page import page_files
-from replicad.gateway.problems import HEADERS, MethodNotAllowed, RequestTimeout, json_response, problem, problem_json
+from replicad.gateway.problems import (
+    HEADERS,
+    MethodNotAllowed,
+    json_response,
+    problem,
+    problem_json,
+    service_error,
+)
 from replicad.gateway.settings import Settings
+from replicad.gateway.sources import OTHER, SOURCES, WEBHOOK
+from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of
 from replicad.gateway.status import status_fields
 from replicad.log.checkpoint import to_base64
-from replicad.process.logger import get_logger
+from replicad.process import exposition
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.json_text import record_parts, to_json
 from replicad.wire.public import record_of
@@ -43,8 +58,6 @@ _PROBE = (*_GET, "OPTIONS")  # the default method of HAProxy's checks
 
 Endpoint = Callable[[web.BaseRequest, str], Awaitable[web.StreamResponse]]
 
-_log = get_logger("replicad.gateway")
-
 
 class Api:
     """The HTTP endpoints.
@@ -55,7 +68,8 @@ class Api:
     def __init__(self, cluster: Cluster, settings: Settings) -> None:
         self.stopping = False  # streams end
         self._cluster, self._logins, self._payload_bytes = cluster, Logins(cluster), settings.payload_bytes
-        self._limits = TokenLimits(settings.payload_bytes)
+        self._limits, self._meter = TokenLimits(self._logins, settings.payload_bytes), Meter()
+        self._ingest = Ingest(cluster, self._logins, self._limits, self._meter, payload_bytes=settings.payload_bytes)
         document = yaml.safe_load(files("replicad.gateway").joinpath("openapi.yaml").read_text())
         document["info"]["version"] = __version__
         self._document = to_json(document)
@@ -63,6 +77,7 @@ class Api:
         self._routes: dict[str, tuple[tuple[str, ...], Endpoint]] = {
             **dict.fromkeys(self._files, (_GET, self._page)),
             "/v1/messages": (("POST",), self._post),
+            **dict.fromkeys(SOURCES, (("POST",), self._receive)),
             "/v1/records": (_GET, self._list),
             _RECORD: (_GET, self._record),
             "/v1/stream": (_GET, self._stream),
@@ -71,6 +86,7 @@ class Api:
             "/v1/checkpoint": (_GET, self._checkpoint),
             "/v1/policy": (_GET, self._policy),
             "/v1/status": (_GET, self._status),
+            "/metrics": (_GET, self._metrics),
             "/livez": (_PROBE, self._live),
             "/readyz": (_PROBE, self._ready),
             "/openapi.json": (_GET, self._openapi),
@@ -87,51 +103,50 @@ class Api:
                 raise MethodNotAllowed(", ".join(methods))
             return await endpoint(request, peer)
         except Exception as exc:
-            return await _send(request, problem(_service_error(exc), is_post=path == "/v1/messages"))
+            error = service_error(exc)
+            if error.code in (404, 405) and request.method in ("POST", "PUT") and "Authorization" in request.headers:
+                self._meter.refused(OTHER, error, request, peer)  # a sender with a wrong URL
+            return await _send(request, problem(error, is_post=path == "/v1/messages"))
 
     async def _post(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        message_id = requests.message_id(request)
+        post, is_webhook, name = pb.PostRequest(), bool(request.rel_url.raw_query_string), ""
         try:
-            token, post = requests.token_of(request), requests.post_request(request, message_id)
-            size_bytes = self._payload_bytes if request.content_length is None else request.content_length
-            self._check_size(size_bytes)
-            if gunzip := Gunzip() if is_gzip(request) else None:
-                size_bytes = self._payload_bytes
+            if is_webhook:  # first: a stranger's mistakes must not look like a sender's
+                async with self._limits.admitted(request, token := requests.token_of(request), peer):
+                    name = (await self._logins.principal(token)).name
+            post.id = requests.message_id(request)
+            token, key = requests.token_of(request), requests.fill_post(request, post)
+            body = Body(request, max_bytes=self._payload_bytes, remedy="post a smaller one, or raise --max-payload")
+            size_bytes = self._payload_bytes if body.size_bytes is None else body.size_bytes
             timeout_s = post.timeout_ms / 1000 or TIMEOUT_S
-            async with self._admitted(request, token, peer, size_bytes, timeout_s=timeout_s):
-                post.payload = await self._body(request, gunzip)
-                posted = await self._cluster.post(token, post)
+            async with self._limits.admitted(request, token, peer, size_bytes, timeout_s=timeout_s):
+                post.payload = await body.whole(timeout_s=BODY_TIMEOUT_S)
+                if key is None:
+                    posted = await self._cluster.post(token, post)
+                else:
+                    post.id = id_of(Entry(key, post.payload, post.headers), name)
+                    posted = await self._post_under_a_free_id(token, post)
         except Exception as exc:
-            error = _service_error(exc)
-            error.id = message_id
+            error = service_error(exc)
+            error.id = post.id
+            if is_webhook:
+                self._meter.refused(WEBHOOK, error, request, peer, name)
             return await _send(request, problem(error, is_post=True))
-        fields = {"id": message_id, "offset": posted.offset, "duplicate": posted.duplicate, "nodes": posted.nodes}
+        if is_webhook:
+            self._meter.without_id[WEBHOOK] += key is None and "id" in request.query
+            self._meter.stored(WEBHOOK, name, records=1, duplicates=posted.duplicate)
+        fields = {"id": post.id, "offset": posted.offset, "duplicate": posted.duplicate, "nodes": posted.nodes}
         return await _send(request, json_response(to_json(fields), status=200 if posted.duplicate else 201))
 
-    async def _body(self, request: web.BaseRequest, gunzip: Gunzip | None) -> bytes:
-        if request.headers.get("Expect", "").lower() == "100-continue" and request.version == HttpVersion11:
-            with suppress(ConnectionError):
-                await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        body, received_bytes = bytearray(), 0
-        try:
-            async with asyncio.timeout(BODY_TIMEOUT_S):
-                while part := await request.content.readany():
-                    received_bytes += len(part)
-                    if gunzip:
-                        part = gunzip.decode(part, at_most_bytes=self._payload_bytes - len(body) + 1)
-                    self._check_size(max(received_bytes, len(body) + len(part)))
-                    body += part
-        except TimeoutError as exc:
-            raise RequestTimeout(f"the body did not arrive within {BODY_TIMEOUT_S:g} s; post it again") from exc
-        except (OSError, HttpProcessingError, web.RequestPayloadError) as exc:
-            raise BadRequest("the body is incomplete or malformed; post it again") from exc
-        if gunzip:
-            gunzip.finish()
-        return bytes(body)
+    async def _post_under_a_free_id(self, token: str, post: pb.PostRequest) -> pb.PostResponse:
+        while True:
+            try:
+                return await self._cluster.post(token, post)
+            except IdConflict:
+                post.id = id_after_conflict(post.id)
 
-    def _check_size(self, size_bytes: int) -> None:
-        if size_bytes > self._payload_bytes:
-            raise TooLarge(f"the body has more than {self._payload_bytes} bytes (--max-payload); post a smaller one")
+    async def _receive(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        return await _send(request, await self._ingest.receive(SOURCES[request.rel_url.raw_path], request, peer))
 
     async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token, query = requests.token_of(request), requests.list_request(request)
@@ -139,7 +154,7 @@ class Api:
         async def send_page() -> web.StreamResponse:
             return await _send_json(request, _page_parts(await self._cluster.list_records(token, query)))
 
-        async with self._admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
+        async with self._limits.admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
             return await self._limits.turn(token).run(send_page())
 
     async def _record(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
@@ -147,7 +162,7 @@ class Api:
         requests.no_query(request)
         if not (wanted := requests.percent_decoded(request.rel_url.raw_path.removeprefix(_RECORD))):
             raise BadRequest("the id is empty; use /v1/records/ID")
-        async with self._admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
+        async with self._limits.admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
             for level in (pb.LEVEL_COMMITTED, pb.LEVEL_LINEARIZABLE):  # the node may be behind the master
                 query = pb.ListRequest(level=level, filter=pb.Filter(id=wanted, include_system=True))
                 for record in (await self._cluster.list_records(token, query)).records:
@@ -170,26 +185,26 @@ class Api:
                         return
 
         try:
-            async with self._admitted(request, token, peer):
+            async with self._limits.admitted(request, token, peer):
                 with self._limits.stream(token, peer):
                     await self._limits.turn(token).run(send_events())
         except Exception as exc:
             if not response.prepared:
                 raise
-            await _write(request, response, f"event: problem\ndata: {problem_json(_service_error(exc))}\n\n".encode())
+            await _write(request, response, f"event: problem\ndata: {problem_json(service_error(exc))}\n\n".encode())
         return await _end_stream(request, response)
 
     async def _receipt(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token, path = requests.token_of(request), request.rel_url.raw_path
         wanted = requests.percent_decoded(path.removeprefix(_RECEIPT)) if path.startswith(_RECEIPT) else None
         query = requests.receipt_request(request, wanted)
-        async with self._admitted(request, token, peer, self._payload_bytes):  # the node also sends the record
+        async with self._limits.admitted(request, token, peer, self._payload_bytes):  # the node also sends the record
             receipt = await self._cluster.receipt(token, query)
         return await _send(request, _text_response(receipt))
 
     async def _checkpoint(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token, query = requests.token_of(request), requests.checkpoint_request(request)
-        async with self._admitted(request, token, peer):
+        async with self._limits.admitted(request, token, peer):
             found = await self._cluster.checkpoint(token, query)
         # As in a request to a witness: C2SP tlog-witness, add-checkpoint.
         proof = "".join(f"{to_base64(each)}\n" for each in found.consistency_proof)
@@ -198,16 +213,27 @@ class Api:
 
     async def _policy(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token, cosigners = requests.token_of(request), requests.policy_cosigners(request)
-        async with self._admitted(request, token, peer):
+        async with self._limits.admitted(request, token, peer):
             policy = await self._cluster.policy(token, cosigners)
         return await _send(request, _text_response(policy))
 
     async def _status(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token = requests.token_of(request)
         requests.no_query(request)
-        async with self._admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
+        async with self._limits.admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
             answers = await self._cluster.survey(token)
         return await _send(request, json_response(to_json(status_fields(answers))))
+
+    async def _metrics(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        token = requests.token_of(request)
+        async with self._limits.admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
+            require_role(await self._logins.principal(token), Role.MONITOR)
+            await (turn := self._limits.turn(token)).wait()
+            with turn:
+                text = exposition.text_of(METRICS, self._meter.values())
+        return await _send(
+            request, web.Response(body=text, headers={**HEADERS, "Content-Type": exposition.CONTENT_TYPE})
+        )
 
     async def _page(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
         return await _send(request, self._files[request.rel_url.raw_path].response())
@@ -222,18 +248,6 @@ class Api:
 
     async def _openapi(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
         return await _send(request, json_response(self._document))
-
-    @asynccontextmanager
-    async def _admitted(
-        self, request: web.BaseRequest, token: str, peer: str, size_bytes: int = 0, *, timeout_s: float = TIMEOUT_S
-    ) -> AsyncIterator[None]:
-        """Enter when the token is verified, and ``size_bytes`` of memory are reserved. Raises ServiceError."""
-        async with (
-            self._logins.verified(token, peer, timeout_s=timeout_s),
-            while_connected(request),
-            self._limits.request(token, peer, size_bytes, timeout_s=timeout_s),
-        ):
-            yield
 
 
 def _text_response(text: str) -> web.Response:
@@ -292,13 +306,6 @@ async def _write(request: web.BaseRequest, response: web.StreamResponse, data: b
         transport.abort()
         return False
     return True
-
-
-def _service_error(exc: Exception) -> ServiceError:
-    if isinstance(exc, ServiceError):
-        return exc
-    _log.error("call_failed", f"{type(exc).__name__} while handling a request", exc=exc)
-    return InternalError("internal error of the gateway; see its log")
 
 
 def _chunks(parts: Iterable[str]) -> Iterator[bytes]:

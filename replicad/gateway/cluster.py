@@ -11,19 +11,21 @@ from contextlib import suppress
 from replicad.address import is_local
 from replicad.admin.status import Answer, survey
 from replicad.client import availability, proofs
-from replicad.client.connection import CHECKPOINT, RECEIPT, STATUS, Connection, Connections, first_ready
+from replicad.client.connection import CHECKPOINT, PRINCIPAL, RECEIPT, STATUS, Connection, Connections, first_ready
 from replicad.client.cursors import Range, Search
 from replicad.client.nodes import Nodes
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import RecordBatches, Status
-from replicad.errors import Applied, Forbidden, ServiceError, Unavailable
+from replicad.errors import Applied, BadRequest, Forbidden, ServiceError, Unavailable
+from replicad.gateway.groups import PostGroups
 from replicad.log.parsing import parse_peer
 from replicad.net.guard import AUTH_DELAY_S, LOCKED_OUT
 from replicad.process.logger import get_logger
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.health import CHECK, POSTS
+from replicad.wire.health import CHECK, MASTER, POSTS
 from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
+from replicad.wire.v1.log_pb2 import PrincipalResponse
 
 TIMEOUT_S = 20.0  # for all attempts of a call: several elections, and less than the 30 s of many HTTP clients
 CONNECT_TIMEOUT_S = 10.0
@@ -33,14 +35,13 @@ STRAGGLER_S = 1.0  # a node whose status comes this much later than the first on
 
 #: gRPC would widen the window of each stream, and fill it with records that a slow client has not asked for.
 _SMALL_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
-_READINESS = HealthCheckRequest(service=POSTS).SerializeToString()
 _SERVING = HealthCheckResponse(status=HealthCheckResponse.SERVING).SerializeToString()
 
 _log = get_logger("replicad.gateway")
 
 
 class Cluster:
-    """Calls one node until it fails; that node forwards calls to the master if necessary.
+    """Calls one node until it fails; that node forwards calls to the master if necessary. Posts go to the master.
 
     A node stops trusting a connection that sends a wrong token, so unverified tokens use separate connections.
     """
@@ -53,6 +54,8 @@ class Cluster:
             Connections("", ClientTls(TlsFiles(ca_file)) if ca_file else None, options=_SMALL_WINDOW) for _ in range(2)
         )
         self._nodes, self._login_nodes = _nodes(addresses, self._verified), _nodes(addresses, self._unverified)
+        self._post_nodes = _nodes(addresses, self._verified)
+        self._groups = PostGroups(self._post_nodes)
         self._faults: dict[str, str] = {}  # by address, after its first health check; "" while the node answers
         self._ready: set[str] = set()  # the addresses at which a post with the default write concern can commit
         self._surveys: dict[str, asyncio.Task[dict[str, Answer]]] = {}  # those that are running, by token
@@ -70,7 +73,7 @@ class Cluster:
             fault = await self._check(address)
             if fault:
                 self._ready.discard(address)
-                for route in self._nodes.route, self._login_nodes.route:
+                for route in self._nodes.route, self._login_nodes.route, self._post_nodes.route:
                     if route.current == address:
                         route.failed()
             if fault != self._faults.get(address):
@@ -82,22 +85,28 @@ class Cluster:
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     async def _check(self, address: str) -> str:
-        """Update ``_ready``. Return why the node does not answer, or ""."""
+        """Update ``_ready`` and the route of posts. Return why the node does not answer, or ""."""
         try:
             for connections in self._verified, self._unverified:
                 await first_ready([connections.to(address)], CONNECT_TIMEOUT_S)
         except Unavailable as error:
             return error.message
-        try:  # on the other connection, the check could wait behind large messages
-            answer = await self._unverified.to(address).unary(CHECK, _READINESS, timeout_s=CHECK_TIMEOUT_S)
+        try:
+            (self._ready.add if await self._is_serving(address, POSTS) else self._ready.discard)(address)
+            if address in self._ready and await self._is_serving(address, MASTER):
+                self._post_nodes.route.current = address
         except ServiceError as error:
-            if error.from_node:  # a refusal is an answer
+            if error.from_node:  # a refusal is an answer; release 0.3 does not know MASTER
                 return ""
             await self._verified.drop(address)
             await self._unverified.drop(address)
             return error.message
-        (self._ready.add if answer == _SERVING else self._ready.discard)(address)
         return ""
+
+    async def _is_serving(self, address: str, service: str) -> bool:
+        request = HealthCheckRequest(service=service).SerializeToString()
+        # On the other connection, the check could wait behind large messages.
+        return await self._unverified.to(address).unary(CHECK, request, timeout_s=CHECK_TIMEOUT_S) == _SERVING
 
     @property
     def why_not_ready(self) -> str:
@@ -118,7 +127,22 @@ class Cluster:
 
     async def post(self, token: str, request: pb.PostRequest) -> pb.PostResponse:
         """Post within ``request.timeout_ms``, or TIMEOUT_S. An error's ``applied`` covers all attempts."""
-        return await self._nodes.post(request, token=token)
+        return await self._groups.post(token, request)
+
+    async def post_batch(self, token: str, request: pb.PostStreamRequest) -> list[pb.PostResponse | ServiceError]:
+        """Post as :meth:`post` does, and return a result for each message."""
+        return await self._post_nodes.post_batch(request, token=token)
+
+    async def principal(self, token: str, *, timeout_s: float) -> PrincipalResponse:
+        """Return the name and the roles of a verified token. Raises ServiceError."""
+
+        async def attempt(connection: Connection, left_s: float) -> bytes:
+            try:
+                return await connection.unary(PRINCIPAL, b"", token=token, timeout_s=left_s)
+            except BadRequest as exc:
+                raise Unavailable(f"{connection.address} runs release 0.3; upgrade the nodes") from exc
+
+        return parse_peer(PrincipalResponse, await self._nodes.retry(attempt, timeout_s))
 
     async def list_records(self, token: str, request: pb.ListRequest) -> pb.ListResponse:
         """Return a page of records. Raises ServiceError."""

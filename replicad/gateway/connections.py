@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import logging
+import math
 import socket
 import ssl
 from collections import Counter
@@ -34,6 +35,7 @@ MAX_PIPELINED = 16  # queued requests; aiohttp 3.8 has no limit
 BUFFER_BYTES = 16 << 10  # aiohttp stops reading a body that has twice as many unread bytes
 LEFT_S = 1.0  # for which a request goes on without its client: some send a post, and wait for no answer
 ACCEPT_RETRY_S = 0.1
+WATCH_S = 1.0  # between two checks of a connection's deadline; timers for each request would cost more
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 #: Gets a request and its client, named as gRPC names a peer.
@@ -117,25 +119,26 @@ class Listener:
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         connection = cast(_Connection, request.protocol)
-        client = client_of(connection.peer, request.headers.getall("X-Forwarded-For", []), self._proxies)
+        hops = request.headers.getall("X-Forwarded-For", None)
+        client = _peer_name(client_of(connection.peer, hops, self._proxies)) if hops else connection.peer_name
         connection.begin_request()
         try:
-            return await self._handler(request, _peer_name(client))
+            return await self._handler(request, client)
         finally:
             connection.end_request()
 
 
 class _Connection(web.RequestHandler):
-    """An HTTP connection. While no request is handled, an idle timer runs that drops it."""
+    """An HTTP connection. While no request is handled, it has a deadline at which it is dropped."""
 
     def __init__(self, server: web.Server, peer: Address) -> None:
         loop = asyncio.get_running_loop()
         super().__init__(
             server, loop=loop, logger=_NO_LOG, access_log=_NO_LOG, read_bufsize=BUFFER_BYTES, auto_decompress=False
         )
-        self.peer = peer
+        self.peer, self.peer_name = peer, _peer_name(peer)
         self._link: asyncio.Transport | None = None  # aiohttp forgets its transport before the last bytes are sent
-        self._timer: asyncio.TimerHandle | None = None
+        self._now, self._drop_at = loop.time, math.inf
         self._disconnected, self._handling = asyncio.Event(), False
         self._handled = asyncio.Event()
         self._finishing = False
@@ -156,12 +159,12 @@ class _Connection(web.RequestHandler):
     def begin_request(self) -> None:
         self._handling = True
         self._handled.clear()
-        self._drop_in(None)
+        self._drop_at = math.inf
 
     def end_request(self) -> None:
         self._handling = False
         self._handled.set()
-        self._drop_in(IDLE_TIMEOUT_S)
+        self._drop_at = self._now() + IDLE_TIMEOUT_S
         if self._finishing:
             self.finish()
 
@@ -189,12 +192,12 @@ class _Connection(web.RequestHandler):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._link = cast(asyncio.Transport, transport)
-        self._drop_in(HEAD_TIMEOUT_S)
+        self._drop_at = self._now() + HEAD_TIMEOUT_S
+        self._watch()
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._link = None
-        self._drop_in(None)
         self._disconnected.set()
         self._end_request_soon()
         super().connection_lost(exc)
@@ -202,7 +205,7 @@ class _Connection(web.RequestHandler):
     def data_received(self, data: bytes) -> None:
         if data and (self._body is None or self._body.is_eof()):
             if not self._head_bytes and not self._handling:
-                self._drop_in(HEAD_TIMEOUT_S)
+                self._drop_at = self._now() + HEAD_TIMEOUT_S
             self._head_bytes += len(data)
         waiting = self._messages  # aiohttp has no public name for the requests that it has parsed
         before = len(waiting)
@@ -224,11 +227,11 @@ class _Connection(web.RequestHandler):
         response.force_close()
         return response
 
-    def _drop_in(self, delay_s: float | None) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        is_due = delay_s is not None and self._link is not None
-        self._timer = asyncio.get_running_loop().call_later(delay_s or 0, self._drop) if is_due else None
+    def _watch(self) -> None:
+        if self._now() >= self._drop_at:
+            self._drop()
+        elif self._link is not None:
+            asyncio.get_running_loop().call_later(WATCH_S, self._watch)
 
     def _drop(self) -> None:
         if self._link is not None:

@@ -19,6 +19,16 @@ paths:
         whether the message is in the log. An error without `applied`, or no response, means unknown: post the same id
         again.
       parameters:
+        - name: id
+          in: query
+          description: >-
+            For webhooks, in place of Idempotency-Key. The id is derived from the token's name, the content, and these request
+            headers (header:NAME). With `body`, equal bodies are one message.
+          schema: {type: array, maxItems: 16, items: {type: string, pattern: "^(body|header:.+)$"}}
+        - name: header
+          in: query
+          description: For webhooks. A label of the record, as KEY:NAME, whose value is the request header NAME.
+          schema: {type: array, maxItems: 16, items: {type: string, pattern: "^[^:]+:"}}
         - name: Idempotency-Key
           in: header
           description: >-
@@ -65,6 +75,76 @@ paths:
         "5XX":
           description: Read `applied`, and post the same id again.
           content: {application/problem+json: {schema: {$ref: "#/components/schemas/PostProblem"}}}
+
+  /v1/batch:
+    post:
+      operationId: batch
+      summary: Append the entries of JSON lines, a JSON array or one document
+      description: >-
+        Needs the role writer. Each entry becomes a record with its own bytes. With `id`, an entry that is sent again is stored
+        once. Pointers are those of RFC 6901.
+      parameters:
+        - name: id
+          in: query
+          description: Pointers to the values that identify an entry.
+          schema: {type: array, maxItems: 16, items: {type: string, pattern: "^/"}}
+          example: [/id]
+        - name: header
+          in: query
+          description: Labels of each record, as KEY:POINTER.
+          schema: {type: array, maxItems: 16, items: {type: string, pattern: "^[^:]+:/"}}
+          example: ["user:/user/name"]
+        - {name: each, in: query, description: A pointer to the array of entries., schema: {type: string, pattern: "^(/|$)"}}
+      requestBody:
+        description: At most 16 MiB, with any Content-Type. It may be compressed with gzip.
+        content: {application/octet-stream: {schema: {type: string, format: binary}}}
+      responses:
+        "200": {$ref: "#/components/responses/Stored"}
+        default: {$ref: "#/components/responses/Refused"}
+
+  /v1/kubernetes:
+    post:
+      operationId: kubernetes
+      summary: Append the events of the Kubernetes audit webhook
+      description: Needs the role writer. The query is ignored, and the body has no limit.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {type: object, required: [items], properties: {items: {type: array, items: {}}}}
+      responses:
+        "200": {$ref: "#/components/responses/Stored"}
+        default: {$ref: "#/components/responses/Refused"}
+
+  /v1/logs:
+    post:
+      operationId: logs
+      summary: Append OpenTelemetry log records
+      description: Needs the role writer. This is OTLP/HTTP.
+      requestBody:
+        description: An ExportLogsServiceRequest of at most 16 MiB. It may be compressed with gzip.
+        content:
+          application/json: {schema: {type: object}}
+          application/x-protobuf: {schema: {type: string, format: binary}}
+      responses:
+        "200":
+          description: All log records are committed. The body is an empty ExportLogsServiceResponse.
+          content:
+            application/json: {schema: {type: object}}
+            application/x-protobuf: {schema: {type: string, format: binary}}
+        default: {$ref: "#/components/responses/Refused"}
+
+  /upload:
+    post:
+      operationId: upload
+      summary: Append entries of the systemd journal
+      description: Needs the role writer. This is the path of systemd-journal-upload. The body has no limit.
+      requestBody:
+        description: Entries in the Journal Export Format, with any Content-Type.
+        content: {application/octet-stream: {schema: {type: string, format: binary}}}
+      responses:
+        "200": {$ref: "#/components/responses/Stored"}
+        default: {$ref: "#/components/responses/Refused"}
 
   /v1/records:
     get:
@@ -212,6 +292,17 @@ paths:
           content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}
         default: {$ref: "#/components/responses/Problem"}
 
+  /metrics:
+    get:
+      operationId: metrics
+      summary: Read the gateway's metrics
+      description: Needs the role monitor.
+      responses:
+        "200":
+          description: The metrics in Prometheus's text format.
+          content: {text/plain: {schema: {type: string}}}
+        default: {$ref: "#/components/responses/Problem"}
+
   /livez:
     get:
       operationId: live
@@ -284,6 +375,21 @@ components:
   responses:
     Problem:
       description: An error. Try again if its status is 429, or 500 or higher.
+      content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+    Stored:
+      description: All entries are committed.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [records, duplicates]
+            properties:
+              records: {type: integer, description: "One for each entry, or for each part of a large one."}
+              duplicates: {type: integer, description: How many of them were in the log already.}
+    Refused:
+      description: >-
+        Some entries may be stored. Send the request again after 429 or 503. A token that the nodes refuse also gets 503, so that
+        the sender keeps its data.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     Healthy:
       description: The check has passed.

@@ -7,11 +7,14 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from replicad.errors import Applied, BadRequest, ServiceError, Unauthorized, Unavailable
+from replicad.errors import Applied, BadRequest, InternalError, ServiceError, Unauthorized, Unavailable
+from replicad.process.logger import get_logger
 from replicad.wire.json_text import to_json
 
 #: Of every response: records are private, and a browser must not take them for a page or a script.
 HEADERS = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff", "Server": "replicad-gateway"}
+
+_log = get_logger("replicad.gateway")
 
 
 class MethodNotAllowed(BadRequest):
@@ -26,8 +29,20 @@ class RequestTimeout(BadRequest):
     code, name = 408, "REQUEST_TIMEOUT"
 
 
+class IncompleteBody(BadRequest):
+    """The connection ended, or its framing was wrong, before the end of the body."""
+
+
 class UnsupportedEncoding(BadRequest):
     code, name = 415, "UNSUPPORTED_ENCODING"
+
+
+def service_error(exc: Exception) -> ServiceError:
+    """Return the error to answer with. An unexpected one is logged, and its text is not for the caller."""
+    if isinstance(exc, ServiceError):
+        return exc
+    _log.error("call_failed", f"{type(exc).__name__} while handling a request", exc=exc)
+    return InternalError("internal error of the gateway; see its log")
 
 
 def json_response(text: str, *, status: int = 200, content_type: str = "application/json") -> web.Response:

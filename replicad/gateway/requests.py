@@ -19,15 +19,22 @@ from replicad.client.settings import checked_concern
 from replicad.config.units import parse_filter_time
 from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.logins import REFUSAL
+from replicad.gateway.sources.batch import Selection
+from replicad.gateway.sources.entry import OWN_HEADERS, key_of, short_text, without_tokens
+from replicad.gateway.sources.json_stream import Pointer, parse_pointer
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import id_fault
+from replicad.log.record import MAX_HEADER_KEY_BYTES, id_fault
 from replicad.log.voters import MAX_VOTERS
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
 
 MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
+MAX_SELECTED = 16  # values of an entry for its key, and as many for its headers: each takes a look-up
 
+_OURS = re.compile("replicad-", re.IGNORECASE)
+_HEADER_NAME = re.compile("[-!#$%&'*+.^_`|~0-9A-Za-z]+")  # RFC 9110, section 5.1
+_SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie")
 _TOKEN = re.compile("[!-~]{1,4096}")
 _FILTERS = ("id", "author", "since", "until", "include_system")
 _POST_HEADERS = ("replicad-write-concern", "replicad-timeout-ms", "replicad-expected-size")
@@ -51,28 +58,70 @@ def token_of(request: web.BaseRequest) -> str:
 
 
 def message_id(request: web.BaseRequest) -> str:
-    """Return the Idempotency-Key, or a new id."""
-    key, *more = request.headers.getall("Idempotency-Key", None) or [PROCESS_IDS.one()]
+    """Return the Idempotency-Key, or a new id. With ``id=``, that header is the sender's own, and is not used."""
+    keys = None if "id" in request.query else request.headers.getall("Idempotency-Key", None)
+    key, *more = keys or [PROCESS_IDS.one()]
     if fault := ("it is repeated; send one" if more else id_fault(key := key.strip(" \t"))):
         raise BadRequest(f"Idempotency-Key: {fault}")
     return key
 
 
-def post_request(request: web.BaseRequest, message_id: str) -> pb.PostRequest:
-    """Return the post, without its payload."""
-    no_query(request)
-    ours = ((name.lower(), value.strip(" \t")) for name, value in request.headers.items())
-    options, lists = _options(
-        (each for each in ours if each[0].startswith("replicad-")), _POST_HEADERS, repeatable="replicad-headers"
+def fill_post(request: web.BaseRequest, post: pb.PostRequest) -> str | None:
+    """Set the headers and the options of a post. Return the key of a webhook's event, if ``id=`` gives it one."""
+    if ours := [(name.lower(), value.strip(" \t")) for name, value in request.headers.items() if _OURS.match(name)]:
+        options, lists = _options(ours, _POST_HEADERS, repeatable="replicad-headers")
+        pairs = _pairs(filter(None, (pair.strip(" \t") for each in lists for pair in each.split(","))))
+        post.headers.update({percent_decoded(key): percent_decoded(value) for key, value in pairs.items()})
+        post.write_concern = checked_concern(options.get("replicad-write-concern"))
+        post.timeout_ms = _number(options, "replicad-timeout-ms", least=1, most=MAX_TIMEOUT_MS) or 0
+        if (expected_size := _number(options, "replicad-expected-size")) is not None:
+            post.expected_size = expected_size
+    if not request.query:
+        return None
+    _, ids, headers = _selection(request)
+    found = {key: _header_value(request, name) for key, name in headers.items()}
+    post.headers.update({key: value for key, value in found.items() if value})
+    if wrong := [each for each in ids if each != "body" and not each.startswith("header:")]:
+        raise BadRequest(f"id is {wrong[0][:32]!r}; write id=header:NAME or id=body")
+    return key_of([each if each == "body" else _header_value(request, each.removeprefix("header:")) for each in ids])
+
+
+def _header_value(request: web.BaseRequest, name: str) -> str:
+    if not _HEADER_NAME.fullmatch(name):
+        raise BadRequest(f"{name[:32]!r} is not the name of an HTTP header; write one like X-GitHub-Event")
+    if name.lower() in _SECRET_HEADERS:
+        raise BadRequest(f"the header {name} is secret, and the log cannot forget it; name another header")
+    text = short_text(", ".join(request.headers.getall(name, ())).strip(" \t"))
+    return without_tokens(text.encode()).decode()
+
+
+def batch_selection(request: web.BaseRequest) -> tuple[Selection, Pointer]:
+    """Return what to take from each entry of a batch, and where its array is."""
+    options, ids, headers = _selection(request, "each")
+    selection = Selection(
+        [_pointer("id", each) for each in ids], {k: _pointer("header", v) for k, v in headers.items()}
     )
-    pairs = (pair.strip(" \t") for each in lists for pair in each.split(","))
-    return pb.PostRequest(
-        id=message_id,
-        headers={percent_decoded(key): percent_decoded(value) for key, value in _pairs(filter(None, pairs)).items()},
-        write_concern=checked_concern(options.get("replicad-write-concern")),
-        timeout_ms=_number(options, "replicad-timeout-ms", least=1, most=MAX_TIMEOUT_MS),
-        expected_size=_number(options, "replicad-expected-size"),
-    )
+    return selection, _pointer("each", options["each"]) if options.get("each") else ()
+
+
+def _selection(request: web.BaseRequest, *known: str) -> tuple[dict[str, str], list[str], dict[str, str]]:
+    """Return the ``known`` options, all values of ``id=``, and those of ``header=KEY:VALUE`` by key."""
+    ids = request.query.getall("id", [])
+    options, texts = _options((each for each in request.query.items() if each[0] != "id"), (*known, "id"), "header")
+    headers = _pairs(texts, separator=":")
+    if max(len(ids), len(headers)) > MAX_SELECTED:
+        raise BadRequest(f"the query has more than {MAX_SELECTED} of id or of header; give fewer")
+    for key in headers:
+        if key in OWN_HEADERS or len(key.encode()) > MAX_HEADER_KEY_BYTES:
+            raise BadRequest(f"header {key[:32]!r} is reserved or too long; choose another key")
+    return options, ids, headers
+
+
+def _pointer(option: str, text: str) -> Pointer:
+    try:
+        return parse_pointer(text)
+    except ValueError as exc:
+        raise BadRequest(f"{option}: {exc}") from exc
 
 
 def list_request(request: web.BaseRequest) -> pb.ListRequest:
@@ -136,6 +185,12 @@ def no_query(request: web.BaseRequest) -> None:
         raise BadRequest("this path has no query parameters; see /openapi.json")
 
 
+def no_post_headers(request: web.BaseRequest) -> None:
+    """Check that the request has no header that only a single post can have."""
+    for name in filter(_OURS.match, request.headers):
+        raise BadRequest(f"this path does not take the header {name[:32]!r}; omit it, or post to /v1/messages")
+
+
 def percent_decoded(text: str) -> str:
     """Return the text without percent-encoding."""
     try:
@@ -162,12 +217,12 @@ def _options(
     return options, values
 
 
-def _pairs(texts: Iterable[str]) -> dict[str, str]:
+def _pairs(texts: Iterable[str], separator: str = "=") -> dict[str, str]:
     pairs = {}
     for text in texts:
-        key, equals, value = text.partition("=")
+        key, equals, value = text.partition(separator)
         if not key or not equals or key in pairs:
-            raise BadRequest(f"header {text[:32]!r} is invalid; write KEY=VALUE, with each key once")
+            raise BadRequest(f"header {text[:32]!r} is invalid; write KEY{separator}VALUE, with each key once")
         pairs[key] = value
     return pairs
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import signal
 import ssl
 import time
@@ -50,6 +51,8 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
 
     for number, handler in ((signal.SIGTERM, stop.set), (signal.SIGINT, stop.set), (signal.SIGHUP, reload)):
         loop.add_signal_handler(number, handler)
+    gc.freeze()
+    gc.set_threshold(20_000)  # the objects of open requests alone would start a collection every few requests
     server = listening_socket(*settings.listen, key="--listen")
     async with asyncio.TaskGroup() as tasks:
         connecting, accepting = tasks.create_task(cluster.run()), tasks.create_task(listener.run(server))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import warnings
+from collections.abc import Iterator
 from typing import Any, TypeVar
 
 from google.protobuf.internal import api_implementation
@@ -72,26 +73,35 @@ def parse_request(kind: type[M], data: bytes, *, fields: int = REQUEST_FIELDS, s
 
 def _fields_left(kind: Any, data: memoryview, left: int) -> int:
     """Return ``left`` less the fields of a message with the descriptor ``kind``; stop below 0. Raises ParseError."""
-    at, known = 0, kind.fields_by_number
+    known = kind.fields_by_number
+    for number, content in fields_in(data, kind.name):
+        left -= 1
+        if content and (field := known.get(number)) is not None and field.message_type is not None:
+            left = _fields_left(field.message_type, content, left)
+        if left < 0:
+            break
+    return left
+
+
+def fields_in(data: memoryview, name: str) -> Iterator[tuple[int, memoryview | None]]:
+    """Yield the number of each field of the message ``name``, and its content if it has a length. Raises ParseError."""
+    at = 0
     try:
-        while at < len(data) and left >= 0:
+        while at < len(data):
             tag, at = varint_at(data, at)
-            left -= 1
+            content = None
             if tag & 7 == _LENGTH_DELIMITED:
                 length, at = varint_at(data, at)
-                field = known.get(tag >> 3 & _FIELD_NUMBER_MASK)
-                if field is not None and field.message_type is not None:
-                    left = _fields_left(field.message_type, data[at : at + length], left)
-                at += length
+                content, at = data[at : at + length], at + length
             elif tag & 7 == _VARINT:
                 _, at = varint_at(data, at)
             else:
                 at += _FIXED_BYTES[tag & 7]
-        if at > len(data):
-            raise IndexError(at)
+            if at > len(data):
+                raise IndexError(at)
+            yield tag >> 3 & _FIELD_NUMBER_MASK, content
     except LookupError as exc:
-        raise ParseError(f"{len(data)} bytes are not a valid {kind.name} message") from exc
-    return left
+        raise ParseError(f"{len(data)} bytes are not a valid {name} message") from exc
 
 
 def varint_at(data: bytes | memoryview, at: int) -> tuple[int, int]:

@@ -11,6 +11,7 @@ import time
 from collections import Counter, OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import lru_cache
 from urllib.parse import unquote
 
 from replicad.errors import RateLimited
@@ -111,6 +112,7 @@ class Guard:
         return 0.0 if beyond <= 0 else min(self._longest_s, FIRST_DELAY_S * 2.0 ** min(beyond - 1, 30))
 
 
+@lru_cache(maxsize=ADDRESSES)
 def host_of(peer: str) -> str:
     """Return the IP address in gRPC's name of a peer; for IPv6 its /64 network, which is usually one customer's."""
     kind, _, rest = peer.partition(":")

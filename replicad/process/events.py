@@ -337,6 +337,11 @@ EVENTS: dict[str, EventKind] = {
         "The gateway closed a new connection from PEER: that address, or all together, have too many.",
         repeats=True,
     ),
+    "source_refused": EventKind(
+        "6d0b1c5e83a74f0e9b52c7d41a9e3f68",
+        "The gateway refused a request of the sender at PEER. SOURCE names the route, and REASON the cause.",
+        repeats=True,
+    ),
     "library": EventKind(
         "e63f6aa06a8c410695e25d01c962e8af", "A library has logged a warning or an error; LOGGER is its name."
     ),

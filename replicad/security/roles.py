@@ -38,6 +38,7 @@ RULES: Mapping[str, Rule] = {
     "/replicad.wire.v1.Log/Tail": (Role.READER,),
     # An admin checks the nodes before and after a change of the master.
     "/replicad.wire.v1.Log/Status": (Role.READER, Role.ADMIN, Role.MONITOR),
+    "/replicad.wire.v1.Log/Principal": (Role.READER, Role.WRITER, Role.ADMIN, Role.MONITOR),
     "/replicad.wire.v1.Control/Promote": (Role.ADMIN,),
     "/replicad.wire.v1.Control/Switchover": (Role.ADMIN,),
     "/replicad.wire.v1.Replication/Replicate": NODES,

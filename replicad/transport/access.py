@@ -8,9 +8,11 @@ from typing import Any, NamedTuple
 
 from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal, Role
+from replicad.log.parsing import parse_request
 from replicad.node.rate_limit import Rate
 from replicad.security.certificates import names_in
 from replicad.security.roles import ANONYMOUS, NODE_REFUSAL, NODES, Principals, Refused, authorize
+from replicad.wire.v1 import log_pb2 as pb
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
 
@@ -89,6 +91,12 @@ class Access:
         """Return whether the principal of that name, whose call was accepted, has the role."""
         found = self.principals.names.get(name, ANONYMOUS if self.principals.is_open else None)
         return found is not None and role in found.roles
+
+    async def describe(self, request: bytes, author: str) -> bytes:
+        """Handle Principal."""
+        parse_request(pb.PrincipalRequest, request)
+        roles = [role.value for role in Role if self.has_role(author, role)]
+        return pb.PrincipalResponse(name=author, roles=roles).SerializeToString()
 
     def rate_of(self, name: str) -> Rate:
         """Return how much the principal of that name may post per second."""

@@ -6,7 +6,7 @@ It needs no authentication, because health checks have no token.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Mapping
 
 from replicad.core.effects import Obstacle
 from replicad.core.worker import Worker
@@ -14,10 +14,10 @@ from replicad.errors import NotFound
 from replicad.log.parsing import parse_request
 from replicad.node.runtime import Runtime
 from replicad.transport.gate import Context
-from replicad.wire.health import POSTS, SYNC
+from replicad.wire.health import MASTER, POSTS, SYNC
 from replicad.wire.v1 import health_pb2 as pb
 
-SERVICES = ("", POSTS, SYNC, "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
+SERVICES = ("", POSTS, SYNC, MASTER, "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
 WATCH_S = 0.1  # between two checks of a Watch: readiness also ends without an event, when heartbeats stop
 
 _STATUS = pb.HealthCheckResponse
@@ -66,11 +66,20 @@ def why_not_in_sync(runtime: Runtime) -> str:
     return "the node has not caught up with the master"
 
 
-class Health:
-    """The gRPC health service. Services other than POSTS and SYNC are liveness: SERVING until the node stops."""
+def checks_of(runtime: Runtime) -> dict[str, Callable[[], str]]:
+    """Return by service a function that says why it is NOT_SERVING, or returns ""."""
+    return {
+        POSTS: lambda: why_no_posts(runtime),
+        SYNC: lambda: why_not_in_sync(runtime),
+        MASTER: lambda: "the node is a worker" if isinstance(runtime.machine, Worker) else why_no_posts(runtime),
+    }
 
-    def __init__(self, why_no_posts: Callable[[], str], why_not_in_sync: Callable[[], str] = str) -> None:
-        self._why_not = {POSTS: why_no_posts, SYNC: why_not_in_sync}
+
+class Health:
+    """The gRPC health service. Services without one of the ``checks`` are liveness: SERVING until the node stops."""
+
+    def __init__(self, checks: Mapping[str, Callable[[], str]]) -> None:
+        self._why_not = checks
         self.stopping = False
 
     def why_not_serving(self, service: str) -> str:

@@ -30,7 +30,7 @@ from replicad.transport.control import ControlMethods
 from replicad.transport.cosigning import Checkpoints, Cosigner
 from replicad.transport.forwarding import Forwarder
 from replicad.transport.gate import ErrorEncoder, Gate, StreamingMethod, UnaryMethod, options
-from replicad.transport.health import Health, why_no_posts, why_not_in_sync
+from replicad.transport.health import Health, checks_of
 from replicad.transport.peers import Acceptor
 from replicad.transport.posting import FRAME_BYTES, PostMethods
 from replicad.transport.proofs import ProofMethods
@@ -73,7 +73,7 @@ class Server:
         self._live, self._runtime, self._on_peer, self._log, self._tls = live, runtime, on_peer, log, tls
         for logger in ("grpc._cython.cygrpc", "asyncio"):  # older releases of gRPC log through asyncio
             logging.getLogger(logger).addFilter(_is_relevant)
-        self.health = Health(partial(why_no_posts, runtime), partial(why_not_in_sync, runtime))
+        self.health = Health(checks_of(runtime))
         self._gate = Gate(live, runtime.turns, log=log, admit=tls.admit if tls else lambda _: None)
         self.authenticate = self._gate.authenticate
         self.posting = PostMethods(runtime, live, self._gate)
@@ -153,6 +153,7 @@ class Server:
             f"{LOG}/List": self._server_stream(reading.list_records),
             f"{LOG}/Tail": self._server_stream(reading.tail),
             f"{LOG}/Status": self._unary(status.status),
+            f"{LOG}/Principal": self._unary(self._gate.access.describe),
             f"{CONTROL}/Promote": self._unary(self._control.promote),
             f"{CONTROL}/Switchover": self._unary(self._control.switchover),
             f"{REPLICATION}/Replicate": self._both_streams(acceptor.replicate),

@@ -10,7 +10,8 @@ import json
 import shutil
 import signal
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -22,7 +23,7 @@ from replicad.dev.layout import CLUSTER
 from replicad.errors import ServiceError
 from replicad.storage.bootstrap import mark_new_cluster
 from tests.support.commandline import CommandLine
-from tests.support.gateway import add_token
+from tests.support.gateway import add_token, running_gateway
 from tests.support.nodes import TOKEN, edit, events, running_cluster
 from tests.support.ports import free_ports
 from tests.support.prometheus import DASHBOARD, RANGE, Prometheus, running_prometheus
@@ -218,6 +219,25 @@ def test_a_client_has_a_wrong_token(prometheus: Prometheus, one: DevCluster) -> 
 
     with client_of(one, "a-wrong-token") as stranger:
         prometheus.wait_for_alerts("ReplicadLoginsRefused", doing=call)
+
+
+@pytest.mark.slow
+def test_a_gateway_refuses_senders_and_stops(prometheus: Prometheus, three: DevCluster, tmp_path: Path) -> None:
+    def post(token: str) -> None:
+        with closing(HTTPConnection(address, timeout=PATIENCE_S)) as connection:
+            connection.request("POST", "/v1/kubernetes", b"text", {"Authorization": f"Bearer {token}"})
+            assert connection.getresponse().status in (400, 401)
+
+    with running_gateway(tmp_path, three.client_env()) as gateway:
+        prometheus.scrape(JOB, targets(three), gateways=[address := f"127.0.0.1:{gateway.port}"])
+        prometheus.wait_for_none(lambda: not prometheus.query("replicad_gateway_build_info"))
+        prometheus.wait_for_alerts()
+        post(TOKEN)
+        (alert,) = prometheus.wait_for_alerts("ReplicadEventsDropped")
+        assert (alert["labels"]["source"], alert["labels"]["reason"]) == ("kubernetes", "malformed")
+        prometheus.wait_for_alerts("ReplicadSenderRefused", doing=lambda: post(""))
+    prometheus.wait_for_alerts("ReplicadGatewayDown")
+    prometheus.scrape(JOB, targets(three))
 
 
 def test_the_only_copy_of_a_record_is_damaged(prometheus: Prometheus, one: DevCluster) -> None:

@@ -275,3 +275,17 @@ def test_exit_codes_of_a_failed_start(gateway: Gateway, options: tuple[str, ...]
     command = [sys.executable, "-m", "replicad.gateway", f"--listen=127.0.0.1:{gateway.port}", *options]
     ran = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (ran.returncode, ran.stderr.count("\n")) == (exit_code, 1), ran.stderr
+
+
+@pytest.mark.parametrize("has_invalid", [False, True])
+async def test_concurrent_posts_get_their_own_results(http: Http, has_invalid: bool) -> None:
+    key, last = new_id(), {"Replicad-Headers": "replicad:own=1" if has_invalid else "own=1"}
+    assert (await http.post(b"a", {"Idempotency-Key": key})).status == 201
+    calls = [http.post(b"%d" % number, {"Idempotency-Key": f"{key}-{number}"}) for number in range(40)]
+    calls += [*(http.post(body, {"Idempotency-Key": key}) for body in (b"a", b"other")), http.post(b"a", last)]
+    answers = await asyncio.gather(*calls)
+    assert [answer.status for answer in answers] == [*[201] * 40, 200, 409, 400 if has_invalid else 201]
+    offsets = [answer.json["offset"] for answer in answers[:40]]
+    page = await http.get(f"/v1/records?from={min(offsets)}&level=linearizable")
+    texts = {record["offset"]: record["text"] for record in page.json["records"]}
+    assert [texts[offset] for offset in offsets] == list(map(str, range(40)))

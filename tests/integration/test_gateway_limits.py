@@ -59,6 +59,7 @@ def gateway(cluster: DevCluster, tmp_path_factory: pytest.TempPathFactory) -> It
         "--max-payload=1000",
         "--trusted-proxy=127.0.0.3",
         limits__TOKEN_BODIES_BYTES=1500,
+        limits__BUFFER_BYTES=0,
         limits__TOKEN_STREAMS=2,
         api__BODY_TIMEOUT_S=LONG_S,
         connections__ADDRESS_CONNECTIONS=8,

@@ -74,8 +74,8 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("node")
     subprocess.run(["npm", "install", "--prefix", directory, "--no-audit", "--ignore-scripts", *PACKAGES], check=True)
     shutil.copy(ROOT / "proto/replicad/v1/log.proto", directory)
-    client, example = examples("js")
-    for name, text in {"replicad": client, "example": example, "writers": WRITERS}.items():
+    client, example, bulk = examples("js")
+    for name, text in {"replicad": client, "example": example, "bulk": bulk, "writers": WRITERS}.items():
         (directory / f"{name}.mjs").write_text(text)
     return directory
 
@@ -177,3 +177,10 @@ async def test_curl_loses_nothing_and_gets_nothing_twice(tmp_path: Path, cluster
 
 def test_buf_lint_accepts_the_public_api(project: Path) -> None:
     subprocess.run([project / "node_modules/.bin/buf", "lint"], cwd=ROOT / "proto", check=True)
+
+
+def test_the_example_for_many_messages_posts_them(project: Path, cluster: DevCluster) -> None:
+    output = subprocess.check_output(
+        ["node", "bulk.mjs"], cwd=project, env=os.environ | cluster.client_env(), text=True
+    )
+    assert re.fullmatch(r"posted 5000 messages from offset \d+ on\n", output)

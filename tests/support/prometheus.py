@@ -16,6 +16,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import yaml
 
+from tests.support.nodes import TOKEN
 from tests.support.ports import free_ports
 from tests.support.programs import ROOT
 from tests.support.waiting import PATIENCE_S
@@ -45,10 +46,11 @@ class Prometheus:
         self._directory, self._address = directory, address
         self._opener = build_opener(ProxyHandler({}))
 
-    def scrape(self, job: str, targets: Sequence[str]) -> None:
+    def scrape(self, job: str, targets: Sequence[str], *, gateways: Sequence[str] = ()) -> None:
         """Replace the targets of a job."""
         new = self._directory / "new"
-        new.write_text(json.dumps([{"targets": targets, "labels": {"job": job}}]))
+        of_gateways = {"targets": gateways, "labels": {"job": job, "component": "gateway"}}
+        new.write_text(json.dumps([{"targets": targets, "labels": {"job": job}}, of_gateways]))
         new.replace(self._directory / f"{job}.json")
 
     def query(self, expression: str) -> list[dict[str, Any]]:
@@ -99,7 +101,13 @@ def running_prometheus(directory: Path, jobs: Mapping[str, Sequence[str]]) -> It
     config = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "500ms"},
         "rule_files": ["rules.yml"],
-        "scrape_configs": [{"job_name": "files", "file_sd_configs": [{"files": ["*.json"], "refresh_interval": "1s"}]}],
+        "scrape_configs": [
+            {
+                "job_name": "files",
+                "authorization": {"credentials": TOKEN},
+                "file_sd_configs": [{"files": ["*.json"], "refresh_interval": "1s"}],
+            }
+        ],
     }
     (directory / "prometheus.yml").write_text(yaml.safe_dump(config))
     (directory / "rules.yml").write_text(shortened(RULES.read_text()))

@@ -15,10 +15,11 @@ from replicad.core.health import Reason
 from replicad.core.master import Master
 from replicad.core.progress import Health, Phase
 from replicad.core.worker import Worker
-from replicad.daemon.metrics.catalog import METRICS, Values
+from replicad.daemon.metrics.catalog import METRICS
 from replicad.node.audit.auditor import Auditor
 from replicad.node.runtime import Runtime
 from replicad.process.histogram import Histogram
+from replicad.process.metric import Values
 from replicad.security.roles import REASONS
 from replicad.storage.last_backup import last_backup_s
 from replicad.transport.posting import QUEUE_BYTES

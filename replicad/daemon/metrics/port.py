@@ -12,14 +12,15 @@ from typing import Any, TypeVar
 
 from replicad.address import split_address
 from replicad.config.model import Metrics
-from replicad.daemon.metrics import exposition
-from replicad.daemon.metrics.catalog import Values
+from replicad.daemon.metrics.catalog import METRICS
 from replicad.daemon.metrics.http import HttpServer, Request, Response, server_context
 from replicad.daemon.metrics.meter import Meter
 from replicad.errors import NotFound, ServiceError, Unavailable
 from replicad.net.guard import AUTH_DELAY_S
 from replicad.net.listening import listening_socket
+from replicad.process import exposition
 from replicad.process.logger import Logger
+from replicad.process.metric import Values
 from replicad.security.certificates import Identity
 from replicad.security.roles import METRICS_RULE
 from replicad.transport.server import Server
@@ -66,7 +67,7 @@ class MetricsPort:
             if request.path != "/metrics":
                 raise NotFound("no such path; use /metrics, /livez, /readyz or /syncz")
             values = self._on_loop(self._values(request), LOOP_S + AUTH_DELAY_S)
-            return Response(HTTPStatus.OK, exposition.text_of(values), exposition.CONTENT_TYPE)
+            return Response(HTTPStatus.OK, exposition.text_of(METRICS, values), exposition.CONTENT_TYPE)
         except ServiceError as exc:
             return Response(exc.code, f"{exc.message}\n".encode())
         except Exception as exc:  # its text is for the log, not for the caller

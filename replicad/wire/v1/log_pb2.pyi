@@ -157,6 +157,18 @@ class PostRun(_message.Message):
     first_offset: int
     def __init__(self, first_index: _Optional[int] = ..., count: _Optional[int] = ..., first_offset: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
 
+class PrincipalRequest(_message.Message):
+    __slots__ = []
+    def __init__(self) -> None: ...
+
+class PrincipalResponse(_message.Message):
+    __slots__ = ["name", "roles"]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class Problem(_message.Message):
     __slots__ = ["reason", "remedy", "text"]
     REASON_FIELD_NUMBER: _ClassVar[int]

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from tests.fuzz.registry import Target
-from tests.fuzz.targets import core, disk, proofs, text, wire, x509
+from tests.fuzz.targets import core, disk, proofs, sources, text, wire, x509
 
 TARGETS: dict[str, Target] = {
-    target.name: target
-    for target in (*wire.TARGETS, *core.TARGETS, *text.TARGETS, *disk.TARGETS, *x509.TARGETS, *proofs.TARGETS)
+    target.name: target for module in (wire, core, text, disk, x509, proofs, sources) for target in module.TARGETS
 }
 
 #: Named like parsers, and none: what they read was made or checked elsewhere.
@@ -21,8 +20,8 @@ EXEMPT = {
     "dev.process.readable": "waits for descriptors",
     "logging.spool.decode_entry": "reads lines that the same user has written, after a check of their CRC",
     "security.signing_key.read_on_reload": "reads a key file by security.signing_key.load_signer",
-    "security.signing_key.read_private": "returns bytes, which its callers parse",
-    "security.signing_key.read_file": "returns bytes, which its callers parse",
+    "security.key_files.read_private": "returns bytes, which its callers parse",
+    "security.key_files.read_file": "returns bytes, which its callers parse",
     "daemon.startup.load_all": "reads files by load_config, load_signer, certificates.load and tokens_file.load",
     "daemon.startup.load_when_valid": "is daemon.startup.load_all, repeated",
     "transport.tls.load": "reads files by certificates.load",

@@ -223,7 +223,7 @@ def requests(data: bytes) -> None:
 
 
 def health(data: bytes) -> None:
-    answer = _finish(Health(lambda: "").check(data, "anonymous"))
+    answer = _finish(Health({}).check(data, "anonymous"))
     assert health_pb2.HealthCheckResponse.FromString(answer).status
 
 

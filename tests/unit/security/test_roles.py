@@ -159,11 +159,11 @@ def methods_of(role: Role) -> set[str]:
 
 
 def test_a_monitor_may_only_read_status_and_checkpoints() -> None:
-    assert methods_of(Role.MONITOR) == {"Status", "Checkpoint", "Policy"}
+    assert methods_of(Role.MONITOR) == {"Status", "Checkpoint", "Policy", "Principal"}
 
 
 def test_an_admin_may_read_status_but_no_records() -> None:
-    assert methods_of(Role.ADMIN) == {"Promote", "Switchover", "Status", "Checkpoint", "Policy"}
+    assert methods_of(Role.ADMIN) == {"Promote", "Switchover", "Status", "Checkpoint", "Policy", "Principal"}
     with pytest.raises(Forbidden, match="shop lacks the role reader or admin, which"):
         authorize(SHOP, (Role.READER, Role.ADMIN), now_s=0.0, secure=False)
 

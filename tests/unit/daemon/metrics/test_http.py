@@ -129,7 +129,7 @@ def test_a_slow_caller_is_cut_off(
 
 async def test_the_probes_fail_while_the_event_loop_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(port, "LOOP_S", 0.01)
-    config, node = Metrics(f"127.0.0.1:{free_ports(1)[0]}"), cast(Any, SimpleNamespace(health=Health(lambda: "")))
+    config, node = Metrics(f"127.0.0.1:{free_ports(1)[0]}"), cast(Any, SimpleNamespace(health=Health({})))
     served = port.MetricsPort(config, node, node, tls=None, log=get_logger("test"))
     for path in ("/livez", "/readyz"):  # get() blocks the loop
         assert get(config.listen, path) == (503, "the event loop did not answer within 0.01 s\n")

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
-from replicad.daemon.metrics.catalog import METRICS, PREFIX, Metric, Value, Values
 from replicad.process.histogram import BOUNDS_S, Histogram
+from replicad.process.metric import PREFIX, Metric, Value, Values
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -19,10 +19,10 @@ _BOUNDS = (*map(str, BOUNDS_S), "+Inf")
 _BOOT_S = round(time.time() - time.clock_gettime(time.CLOCK_BOOTTIME))
 
 
-def text_of(values: Values) -> bytes:
-    """Return ``values``, which has every name in METRICS, and the metrics of this process."""
+def text_of(metrics: Sequence[Metric], values: Values) -> bytes:
+    """Return ``values``, which has the name of each of the ``metrics``, and the metrics of this process."""
     registry = CollectorRegistry()
-    registry.register(_Snapshot(values))
+    registry.register(_Snapshot(metrics, values))
     _Process(registry=registry)
     return generate_latest(registry)
 
@@ -35,11 +35,11 @@ class _Process(ProcessCollector):
 
 
 class _Snapshot(Collector):
-    def __init__(self, values: Values) -> None:
-        self._values = values
+    def __init__(self, metrics: Sequence[Metric], values: Values) -> None:
+        self._metrics, self._values = metrics, values
 
     def collect(self) -> Iterator[Family]:
-        for metric in METRICS:
+        for metric in self._metrics:
             if (value := self._values[metric.name]) is not None:
                 yield _family(metric, value if isinstance(value, Mapping) else {"": value})
 
@@ -48,7 +48,7 @@ def _family(metric: Metric, by_label: Mapping[str, Value]) -> Family:
     name = PREFIX + metric.name
     family = Family(name.removesuffix("_total"), metric.help, metric.kind)
     for label, value in by_label.items():
-        labels = {metric.label: label} if metric.label else {}
+        labels = dict(zip(metric.label.split(","), label.split(","), strict=True)) if metric.label else {}
         if isinstance(value, Histogram):
             for bound, count in zip(_BOUNDS, accumulate(value.counts), strict=True):
                 family.add_sample(f"{name}_bucket", labels | {"le": bound}, count)

@@ -1,0 +1,101 @@
+"""Send concurrent posts of one token in one call: a call costs the gateway and the master more than a message does."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+
+from replicad.client.nodes import Nodes
+from replicad.client.retry import copy_error
+from replicad.errors import BadRequest, ServiceError, TooLarge
+from replicad.net.event_loop import TICK_S
+from replicad.v1 import log_pb2 as pb
+
+GROUP_POSTS = 32  # a full group is sent at once, so that the next one fills during its commit
+POST_BYTES = 16 << 10  # a larger post is sent alone, so that a group fits into a request
+GATHER_S = 0.01  # the longest wait of a group for more posts
+
+#: Posts with their results. The result None means that the post must be sent alone.
+_Group = list[tuple[pb.PostRequest, asyncio.Future[pb.PostResponse | ServiceError | None]]]
+
+
+@dataclass(slots=True)
+class _Lane:
+    """The posts of one token with one write concern and one timeout."""
+
+    unanswered: int = 0
+    group: _Group = field(default_factory=list)  # the one that accepts posts
+
+
+class PostGroups:
+    """Posts single messages.
+
+    1. A post is sent at once if its lane has no other one.
+    2. Otherwise it joins a group. The group is sent when it is full, or has stopped growing and all earlier posts are
+       answered, or after GATHER_S.
+    3. One invalid message fails a whole request. Each post of that group is then sent alone, and gets its own result.
+    """
+
+    def __init__(self, nodes: Nodes) -> None:
+        self._nodes = nodes
+        self._lanes: dict[tuple[str, str, int], _Lane] = {}
+        self._sending: set[asyncio.Task[None]] = set()
+
+    async def post(self, token: str, request: pb.PostRequest) -> pb.PostResponse:
+        """Post as :meth:`Nodes.post` does."""
+        key = token, request.write_concern, request.timeout_ms
+        lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane())
+        lane.unanswered += 1
+        try:
+            if lane.unanswered > 1 and request.ByteSize() <= POST_BYTES and not request.HasField("expected_size"):
+                result = await self._join(lane, token, request)
+                if isinstance(result, ServiceError):
+                    raise copy_error(result)
+                if result is not None:
+                    return result
+            return await self._nodes.post(request, token=token)
+        finally:
+            lane.unanswered -= 1
+            if not lane.unanswered:
+                del self._lanes[key]
+
+    def _join(
+        self, lane: _Lane, token: str, request: pb.PostRequest
+    ) -> asyncio.Future[pb.PostResponse | ServiceError | None]:
+        if not 0 < len(lane.group) < GROUP_POSTS:
+            lane.group = []
+            self._sending.add(task := asyncio.create_task(self._send(lane, lane.group, token)))
+            task.add_done_callback(self._sending.discard)
+        lane.group.append((request, result := asyncio.get_running_loop().create_future()))
+        return result
+
+    async def _send(self, lane: _Lane, group: _Group, token: str) -> None:
+        await _gather(lane, group)
+        batch = pb.PostStreamRequest(write_concern=group[0][0].write_concern, timeout_ms=group[0][0].timeout_ms)
+        for request, _ in group:
+            batch.messages.add(id=request.id, payload=request.payload, headers=request.headers or None)
+        try:
+            results = await self._nodes.post_batch(batch, token=token)
+        except Exception as exc:
+            for _, waiter in group:
+                if waiter.done():  # its client has left
+                    continue
+                if isinstance(exc, ServiceError):
+                    waiter.set_result(None if isinstance(exc, BadRequest | TooLarge) else exc)
+                else:
+                    waiter.set_exception(exc)
+        else:
+            for (_, waiter), result in zip(group, results, strict=True):
+                if not waiter.done():
+                    waiter.set_result(result)
+
+
+async def _gather(lane: _Lane, group: _Group) -> None:
+    """Return when the group must be sent. It then accepts no more posts."""
+    now, size = asyncio.get_running_loop().time, 0
+    until = now() + GATHER_S
+    while len(group) < GROUP_POSTS and (size < len(group) or lane.unanswered > len(group)) and now() < until:
+        size = len(group)
+        await asyncio.sleep(TICK_S)
+    if lane.group is group:
+        lane.group = []

@@ -1,0 +1,116 @@
+"""Turn an entry of a source into messages, with ids that are the same in each retry (docs/understand/formats.md)."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from hashlib import sha256
+from itertools import pairwise
+from typing import NamedTuple
+from urllib.parse import quote
+
+from replicad.client.ids import PROCESS_IDS
+from replicad.config.principals import TOKEN_PREFIX
+from replicad.log.record import MAX_HEADER_VALUE_BYTES, MAX_ID_BYTES
+
+KEY_CHARS = 96  # of an id, before its hash
+HASH_CHARS = 24
+LAST_SUBSTITUTE = 4  # ID~2 to ID~4 are tried after a conflict
+CUT_BYTES = 1024  # a part ends at white space if there is some in so many bytes before its limit
+
+PART, TRUNCATED = OWN_HEADERS = ("part", "truncated")
+
+_IS_PLAIN = re.compile("[A-Za-z0-9/_.=@~-]*").fullmatch
+_TOKEN = re.compile(TOKEN_PREFIX.encode() + b"[A-Za-z0-9_-]{43,}")
+_ENCODE = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=False, check_circular=False).encode
+
+
+class Entry(NamedTuple):
+    """An event of a source. Nothing in it changes if the sender sends it again.
+
+    1. ``key`` is its identity in the source; None if it has none.
+    2. ``key`` and the values of ``headers`` have passed :func:`short_text`.
+    """
+
+    key: str | None
+    payload: bytes
+    headers: Mapping[str, str]
+
+
+class Message(NamedTuple):
+    """An entry, or a part of one, that a node accepts."""
+
+    id: str
+    payload: bytes
+    headers: Mapping[str, str]
+
+
+def short_text(text: str) -> str:
+    """Return the text as a valid value of a header: without lone surrogates, and cut at MAX_HEADER_VALUE_BYTES."""
+    if len(text) <= MAX_HEADER_VALUE_BYTES and text.isascii():
+        return text
+    return text[:MAX_HEADER_VALUE_BYTES].encode(errors="replace")[:MAX_HEADER_VALUE_BYTES].decode(errors="ignore")
+
+
+def key_of(values: Sequence[str]) -> str | None:
+    """Return the key that consists of these values; None if there are none, or one is missing, which is ""."""
+    return short_text("/".join(values)) if values and all(values) else None
+
+
+def canonical_json(value: object) -> bytes:
+    """Return JSON with sorted keys, without spaces, and with text as UTF-8, so that it can be searched."""
+    return _ENCODE(value).encode(errors="backslashreplace")  # which escapes a lone surrogate as JSON does
+
+
+def without_tokens(content: bytes) -> bytes:
+    """Return the content with each token of replicad replaced: the log cannot forget."""
+    return _TOKEN.sub(b"[token]", content)
+
+
+def id_of(entry: Entry, principal: str) -> str:
+    """Return the id of an entry of this sender; without a key, a new one each time.
+
+    The key keeps equal events apart, and the ids of a source close to each other in the index. The hash turns a key
+    that is used again for other content into a second record, not a conflict.
+    """
+    key, payload, headers = entry
+    if key is None:
+        return PROCESS_IDS.one()
+    texts = [principal, key]
+    for pair in sorted(headers.items()):
+        texts += pair
+    digest = sha256(b"\xff".join(map(str.encode, texts)) + b"\xfe" + payload)  # UTF-8 has neither byte
+    name = key if _IS_PLAIN(key) else quote(key[:KEY_CHARS], safe="/=@")  # without ":", which reserved ids have
+    return f"{name[:KEY_CHARS]}~{digest.hexdigest()[:HASH_CHARS]}"
+
+
+def id_after_conflict(taken: str) -> str:
+    """Return the id to try if the log has another message with this one: ID~2 to ID~4, then an unpredictable one."""
+    first, number = (taken[:-2], int(taken[-1])) if re.search(r"~\d$", taken) else (taken, 1)
+    return f"{first}~{number + 1}" if number < LAST_SUBSTITUTE else PROCESS_IDS.one()
+
+
+def messages_of(entry: Entry, principal: str, *, payload_bytes: int) -> Iterator[Message]:
+    """Yield the entry as one message; if it has more than ``payload_bytes``, as parts with the ids ID.1, ID.2, ..."""
+    whole = Message(id_of(entry, principal), entry.payload, entry.headers)
+    if len(whole.payload) <= payload_bytes:
+        yield whole
+        return
+    cuts = [0]
+    while cuts[-1] < len(whole.payload):
+        cuts.append(_end_of_part(whole.payload, cuts[-1], payload_bytes))
+    for number, (start, end) in enumerate(pairwise(cuts), start=1):
+        part_id = f"{whole.id}.{number}"[-(MAX_ID_BYTES - len("~2")) :]
+        yield Message(part_id, whole.payload[start:end], {**whole.headers, PART: f"{number}/{len(cuts) - 1}"})
+
+
+def _end_of_part(payload: bytes, start: int, payload_bytes: int) -> int:
+    """Return where to cut: after white space if possible, so that words stay whole, or else between two characters."""
+    end = start + payload_bytes
+    if end >= len(payload):
+        return len(payload)
+    earliest = end - min(CUT_BYTES, payload_bytes // 2)
+    if (space := max(payload.rfind(each, earliest, end) for each in (b" ", b"\n", b"\t"))) >= 0:
+        return space + 1
+    return next((at for at in range(end, max(earliest, end - 4), -1) if payload[at] & 0xC0 != 0x80), end)

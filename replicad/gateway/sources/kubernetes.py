@@ -1,0 +1,30 @@
+"""The requests of the Kubernetes API server's audit webhook: an EventList of audit.k8s.io/v1.
+
+Callers of the Kubernetes API choose much of an event, also its auditID. They must not be able to hide one by its size
+or its depth, so the list has no limits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from replicad.gateway.sources import KUBERNETES
+from replicad.gateway.sources.batch import Selection
+from replicad.gateway.sources.entry import HASH_CHARS, TRUNCATED, Entry
+from replicad.gateway.sources.json_stream import elements_at
+from replicad.gateway.sources.stream import Stream
+
+_SELECTION = Selection([("stageTimestamp",), ("auditID",)], {"user": ("user", "username"), "verb": ("verb",)})
+
+
+def parse_events(stream: Stream, *, max_bytes: int = KUBERNETES.max_bytes) -> Iterator[Entry | None]:
+    """Yield each event when it has arrived, cut at ``max_bytes``. Raises ValueError."""
+    for event in elements_at(stream, ("items",), keep_bytes=max_bytes):
+        if event is None:
+            yield None
+            continue
+        entry = yield from _SELECTION.entry(event.content)
+        if event.cut_bytes:  # its time is near its end
+            headers = {**entry.headers, TRUNCATED: str(event.cut_bytes)}
+            entry = Entry(f"{TRUNCATED}/{event.cut_hash[:HASH_CHARS]}", entry.payload, headers)
+        yield entry

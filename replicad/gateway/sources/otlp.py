@@ -1,0 +1,268 @@
+"""OpenTelemetry's ExportLogsServiceRequest, as protobuf or JSON (https://opentelemetry.io/docs/specs/otlp/).
+
+The request is taken apart down to its log records, and each is decoded alone. So one record that cannot be decoded
+costs no other one, and is itself kept as it was sent.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from base64 import b64encode
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from hashlib import sha256
+from typing import Any, NamedTuple
+
+from replicad.errors import ServiceError
+from replicad.gateway.sources.entry import HASH_CHARS, Entry, canonical_json, short_text
+from replicad.gateway.sources.json_stream import check_one_value, elements_at, value_at
+from replicad.gateway.sources.stream import Stream, Work
+from replicad.log.parsing import fields_in, parse_request
+from replicad.wire.v1 import otlp_pb2 as pb
+
+MAX_FIELDS = 50_000  # of a record, a resource or a scope that is decoded: each takes time and memory
+MAX_DEPTH = 24  # of nested values; each takes three of the 100 levels that protobuf libraries allow
+HEADERS = ("service.name", "host.name")  # attributes of the resource
+UID = "log.record.uid"
+
+Fields = dict[str, Any]
+
+_NUMBERS = {"resourceLogs": 1, "resource": 1, "scopeLogs": 2, "scope": 1, "logRecords": 2}  # of the fields in protobuf
+_UNDECODABLE = (ValueError, TypeError, AttributeError, OverflowError, RecursionError, ServiceError)
+
+
+class Encoding(NamedTuple):
+    """How to read a request. The names of fields are those in JSON."""
+
+    children: Callable[[bytes, str], Iterator[bytes | None]]  # the values of a repeated field, and pauses
+    child: Callable[[bytes, str], Work[bytes]]  # the value of a single field
+    decode: Callable[[bytes, str], Fields]  # a resource, a scope or one of the logRecords
+    as_text: Callable[[bytes], str]  # what cannot be decoded
+
+
+def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
+    """Yield an entry for each log record, with its resource and its scope. Raises ValueError."""
+    content = yield from stream.rest()
+    request_hash, index = sha256(content).hexdigest()[:HASH_CHARS], 0
+    for resource_logs in encoding.children(content, "resourceLogs") if content else ():
+        yield None
+        if resource_logs is None:
+            continue
+        for record in _records(resource_logs, encoding):
+            yield None if record is None else _entry(record, f"{request_hash}/{index:06x}")
+            index += record is not None
+    if not index and b"".join(content[:64].split()) not in (b"", b"{}", b'{"resourceLogs":[]}'):
+        raise ValueError("it has no logRecords in resourceLogs and scopeLogs")  # a success would hide that
+
+
+def _records(resource_logs: bytes, encoding: Encoding) -> Iterator[Fields | None]:
+    resource = _decoded((yield from encoding.child(resource_logs, "resource")), "resource", encoding)
+    for scope_logs in encoding.children(resource_logs, "scopeLogs"):
+        yield None
+        if scope_logs is None:
+            continue
+        scope = _decoded((yield from encoding.child(scope_logs, "scope")), "scope", encoding)
+        shared = _without_empty({"resource": resource, "scope": scope})
+        for record in encoding.children(scope_logs, "logRecords"):
+            yield None if record is None else _decoded(record, "logRecords", encoding) | shared
+
+
+def _decoded(content: bytes, kind: str, encoding: Encoding) -> Fields:
+    try:
+        return encoding.decode(content, kind)
+    except _UNDECODABLE:
+        return {"undecoded": encoding.as_text(content)}
+
+
+def _entry(record: Fields, place: str) -> Entry:
+    """Return the entry of a record. ``place`` names the request, and the record's position in it."""
+    uid, key = record.get("attributes", {}).get(UID), None
+    if uid != "" and type(uid) in (str, int):
+        key = short_text(str(uid))
+        record.pop("observed_time", None)  # a sender that reads its file again has another one
+    elif any(not record.get(name, "000000Z").endswith("000000Z") for name in ("time", "observed_time")):
+        key = place  # with whole milliseconds, two equal events could be two equal requests
+    resource = record.get("resource", {})
+    headers = {name: short_text(resource[name]) for name in HEADERS if isinstance(resource.get(name), str)}
+    return Entry(key, canonical_json(record), headers)
+
+
+def _record(*, body: object, time: int, observed_time: int, **others: object) -> Fields:
+    fields = _without_empty({"time": _time_text(time), "observed_time": _time_text(observed_time), **others})
+    return fields if body is None else fields | {"body": body}
+
+
+def _without_empty(fields: Mapping[str, object]) -> Fields:
+    return {name: value for name, value in fields.items() if value}
+
+
+def _time_text(time_ns: int) -> str:
+    """Return RFC 3339 with nanoseconds, because many programs round so large a number; "" for no time."""
+    if not 0 <= time_ns < 1 << 64:
+        raise ValueError("a time is out of range")
+    seconds, nanoseconds = divmod(time_ns, 10**9)
+    return f"{datetime.fromtimestamp(seconds, UTC).isoformat()[:19]}.{nanoseconds:09}Z" if time_ns else ""
+
+
+def _double(value: float) -> float | str:
+    return value if math.isfinite(value) else json.dumps(value)
+
+
+def _deeper(depth: int) -> int:
+    if depth >= MAX_DEPTH:
+        raise ValueError("values are nested too deeply")
+    return depth + 1
+
+
+# --- protobuf ---------------------------------------------------------------------------------------------------------
+
+
+def _protobuf_children(content: bytes, name: str) -> Iterator[bytes | None]:
+    for number, value in fields_in(memoryview(content), "OTLP"):
+        yield bytes(value) if number == _NUMBERS[name] and value is not None else None
+
+
+def _protobuf_child(content: bytes, name: str) -> Work[bytes]:
+    merged = bytearray()  # a single field may come in pieces
+    for value in _protobuf_children(content, name):
+        merged += value or b""
+        yield
+    return bytes(merged)
+
+
+def _protobuf_decode(content: bytes, kind: str) -> Fields:
+    if kind == "resource":
+        return _protobuf_map(parse_request(pb.OtlpResource, content, fields=MAX_FIELDS).attributes)
+    if kind == "scope":
+        scope = parse_request(pb.OtlpScope, content, fields=MAX_FIELDS)
+        return _without_empty(
+            {"name": _text(scope.name), "version": _text(scope.version), "attributes": _protobuf_map(scope.attributes)}
+        )
+    record = parse_request(pb.OtlpLogRecord, content, fields=MAX_FIELDS)
+    return _record(
+        body=_protobuf_value(record.body, 0),
+        time=record.time_unix_nano,
+        observed_time=record.observed_time_unix_nano,
+        severity_number=record.severity_number,
+        severity_text=_text(record.severity_text),
+        attributes=_protobuf_map(record.attributes),
+        dropped_attributes_count=record.dropped_attributes_count,
+        flags=record.flags,
+        trace_id=record.trace_id.hex(),
+        span_id=record.span_id.hex(),
+        event_name=_text(record.event_name),
+    )
+
+
+def _protobuf_map(pairs: Iterable[pb.OtlpKeyValue], depth: int = 0) -> Fields:
+    return {_text(pair.key): _protobuf_value(pair.value, depth) for pair in pairs}
+
+
+def _protobuf_value(value: pb.OtlpValue, depth: int) -> object:
+    kind = value.WhichOneof("value")
+    if kind == "array_value":
+        return [_protobuf_value(each, _deeper(depth)) for each in value.array_value.values]
+    if kind == "kvlist_value":
+        return _protobuf_map(value.kvlist_value.values, _deeper(depth))
+    return None if kind is None else _PROTOBUF_SCALARS[kind](getattr(value, kind))
+
+
+def _text(content: bytes) -> str:
+    return content.decode(errors="backslashreplace")
+
+
+def _base64(content: bytes) -> str:
+    return b64encode(content).decode()
+
+
+_PROTOBUF_SCALARS: Mapping[str, Callable[[Any], object]] = {
+    "string_value": _text,
+    "bool_value": bool,
+    "int_value": int,
+    "double_value": _double,
+    "bytes_value": _base64,
+}
+
+# --- JSON -------------------------------------------------------------------------------------------------------------
+
+
+def _json_children(content: bytes, name: str) -> Iterator[bytes | None]:
+    if name == "resourceLogs":
+        yield from check_one_value(content)
+    if (array := (yield from value_at(content, (name,)))) not in (None, b"null"):
+        for element in elements_at(Stream(array or b""), ()):
+            yield element and element.content
+
+
+def _json_child(content: bytes, name: str) -> Work[bytes]:
+    found = yield from value_at(content, (name,))
+    return b"{}" if found is None or found == b"null" else found
+
+
+def _json_decode(content: bytes, kind: str) -> Fields:
+    if len(content) > MAX_FIELDS and sum(map(content.count, (b",", b"[", b"{"))) > MAX_FIELDS:
+        raise ValueError("too many fields")
+    given = _without_null(json.loads(content.decode(errors="replace"), strict=False))
+    attributes = _json_map(given.get("attributes", ()))
+    if kind == "resource":
+        return attributes
+    if kind == "scope":
+        return _without_empty(
+            {name: _string(given.get(name, "")) for name in ("name", "version")} | {"attributes": attributes}
+        )
+    return _record(
+        body=_json_value(given.get("body", {}), 0),
+        time=int(given.get("timeUnixNano", 0)),
+        observed_time=int(given.get("observedTimeUnixNano", 0)),
+        severity_number=int(given.get("severityNumber", 0)),
+        severity_text=_string(given.get("severityText", "")),
+        attributes=attributes,
+        dropped_attributes_count=int(given.get("droppedAttributesCount", 0)),
+        flags=int(given.get("flags", 0)),
+        trace_id=given.get("traceId", "").lower(),
+        span_id=given.get("spanId", "").lower(),
+        event_name=_string(given.get("eventName", "")),
+    )
+
+
+def _json_map(pairs: Iterable[Any], depth: int = 0) -> Fields:
+    return {_string(pair.get("key", "")): _json_value(pair.get("value") or {}, depth) for pair in pairs}
+
+
+def _json_value(value: Any, depth: int) -> object:
+    if not (fields := _without_null(value)):
+        return None
+    [(kind, content)] = fields.items()
+    if kind == "arrayValue":
+        return [_json_value(each, _deeper(depth)) for each in content.get("values") or ()]
+    if kind == "kvlistValue":
+        return _json_map(content.get("values") or (), _deeper(depth))
+    if kind not in _JSON_SCALARS:
+        raise ValueError("a value has an unknown type")
+    return _JSON_SCALARS[kind](content)
+
+
+def _without_null(value: Any) -> Fields:
+    return {name: content for name, content in value.items() if content is not None}
+
+
+def _string(value: object) -> str:
+    if not isinstance(value, str):
+        raise TypeError("a value is not a string")
+    return value
+
+
+_JSON_SCALARS: Mapping[str, Callable[[Any], object]] = {
+    "stringValue": _string,
+    "boolValue": bool,
+    "intValue": int,
+    "doubleValue": lambda value: _double(float(value)),
+    "bytesValue": _string,
+}
+
+#: By Content-Type.
+FORMATS = {
+    "application/x-protobuf": Encoding(_protobuf_children, _protobuf_child, _protobuf_decode, _base64),
+    "application/json": Encoding(_json_children, _json_child, _json_decode, _text),
+}

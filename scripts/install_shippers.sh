@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# Install the third-party programs of tests/sources: Debian's packages, and the others in build/shippers. Needs root.
+#
+# apt replaces another syslog daemon with syslog-ng. kube-apiserver needs micromamba; without it, its test is skipped.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+to=$PWD/build/shippers
+
+scripts/apt_install.sh systemd systemd-journal-remote syslog-ng-core syslog-ng-mod-http openssl
+mkdir -p "$to"
+[ -d "$to/python" ] || "${PYTHON:-python3}" -m venv "$to/python"
+"$to/python/bin/pip" install -qq opentelemetry-sdk==1.46.2 opentelemetry-exporter-otlp-proto-http==1.46.1
+command -v npm >/dev/null || scripts/apt_install.sh npm
+npm install --silent --prefix "$to/node" --no-audit --ignore-scripts \
+    @opentelemetry/sdk-logs@0.223.3 @opentelemetry/exporter-logs-otlp-http@0.223.3
+if command -v micromamba >/dev/null && [ ! -x "$to/kubernetes/bin/kube-apiserver" ]; then
+    micromamba create --quiet --yes --prefix "$to/kubernetes" --channel conda-forge kubernetes-server=1.34 etcd
+fi

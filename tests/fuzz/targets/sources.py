@@ -1,0 +1,60 @@
+"""Parsers of what log shippers send to the gateway."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+
+from replicad.gateway.sources.entry import Entry, messages_of
+from replicad.gateway.sources.journal import parse_journal
+from replicad.gateway.sources.json_stream import parse_pointer
+from replicad.gateway.sources.kubernetes import parse_events
+from replicad.gateway.sources.stream import Parser
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.posts import checked_messages
+from tests.fuzz.registry import Target
+from tests.support.sources import BATCH, OTLP_JSON, OTLP_PROTOBUF, VECTORS, entries_of, in_parts
+
+PAYLOAD_BYTES = 200  # so that most entries have parts
+
+
+def check_accepted(entries: Iterable[Entry]) -> None:
+    """Check that a node accepts the messages of each entry, and that they have its whole payload."""
+    for entry in entries:
+        messages = [pb.Message(**each._asdict()) for each in messages_of(entry, "sender", payload_bytes=PAYLOAD_BYTES)]
+        checked = checked_messages(messages, payload_bytes=PAYLOAD_BYTES, frame_bytes=4 << 20)
+        assert b"".join(checked.payloads) == entry.payload
+        assert len(set(checked.ids)) == len(messages)
+
+
+def _parse(parser: Parser, data: bytes) -> None:
+    entries = entries_of(parser, data)
+    assert entries_of(parser, in_parts(data, 1 + len(data) % 61)) == entries
+    check_accepted(entries)
+
+
+def _seeds(pattern: str) -> list[bytes]:
+    return [file.read_bytes() for file in sorted(VECTORS.glob(pattern))]
+
+
+def _target(name: str, parser: Parser, covers: str, seeds: str, *, refuses: bool = True) -> Target:
+    allowed = (ValueError,) if refuses else ()
+    return Target(
+        f"sources.{name}", partial(_parse, parser), allowed, (f"gateway.sources.{covers}",), partial(_seeds, seeds)
+    )
+
+
+TARGETS = (
+    _target("batch", partial(BATCH, each=("items",)), "batch.parse_batch", "[ks]*.json*", refuses=False),
+    _target("journal", partial(parse_journal, max_bytes=300), "journal.parse_journal", "*.export"),
+    _target("kubernetes", partial(parse_events, max_bytes=500), "kubernetes.parse_events", "kube-*"),
+    _target("otlp_json", OTLP_JSON, "otlp.parse_logs", "opentelemetry-*.json"),
+    _target("otlp_protobuf", OTLP_PROTOBUF, "otlp.parse_logs", "*.protobuf"),
+    Target(
+        "sources.pointer",
+        lambda data: parse_pointer(data.decode("latin-1")),
+        (ValueError,),
+        ("gateway.sources.json_stream.parse_pointer",),
+        lambda: [b"/user/a~1b~0/0"],
+    ),
+)

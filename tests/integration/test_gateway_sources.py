@@ -1,0 +1,250 @@
+"""The gateway's routes for log shippers and webhooks. tests/sources has the real senders."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import json
+import signal
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+from yarl import URL
+
+from replicad.client import Client, Record
+from replicad.config.principals import Role
+from replicad.dev import DevCluster
+from replicad.gateway.sources.entry import Entry, id_of
+from replicad.security import tokens_file
+from tests.support.gateway import TOKEN, Gateway, Http, add_token, running_gateway
+from tests.support.nodes import PATIENT, reload, running_cluster
+from tests.support.scraping import get, samples_in
+from tests.support.sources import RECORDED, VECTORS, journal_entry
+from tests.support.waiting import PATIENCE_S, eventually
+
+BATCH = URL("/v1/batch?id=/id")
+SLOW_RATE = 1000
+
+
+class Stage:
+    """A cluster of its own: these tests write more than a shared one may have."""
+
+    def __init__(self, cluster: DevCluster, tokens: Path) -> None:
+        self.cluster, self.tokens = cluster, tokens
+        self.client = Client([node.address for node in cluster.nodes], token=TOKEN, timeout_s=PATIENCE_S)
+
+    async def token(self, name: str, role: Role = Role.WRITER, *, rate: int = 0) -> str:
+        token = add_token(self.tokens, name, role, rate=rate)
+        await reload(self.cluster, *self.cluster.running())
+        return token
+
+    def records(self, author: str) -> list[Record]:
+        return list(self.client.list(author=author, level="linearizable"))
+
+
+@pytest.fixture(scope="module")
+def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
+    add_token(tokens := tmp_path_factory.mktemp("sources") / "tokens.yaml", "nobody", Role.READER)
+    settings = {**PATIENT, "tokens_file": str(tokens)}
+    with running_cluster(tokens.parent / "dev", settings=settings) as cluster, (made := Stage(cluster, tokens)).client:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def gateway(stage: Stage) -> Iterator[Gateway]:
+    with running_gateway(stage.tokens.parent, stage.cluster.client_env(), service__STOP_TIMEOUT_S=0.1) as running:
+        yield running
+
+
+@pytest.fixture
+async def http(gateway: Gateway) -> AsyncIterator[Http]:
+    async with gateway.client() as client:
+        yield client
+
+
+def metrics(gateway: Gateway) -> Mapping[str, float]:
+    status, text = get(f"127.0.0.1:{gateway.port}", "/metrics", token=TOKEN)
+    assert status == 200, text
+    return samples_in(text)
+
+
+def refusals(gateway: Gateway) -> Counter[str]:
+    """Return the refusals by "source reason"."""
+    found = {name: int(value) for name, value in metrics(gateway).items() if name.startswith("gateway_refusals_total")}
+    return Counter({" ".join(name.split('"')[3:0:-2]): count for name, count in found.items()})
+
+
+async def parts(*bodies: bytes) -> AsyncIterator[bytes]:
+    for body in bodies:
+        yield body
+
+
+async def test_recorded_requests_are_stored_once_for_each_sender(stage: Stage, gateway: Gateway, http: Http) -> None:
+    first, replaced, other = [await stage.token(name) for name in ("sender", "sender", "other")]
+    fixed, wanted = json.loads((VECTORS / "records.json").read_text()), list[Any]()
+    for name, (target, content_type, _) in RECORDED.items():
+        body = (VECTORS / name).read_bytes()
+        for token, data, encoding in (
+            (first, body, ""),
+            (replaced, parts(gzip.compress(body)), "gzip"),
+            (other, body, ""),
+        ):
+            headers = {"Authorization": f"Bearer {token}", "Content-Type": content_type, "Content-Encoding": encoding}
+            async with http.session.post(URL(target), data=data, headers=headers) as response:
+                assert response.status == 200, await response.text()
+                assert target != "/v1/logs" or response.content_type == content_type
+        wanted += fixed[name] + [each for each in fixed[name] if each["id"] is None]
+    stored = stage.records("sender")
+    assert [(each.headers, each.text) for each in stored] == [(each["headers"], each["payload"]) for each in wanted]
+    assert all(each["id"] in (None, record.id) for each, record in zip(wanted, stored, strict=True))
+    assert len(stage.records("other")) == sum(map(len, fixed.values()))
+    found = metrics(gateway)
+    assert found['gateway_records_total{result="duplicate",source="kubernetes"}'] == 3
+    assert found['gateway_entries_without_id_total{source="otlp"}'] == 9
+    assert found['gateway_last_entry_timestamp_seconds{principal="other"}'] > 0
+
+
+async def test_a_large_entry_is_stored_once_in_parts(stage: Stage, http: Http) -> None:
+    token, large = await stage.token("large"), json.dumps({"id": 1, "text": "word " * 500_000}).encode()
+    for duplicates in (0, 4):
+        answer = await http.call("POST", BATCH, token=token, data=parts(large, b'\n{"id": 2}'))
+        assert answer[:2] == (200, {"records": 4, "duplicates": duplicates})
+    assert b"".join(each.payload for each in stage.records("large")[:3]) == large
+
+
+async def test_an_event_whose_id_another_writer_took_is_stored_once(stage: Stage, http: Http) -> None:
+    token, event, ping = await stage.token("victim"), b'{"id": "predictable"}', b"ping"
+    ids = [id_of(Entry(key, payload, {}), "victim") for key, payload in (("predictable", event), ("body", ping))]
+    for taken in (*ids, f"{ids[0]}~2"):
+        stage.client.post("forged", id=taken)
+    for _ in range(2):
+        assert (await http.call("POST", BATCH, token=token, data=event)).status == 200
+        assert (await http.call("POST", URL("/v1/messages?id=body"), token=token, data=ping)).status in (200, 201)
+    assert [(each.id, each.payload) for each in stage.records("victim")] == [
+        (f"{ids[0]}~3", event),
+        (f"{ids[1]}~2", ping),
+    ]
+
+
+async def test_a_webhook_names_its_id_and_its_headers(stage: Stage, http: Http) -> None:
+    token, url = await stage.token("hook"), URL("/v1/messages?id=header:ce-source&id=header:ce-id&header=type:ce-type")
+
+    async def deliver(body: bytes, **headers: str) -> int:
+        named = {f"ce-{name}": value for name, value in headers.items()} | {"Idempotency-Key": "replicad:theirs"}
+        return (await http.call("POST", url, token=token, data=body, headers=named)).status
+
+    assert [await deliver(body, source="/shop", id="7", type="paid") for body in (b"a", b"a", b"b")] == [201, 200, 201]
+    assert [await deliver(b"a", source="/shop") for _ in range(2)] == [201, 201]
+    assert await deliver(b"a", source=token, id="8", type=f"is {token}") == 201
+    first, *_, last = stage.records("hook")
+    assert (token in last.id, last.headers) == (False, {"type": "is [token]"})
+    assert (first.id.partition("~")[0], first.headers) == ("/shop/7", {"type": "paid"})
+    for query in ("header=x:authorization", "id=header:Cookie", "id=header:", "id=/id", "header=part:X", "ids=body"):
+        assert (await http.call("POST", URL(f"/v1/messages?{query}"), token=token)).verdict == "400 BAD_REQUEST no"
+
+
+async def test_each_refusal_has_its_status_and_is_logged_and_counted(
+    stage: Stage, gateway: Gateway, http: Http
+) -> None:
+    reader, limited = await stage.token("reader", Role.READER), await stage.token("limited", rate=1)
+    assert (await http.call("POST", BATCH, token=limited, data=b"a\n" * 100)).status == 200
+    bomb = {"data": gzip.compress(bytes(17 << 20), 1), "headers": {"Content-Encoding": "gzip"}}
+    cases: list[tuple[str, dict[str, Any], int, str]] = [
+        ("/v1/batch", {"token": ""}, 401, "batch token"),
+        ("/v1/kubernetes", {"token": "wrong"}, 503, "kubernetes token"),
+        ("/upload", {"token": reader, "data": b""}, 503, "journal role"),
+        ("/v1/batch", {"token": limited}, 429, "batch rate"),
+        ("/v1/batch?id=id", {}, 400, "batch malformed"),
+        ("/v1/batch", {"headers": {"Replicad-Write-Concern": "all"}}, 400, "batch malformed"),
+        (f"/v1/batch?{reader}", {}, 400, "batch malformed"),
+        ("/v1/batch?id=id", {"token": "wrong"}, 503, "batch token"),
+        ("/v1/messages?id=id", {"token": "wrong"}, 401, "webhook token"),
+        ("/v1/kubernetes", {}, 400, "kubernetes malformed"),
+        ("/v1/logs", {}, 415, "otlp malformed"),
+        ("/v1/batch", bomb, 413, "batch too_large"),
+        (f"/upload/{reader}", {}, 404, "other path"),
+        ("/", {}, 405, "other path"),
+        ("/v1/messages?id=body", {"token": reader}, 403, "webhook role"),
+    ]
+    for target, options, status, counted in cases:
+        before = refusals(gateway)
+        answer = await http.call("POST", URL(target), **{"data": b"text", **options})
+        assert (answer.status, "Retry-After" in answer.headers) == (status, status in (429, 503)), answer
+        assert refusals(gateway) - before == {counted: 1}
+        assert "event=source_refused source={} reason={} ".format(*counted.split()) in gateway.log_file.read_text()
+    assert reader[:16] not in gateway.log_file.read_text()
+    assert (await http.get("/metrics", token=reader)).verdict == "403 FORBIDDEN -"
+
+
+@pytest.mark.parametrize("count", [5000, pytest.param(50_000, marks=pytest.mark.slow)])
+async def test_a_backlog_arrives_in_one_request_through_a_rate_limit(stage: Stage, http: Http, count: int) -> None:
+    token = await stage.token(f"slow-{count}", rate=SLOW_RATE)
+    answer = await http.call("POST", "/upload", token=token, data=parts(*map(journal_entry, range(count))))
+    assert answer[:2] == (200, {"records": count, "duplicates": 0})
+    assert (ids := [each.id for each in stage.records(f"slow-{count}")]) == sorted(ids)
+
+
+async def test_a_token_that_is_revoked_ends_its_upload(stage: Stage, http: Http) -> None:
+    token = await stage.token("revoked")
+
+    async def body() -> AsyncIterator[bytes]:
+        yield journal_entry(1)
+        await eventually(lambda: asyncio.to_thread(stage.records, "revoked"), what="the first entry is stored")
+        tokens_file.remove(stage.tokens, "revoked")
+        await reload(stage.cluster, *stage.cluster.running())
+        yield journal_entry(2)
+
+    assert (await http.call("POST", "/upload", token=token, data=body())).verdict == "503 UNAVAILABLE -"
+    assert len(stage.records("revoked")) == 1
+
+
+async def test_an_entry_that_a_lost_connection_cuts_off_is_not_stored(stage: Stage, gateway: Gateway) -> None:
+    token, before = await stage.token("cut"), refusals(gateway)
+    body = journal_entry(1) + journal_entry(2).removesuffix(b"_HOSTNAME=web-1\n\n")
+    head = f"POST /upload HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {token}\r\nTransfer-Encoding: chunked\r\n\r\n"
+    async with gateway.raw(f"{head}{len(body):x}\r\n{body.decode()}\r\n"):
+        await eventually(lambda: asyncio.to_thread(stage.records, "cut"), what="the first entry is stored")
+    await eventually(lambda: asyncio.to_thread(lambda: refusals(gateway) - before), what="the request has ended")
+    assert (refusals(gateway) - before, len(stage.records("cut"))) == ({"journal interrupted": 1}, 1)
+
+
+async def test_the_memory_of_the_gateway_is_bounded(stage: Stage, tmp_path: Path) -> None:
+    """An endless entry, and a sender that is faster than the cluster."""
+    token, mebibyte = await stage.token("flood", rate=1), bytes(1 << 20)
+    with running_gateway(tmp_path, stage.cluster.client_env(), service__STOP_TIMEOUT_S=0.1) as gateway:
+        head = f"POST /upload HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {token}\r\nContent-Length: {1 << 40}\r\n\r\n"
+        before = metrics(gateway)["process_resident_memory_bytes"]
+        async with gateway.raw(f"{head}MESSAGE=") as (_, endless), gateway.raw(head) as (_, fast):
+            fast.write(b"".join(journal_entry(number, bytes(1000)) for number in range(100_000)))
+            for _ in range(200):
+                endless.write(mebibyte)
+                await endless.drain()
+            assert fast.transport.get_write_buffer_size() > 80 << 20
+            assert metrics(gateway)["process_resident_memory_bytes"] - before < 40 << 20
+
+
+async def test_an_upload_waits_for_the_cluster_and_other_senders_get_503(stage: Stage, tmp_path: Path) -> None:
+    token, env = await stage.token("patient"), stage.cluster.client_env()
+    with running_gateway(tmp_path, env, "--max-payload=2MiB", cluster__TIMEOUT_S=1.0) as gateway:
+        async with gateway.client() as http:
+
+            async def fails(body: bytes, words: str) -> bool:
+                answer = await http.call("POST", BATCH, token=token, data=body)
+                return (answer.status, answer.headers["Retry-After"]) == (503, "1") and words in answer.json["detail"]
+
+            await eventually(lambda: fails(bytes(3 << 19), "--max-payload"), what="the nodes refuse the payload")
+            metrics(gateway)
+            for name in stage.cluster.running():
+                stage.cluster.send_signal(name, signal.SIGSTOP)
+            try:
+                upload = asyncio.create_task(http.call("POST", "/upload", token=token, data=journal_entry(1)))
+                assert [await fails(b'{"id": 1}', "") for _ in range(2)] == [True, True]
+                assert (refusals(gateway)["batch cluster"] >= 3, upload.done()) == (True, False)
+            finally:
+                for name in stage.cluster.running():
+                    stage.cluster.send_signal(name, signal.SIGCONT)
+            assert (await upload).status == 200
+    assert sum(b"login failed" in each.payload for each in stage.records("patient")) == 1

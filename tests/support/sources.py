@@ -1,0 +1,61 @@
+"""Run the gateway's parsers without a gateway, and the recorded requests of real senders."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+from typing import NamedTuple
+
+from replicad.gateway.sources.batch import Selection, parse_batch
+from replicad.gateway.sources.entry import Entry
+from replicad.gateway.sources.journal import parse_journal
+from replicad.gateway.sources.kubernetes import parse_events
+from replicad.gateway.sources.otlp import FORMATS, parse_logs
+from replicad.gateway.sources.stream import Parser, Stream
+from tests.support.programs import ROOT
+
+VECTORS = ROOT / "tests/vectors/sources"
+PROTOBUF, JSON = "application/x-protobuf", "application/json"
+
+BATCH = partial(parse_batch, selection=Selection([("id",)], {"host": ("host",)}))
+OTLP_PROTOBUF, OTLP_JSON = (partial(parse_logs, encoding=FORMATS[name]) for name in (PROTOBUF, JSON))
+
+
+class Recorded(NamedTuple):
+    """A request of a real program. Its body is the file with its name in VECTORS."""
+
+    target: str
+    content_type: str
+    parser: Parser
+
+
+RECORDED = {
+    "journal-upload.export": Recorded("/upload", "application/vnd.fdo.journal", parse_journal),
+    "kube-apiserver.json": Recorded("/v1/kubernetes?timeout=30s", JSON, parse_events),
+    "opentelemetry-collector.protobuf": Recorded("/v1/logs", PROTOBUF, OTLP_PROTOBUF),
+    "opentelemetry-node.json": Recorded("/v1/logs", JSON, OTLP_JSON),
+    "opentelemetry-python.protobuf": Recorded("/v1/logs", PROTOBUF, OTLP_PROTOBUF),
+    "syslog-ng.jsonl": Recorded("/v1/batch?id=/id&header=host:/host", "application/x-www-form-urlencoded", BATCH),
+}
+
+
+def entries_of(parser: Parser, parts: bytes | Iterable[bytes]) -> list[Entry]:
+    """Return the entries of a body that arrives in these parts. Raises ValueError."""
+    stream, entries = Stream(is_complete=False), []
+    remaining = filter(None, [parts] if isinstance(parts, bytes) else parts)
+    for entry in parser(stream):
+        if entry is not None:
+            entries.append(entry)
+        elif stream.is_waiting:
+            stream.add(next(remaining, b""))
+    return entries
+
+
+def in_parts(body: bytes, size_bytes: int) -> list[bytes]:
+    return [body[at : at + size_bytes] for at in range(0, len(body), size_bytes)]
+
+
+def journal_entry(number: int, message: bytes = b"login failed") -> bytes:
+    """Return an entry in the Journal Export Format."""
+    cursor = b"__CURSOR=s=%b;i=%x;b=1" % (b"5" * 32, number)
+    return b"%b\nMESSAGE\n%b%b\n_HOSTNAME=web-1\n\n" % (cursor, len(message).to_bytes(8, "little"), message)
