@@ -50,6 +50,10 @@
   vars:
     replicad_gateway_renews: "{{ replicad_pki_ca_stage | default('issue') == 'issue' }}"
 
+- name: Give the hosts that send their journals the current CA
+  ansible.builtin.import_playbook: journals.yml
+  when: replicad_pki_ca_stage is defined
+
 - name: Give Prometheus the current CA
   ansible.builtin.import_playbook: prometheus.yml
 

@@ -40,3 +40,8 @@ replicad:
 # scrapers:
 #   hosts:
 #     prometheus-1: {ansible_host: prometheus-1.example.org}
+
+# Optional: hosts that send their journals to a gateway. See "Journals" in README.md.
+# journals:
+#   hosts:
+#     web-1: {ansible_host: web-1.example.org}

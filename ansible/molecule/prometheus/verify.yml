@@ -23,6 +23,7 @@
         that:
           - >-
             lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.targets.yml') | from_yaml
-            == [{'targets': ['log-1.example.org:9469', '[2001:db8::2]:9500']}]
+            == [{'targets': ['log-1.example.org:9469', '[2001:db8::2]:9500']},
+                {'targets': ['log-1.example.org:8443'], 'labels': {'component': 'gateway'}}]
           - lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.token') is search('of-prometheus')
         quiet: true

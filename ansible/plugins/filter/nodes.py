@@ -13,6 +13,7 @@ PORT = 50052
 MUTUAL_PORT = 50152
 METRICS_PORT = 9469
 PRIORITY = 1
+GATEWAY_PORT = 8443
 
 EXAMPLE = "+PUT-THE-LINE-OF-"  # in packaging/examples
 
@@ -34,7 +35,7 @@ def peers(groups, hostvars, fleet_dir):
 
 def _peer(host, role, variables, fleet_dir):
     name = variables.get("replicad_node", host)
-    address = bracketed(variables.get("replicad_address", variables.get("ansible_host", host)))
+    address = _address(host, variables)
     known = fleet_node(fleet_dir, name)
     has_metrics = on_network(variables.get("replicad_metrics_listen_address", ""))
     return {
@@ -52,6 +53,23 @@ def _peer(host, role, variables, fleet_dir):
         "rotating": known.get("rotating", False),
         "source_addresses": known.get("source_addresses", []),
     }
+
+
+def gateways(groups, hostvars):
+    """Return HOST:PORT of each gateway that other hosts can call with the cluster's CA."""
+    found = []
+    for host in groups.get("gateways", ()):
+        variables = hostvars[host]
+        has_own_tls = variables.get("replicad_gateway_tls_certificate") or _is_true(
+            variables.get("replicad_gateway_plain_http")
+        )
+        if not has_own_tls and on_network(variables.get("replicad_gateway_listen_address", "::")):
+            found.append(f"{_address(host, variables)}:{variables.get('replicad_gateway_port', GATEWAY_PORT)}")
+    return found
+
+
+def _address(host, variables):
+    return bracketed(variables.get("replicad_address", variables.get("ansible_host", host)))
 
 
 def fleet_node(fleet_dir, name):
@@ -175,6 +193,7 @@ class FilterModule:
     def filters(self):
         return {
             "peers": peers,
+            "gateways": gateways,
             "config_entries": config_entries,
             "node_names": node_names,
             "fleet_node": fleet_node,

@@ -15,6 +15,10 @@ all:
         workers:
           hosts:
             log-2: {replicad_address: "2001:db8::2", replicad_metrics_port: 9500}
+    gateways:
+      hosts:
+        log-1:
+        hooks: {replicad_gateway_tls_certificate: public.crt}
     scrapers:
       hosts:
         scraper:

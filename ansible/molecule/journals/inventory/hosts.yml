@@ -1,0 +1,21 @@
+---
+all:
+  vars:
+    lab_number: 31
+  children:
+    replicad:
+      children:
+        master:
+          hosts:
+            log-1: {ansible_host: 198.18.31.11, lab_release: bookworm}
+        workers:
+    gateways:
+      hosts:
+        log-1:
+    journals:
+      hosts:
+        log-1:
+        web-1: {ansible_host: 198.18.31.12, lab_release: bookworm}
+        web-2:
+          ansible_host: 198.18.31.13
+          lab_release: "{{ lookup('ansible.builtin.env', 'RELEASES') | default('trixie', true) | split | last }}"

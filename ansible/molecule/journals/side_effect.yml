@@ -1,0 +1,112 @@
+---
+- name: Change nothing in a second run, and replace a token
+  hosts: journals
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Run the playbook again
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: journals
+
+    - name: Check that nothing has changed
+      ansible.builtin.assert:
+        that: played.changes | sum == 0
+        fail_msg: "{{ played.text }}"
+        quiet: true
+
+    - name: Delete the token of web-1
+      ansible.builtin.file:
+        path: "{{ replicad_fleet_dir }}/journals/journal-web-1.token"
+        state: absent
+      delegate_to: localhost
+      run_once: true
+
+    - name: Make web-1 forget what it has sent  # noqa: command-instead-of-module
+      ansible.builtin.shell: systemctl stop systemd-journal-upload && rm /var/lib/private/systemd/journal-upload/state
+      when: inventory_hostname == 'web-1'
+      changed_when: true
+
+    - name: Run the playbook for the new token
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: journals
+        playbook_arguments: ["--limit=web-1,replicad"]
+
+- name: Send to a node whose disk is full
+  hosts: journals
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Reserve more than the disk has
+      ansible.builtin.shell: >-
+        echo 'limits: {disk_reserve: 1000GiB}' >>/etc/replicad.yaml && systemctl restart --no-block replicad
+      when: inventory_hostname == 'log-1'
+      changed_when: true
+
+    - name: Wait until the node refuses posts
+      ansible.builtin.uri:
+        url: http://127.0.0.1:9469/readyz
+        status_code: 503
+        use_proxy: false
+      when: inventory_hostname == 'log-1'
+      register: ready
+      until: ready is succeeded
+      retries: 30
+      delay: 1
+
+    - name: Write entries
+      ansible.builtin.include_tasks: tasks/write.yml
+      vars: {words: while the disk is full}
+
+    - name: Wait until the gateway has given up on an upload
+      ansible.builtin.command: journalctl --quiet --unit replicad-gateway --grep 'source_refused.*reason=cluster'
+      when: inventory_hostname == 'log-1'
+      register: refused
+      until: refused is succeeded
+      retries: 40
+      delay: 5
+      changed_when: false
+
+    - name: Free the disk  # noqa: command-instead-of-module
+      ansible.builtin.shell: sed -i /disk_reserve/d /etc/replicad.yaml && systemctl restart --no-block replicad
+      when: inventory_hostname == 'log-1'
+      changed_when: true
+
+    - name: Wait for the entries
+      ansible.builtin.include_tasks: tasks/wait.yml
+      vars: {words: while the disk is full}
+
+- name: Reboot while the gateway is down for five minutes
+  hosts: journals
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Stop the gateway
+      ansible.builtin.systemd_service:
+        name: replicad-gateway
+        state: stopped
+        enabled: false
+      when: inventory_hostname == 'log-1'
+
+    - name: Write entries
+      ansible.builtin.include_tasks: tasks/write.yml
+      vars: {words: before the reboot}
+
+    - name: Reboot
+      ansible.builtin.include_tasks: ../shared/tasks/reboot.yml
+
+    - name: Write entries
+      ansible.builtin.include_tasks: tasks/write.yml
+      vars: {words: after the reboot}
+
+    - name: Leave the gateway down, much longer than systemd restarts a service by default
+      ansible.builtin.pause:
+        minutes: 5
+
+    - name: Start the gateway
+      ansible.builtin.systemd_service:
+        name: replicad-gateway
+        state: started
+        enabled: true
+      when: inventory_hostname == 'log-1'

@@ -1,0 +1,65 @@
+---
+- name: Compare each journal with the log
+  hosts: journals
+  gather_facts: false
+  vars:
+    verify_token: "{{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/journals/journal-' ~ inventory_hostname ~ '.token') }}"
+  tasks:
+    - name: Check that neither the service nor Ansible has written a token to the journal
+      ansible.builtin.command: journalctl --merge --quiet --grep 'rpcd_[A-Za-z0-9]{43}'
+      register: verify_tokens
+      changed_when: false
+      failed_when: verify_tokens.stdout | length > 0
+
+    - name: Check that the package has opened no port
+      ansible.builtin.command: ss --no-header --listening --tcp --numeric 'sport = 19531 or sport = 19532'
+      register: verify_ports
+      changed_when: false
+      failed_when: verify_ports.stdout | length > 0
+
+    - name: Write the token to the journal, as a careless program would
+      ansible.builtin.command:
+        cmd: systemd-cat
+        stdin: the token is {{ verify_token }}
+      changed_when: true
+
+    - name: Read the journal
+      ansible.builtin.shell: journalctl --sync && journalctl --merge --output json --output-fields _BOOT_ID
+      register: verify_journal
+      changed_when: false
+      no_log: true # thousands of entries
+
+    - name: Write the last entries
+      ansible.builtin.include_tasks: tasks/write.yml
+      vars: {words: at the end}
+
+    - name: Wait for them
+      ansible.builtin.include_tasks: tasks/wait.yml
+      vars: {words: at the end}
+
+    - name: Check that the log has each entry once, and no token
+      ansible.builtin.assert:
+        that:
+          - verify_entries | map(attribute='_BOOT_ID') | unique | length == 2
+          - verify_lost == []
+          - verify_posted | unique(case_sensitive=true) | length == verify_posted | length
+          - verify_texts | select('search', '"MESSAGE":"before the reboot"') | length == 300
+          - verify_texts | select('search', 'rpcd_[A-Za-z0-9]') | length == 0
+          - verify_texts | select('search', 'the token is .token.') | length > 0
+        fail_msg: "{{ verify_posted | length }} records; lost: {{ verify_lost[:10] }}"
+        success_msg: "{{ verify_entries | length }} entries are among {{ verify_posted | length }} records"
+      vars:
+        verify_entries: "{{ verify_journal.stdout_lines | map('from_json') }}"
+        verify_texts: "{{ listed.objects | map(attribute='text') }}"
+        verify_posted: "{{ verify_texts | map('from_json') | map(attribute='__CURSOR') }}"
+        verify_lost: "{{ verify_entries | map(attribute='__CURSOR') | difference(verify_posted) }}"
+
+    - name: Check that the token may not read
+      ansible.builtin.uri:
+        url: https://{{ hostvars['log-1'].ansible_host }}:8443/v1/records
+        headers:
+          Authorization: Bearer {{ verify_token }}
+        ca_path: "{{ replicad_fleet_dir }}/ca.crt"
+        use_proxy: false
+        status_code: 403
+      delegate_to: localhost

@@ -1,0 +1,48 @@
+"""Filters for the hosts that send their journals."""
+
+from __future__ import annotations
+
+import re
+from hashlib import sha256
+from pathlib import Path
+
+NAME_CHARS = 64  # of a principal
+
+
+def journal_name(host):
+    """Return the name of a host's principal. It has a prefix, because no principal may have the name of a node.
+
+    If the host's name must be changed to be valid, a hash keeps it apart from others.
+    """
+    name = f"journal-{host}"
+    if len(name) <= NAME_CHARS and re.fullmatch("[a-z0-9._-]+", name):
+        return name
+    return f"{re.sub('[^a-z0-9._-]', '-', name.lower())[: NAME_CHARS - 9]}-{sha256(host.encode()).hexdigest()[:8]}"
+
+
+def journal_token_file(host, fleet_dir):
+    """Return the file on the controller with a host's token."""
+    return str(Path(fleet_dir) / "journals" / f"{journal_name(host)}.token")
+
+
+def journal_principals(hosts, fleet_dir):
+    """Return an entry for the tokens file for each of these hosts that has a token. Raises ValueError."""
+    principals = []
+    for host in sorted(hosts):
+        if (file := Path(journal_token_file(host, fleet_dir))).exists():
+            token = file.read_text(encoding="utf-8").strip()
+            if not re.fullmatch("rpcd_[A-Za-z0-9]{43}", token):
+                raise ValueError(f"{file} is damaged or encrypted; delete it, and run the playbook journals")
+            principals.append({"name": journal_name(host), "roles": ["writer"], "token": token})
+    return principals
+
+
+class FilterModule:
+    """Loaded by Ansible."""
+
+    def filters(self):
+        return {
+            "journal_name": journal_name,
+            "journal_token_file": journal_token_file,
+            "journal_principals": journal_principals,
+        }

@@ -1,0 +1,65 @@
+---
+- name: Install systemd-journal-upload
+  ansible.builtin.apt:
+    name: [systemd-journal-remote, ca-certificates]
+    install_recommends: false
+    cache_valid_time: 3600
+    lock_timeout: 60
+  register: replicad_journal_package
+
+- name: Create the directories
+  ansible.builtin.file:
+    path: "{{ replicad_journal_path }}"
+    state: directory
+    mode: "0755"
+  loop: ["{{ replicad_journal_dir }}", "{{ replicad_journal_unit_dir }}"]
+  loop_control:
+    loop_var: replicad_journal_path
+
+- name: Install the CA's certificate
+  ansible.builtin.copy:
+    src: "{{ replicad_journal_ca }}"
+    dest: "{{ replicad_journal_ca_file }}"
+    mode: "0644"
+  when: replicad_journal_ca | length > 0
+  register: replicad_journal_trust
+
+# The service logs no errors, so this is the place to find them.
+- name: Check that the gateway accepts the host's token
+  ansible.builtin.uri:
+    url: "{{ replicad_journal_url | trim('/') }}/upload"
+    method: POST
+    url_username: journal
+    url_password: "{{ replicad_journal_token }}"
+    force_basic_auth: true
+    ca_path: "{{ replicad_journal_ca_file }}"
+    use_proxy: false
+  when: not ansible_check_mode
+
+# First this file: without it, the service would log the token.
+- name: Write the settings of the service
+  ansible.builtin.copy:
+    src: replicad.conf
+    dest: "{{ replicad_journal_unit_dir }}/replicad.conf"
+    mode: "0644"
+  register: replicad_journal_unit
+
+- name: Write the URL with the token
+  ansible.builtin.template:
+    src: journal-upload.conf.j2
+    dest: "{{ replicad_journal_dir }}/replicad.conf"
+    owner: root
+    group: systemd-journal
+    mode: "0640"
+  diff: false
+  register: replicad_journal_settings
+
+- name: Start or restart the service
+  ansible.builtin.systemd_service:
+    name: systemd-journal-upload.service
+    daemon_reload: true
+    enabled: true
+    state: >-
+      {{ 'restarted' if [replicad_journal_trust, replicad_journal_unit, replicad_journal_settings] | select('changed')
+         else 'started' }}
+  when: not (ansible_check_mode and replicad_journal_package is changed)

@@ -1,0 +1,45 @@
+"""The principals of the hosts that send their journals, and the gateways that they can use."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from runpy import run_path
+
+import pytest
+
+from replicad.config.values import is_name
+from tests.support.programs import ROOT
+
+FILTERS = {
+    name: function
+    for file in ("journals.py", "nodes.py")
+    for name, function in run_path(str(ROOT / "ansible/plugins/filter" / file))["FilterModule"]().filters().items()
+}
+
+
+def test_each_host_gets_a_valid_name_of_its_own() -> None:
+    hosts = ["web-1", "Web-1", "2001:db8::1", "a/../b", "x" * 99, "x" * 100]
+    names = list(map(FILTERS["journal_name"], hosts))
+    assert (names[0], len(set(names)), all(map(is_name, names))) == ("journal-web-1", len(hosts), True)
+
+
+def test_only_hosts_of_the_group_that_have_a_token_may_write(tmp_path: Path) -> None:
+    (tmp_path / "journals").mkdir()
+    for host in ("web-1", "removed"):
+        Path(FILTERS["journal_token_file"](host, tmp_path)).write_text(f"rpcd_{'a' * 43}\n")
+    found = FILTERS["journal_principals"](["new", "web-1"], tmp_path)
+    assert found == [{"name": "journal-web-1", "roles": ["writer"], "token": f"rpcd_{'a' * 43}"}]
+    Path(FILTERS["journal_token_file"]("new", tmp_path)).touch()
+    with pytest.raises(ValueError, match=r"journal-new\.token is damaged"):
+        FILTERS["journal_principals"](["new"], tmp_path)
+
+
+def test_only_gateways_on_the_network_with_a_certificate_of_the_cluster_are_used() -> None:
+    hostvars = {
+        "a": {"ansible_host": "2001:db8::1", "replicad_gateway_port": 9443},
+        "b": {},
+        "own": {"replicad_gateway_tls_certificate": "public.crt"},
+        "plain": {"replicad_gateway_plain_http": "yes"},
+        "local": {"replicad_gateway_listen_address": "127.0.0.1"},
+    }
+    assert FILTERS["gateways"]({"gateways": list(hostvars)}, hostvars) == ["[2001:db8::1]:9443", "b:8443"]
