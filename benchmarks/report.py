@@ -12,7 +12,7 @@ from benchmarks.workloads import Measured
 from replicad.cli.options import Session
 from replicad.cli.output import Output
 
-#: The short title of each workload, for the table.
+#: The short title of each workload, for the table. A slash is followed by the name of a variant.
 TITLES = {
     "W1": "one at a time",
     "W2": f"{workloads.CALLERS} callers",
@@ -21,6 +21,10 @@ TITLES = {
     "W5": "catch up",
     "W6": f"{workloads.CALLERS} unary",
     "W7": "one unary",
+    "W8/1": "HTTP",
+    "W8/64": "HTTP",
+    "W9/library": "bulk",
+    "W9/batch": "bulk",
 }
 _HEAD = ("WORKLOAD", "SIZE", "MSG/S", "P50 MS", "P99 MS", "MB/S", "SECONDS", "RSS MIB BY NODE")
 _WIDTHS = (-16, 6, 11, 8, 8, 8, 8, -1)  # column widths; negative: left-aligned
@@ -61,11 +65,11 @@ class Report:
         with spinner(f"{doing} ..."):
             yield
 
-    def skipped(self, name: str) -> None:
+    def skipped(self, name: str, reason: str) -> None:
         """Report a skipped workload, once for all sizes."""
         if name not in self._left_out:
             self._left_out.add(name)
-            self._output.note(f"{name} is skipped: it stops a node, so it runs only on its own cluster")
+            self._output.note(f"{name} is skipped: {reason}")
 
     def result(self, name: str, size_bytes: int, measured: Measured, rss_mib: Mapping[str, float]) -> None:
         """Report the result of a workload."""

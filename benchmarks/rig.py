@@ -21,6 +21,7 @@ from replicad.client import AsyncClient
 from replicad.client.settings import make_settings
 from replicad.client.tls import ClientTls
 from replicad.dev import DevCluster, create, free_ports
+from replicad.dev.gateway import running_gateway
 from replicad.errors import OperatorError, ServiceError, Unavailable
 
 NODES = 3
@@ -70,6 +71,14 @@ class Rig:
             aio.secure_channel(master, ClientTls(tls).credentials) if tls else aio.insecure_channel(master) as to
         ):
             yield to, settings.token
+
+    @contextmanager
+    def gateway(self) -> Iterator[tuple[str, str]]:
+        """Run a gateway for the temporary cluster. Yield its address, for plain HTTP, and the token."""
+        assert self.cluster is not None
+        layout = self.cluster.layout
+        with running_gateway(layout, say=print, port=free_ports(1)[0], ends_with_parent=False) as url:
+            yield url.removeprefix("http://"), layout.token
 
     async def rss_mib(self) -> dict[str, float]:
         """Return the resident memory of each node that answers."""

@@ -1,4 +1,4 @@
-"""etcd: a put is answered when a majority has it in its log, synced. Its client is gRPC for Python, as ours is."""
+"""etcd: a put is answered when a majority has it in its log, synced. Its clients are those of replicad."""
 
 from __future__ import annotations
 
@@ -7,12 +7,25 @@ import itertools
 import json
 import shutil
 import urllib.request
+from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 from grpc import aio
 
-from benchmarks.others.system import PAYLOAD, Measure, Result, closed_loop, servers, wait_until
+from benchmarks import wrk
+from benchmarks.others.system import (
+    CALLERS,
+    CONNECTIONS,
+    PAYLOAD,
+    Measures,
+    Result,
+    Size,
+    closed_loop,
+    servers,
+    wait_until,
+)
 from replicad.dev import free_ports
 from replicad.net import event_loop
 
@@ -27,7 +40,7 @@ class Etcd:
         return "" if shutil.which("etcd") else "etcd-server"
 
     @contextlib.contextmanager
-    def running(self, directory: Path) -> Iterator[Measure]:
+    def running(self, directory: Path) -> Iterator[Measures]:
         ports = free_ports(2 * len(_NODES))
         clients, peers = ([f"127.0.0.1:{port}" for port in half] for half in (ports[:3], ports[3:]))
         cluster = ",".join(f"{name}=http://{peer}" for name, peer in zip(_NODES, peers, strict=True))
@@ -48,7 +61,24 @@ class Etcd:
                 return len(leader) == 1
 
             wait_until(has_leader, "a leader of etcd")
-            yield lambda callers, seconds: event_loop.run(_measure(leader[0], callers, seconds))
+            yield {
+                **{(name, "gRPC for Python, unary"): partial(_over_grpc, leader[0], n) for name, n in CALLERS.items()},
+                **{
+                    (name, "wrk"): partial(_over_http, leader[0], n)
+                    for name, n in CONNECTIONS.items()
+                    if wrk.is_installed()
+                },
+            }
+
+
+def _over_grpc(leader: str, callers: int, size: Size) -> Result:
+    return event_loop.run(_measure(leader, callers, size.seconds))
+
+
+def _over_http(leader: str, connections: int, size: Size) -> Result:
+    body = json.dumps({"key": wrk.UNIQUE, "value": b64encode(PAYLOAD).decode()})
+    found = wrk.post(f"http://{leader}/v3/kv/put", {}, body, connections=connections, seconds=size.seconds)
+    return Result(found.per_s, found.percentile_ms(50), found.percentile_ms(99))
 
 
 def _leads(client: str) -> bool:

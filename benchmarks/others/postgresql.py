@@ -1,18 +1,23 @@
-"""PostgreSQL: one INSERT per transaction, synced here and on one of two synchronous standbys (ANY 1), with pgbench."""
+"""PostgreSQL: one INSERT per transaction, synced here and on one of two synchronous standbys (ANY 1)."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
-from benchmarks.others.system import BenchmarkError, Measure, Result, result_of, run, wait_until
+from benchmarks.events import in_batches, new_events, payload_of
+from benchmarks.others.system import CALLERS, BenchmarkError, Measures, Result, Size, result_of, run, wait_until
 from replicad.dev import free_ports
 
 _PROGRAMS = Path("/usr/lib/postgresql")  # Debian's, by version; not in PATH
 _USER = "postgres"  # PostgreSQL refuses to run as root
 _TABLE = "CREATE TABLE log (number bigserial PRIMARY KEY, at timestamptz DEFAULT now(), payload bytea)"
+_EVENTS = "CREATE TABLE events (number bigserial PRIMARY KEY, id text UNIQUE, verb text, actor text, payload text)"
+_INSERT_EVENTS = "INSERT INTO events (id, verb, actor, payload) VALUES %s ON CONFLICT (id) DO NOTHING;\n"
 _INSERT = "INSERT INTO log (payload) VALUES (decode(repeat('78', 100), 'hex'));\n"
 
 
@@ -23,7 +28,7 @@ class PostgreSql:
         return "" if _programs() is not None else "postgresql"
 
     @contextlib.contextmanager
-    def running(self, directory: Path) -> Iterator[Measure]:
+    def running(self, directory: Path) -> Iterator[Measures]:
         programs, ports = _programs(), free_ports(3)
         if programs is None:
             raise BenchmarkError("PostgreSQL is not installed")
@@ -61,11 +66,16 @@ class PostgreSql:
             quorum = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
             wait_until(lambda: ask(quorum).strip() == "2", "replication of PostgreSQL")
             ask(_TABLE)
+            ask(_EVENTS)
             script = directory / "insert.sql"
             script.write_text(_INSERT)
             pgbench = [str(programs / "pgbench"), "-h", "127.0.0.1", "-p", str(ports[0]), "-U", _USER, "-n"]
             pgbench += ["-M", "prepared", "-j", "1", "-f", str(script)]
-            yield lambda callers, seconds: _measure([*pgbench, "-c", str(callers)], work, seconds)
+            psql = [str(programs / "psql"), "-h", "127.0.0.1", "-p", str(ports[0]), "-d", "postgres", "-q"]
+            yield {
+                **{(name, "pgbench"): partial(_measure, [*pgbench, "-c", str(n)], work) for name, n in CALLERS.items()},
+                ("W9", "psql"): partial(_in_bulk, psql, directory / "events.sql"),
+            }
 
 
 def _programs() -> Path | None:
@@ -74,8 +84,8 @@ def _programs() -> Path | None:
     return max(versions, key=lambda each: int(each.parent.name), default=None)
 
 
-def _measure(pgbench: Sequence[str], work: Path, seconds: float) -> Result:
-    whole_s = max(1, round(seconds))  # pgbench accepts only whole seconds
+def _measure(pgbench: Sequence[str], work: Path, size: Size) -> Result:
+    whole_s = max(1, round(size.seconds))  # pgbench accepts only whole seconds
     run([*pgbench, "-T", "1", "postgres"], user=_USER)  # a warm-up
     run([*pgbench, "-T", str(whole_s), "-l", "--log-prefix", str(work / "latencies"), "postgres"], user=_USER)
     latencies_s: list[float] = []
@@ -83,3 +93,15 @@ def _measure(pgbench: Sequence[str], work: Path, seconds: float) -> Result:
         latencies_s += [int(line.split()[2]) / 1e6 for line in log.read_text().splitlines()]
         log.unlink()
     return result_of(latencies_s, whole_s)
+
+
+def _in_bulk(psql: Sequence[str], script: Path, size: Size) -> Result:
+    """Insert each batch of events in one transaction. As in replicad, an id that the table has is left out."""
+    with script.open("w") as file:
+        for batch in in_batches(new_events(size.events)):
+            rows = [(each.id, *(each.headers or {}).values(), payload_of(each).decode()) for each in batch]
+            values = ", ".join(map(repr, rows))  # they have no single quotes, so this is SQL
+            file.write(_INSERT_EVENTS % values)
+    began = time.perf_counter()
+    run([*psql, "--set=ON_ERROR_STOP=1", f"--file={script}"], user=_USER)
+    return Result(size.events / (time.perf_counter() - began))

@@ -10,14 +10,19 @@ import contextlib
 import re
 import shutil
 import subprocess
+import time
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 
+from benchmarks.events import in_batches, new_events, payload_of
 from benchmarks.others.system import (
+    CALLERS,
     PAYLOAD,
     BenchmarkError,
-    Measure,
+    Measures,
     Result,
+    Size,
     closed_loop,
     servers,
     wait_until,
@@ -35,7 +40,7 @@ class Redis:
         return "" if shutil.which("redis-server") else "redis-server"
 
     @contextlib.contextmanager
-    def running(self, directory: Path) -> Iterator[Measure]:
+    def running(self, directory: Path) -> Iterator[Measures]:
         ports = free_ports(3)
         commands = []
         for number, port in enumerate(ports, 1):
@@ -45,10 +50,18 @@ class Redis:
             command += ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
             commands.append(command if number == 1 else [*command, "--replicaof", f"127.0.0.1 {ports[0]}"])
         wait = (b"WAITAOF", b"1", b"1") if _version() >= (7, 2) else (b"WAIT", b"1")
-        request = _command(b"XADD", b"log", b"*", b"payload", PAYLOAD) + _command(*wait, b"%d" % _WAIT_MS)
+        waiting = _command(*wait, b"%d" % _WAIT_MS)
+
+        def one_by_one(callers: int, size: Size) -> Result:
+            request = _command(b"XADD", b"log", b"*", b"payload", PAYLOAD) + waiting
+            return event_loop.run(_measure(ports[0], request, callers, size.seconds))
+
         with servers(commands, directory):
             wait_until(lambda: _replicas(ports[0]) == 2, "replication of Redis")
-            yield lambda callers, seconds: event_loop.run(_measure(ports[0], request, callers, seconds))
+            yield {
+                **{(name, "asyncio"): partial(one_by_one, callers) for name, callers in CALLERS.items()},
+                ("W9", "asyncio"): lambda size: event_loop.run(_in_bulk(ports[0], waiting, size.events)),
+            }
 
 
 def _version() -> tuple[int, ...]:
@@ -81,13 +94,7 @@ async def _measure(port: int, request: bytes, callers: int, seconds: float) -> R
 
         async def post() -> None:
             writer.write(request)
-            for _ in range(2):  # the id's length, then the id
-                await reader.readline()
-            answer = await reader.readline()
-            has_two_counts = answer.startswith(b"*")  # WAITAOF: the numbers of local and of remote syncs
-            answers = [await reader.readline(), await reader.readline()] if has_two_counts else [answer]
-            if any(not each.startswith(b":") or int(each[1:]) < 1 for each in answers):
-                raise BenchmarkError(f"Redis did not replicate a message: {answers}")
+            await _read_answers(reader, 1)
 
         return post
 
@@ -96,6 +103,43 @@ async def _measure(port: int, request: bytes, callers: int, seconds: float) -> R
     finally:
         for writer in writers:
             writer.close()
+
+
+async def _in_bulk(port: int, waiting: bytes, count: int) -> Result:
+    """Send each batch of events as a pipeline. A stream does not look for ids that it has."""
+    requests = []
+    for batch in in_batches(new_events(count)):
+        fields = [({"id": each.id, **(each.headers or {})}, payload_of(each)) for each in batch]
+        commands = [
+            _command(
+                b"XADD",
+                b"events",
+                b"*",
+                *(str(text).encode() for pair in named.items() for text in pair),
+                b"payload",
+                payload,
+            )
+            for named, payload in fields
+        ]
+        requests.append((b"".join(commands) + waiting, len(batch)))
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    with contextlib.closing(writer):
+        began = time.perf_counter()
+        for request, added in requests:
+            writer.write(request)
+            await _read_answers(reader, added)
+        return Result(count / (time.perf_counter() - began))
+
+
+async def _read_answers(reader: asyncio.StreamReader, added: int) -> None:
+    """Read the answers to ``added`` XADDs and to the wait for a replica. Raises BenchmarkError."""
+    for _ in range(2 * added):  # the id's length, then the id
+        await reader.readline()
+    answer = await reader.readline()
+    has_two_counts = answer.startswith(b"*")  # WAITAOF: the numbers of local and of remote syncs
+    answers = [await reader.readline(), await reader.readline()] if has_two_counts else [answer]
+    if any(not each.startswith(b":") or int(each[1:]) < 1 for each in answers):
+        raise BenchmarkError(f"Redis did not replicate a message: {answers}")
 
 
 def _command(*words: bytes) -> bytes:

@@ -5,29 +5,38 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
-from benchmarks.others.system import PAYLOAD, Measure, Result, run
+from benchmarks import wrk
+from benchmarks.others.system import CONNECTIONS, PAYLOAD, Measures, Result, Size, run
 
 _BENCH = (sys.executable, "-m", "benchmarks", "--output", "json", "--size", str(len(PAYLOAD)))
 _ROOT = Path(__file__).resolve().parents[2]
+#: The workload of `python -m benchmarks` for each workload and client of the comparison.
+_WORKLOADS = {
+    ("W1", "library"): "W1",
+    ("W1", "gRPC for Python, unary"): "W7",
+    ("W2", "library"): "W2",
+    ("W2", "gRPC for Python, unary"): "W6",
+    **{(name, "wrk"): name for name in CONNECTIONS if wrk.is_installed()},
+    ("W9", "library"): "W9/library",
+    ("W9", "/v1/batch"): "W9/batch",
+}
 
 
-@dataclass
 class Replicad:
-    name: str
-    workloads: Mapping[int, str]  # by the number of callers
+    name = "replicad"
 
     def missing(self) -> str:
         return ""
 
     @contextlib.contextmanager
-    def running(self, directory: Path) -> Iterator[Measure]:
-        def measure(callers: int, seconds: float) -> Result:
-            options = ("--workload", self.workloads[callers], "--seconds", f"{seconds:g}s", "--dir", str(directory))
-            row = json.loads(run([*_BENCH, *options], env={"PYTHONPATH": str(_ROOT)}))
+    def running(self, directory: Path) -> Iterator[Measures]:
+        def measure(workload: str, size: Size) -> Result:
+            options = ("--workload", workload, "--seconds", f"{size.seconds:g}s", "--messages", str(size.events))
+            row = json.loads(run([*_BENCH, *options, "--dir", str(directory)], env={"PYTHONPATH": str(_ROOT)}))
             return Result(row["msg_per_s"], row["p50_ms"], row["p99_ms"])
 
-        yield measure
+        yield {key: partial(measure, workload) for key, workload in _WORKLOADS.items()}

@@ -17,6 +17,8 @@ from typing import Protocol
 START_S = 30.0
 STOP_S = 10.0
 PAYLOAD = b"x" * 100
+CALLERS = {"W1": 1, "W2": 64}  # each has one post in flight
+CONNECTIONS = {"W8/1": 1, "W8/64": 64}
 
 
 class BenchmarkError(Exception):
@@ -25,15 +27,23 @@ class BenchmarkError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The throughput, and percentiles of the time from a post to its answer."""
+    """The throughput, and percentiles of the time from a post to its answer; None in bulk."""
 
     msg_per_s: float
-    p50_ms: float
-    p99_ms: float
+    p50_ms: float | None = None
+    p99_ms: float | None = None
 
 
-#: measure(callers, seconds). Each caller has one post in flight.
-Measure = Callable[[int, float], Result]
+@dataclass(frozen=True, slots=True)
+class Size:
+    """The duration of W1, W2 and W8, and the number of events of W9."""
+
+    seconds: float
+    events: int
+
+
+#: By workload and client: a function that measures it.
+Measures = Mapping[tuple[str, str], Callable[[Size], Result]]
 
 
 class System(Protocol):
@@ -44,7 +54,7 @@ class System(Protocol):
     def missing(self) -> str:
         """Return the Debian packages that it needs and that are not installed; "" if there are none."""
 
-    def running(self, directory: Path) -> AbstractContextManager[Measure]:
+    def running(self, directory: Path) -> AbstractContextManager[Measures]:
         """Run three nodes with their data in ``directory`` until the context ends."""
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
+from benchmarks import wrk
 from replicad.dev import DevCluster, load
 from tests.support.commandline import CommandLine, lines_from
 from tests.support.waiting import PATIENCE_S
@@ -13,13 +14,16 @@ SMALL = ("--seconds", "200ms", "--messages", "2000", "--missed", "2000")
 
 
 def test_every_workload_prints_a_result_and_cleans_up(tmp_path: Path) -> None:
-    lines = CommandLine({}, module="benchmarks").objects(*SMALL, "--size", "100", "--dir", str(tmp_path))
-    assert [line["workload"] for line in lines] == ["W1", "W2", "W3", "W4", "W5", "W6", "W7"]
+    names = ["W1", "W2", "W3", "W4", "W5", "W6", "W7", *["W8/64"] * wrk.is_installed(), "W9/library", "W9/batch"]
+    chosen = [f"--workload={name}" for name in names]
+    lines = CommandLine({}, module="benchmarks").objects(*SMALL, *chosen, "--size", "100", "--dir", str(tmp_path))
+    assert [line["workload"] for line in lines] == names
+    assert [line["messages"] for line in lines[-2:]] == [2000, 2000]
     for line in lines:
-        assert line["size"] == 100
+        assert line["size"] == (300 if line["workload"].startswith("W9") else 100)
         assert line["msg_per_s"] > 0
         assert set(line["rss_mib"]) == {"node-1", "node-2", "node-3"}
-        waited_for = line["workload"] in ("W1", "W2", "W6", "W7")
+        waited_for = line["workload"] in ("W1", "W2", "W6", "W7", "W8/64")
         assert (line["p50_ms"] is not None) is waited_for
         if waited_for:
             assert 0 < line["p50_ms"] <= line["p99_ms"]

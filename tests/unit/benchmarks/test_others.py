@@ -17,6 +17,7 @@ from benchmarks.others.__main__ import OTHERS, table
 from benchmarks.others.system import (
     BenchmarkError,
     Result,
+    Size,
     System,
     closed_loop,
     result_of,
@@ -50,18 +51,19 @@ async def test_each_caller_has_one_post_in_flight_and_warm_up_is_excluded() -> N
 
     found = await closed_loop([post] * 3, 0.2)
     assert most == 3
-    assert found.p50_ms >= 2.0
+    assert (found.p50_ms or 0) >= 2.0
     assert 0 < found.msg_per_s * 0.2 < done
 
 
 def test_the_table_has_medians_and_the_ratio_to_replicad() -> None:
     ours = [Result(rate, 1.0, 2.0) for rate in (900.0, 1000.0, 1200.0)]
     theirs = [Result(rate, 4.0, 8.0) for rate in (100.0, 500.0, 9000.0)]
-    results = {(name, w): rows for w in ("W1", "W2") for name, rows in (("replicad", ours), ("etcd", theirs))}
-    lines = [line.split() for line in table(results).splitlines()]
-    assert lines[1] == ["W1", "replicad", "1000", "1.00", "2.00", "1.00"]
-    assert lines[2] == ["W1", "etcd", "500", "4.00", "8.00", "0.50"]
-    assert [line[0] for line in lines[3:]] == ["W2", "W2"]
+    results = {(w, name, "C"): rows for name, rows in (("replicad", ours), ("etcd", theirs)) for w in ("W1", "W2")}
+    lines = [line.split() for line in table(results | {("W9", "Redis", "C"): [Result(7.0)]}).splitlines()]
+    assert lines[1] == ["W1", "replicad", "C", "1000", "1.00", "2.00", "1.00"]
+    assert lines[2] == ["W1", "etcd", "C", "500", "4.00", "8.00", "0.50"]
+    assert [line[0] for line in lines[3:5]] == ["W2", "W2"]
+    assert lines[5] == ["W9", "Redis", "C", "7", "-", "-", "1.00"]
 
 
 def test_a_failed_command_is_reported_with_its_last_line() -> None:
@@ -92,8 +94,9 @@ def test_each_installed_system_can_be_measured(system: System, monkeypatch: pyte
     monkeypatch.setattr(sys.modules[type(system).__module__], "free_ports", ports.free_ports)
     with (
         tempfile.TemporaryDirectory() as directory,
-        system.running(Path(directory)) as measure,
+        system.running(Path(directory)) as measures,
     ):  # only root can enter pytest's directory
-        found = measure(8, 0.5)
-    assert found.msg_per_s > 0
-    assert 0 < found.p50_ms <= found.p99_ms
+        results = {workload: measure(Size(0.5, 2500)) for (workload, _), measure in measures.items()}
+    for workload, found in results.items():
+        assert found.msg_per_s > 0
+        assert workload == "W9" or 0 < (found.p50_ms or 0) <= (found.p99_ms or 0)

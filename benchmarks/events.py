@@ -1,0 +1,82 @@
+"""W9: events that look like those of an audit log, posted in bulk."""
+
+from __future__ import annotations
+
+import json
+import random
+import uuid
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPConnection
+from time import perf_counter, time
+
+from benchmarks.workloads import CONCERN, PER_FRAME_S, WARM_UP_PART, Measured
+from replicad.client import AsyncClient, NewMessage, Posted
+from replicad.errors import OperatorError
+
+EVENT_BYTES = 300  # about
+BATCH_EVENTS = 1000  # in one HTTP request, or one transaction of another system
+CONNECTIONS = 4  # of the sender to the gateway
+
+_BATCH = "/v1/batch?id=/id&header=verb:/verb&header=user:/user"
+_VERBS = ("get", "list", "create", "update", "delete")
+
+
+def new_events(count: int) -> list[NewMessage]:
+    """Return events with random UUIDs as ids, and the headers verb and user. A few users cause most of them."""
+    rng, events = random.Random(), []
+    for _ in range(count):
+        event_id = str(uuid.UUID(int=rng.getrandbits(128), version=4))
+        headers = {"verb": rng.choice(_VERBS), "user": f"user-{int(rng.paretovariate(1)) % 5000}"}
+        fields = {
+            "id": event_id,
+            "time": time(),
+            **headers,
+            "stage": "complete",
+            "uri": f"/api/v1/namespaces/team-{rng.randrange(40)}/orders/{rng.randrange(10**6)}",
+            "agent": "shopctl/1.34 (linux/amd64)",
+            "ip": f"10.1.{rng.randrange(8)}.{rng.randrange(250)}",
+            "status": rng.choice((403, 404)) if rng.random() < 1 / 16 else 200,
+            "decision": "allow",
+        }
+        events.append(NewMessage(json.dumps(fields).encode(), event_id, headers))
+    return events
+
+
+def in_batches(events: Sequence[NewMessage]) -> list[Sequence[NewMessage]]:
+    return [events[at : at + BATCH_EVENTS] for at in range(0, len(events), BATCH_EVENTS)]
+
+
+def payload_of(event: NewMessage) -> bytes:
+    assert isinstance(event.payload, bytes)
+    return event.payload
+
+
+async def through_the_library(client: AsyncClient, count: int, *, warm_up: bool = True) -> Measured:
+    """Post new events with ``post_many``."""
+    if warm_up:
+        await through_the_library(client, count // WARM_UP_PART, warm_up=False)
+    events, posted, began = new_events(count), 0, perf_counter()
+    async for results in client.post_many(events, write_concern=CONCERN, timeout_s=PER_FRAME_S):
+        posted += sum(isinstance(each, Posted) for each in results)
+    return Measured(posted, perf_counter() - began)
+
+
+def through_the_gateway(address: str, token: str, count: int, *, warm_up: bool = True) -> Measured:
+    """Post new events as JSON lines. Raises OperatorError if a request fails."""
+
+    def post(body: bytes) -> int:
+        connection = HTTPConnection(address, timeout=PER_FRAME_S)
+        connection.request("POST", _BATCH, body, {"Authorization": f"Bearer {token}"})
+        answer = json.load(connection.getresponse())
+        connection.close()
+        if "records" not in answer:
+            raise OperatorError(f"the gateway has refused a batch: {answer['detail']}")
+        return int(answer["records"] - answer["duplicates"])
+
+    if warm_up:
+        through_the_gateway(address, token, count // WARM_UP_PART, warm_up=False)
+    bodies = [b"\n".join(map(payload_of, batch)) for batch in in_batches(new_events(count))]
+    began = perf_counter()
+    with ThreadPoolExecutor(CONNECTIONS) as threads:
+        return Measured(sum(threads.map(post, bodies)), perf_counter() - began)
