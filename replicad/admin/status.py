@@ -205,8 +205,8 @@ class Row:
         if self.own and self.own.quarantined:
             records = "1 record" if self.own.quarantined == 1 else f"{self.own.quarantined} records"
             quarantined = f"{records} in quarantine; on {self.name}'s host, run: replicad-cli quarantine list"
-        # The master repeats a node's own reason for a refusal.
-        reported = "" if seen in own else f"the master reports: {seen}"
+        # The master repeats a node's own reason for a refusal, and may fail to call it as this host does.
+        reported = "" if seen in own or seen in self.error else f"the master reports: {seen}"
         partial = "partial: does not count until it is in sync" if self.partial else ""
         links = f"no connection to {', '.join(self.links_down)}" if self.links_down else ""
         problems = [each.text for each in self.problems if each.reason != Reason.LINK_DOWN]  # ``links`` is more recent
