@@ -7,7 +7,7 @@
 #
 # A reload (systemctl reload replicad, or SIGHUP) applies changes of all keys that have a default, except these, which
 # need a restart, as do the required keys: limits.payload, limits.sockets, limits.disk_reserve, timeouts.idle_connection,
-# reflection, nodes[].mutual_address, nodes[].voter. A reload also applies changes of the nodes' public keys.
+# reflection, search.words, nodes[].mutual_address, nodes[].voter. A reload also applies changes of the nodes' public keys.
 #
 # Lines with a # and no space after it are for TLS or tokens. Remove the # to use them.
 
@@ -178,6 +178,12 @@ metrics:
   # HOST:PORT to listen on; each node of a host needs its own port. On a loopback address the port has plain HTTP and needs
   # no token. On another address it has TLS with the node's certificate, and /metrics needs the role monitor.
   listen: 127.0.0.1:9469
+
+# The search index, in the directory search of data_dir.
+search:
+  # Whether it has the words of payloads. Without them it is much smaller, and a search for a text reads all records that
+  # match its other filters. Default: true.
+  words: true
 
 # The daemon's own log, on standard error. Each event is one line.
 log:

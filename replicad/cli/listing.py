@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import math
+import sys
+import time
 from collections.abc import Callable
-from contextlib import aclosing
+from contextlib import aclosing, closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +16,7 @@ import click
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run
 from replicad.cli.errors import service_failure
 from replicad.cli.options import (
+    FORMATS,
     Session,
     common_options,
     count,
@@ -25,6 +30,7 @@ from replicad.cli.options import (
 from replicad.cli.output import Output
 from replicad.errors import Unavailable
 from replicad.log.limits import LEVELS
+from replicad.wire.csv_text import CSV_HEAD, record_csv
 
 FIELDS_HELP = """\
 Text output in a pipe has one record per line. The fields are separated by
@@ -38,8 +44,27 @@ JSON fields: offset, epoch, time, id, author, headers, committed, encrypted,
   decrypted, payload (base64), text (only if the payload is UTF-8).
 Encrypted payloads are decrypted if a matching key is available. Otherwise
   text output shows "(encrypted)" and the ciphertext."""
+PROGRESS_S = 0.5  # a search shows its progress after this time
 FROM_AND_LAST_ERROR = "--from and --last both set the first record: omit one of them."
 KEY_FILE_HELP = "File with keys to decrypt payloads.  [default: FERNET_KEY, else REPLICAD_FERNET_KEY_FILE]"
+
+
+class _Progress:
+    """A line on standard error that shows how far a long search is."""
+
+    def __init__(self, *, is_shown: bool) -> None:
+        self._from, self._text = time.monotonic() + PROGRESS_S if is_shown else math.inf, ""
+
+    def show(self, part: float) -> None:
+        if time.monotonic() >= self._from:
+            self._text = f"searching: {part:.0%} of the records"
+            print(f"\r{self._text}", end="", file=sys.stderr, flush=True)
+
+    def close(self) -> None:
+        """Remove the line, until the next progress."""
+        if self._text:
+            print(f"\r{' ' * len(self._text)}\r", end="", file=sys.stderr, flush=True)
+            self._text = ""
 
 
 def filter_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -48,6 +73,12 @@ def filter_options(command: Callable[..., None]) -> Callable[..., None]:
         click.option("--id", metavar="ID", help="Print only the record with this id."),
         click.option("--author", metavar="NAME", help="Print only records that this principal posted."),
         header_option("Print only records with this header; can be repeated."),
+        click.option(
+            "--text",
+            multiple=True,
+            metavar="TEXT",
+            help="Print only records whose payload has this text as whole words, in any ASCII case; can be repeated.",
+        ),
         click.option(
             "--since",
             type=timestamp,
@@ -71,6 +102,9 @@ def filter_options(command: Callable[..., None]) -> Callable[..., None]:
     epilog=epilog(
         FIELDS_HELP,
         """\
+CSV is for spreadsheets, and is not exact: text that could be a formula gets
+  an apostrophe, and a cell is cut at 32,000 characters.""",
+        """\
 Examples:
   # Show the last 10 records
   replicad-cli list -n 10
@@ -93,6 +127,12 @@ Examples:
   # Show the orders that the principal "billing" posted
   replicad-cli list --author billing --header kind=order
 
+  # Show the last 20 times that anna touched an order in 30 days
+  replicad-cli list --text order/4711 --header actor=anna --since 30d -n 20
+
+  # Save all failed logins for a spreadsheet
+  replicad-cli list --text "login failed" --output csv >logins.csv
+
   # Print only the payloads
   replicad-cli list --output json | jq -r .text""",
     ),
@@ -106,6 +146,8 @@ Examples:
     metavar="N",
     help="Offset of the first record.",
 )
+@click.option("--before", "before_offset", type=offset, metavar="N", help="Print only records below this offset.")
+@click.option("--newest-first", is_flag=True, help="Begin with the newest record.")
 @click.option("-n", "--last", type=count, metavar="N", help="Print only the last N records.")
 @click.option("--limit", type=count, metavar="N", help="Print at most N records.")
 @click.option(
@@ -118,9 +160,10 @@ Examples:
 )
 @click.option("--min-offset", type=offset, metavar="N", help="Wait until the node has the record at this offset.")
 @filter_options
+@click.option("--scan", is_flag=True, help="Read all records instead of using the search index; much slower.")
 @key_file_option(KEY_FILE_HELP)
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")
-@common_options
+@partial(common_options, formats=(*FORMATS, "csv"))
 @click.pass_obj
 def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **wanted: Any) -> None:
     """Print records of the log.
@@ -135,10 +178,21 @@ def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **w
 
     async def work() -> None:
         client = make_client(session, timeout_s=timeout_s, encryption=encryption)
-        async with client, aclosing(client.list_batches(**wanted)) as batches:  # also if the output is closed
-            async for records in batches:
-                output.records(records, flush=output.terminal)
+        head = CSV_HEAD if session.csv else ""  # after the first answer, so that an error leaves no output
+        with closing(_Progress(is_shown=not session.json and sys.stderr.isatty())) as progress:
+            batches = client.list_batches(**wanted, progress=progress.show)
+            async with client, aclosing(batches):  # also if the output is closed
+                async for records in batches:
+                    progress.close()
+                    if session.csv:
+                        output.write(head + "".join(map(record_csv, records)), flush=output.terminal)
+                        head = ""
+                    else:
+                        output.records(records, flush=output.terminal)
+        output.write(head)
 
+    if session.csv:
+        output.as_utf8()
     min_offset = wanted["min_offset"]
     try:
         run(work())

@@ -48,6 +48,7 @@ class Session:
 
     addresses: list[str] = field(default_factory=list)  # empty: use REPLICAD_ADDRESS, or the default
     json: bool = False
+    csv: bool = False  # only `list` has this format
     ca: str | None = None  # None: use the environment
     certificate: str | None = None
     key: str | None = None
@@ -59,14 +60,15 @@ def _add_addresses(ctx: click.Context, _: click.Parameter, values: tuple[str, ..
 
 def _set_output(ctx: click.Context, _: click.Parameter, value: str | None) -> None:
     if value is not None:
-        ctx.ensure_object(Session).json = value == "json"
+        session = ctx.ensure_object(Session)
+        session.json, session.csv = value == "json", value == "csv"
 
 
-def output_option(function: _Function) -> _Function:
+def output_option(function: _Function, formats: Sequence[str] = FORMATS) -> _Function:
     """Add --output."""
     return click.option(
         "--output",
-        type=click.Choice(FORMATS),
+        type=click.Choice(formats),
         callback=_set_output,
         expose_value=False,
         is_eager=True,
@@ -93,13 +95,17 @@ def _set_file(ctx: click.Context, parameter: click.Parameter, value: str | None)
 
 
 def common_options(
-    function: _Function, *, address: str = f"REPLICAD_ADDRESS, else {DEFAULT_ADDRESS}", ca: str = "no TLS"
+    function: _Function,
+    *,
+    address: str = f"REPLICAD_ADDRESS, else {DEFAULT_ADDRESS}",
+    ca: str = "no TLS",
+    formats: Sequence[str] = FORMATS,
 ) -> _Function:
     """Add the options of all commands that connect to nodes.
 
     ``address`` describes the default of --address, ``ca`` that of --ca without REPLICAD_CA.
     """
-    function = output_option(function)
+    function = output_option(function, formats)
     for name, help_text in (
         ("key", "Private key of the client certificate.  [default: REPLICAD_KEY]"),
         ("certificate", "Client certificate, for nodes' mutual_address.  [default: REPLICAD_CERTIFICATE]"),

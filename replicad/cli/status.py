@@ -18,6 +18,7 @@ from replicad.client import Status
 from replicad.errors import ExitCode
 
 MIB = 1 << 20
+UNINDEXED_RECORDS = 100_000  # take a search about a second
 SHORT_ROOT = 12  # hex digits: enough to see that two roots differ
 
 
@@ -43,7 +44,7 @@ JSON fields, one object per node: cluster, node, address, reachable, error,
   voter, version, uptime_ms, master, commit_quorum, certificate_expires_ms,
   damage, missing_keys, quarantined (records), scrubbed_ms, detail, note,
   failover, spare, changes, heard_ms, log_id, origin, priority, partial,
-  links_down,
+  links_down, indexed (records in the search index),
   successor, problems (reasons), condition, in_sync, can_restart, can_remove;
   null if unknown.
   Each object also has verdict, with condition, reason, summary and remedy.""",
@@ -76,6 +77,7 @@ def command(session: Session, timeout_s: float) -> None:
                 show_json(rows, await maintenance_of(client.status, rows), output)
             else:
                 show_table(rows, output)
+                output.write(_index_text(rows))
                 output.write(_verdict_text(verdict_of(rows), output))
                 output.write(f"failover: {escape_text(failover_text(rows))}\n")
         return verdict_of(rows)
@@ -125,6 +127,16 @@ def show_table(rows: Sequence[Row], output: Output) -> None:
         output.write(_terminal_text(rows, output, width=shutil.get_terminal_size().columns))
     else:
         output.write(columns_text([tuple(_COLUMNS), *map(_cells, rows)]))
+
+
+def _index_text(rows: Sequence[Row]) -> str:
+    """Return a line about the search indexes that lack so many records that searches are slow; else ""."""
+    behind = [
+        f"{escape_text(own.node)} {100 * own.indexed // own.commit_size} %"
+        for own in (row.own for row in rows)
+        if own and own.indexed is not None and own.commit_size - own.indexed > UNINDEXED_RECORDS
+    ]
+    return f"search index: {', '.join(behind)}; searches are complete, but slower\n" if behind else ""
 
 
 def _verdict_text(verdict: Verdict, output: Output) -> str:
@@ -177,7 +189,7 @@ def _cells(row: Row) -> tuple[str, ...]:
 _OWN_FIELDS = (
     *("cluster", "state", "epoch", "size", "commit_size", "rss_bytes", "version", "uptime_ms", "master"),
     *("commit_quorum", "damage", "missing_keys", "quarantined", "detail", "spare", "changes", "heard_ms"),
-    *("failover", "successor"),
+    *("failover", "successor", "indexed"),
 )
 
 

@@ -31,7 +31,7 @@ from replicad.client.post.messages import (
     reject_single_message,
 )
 from replicad.client.post.poster import Poster
-from replicad.client.reading import list_or_tail, record_at
+from replicad.client.reading import OnProgress, list_or_tail, record_at
 from replicad.client.retry import Route
 from replicad.client.settings import (
     checked_address,
@@ -57,7 +57,7 @@ from replicad.client.types import (
 )
 from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
-from replicad.log.limits import LEVELS, MAX_PAYLOAD_BYTES, MAX_UINT32
+from replicad.log.limits import LEVELS, MAX_INT64, MAX_PAYLOAD_BYTES, MAX_UINT32
 from replicad.log.parsing import parse_peer
 from replicad.log.policy import parse_policy
 from replicad.log.record import decode_headers
@@ -316,6 +316,9 @@ class AsyncClient:
         limit: int | None = None,
         level: str = "committed",
         min_offset: int | None = None,
+        before_offset: int | None = None,
+        newest_first: bool = False,
+        scan: bool = False,
         **filters: Unpack[Filters],
     ) -> AsyncGenerator[Record, None]:
         """Read records in order, up to the end of the log.
@@ -332,8 +335,13 @@ class AsyncClient:
           "linearizable": as "committed", and includes everything committed before the call.
         * **min_offset** - Wait until the node has the record at this offset. Use the offset of your own post to read it
           from any node.
+        * **before_offset** - Only records below this offset.
+        * **newest_first** - Begin at the end, or below ``before_offset``, and go down to ``from_offset``.
+        * **scan** - Read all records instead of using the node's search index. Much slower.
         * **id**, **author** - Only records with this id, or of this author.
         * **headers** - Only records that have all these headers, with exactly these values.
+        * **text** - Only records whose payload contains this text as whole words, in any ASCII case; or each of several
+          texts. An encrypted payload has no words.
         * **since**, **until** - Only records from this time on, and before this time: a datetime with a time zone.
         * **include_system** - False omits replicad's own records, whose ids begin with "replicad:".
 
@@ -347,7 +355,17 @@ class AsyncClient:
         all nodes, the Unavailable has in ``offset`` where to continue.
         """
         return _flatten(
-            self.list_batches(from_offset, last=last, limit=limit, level=level, min_offset=min_offset, **filters)
+            self.list_batches(
+                from_offset,
+                last=last,
+                limit=limit,
+                level=level,
+                min_offset=min_offset,
+                before_offset=before_offset,
+                newest_first=newest_first,
+                scan=scan,
+                **filters,
+            )
         )
 
     def list_batches(
@@ -358,17 +376,29 @@ class AsyncClient:
         limit: int | None = None,
         level: str = "committed",
         min_offset: int | None = None,
+        before_offset: int | None = None,
+        newest_first: bool = False,
+        scan: bool = False,
+        progress: OnProgress = lambda _: None,
         **filters: Unpack[Filters],
     ) -> RecordBatches:
-        """Read records as :meth:`list` does, but yield lists of them, which is faster."""
+        """Read records as :meth:`list` does, but yield lists of them, which is faster.
+
+        During a search, ``progress`` is called with the part that is done, from 0 to 1.
+        """
         wanted = Range(
             checked_number("from_offset", from_offset),
             checked_level(level, LEVELS),
             Filter.of(**filters),
             limit=checked_number("limit", limit),
             min_offset=checked_number("min_offset", min_offset),
+            end=MAX_INT64 if before_offset is None else checked_number("before_offset", before_offset),
+            newest_first=newest_first,
+            scan=scan,
         )
-        return self._decrypted(list_or_tail(self._nodes, wanted, last=checked_last(last, from_offset)))
+        return self._decrypted(
+            list_or_tail(self._nodes, wanted, last=checked_last(last, from_offset), progress=progress)
+        )
 
     def tail(
         self, from_offset: int = 0, *, last: int | None = None, level: str = "committed", **filters: Unpack[Filters]
@@ -381,7 +411,8 @@ class AsyncClient:
         * **last** - Start this many records before the end of the log, instead of ``from_offset``. 0 reads only new
           records.
         * **level** - "committed" or "local", as for :meth:`list`.
-        * **id**, **author**, **headers**, **since**, **until**, **include_system** - Filters, as for :meth:`list`.
+        * **id**, **author**, **headers**, **text**, **since**, **until**, **include_system** - Filters, as for
+          :meth:`list`.
 
         If a node fails, the client continues with another one. It never skips or repeats a record.
 

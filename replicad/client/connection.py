@@ -49,6 +49,7 @@ POST: Final = "/replicad.v1.Log/Post"
 PUBLIC_POST_STREAM: Final = "/replicad.v1.Log/PostStream"
 LIST: Final = "/replicad.v1.Log/List"
 TAIL: Final = "/replicad.v1.Log/Tail"
+HISTOGRAM: Final = "/replicad.v1.Log/Histogram"
 OUTCOME: Final = "/replicad.v1.Log/Outcome"
 RECEIPT: Final = "/replicad.v1.Log/Receipt"
 CHECKPOINT: Final = "/replicad.v1.Log/Checkpoint"
@@ -324,6 +325,8 @@ def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
         status is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in text
     ):  # gRPC's limit on the size of a message
         return TooLarge(text)
+    if status is grpc.StatusCode.UNIMPLEMENTED:
+        text += "; it runs an older release of replicad, or is another program"
     if status not in _BY_STATUS and _FROM_PROXY.search(text):
         return Unavailable(f"{text}; if a proxy has ended the call, see its log")
     return _BY_STATUS.get(status, InternalError)(text)

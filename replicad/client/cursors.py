@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
+from itertools import pairwise
 
 from replicad.client.connection import LIST, LIST_STORED, TAIL, TAIL_STORED
 from replicad.client.types import Record
@@ -31,10 +32,12 @@ class Range:
     min_offset: int | None = None
     end: int = MAX_INT64  # the offset after the last one
     follow: bool = False  # wait for new records
+    newest_first: bool = False  # from ``end`` down to ``from_offset``
+    scan: bool = False  # without the search index
 
 
 class Cursor(ABC):
-    """Returns the records of a range in order, each once.
+    """Returns the records of a range in its order, each once.
 
     It applies the filter itself, too, because a node ignores a condition that its release does not know.
     """
@@ -78,7 +81,7 @@ class Cursor(ABC):
                 self.left -= len(records)
             if records:
                 taken.append(records)
-        if self.next_offset > before:
+        if self.next_offset != before:
             self.damage = None
         self.waits_forever = wanted.follow
         return taken
@@ -143,13 +146,16 @@ class Search(Cursor):
     def __init__(self, wanted: Range) -> None:
         super().__init__(wanted)
         self.method, self.response = (TAIL, public.TailResponse) if wanted.follow else (LIST, public.ListResponse)
+        self._is_exact = True  # the node applies the whole filter; release 0.3 ignores texts
 
     def request(self) -> bytes:
         wanted, level = self.wanted, LEVEL_NUMBERS[self.wanted.level]
         kind = public.TailRequest if wanted.follow else public.ListRequest
         request = kind(from_offset=self.next_offset, level=level, filter=wanted.filter.encode())
         if isinstance(request, public.ListRequest):
-            request.limit = min(self.left or PAGE_RECORDS, PAGE_RECORDS)
+            request.limit = min(self.left, PAGE_RECORDS) if self.left and self._is_exact else PAGE_RECORDS
+            request.scan = wanted.scan
+            request.before_offset = wanted.end
             if wanted.min_offset is not None:
                 request.min_offset = wanted.min_offset
         return request.SerializeToString()
@@ -162,4 +168,41 @@ class Search(Cursor):
         self._check_next(page.next_offset, may_skip=True)
         self.next_offset = page.next_offset
         self._has_more = isinstance(page, public.TailResponse) or page.has_more
+        self._is_exact = isinstance(page, public.ListResponse) and page.HasField("size")
         return [list(map(record_of, page.records))]
+
+
+class SearchBackwards(Search):
+    """Reads pages newest first. ``next_offset`` is the lowest offset that is processed."""
+
+    def __init__(self, wanted: Range) -> None:
+        super().__init__(wanted)
+        self.next_offset = wanted.end
+
+    @property
+    def is_done(self) -> bool:
+        return self.left == 0 or self.next_offset <= self.wanted.from_offset
+
+    def request(self) -> bytes:
+        request = public.ListRequest.FromString(super().request())
+        request.from_offset, request.before_offset, request.newest_first = (
+            self.wanted.from_offset,
+            self.next_offset,
+            True,
+        )
+        return request.SerializeToString()
+
+    def _advance(self, data: bytes) -> list[list[Record]]:
+        page = parse_peer(public.ListResponse, data)
+        require_search(page)
+        bounds = [self.next_offset, *(record.offset for record in page.records)]
+        if any(later <= earlier for later, earlier in pairwise(bounds)) or page.next_offset > bounds[-1]:
+            raise PeerError("gap", f"the node sent records that are not in order below offset {self.next_offset}")
+        self.next_offset = page.next_offset
+        return [list(map(record_of, page.records))]
+
+
+def require_search(page: public.ListResponse) -> None:
+    """Raise Unavailable if the node has ignored the fields of a request that are new in release 0.4."""
+    if not page.HasField("size"):
+        raise Unavailable("the node runs release 0.3, which cannot search this way; upgrade the nodes")

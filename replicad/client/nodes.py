@@ -23,7 +23,7 @@ from replicad.client.connection import (
     first_ready,
     read_response,
 )
-from replicad.client.cursors import Cursor
+from replicad.client.cursors import Cursor, require_search
 from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import RecordBatches
 from replicad.errors import Applied, InternalError, OutcomeUnknown, RateLimited, ServiceError, Unavailable
@@ -127,13 +127,18 @@ class Nodes:
         """Return a page of records, from a node that is in sync if there is one. Raises ServiceError, PeerError."""
         answered = ""
 
-        async def attempt(connection: Connection, left_s: float) -> bytes:
+        async def attempt(connection: Connection, left_s: float) -> pb.ListResponse:
             nonlocal answered
             answered = connection.address
-            return await self._query_at(connection, LIST, request.SerializeToString(), token, left_s)
+            page = parse_peer(
+                pb.ListResponse, await self._query_at(connection, LIST, request.SerializeToString(), token, left_s)
+            )
+            if request.filter.text or request.newest_first or request.HasField("before_offset"):
+                require_search(page)
+            return page
 
         while True:
-            page = parse_peer(pb.ListResponse, await self.retry(attempt))
+            page = await self.retry(attempt)
             if request.level == pb.LEVEL_LOCAL or not self._stale.leave(answered, is_stale=page.stale):
                 return page
 

@@ -3,46 +3,74 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from contextlib import aclosing
 from dataclasses import replace
 
 from replicad.client.connection import STATUS
-from replicad.client.cursors import Range, Scan, Search
+from replicad.client.cursors import Range, Scan, Search, SearchBackwards
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.types import Record, RecordBatches
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer
+from replicad.v1 import log_pb2 as public
 from replicad.wire.filters import ALL_RECORDS
 from replicad.wire.v1 import log_pb2
 
-FIRST_WINDOW = 1024  # the search for the last matches starts with this many records at the end of the log
+#: Called with the part of a search that is done, from 0 to 1.
+OnProgress = Callable[[float], None]
 
 
 async def list_or_tail(
-    nodes: Nodes, wanted: Range, *, last: int | None = None, waits: OnOutage = lambda _: None
+    nodes: Nodes,
+    wanted: Range,
+    *,
+    last: int | None = None,
+    waits: OnOutage = lambda _: None,
+    progress: OnProgress = lambda _: None,
 ) -> RecordBatches:
     """Yield the records, from ``wanted.from_offset`` or from the ``last`` ones on. Raises ServiceError, PeerError."""
     if last is not None or (_is_search(wanted) and not wanted.follow):
         size = await _size(nodes, wanted)
         # A node that is behind waits for these records, and a search ends even if posts are faster than it.
-        known = replace(wanted, min_offset=size - 1 if size else None, end=size, follow=False)
-        if last is None:
-            wanted = known
+        known = replace(wanted, min_offset=size - 1 if size else None, end=min(size, wanted.end), follow=False)
+        limit = min(each for each in (last, wanted.limit, MAX_INT64) if each is not None)
+        if last is None or wanted.newest_first:
+            wanted = replace(known, limit=limit)
         elif wanted.filter == ALL_RECORDS:
-            limit = last if wanted.limit is None else min(last, wanted.limit)
-            wanted = replace(wanted, from_offset=max(0, size - last))
+            wanted = replace(wanted, from_offset=max(0, known.end - last))
             wanted = wanted if wanted.follow else replace(wanted, limit=limit, min_offset=known.min_offset)
         else:
-            if records := (await _last_matches(nodes, known, last))[: wanted.limit]:
+            if records := (await _last(nodes, known, last, progress))[:limit]:
                 yield records
             if not wanted.follow:
                 return
             wanted = replace(wanted, from_offset=size)
-    cursor = Search(wanted) if _is_search(wanted) else Scan(wanted)
+    async with aclosing(_read(nodes, wanted, waits, progress)) as batches:
+        async for records in batches:
+            yield records
+
+
+async def _last(nodes: Nodes, wanted: Range, count: int, progress: OnProgress) -> list[Record]:
+    """Return the last matches, the oldest first. A node of release 0.3 can search only from the beginning."""
+    backwards = (await nodes.page(public.ListRequest(from_offset=MAX_INT64, level=public.LEVEL_LOCAL))).HasField("size")
+    found = deque[Record](maxlen=count)
+    async for records in _read(
+        nodes, replace(wanted, newest_first=backwards, limit=count if backwards else None), lambda _: None, progress
+    ):
+        found.extend(records)
+    return list(found)[:: -1 if backwards else 1]
+
+
+async def _read(nodes: Nodes, wanted: Range, waits: OnOutage, progress: OnProgress) -> RecordBatches:
+    cursor = (SearchBackwards if wanted.newest_first else Search if _is_search(wanted) else Scan)(wanted)
+    first = cursor.next_offset
     async with aclosing(nodes.read(cursor, waits=waits)) as batches:
         async for records in batches:
             if records:
                 yield records
+            if wanted.from_offset < wanted.end < MAX_INT64:
+                progress(min(1, abs(cursor.next_offset - first) / (wanted.end - wanted.from_offset)))
 
 
 async def record_at(nodes: Nodes, offset: int | None) -> Record | None:
@@ -57,7 +85,8 @@ async def record_at(nodes: Nodes, offset: int | None) -> Record | None:
 def _is_search(wanted: Range) -> bool:
     """Return whether the node must filter: a scan would download many records that do not match."""
     match = wanted.filter
-    return bool(match.id or match.author or match.headers or (match.has_times and wanted.follow))
+    has_values = match.id or match.author or match.headers or match.texts
+    return bool(has_values or wanted.newest_first or (match.has_times and (wanted.follow or wanted.scan)))
 
 
 async def _size(nodes: Nodes, wanted: Range) -> int:
@@ -69,17 +98,3 @@ async def _size(nodes: Nodes, wanted: Range) -> int:
     if wanted.level == "local":
         return parse_peer(log_pb2.StatusResponse, await nodes.query(STATUS, b"")).size
     return cursor.commit_size
-
-
-async def _last_matches(nodes: Nodes, wanted: Range, count: int) -> list[Record]:
-    """Return the last ``count`` matches before ``wanted.end``. Searches backwards in growing windows."""
-    found: list[Record] = []
-    end, width = wanted.end, max(FIRST_WINDOW, count)
-    while end and len(found) < count:
-        window = replace(wanted, from_offset=max(0, end - width), end=end, limit=None)
-        newest = deque[Record](maxlen=count - len(found))
-        async for records in nodes.read(Search(window) if _is_search(window) else Scan(window)):
-            newest += records
-        found[:0] = newest
-        end, width = window.from_offset, 4 * width
-    return found

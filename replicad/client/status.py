@@ -13,7 +13,7 @@ def status_of(response: bytes) -> Status:
     """Return the status in a StatusResponse. Raises PeerError."""
     message = parse_peer(log_pb2.StatusResponse, response)
     same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields}
-    same |= {name: None for name in ("spare", "heard_ms", "obstacle") if not message.HasField(name)}
+    same |= {name: None for name in ("spare", "heard_ms", "obstacle", "indexed") if not message.HasField(name)}
     same["nodes"] = tuple(map(_node_status, message.nodes))
     same["not_upgraded"] = tuple(message.not_upgraded)
     same["problems"] = tuple(Problem(each.reason, each.text, each.remedy) for each in message.problems)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple, TypedDict
 
@@ -21,6 +21,7 @@ class Filters(TypedDict, total=False):
     id: str | None
     author: str | None
     headers: Mapping[str, str] | None
+    text: str | Sequence[str] | None
     since: datetime | None
     until: datetime | None
     include_system: bool
@@ -137,3 +138,4 @@ class Status(NamedTuple):
     problems: tuple[Problem, ...] = ()  # that the node has found by itself, causes first
     origin: str = ""  # the name of its log in checkpoints; "" until all nodes have run release 0.4
     not_upgraded: tuple[str, ...] = ()  # only from a master without an origin: the nodes that it waits for
+    indexed: int | None = None  # records in its search index; None from release 0.3

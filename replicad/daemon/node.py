@@ -45,6 +45,7 @@ from replicad.node import missing_keys
 from replicad.node.audit.auditor import Auditor
 from replicad.node.damage import Damage
 from replicad.node.fork import ForkMark
+from replicad.node.indexer import Indexer
 from replicad.node.repair import Fetch, repair_and_load, with_remedy
 from replicad.node.runtime import Machine, RoleChange, Runtime, role_of
 from replicad.node.scrub import Scrubber
@@ -56,6 +57,7 @@ from replicad.security.keyring import keyring_of
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, ONE_INSTANCE, check_one_instance
 from replicad.storage.probe import DiskProbe
 from replicad.storage.quarantine import quarantined_records, write_quarantine
+from replicad.storage.search import SearchIndex
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store, StoreState
 from replicad.transport import tls
@@ -202,6 +204,7 @@ class Node:
             fetch=_same_log_fetcher(RepairClient(config, tls=self._tls), store),
             log=_log,
         )
+        self._index = SearchIndex(Path(config.data_dir), store, words=config.search.words)
         self._audit = Auditor(
             self._live,
             own_keys=lambda: (self._signer, self._tls.identity if self._tls else None),
@@ -211,6 +214,7 @@ class Node:
         self._server = Server(
             self._live,
             self._runtime,
+            index=self._index,
             node_state=self._node_state,
             signer=lambda: self._signer,
             on_peer=self._on_peer,
@@ -264,7 +268,14 @@ class Node:
         if self._tls is not None:
             running += [self._tls.run(), self._watch_certificate(self._tls)]
         self._tasks = [loop.create_task(part) for part in running]
-        reading = (self._scrubbing.run(), self._watch_space(), self._watch_keys(), self._monitoring.run())
+        indexer = Indexer(self._live, self._runtime, self._index, log=_log)
+        reading = (
+            self._scrubbing.run(),
+            indexer.run(),
+            self._watch_space(),
+            self._watch_keys(),
+            self._monitoring.run(),
+        )
         self._readers = [loop.create_task(part) for part in reading]
         for task in (*self._tasks, *self._readers):
             task.add_done_callback(self._task_ended)
@@ -332,6 +343,7 @@ class Node:
             scrubbed_ms=self._scrubbing.scrubbed_ms,
             missing_keys=self._missing_keys,
             certificate_expires_ms=self._tls.identity.expires_ms if self._tls else 0,
+            indexed=self._index.records,
         )
 
     def _key_id(self) -> str:

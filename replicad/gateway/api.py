@@ -43,7 +43,9 @@ from replicad.gateway.status import status_fields
 from replicad.log.checkpoint import to_base64
 from replicad.process import exposition
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.json_text import record_parts, to_json
+from replicad.wire.csv_text import CSV_HEAD, record_csv
+from replicad.wire.filters import ms_rounded_up
+from replicad.wire.json_text import record_parts, time_text, to_json
 from replicad.wire.public import record_of
 from replicad.wire.records import Record
 
@@ -51,6 +53,8 @@ BODY_TIMEOUT_S = 20.0  # for a body to arrive: the largest payload of 64 MiB at 
 SEND_TIMEOUT_S = 60.0  # for the client to read a response, or a part of a stream
 STATUS_TIMEOUT_S = 3.0  # to verify a token for the status, which must report an outage quickly
 WRITE_BYTES = 64 << 10  # of a response that are encoded and sent at a time
+
+NEXT_OFFSET = "Replicad-Next-Offset"  # the header of a page of CSV after which there may be more records
 
 _RECORD, _RECEIPT = "/v1/records/", "/v1/receipts/"  # an id follows
 _GET = ("GET", "HEAD")
@@ -80,6 +84,7 @@ class Api:
             **dict.fromkeys(SOURCES, (("POST",), self._receive)),
             "/v1/records": (_GET, self._list),
             _RECORD: (_GET, self._record),
+            "/v1/histogram": (_GET, self._histogram),
             "/v1/stream": (_GET, self._stream),
             "/v1/receipts": (_GET, self._receipt),
             _RECEIPT: (_GET, self._receipt),
@@ -149,13 +154,37 @@ class Api:
         return await _send(request, await self._ingest.receive(SOURCES[request.rel_url.raw_path], request, peer))
 
     async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        token, query = requests.token_of(request), requests.list_request(request)
+        token, (query, is_csv) = requests.token_of(request), requests.list_request(request)
 
         async def send_page() -> web.StreamResponse:
-            return await _send_json(request, _page_parts(await self._cluster.list_records(token, query)))
+            page = await self._cluster.list_records(token, query)
+            if not is_csv:
+                return await _send_json(request, _page_parts(page))
+            headers = {**HEADERS, "Content-Type": "text/csv; charset=utf-8"}
+            response = web.StreamResponse(
+                headers=headers | ({NEXT_OFFSET: str(page.next_offset)} if page.has_more else {})
+            )
+            if request.method != "HEAD":
+                await _write_all(
+                    request, response, _chunks(chain([CSV_HEAD], map(record_csv, map(record_of, page.records))))
+                )
+            return await _end_stream(request, response)
 
         async with self._limits.admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
             return await self._limits.turn(token).run(send_page())
+
+    async def _histogram(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        token, query = requests.token_of(request), requests.histogram_request(request)
+        async with self._limits.admitted(request, token, peer):
+            found = await self._cluster.histogram(token, query)
+        times = {
+            name: time_text(ms_rounded_up(getattr(found, name)))
+            for name in ("since", "until", "next_time")
+            if found.HasField(name)
+        }
+        return await _send(
+            request, json_response(to_json(times | {"bucket_ms": found.bucket_ms, "counts": list(found.counts)}))
+        )
 
     async def _record(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token = requests.token_of(request)
@@ -309,7 +338,7 @@ async def _write(request: web.BaseRequest, response: web.StreamResponse, data: b
 
 
 def _chunks(parts: Iterable[str]) -> Iterator[bytes]:
-    """Yield the ASCII text in chunks of at least WRITE_BYTES; only the last one may be smaller."""
+    """Yield the text in chunks of at least WRITE_BYTES; only the last one may be smaller."""
     pending: list[str] = []
     size_bytes = 0
     for part in parts:

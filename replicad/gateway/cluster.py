@@ -11,7 +11,16 @@ from contextlib import suppress
 from replicad.address import is_local
 from replicad.admin.status import Answer, survey
 from replicad.client import availability, proofs
-from replicad.client.connection import CHECKPOINT, PRINCIPAL, RECEIPT, STATUS, Connection, Connections, first_ready
+from replicad.client.connection import (
+    CHECKPOINT,
+    HISTOGRAM,
+    PRINCIPAL,
+    RECEIPT,
+    STATUS,
+    Connection,
+    Connections,
+    first_ready,
+)
 from replicad.client.cursors import Range, Search
 from replicad.client.nodes import Nodes
 from replicad.client.status import status_of
@@ -147,6 +156,12 @@ class Cluster:
     async def list_records(self, token: str, request: pb.ListRequest) -> pb.ListResponse:
         """Return a page of records. Raises ServiceError."""
         return await self._nodes.page(request, token=token)
+
+    async def histogram(self, token: str, request: pb.HistogramRequest) -> pb.HistogramResponse:
+        """Return counts of records by time. Raises ServiceError."""
+        return parse_peer(
+            pb.HistogramResponse, await self._nodes.query(HISTOGRAM, request.SerializeToString(), token=token)
+        )
 
     async def receipt(self, token: str, request: pb.ReceiptRequest) -> str:
         """Return a receipt. Raises ServiceError."""

@@ -153,6 +153,19 @@ paths:
       description: Needs the role reader. A page may have fewer records than `limit`, or none, even if more follow.
       parameters:
         - $ref: "#/components/parameters/from"
+        - {name: before, in: query, description: Only records below this offset., schema: {$ref: "#/components/schemas/Offset"}}
+        - name: newest_first
+          in: query
+          description: Begin at the end, or below `before`. Pass `next_offset` as the next `before`.
+          schema: {type: boolean, default: false}
+        - name: scan
+          in: query
+          description: Read all records instead of using the search index. Much slower.
+          schema: {type: boolean, default: false}
+        - name: format
+          in: query
+          description: With csv, the header Replicad-Next-Offset is present if there may be more records.
+          schema: {type: string, enum: [json, csv], default: json}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
         - name: level
           in: query
@@ -167,13 +180,46 @@ paths:
         - $ref: "#/components/parameters/id"
         - $ref: "#/components/parameters/author"
         - $ref: "#/components/parameters/header"
+        - $ref: "#/components/parameters/text"
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
         - $ref: "#/components/parameters/include_system"
       responses:
         "200":
-          description: The records that match all filters, in the order of their offsets.
-          content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}
+          description: The records that match all filters, in the order of their offsets, or newest first.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Page"}}
+            text/csv: {schema: {type: string}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/histogram:
+    get:
+      operationId: histogram
+      summary: Count the committed records by their time
+      description: Needs the role reader. By default it counts from the oldest record to the newest.
+      parameters:
+        - $ref: "#/components/parameters/since"
+        - $ref: "#/components/parameters/until"
+        - {name: buckets, in: query, description: The most buckets., schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+        - name: from_time
+          in: query
+          description: To continue, `next_time` of the last response. Also pass its `since` and `until`, and add up the counts.
+          schema: {type: string}
+          example: "2026-01-31T12:00:00Z"
+      responses:
+        "200":
+          description: Bucket n begins at `since` + n * `bucket_ms`. The last one ends at `until`.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [since, until, bucket_ms, counts]
+                properties:
+                  since: {type: string, format: date-time}
+                  until: {type: string, format: date-time}
+                  bucket_ms: {type: integer, format: int64}
+                  counts: {type: array, items: {type: integer, format: int64}}
+                  next_time: {type: string, format: date-time, description: Present if later records are not counted yet.}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/records/{id}:
@@ -268,6 +314,7 @@ paths:
         - $ref: "#/components/parameters/id"
         - $ref: "#/components/parameters/author"
         - $ref: "#/components/parameters/header"
+        - $ref: "#/components/parameters/text"
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/until"
         - $ref: "#/components/parameters/include_system"
@@ -337,6 +384,11 @@ components:
       in: query
       description: Only records with all these headers, each as KEY=VALUE.
       schema: {type: array, maxItems: 64, items: {type: string, pattern: "^[^=]+="}}
+    text:
+      name: text
+      in: query
+      description: Only records whose payload contains each of these texts as whole words, in any ASCII case.
+      schema: {type: array, maxItems: 16, items: {type: string, minLength: 1, maxLength: 1024}}
     since:
       name: since
       in: query
@@ -428,8 +480,8 @@ components:
       required: [records, next_offset, has_more, stale]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
-        next_offset: {type: integer, format: int64, description: The `from` of the next page.}
-        has_more: {type: boolean, description: False if this page reaches the end of the log.}
+        next_offset: {type: integer, format: int64, description: "The `from` of the next page; newest first, its `before`."}
+        has_more: {type: boolean, description: False if this page reaches the end of the records to read.}
         stale:
           type: boolean
           description: True if the gateway reaches no node that is in sync with a master. The log may have more records.

@@ -27,7 +27,7 @@ from replicad.log.record import MAX_HEADER_KEY_BYTES, id_fault
 from replicad.log.voters import MAX_VOTERS
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
-from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS
+from replicad.wire.public import LEVEL_NUMBERS, MAX_BUCKETS, PAGE_RECORDS
 
 MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
 MAX_SELECTED = 16  # values of an entry for its key, and as many for its headers: each takes a look-up
@@ -36,7 +36,7 @@ _OURS = re.compile("replicad-", re.IGNORECASE)
 _HEADER_NAME = re.compile("[-!#$%&'*+.^_`|~0-9A-Za-z]+")  # RFC 9110, section 5.1
 _SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie")
 _TOKEN = re.compile("[!-~]{1,4096}")
-_FILTERS = ("id", "author", "since", "until", "include_system")
+_FILTERS = ("id", "author", "text", "since", "until", "include_system")
 _POST_HEADERS = ("replicad-write-concern", "replicad-timeout-ms", "replicad-expected-size")
 
 
@@ -124,25 +124,45 @@ def _pointer(option: str, text: str) -> Pointer:
         raise BadRequest(f"{option}: {exc}") from exc
 
 
-def list_request(request: web.BaseRequest) -> pb.ListRequest:
-    """Return the request for a page of records."""
-    options, headers = _options(request.query.items(), ("from", "limit", "level", "min_offset", *_FILTERS), "header")
+def list_request(request: web.BaseRequest) -> tuple[pb.ListRequest, bool]:
+    """Return the request for a page of records, and whether it must be CSV."""
+    options, match = _filtered(
+        request, "from", "before", "newest_first", "scan", "limit", "level", "min_offset", "format"
+    )
     if (level := LEVEL_NUMBERS.get(options.get("level", "committed"))) is None:
         raise BadRequest(f"level {options['level'][:32]!r} is unknown; use {', '.join(LEVEL_NUMBERS)}")
-    return pb.ListRequest(
+    if (name := options.get("format", "json")) not in ("json", "csv"):
+        raise BadRequest(f"format {name[:32]!r} is unknown; use json or csv")
+    query = pb.ListRequest(
         from_offset=_number(options, "from"),
+        before_offset=_number(options, "before"),
+        newest_first=_flag(options, "newest_first"),
+        scan=_flag(options, "scan"),
         limit=_number(options, "limit", least=1, most=PAGE_RECORDS),
         level=level,
         min_offset=_number(options, "min_offset"),
-        filter=_filter(options, headers).encode(),
+        filter=match.encode(),
     )
+    return query, name == "csv"
 
 
 def tail_range(request: web.BaseRequest) -> Range:
     """Return the records of a stream. Last-Event-ID takes precedence over ``from``."""
-    options, headers = _options(request.query.items(), ("from", *_FILTERS), "header")
+    options, match = _filtered(request, "from")
     start, last = _number(options, "from"), _number(request.headers, "Last-Event-ID")
-    return Range((start or 0) if last is None else last + 1, filter=_filter(options, headers), follow=True)
+    return Range((start or 0) if last is None else last + 1, filter=match, follow=True)
+
+
+def histogram_request(request: web.BaseRequest) -> pb.HistogramRequest:
+    """Return the request for the counts of records by time."""
+    options, _ = _options(request.query.items(), ("since", "until", "buckets", "from_time"))
+    times = Filter.of(since=_time(options, "since"), until=_time(options, "until")).encode()
+    return pb.HistogramRequest(
+        since=times.since if "since" in options else None,
+        until=times.until if "until" in options else None,
+        buckets=_number(options, "buckets", least=1, most=MAX_BUCKETS),
+        from_time=Filter.of(since=_time(options, "from_time")).encode().since,
+    )
 
 
 def receipt_request(request: web.BaseRequest, wanted_id: str | None) -> pb.ReceiptRequest:
@@ -235,11 +255,15 @@ def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int 
     return int(text)
 
 
-def _filter(options: Mapping[str, str], headers: Iterable[str]) -> Filter:
-    return Filter.of(
+def _filtered(request: web.BaseRequest, *known: str) -> tuple[dict[str, str], Filter]:
+    """Return the ``known`` options of a read, and its filter."""
+    given = (each for each in request.query.items() if each[0] != "text")
+    options, headers = _options(given, (*known, *_FILTERS), "header")
+    return options, Filter.of(
         id=options.get("id"),
         author=options.get("author"),
         headers=_pairs(headers),
+        text=request.query.getall("text", None),
         since=_time(options, "since"),
         until=_time(options, "until"),
         include_system=_flag(options, "include_system"),

@@ -464,6 +464,11 @@ class Runtime:
         await self.commit_to_disk()
         return self._commit_on_disk
 
+    @property
+    def commit_on_disk(self) -> int:
+        """The commit size that readers see without a write; it may be a batch behind."""
+        return self._commit_on_disk
+
     async def commit_to_disk(self) -> None:
         """Return when the current commit size is on disk; readers see it only then.
 

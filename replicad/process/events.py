@@ -324,6 +324,11 @@ EVENTS: dict[str, EventKind] = {
     ),
     "stopping": EventKind("98635a641d4d4ba28b4d7553e51e8da1", "The node is stopping."),
     "stopped": EventKind("aeb7613a70c74f5396598336a1812e02", "The node has stopped and closed its log."),
+    "index_failed": EventKind(
+        "b3f47d20c9a1468e8e05d6a27c51f9b4",
+        "A file of the search index is damaged or cannot be written. Searches are slower until it is built again.",
+        repeats=True,
+    ),
     "gateway_connected": EventKind(
         "90ae6e5a7a6e4a348ab3c689a2929f26", "The gateway has connected to the node at PEER.", repeats=True
     ),

@@ -28,6 +28,7 @@ RULES: Mapping[str, Rule] = {
     "/replicad.v1.Log/PostStream": WRITERS,
     "/replicad.v1.Log/List": (Role.READER,),
     "/replicad.v1.Log/Tail": (Role.READER,),
+    "/replicad.v1.Log/Histogram": (Role.READER,),
     "/replicad.v1.Log/Outcome": (Role.READER,),
     "/replicad.v1.Log/Status": (Role.READER, Role.ADMIN, Role.MONITOR),
     "/replicad.v1.Log/Receipt": (Role.READER, Role.WRITER),  # a writer only for its own records

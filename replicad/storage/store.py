@@ -85,6 +85,17 @@ class Store(Protocol):
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
         """Return the offsets of those ids that are in the log."""
 
+    def time_range(self) -> range:
+        """Return the times from that of the oldest record to that of the newest, in ms since 1970."""
+
+    def count_by_time(self, buckets: range, *, from_ms: int, size: int, max_batches: int) -> tuple[dict[int, int], int]:
+        """Count the first ``size`` records by their time, from ``from_ms`` on. ``buckets`` has the time at which each
+        begins.
+
+        Return the counts by the bucket's index, and the time up to which they are counted: after about ``max_batches``,
+        that is before ``buckets.stop``.
+        """
+
     def root_at(self, size: int) -> bytes:
         """Return the root of the tree over the first ``size`` records, which must be on disk."""
 

@@ -162,7 +162,7 @@ def _prove_record(store: Store, offset: int, checkpoint: Checkpoint) -> tuple[Re
     hashes = store.with_tree(size, lambda tree: inclusion_proof(tree, offset, size))
     if not is_included(one.leaves[0], hashes, index=offset, size=size, root=checkpoint.root):
         raise TreeDamagedError(f"the stored tree gives a wrong proof for offset {offset} at size {size}")
-    [record] = stored_records(encode_records(one), size)
+    [record] = stored_records(encode_records(one), size)(slice(1))
     return RecordProof(one.leaves[0], one.salts, offset, tuple(hashes), checkpoint), record
 
 

@@ -9,20 +9,18 @@ from contextlib import aclosing, closing
 from replicad.config.live import LiveConfig
 from replicad.core.settings import READ_BYTES
 from replicad.errors import NotMaster, OutcomeUnknown, ServiceError, SizeMismatch, Unavailable
-from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_request
 from replicad.log.results import FrameResult
-from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
 from replicad.transport.forwarding import ACCEPTED, RETRY_S, Forwarder
 from replicad.transport.gate import Context
 from replicad.transport.posting import PostMethods
-from replicad.transport.reading import READ_WAIT_S, TAIL_HEARTBEAT_S, ReadMethods, confirm_master, cut_bodies
+from replicad.transport.reading import READ_WAIT_S, TAIL_HEARTBEAT_S, ReadMethods, confirm_master
+from replicad.transport.searching import Searching
 from replicad.transport.status import StatusMethods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import public
 from replicad.wire.posts import Admit, PostFrame
-from replicad.wire.records import stored_records
 
 PUBLIC = "/replicad.v1.Log"
 
@@ -37,11 +35,12 @@ class PublicMethods:
         *,
         posting: PostMethods,
         reading: ReadMethods,
+        searching: Searching,
         status: StatusMethods,
         forwarder: Forwarder,
     ) -> None:
         self._runtime, self._live, self._forwarder = runtime, live, forwarder
-        self._posting, self._reading, self._status = posting, reading, status
+        self._posting, self._reading, self._searching, self._status = posting, reading, searching, status
 
     async def post(self, request: bytes, author: str) -> bytes:
         """Handle Post."""
@@ -99,16 +98,18 @@ class PublicMethods:
         query = public.decode_list(request)
         with closing(self._reading.quota.share(author)) as share:
             try:
-                stop = await self._reading.readable_size(query.level, query.min_size)
+                size = await self._reading.readable_size(query.level, query.min_size)
             except NotMaster as refusal:
                 await self._reading.readable_size("committed", query.min_size)  # wait without holding the quota
                 await share.take(READ_BYTES)
                 response = await self._forwarder.unary(f"{PUBLIC}/List", request, author, refusal)
                 share.give(READ_BYTES - len(response))
             else:
-                page = pb.ListResponse(next_offset=query.from_offset)
-                await self._fill(page, query, stop, share)
-                page.has_more, page.stale = page.next_offset < stop, self._reading.is_stale(query.level)
+                page, stop = pb.ListResponse(size=size), min(size, query.before_offset)
+                offsets = range(query.from_offset, max(stop, query.from_offset))
+                left = await self._searching.fill(page, query, offsets[::-1] if query.newest_first else offsets, share)
+                page.next_offset = left.start + query.newest_first
+                page.has_more, page.stale = bool(left), self._reading.is_stale(query.level)
                 response = page.SerializeToString()
             yield response
 
@@ -118,9 +119,10 @@ class PublicMethods:
         query, runtime = public.decode_tail(request), self._runtime
         offset = query.from_offset
         while True:
-            page = pb.TailResponse(next_offset=offset)
+            page = pb.TailResponse()
             with closing(self._reading.quota.share(author)) as share:
-                await self._fill(page, query, await runtime.visible_size(query.level), share)
+                offsets = range(offset, max(offset, await runtime.visible_size(query.level)))
+                page.next_offset = (await self._searching.fill(page, query, offsets, share)).start
                 page.stale = self._reading.is_stale(query.level)
                 yield page.SerializeToString()
             offset = page.next_offset
@@ -128,32 +130,6 @@ class PublicMethods:
             has_more = await runtime.wait_for_size(query.level, offset + 1, TAIL_HEARTBEAT_S)
             if has_more and await runtime.visible_size(query.level) <= offset:  # a full disk cannot record the commit
                 await asyncio.sleep(TAIL_HEARTBEAT_S)
-
-    async def _fill(
-        self, page: pb.ListResponse | pb.TailResponse, query: public.Query, stop: int, share: Share
-    ) -> None:
-        """Fill the page from one read of the disk, from its ``next_offset`` up to at most ``stop``."""
-        runtime, wanted, start, end = self._runtime, query.filter, page.next_offset, stop
-        if start >= stop:
-            return
-        if wanted.id:
-            found = (await runtime.read(lambda: runtime.store.find_ids([wanted.id]), share.principal)).get(
-                wanted.id, stop
-            )
-            start, end = max(start, found), min(stop, found + 1)
-        commit_size = await runtime.visible_size("committed")
-        batches = await self._reading.read(share, start, end, wanted.since_ms, wanted.until_ms)
-        if not batches:
-            if start < end and not wanted.has_times:
-                raise await self._reading.missing(share, start)
-            if start < end and not await self._reading.read(share, end - 1, end, None, None):
-                raise await self._reading.missing(share, end - 1)
-            page.next_offset = stop
-            return
-        bodies, _ = cut_bodies(batches, start, end, MAX_INT64)
-        public.fill_page(page, (each for body in bodies for each in stored_records(body, commit_size)), query)
-        if page.next_offset == end:  # no later record can match
-            page.next_offset = stop
 
     async def outcome(self, request: bytes, author: str) -> bytes:
         """Handle Outcome."""

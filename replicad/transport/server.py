@@ -25,6 +25,7 @@ from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.security.roles import RULES, Rule
 from replicad.security.signing_key import Signer
+from replicad.storage.search import SearchIndex
 from replicad.transport.auditing import Auditing
 from replicad.transport.control import ControlMethods
 from replicad.transport.cosigning import Checkpoints, Cosigner
@@ -38,6 +39,7 @@ from replicad.transport.public import PUBLIC, PublicMethods
 from replicad.transport.reading import ReadMethods
 from replicad.transport.reflection import Reflection
 from replicad.transport.repair import RepairMethods
+from replicad.transport.searching import Searching
 from replicad.transport.sockets import Sockets
 from replicad.transport.status import NodeState, StatusMethods
 from replicad.transport.tls import NodeTls, node_names
@@ -61,6 +63,7 @@ class Server:
         live: LiveConfig,
         runtime: Runtime,
         *,
+        index: SearchIndex,
         node_state: Callable[[], NodeState],
         signer: Callable[[], Signer],
         on_peer: Callable[[str], None],
@@ -82,6 +85,7 @@ class Server:
         ports = {split[1] for split in map(split_address, addresses) if split}
         self.sockets = Sockets(ports, max_connections(config.limits.sockets), self._gate.callers, self.limit_log)
         self._reading = ReadMethods(runtime, live)
+        self._searching = Searching(runtime, self._reading, index)
         self._status = StatusMethods(runtime, live, node_state)
         self._forwarder = Forwarder(runtime, live, tls)
         self._control = ControlMethods(runtime, live, audit=audit, log=log)
@@ -128,7 +132,13 @@ class Server:
             self._runtime, log=self._log, on_peer=self._on_peer, names=node_names if self._tls else None
         )
         public = PublicMethods(
-            self._runtime, self._live, posting=self.posting, reading=reading, status=status, forwarder=self._forwarder
+            self._runtime,
+            self._live,
+            posting=self.posting,
+            reading=reading,
+            searching=self._searching,
+            status=status,
+            forwarder=self._forwarder,
         )
         proofs = ProofMethods(
             self._runtime,
@@ -144,6 +154,7 @@ class Server:
             f"{PUBLIC}/PostStream": self._both_streams(public.post_stream, post_failure, interrupted_posts_failure),
             f"{PUBLIC}/List": self._server_stream(public.list_records, query_failure),
             f"{PUBLIC}/Tail": self._server_stream(public.tail, query_failure),
+            f"{PUBLIC}/Histogram": self._unary(self._searching.histogram, query_failure),
             f"{PUBLIC}/Outcome": self._unary(public.outcome, query_failure),
             f"{PUBLIC}/Status": self._unary(public.status, query_failure),
             f"{PUBLIC}/Receipt": self._server_stream(proofs.receipt, query_failure),

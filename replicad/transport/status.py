@@ -36,6 +36,7 @@ class NodeState(NamedTuple):
     scrubbed_ms: int = 0  # end of the last complete scrub
     missing_keys: str = ""  # public keys that the config lacks to verify the log
     certificate_expires_ms: int = 0
+    indexed: int = 0  # records in the search index
 
 
 class StatusMethods:

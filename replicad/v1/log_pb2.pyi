@@ -59,7 +59,7 @@ class ErrorDetail(_message.Message):
     def __init__(self, code: _Optional[int] = ..., name: _Optional[str] = ..., applied: _Optional[_Union[Applied, str]] = ..., message: _Optional[str] = ..., offset: _Optional[int] = ..., master_address: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., nodes: _Optional[int] = ..., master: _Optional[str] = ...) -> None: ...
 
 class Filter(_message.Message):
-    __slots__ = ["author", "headers", "id", "include_system", "since", "until"]
+    __slots__ = ["author", "headers", "id", "include_system", "since", "text", "until"]
     class HeadersEntry(_message.Message):
         __slots__ = ["key", "value"]
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -72,40 +72,76 @@ class Filter(_message.Message):
     ID_FIELD_NUMBER: _ClassVar[int]
     INCLUDE_SYSTEM_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
     UNTIL_FIELD_NUMBER: _ClassVar[int]
     author: str
     headers: _containers.ScalarMap[str, str]
     id: str
     include_system: bool
     since: _timestamp_pb2.Timestamp
+    text: _containers.RepeatedScalarFieldContainer[str]
     until: _timestamp_pb2.Timestamp
-    def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: bool = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., include_system: bool = ..., text: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class HistogramRequest(_message.Message):
+    __slots__ = ["buckets", "from_time", "since", "until"]
+    BUCKETS_FIELD_NUMBER: _ClassVar[int]
+    FROM_TIME_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_FIELD_NUMBER: _ClassVar[int]
+    buckets: int
+    from_time: _timestamp_pb2.Timestamp
+    since: _timestamp_pb2.Timestamp
+    until: _timestamp_pb2.Timestamp
+    def __init__(self, since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., buckets: _Optional[int] = ..., from_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+
+class HistogramResponse(_message.Message):
+    __slots__ = ["bucket_ms", "counts", "next_time", "since", "until"]
+    BUCKET_MS_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_TIME_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_FIELD_NUMBER: _ClassVar[int]
+    bucket_ms: int
+    counts: _containers.RepeatedScalarFieldContainer[int]
+    next_time: _timestamp_pb2.Timestamp
+    since: _timestamp_pb2.Timestamp
+    until: _timestamp_pb2.Timestamp
+    def __init__(self, since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., bucket_ms: _Optional[int] = ..., counts: _Optional[_Iterable[int]] = ..., next_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ListRequest(_message.Message):
-    __slots__ = ["filter", "from_offset", "level", "limit", "min_offset"]
+    __slots__ = ["before_offset", "filter", "from_offset", "level", "limit", "min_offset", "newest_first", "scan"]
+    BEFORE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
     LEVEL_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     MIN_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    NEWEST_FIRST_FIELD_NUMBER: _ClassVar[int]
+    SCAN_FIELD_NUMBER: _ClassVar[int]
+    before_offset: int
     filter: Filter
     from_offset: int
     level: Level
     limit: int
     min_offset: int
-    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., filter: _Optional[_Union[Filter, _Mapping]] = ..., min_offset: _Optional[int] = ...) -> None: ...
+    newest_first: bool
+    scan: bool
+    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., filter: _Optional[_Union[Filter, _Mapping]] = ..., min_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., newest_first: bool = ..., scan: bool = ...) -> None: ...
 
 class ListResponse(_message.Message):
-    __slots__ = ["has_more", "next_offset", "records", "stale"]
+    __slots__ = ["has_more", "next_offset", "records", "size", "stale"]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
     has_more: bool
     next_offset: int
     records: _containers.RepeatedCompositeFieldContainer[Record]
+    size: int
     stale: bool
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: bool = ..., stale: bool = ...) -> None: ...
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: bool = ..., stale: bool = ..., size: _Optional[int] = ...) -> None: ...
 
 class Message(_message.Message):
     __slots__ = ["headers", "id", "payload"]

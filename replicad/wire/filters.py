@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Self
@@ -12,8 +12,11 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from replicad.errors import BadRequest
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import MAX_HEADERS
+from replicad.log.words import has_texts, words_in
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.records import Record
+
+MAX_TEXTS, MAX_TEXT_CHARS, MAX_TEXT_WORDS = 16, 1024, 32  # each word costs a look-up, and time for each record
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -28,6 +31,7 @@ class Filter:
     since_ms: int = 0
     until_ms: int = MAX_INT64
     include_system: bool = True
+    texts: tuple[str, ...] = ()
 
     @classmethod
     def of(
@@ -36,6 +40,7 @@ class Filter:
         id: str | None = None,
         author: str | None = None,
         headers: Mapping[str, str] | None = None,
+        text: str | Sequence[str] | None = None,
         since: datetime | None = None,
         until: datetime | None = None,
         include_system: bool = True,
@@ -48,12 +53,13 @@ class Filter:
         start, end = _timestamp("since", since), _timestamp("until", until)
         if since and until and since > until:  # as with "since 1h, until 2h"; it would match no record
             raise BadRequest(f"since ({since.isoformat()}) is later than until ({until.isoformat()}); swap them")
+        texts = [text] if isinstance(text, str) else text
         try:
             message = pb.Filter(
-                id=id, author=author, headers=headers, since=start, until=end, include_system=include_system
+                id=id, text=texts, author=author, headers=headers, since=start, until=end, include_system=include_system
             )
         except (TypeError, ValueError, AttributeError) as exc:
-            raise BadRequest("a filter is invalid; id and author must be text, headers a dict of texts") from exc
+            raise BadRequest("a filter is invalid; id, author and text must be text, headers a dict of texts") from exc
         return cls.decode(message)
 
     @classmethod
@@ -61,16 +67,20 @@ class Filter:
         """Return the filter of a request. Raises BadRequest."""
         if len(message.headers) > MAX_HEADERS:
             raise BadRequest(f"filter.headers: a record has at most {MAX_HEADERS} headers; pass fewer")
-        since_ms = _ms_rounded_up(message.since)
-        until_ms = _ms_rounded_up(message.until) if message.HasField("until") else MAX_INT64
-        return cls(message.id, message.author, dict(message.headers), since_ms, until_ms, message.include_system)
+        _check_texts(message.text)
+        since_ms = ms_rounded_up(message.since)
+        until_ms = ms_rounded_up(message.until) if message.HasField("until") else MAX_INT64
+        headers, texts = dict(message.headers), tuple(message.text)
+        return cls(message.id, message.author, headers, since_ms, until_ms, message.include_system, texts)
 
     def encode(self) -> pb.Filter:
         """Return the filter for a request."""
-        message = pb.Filter(id=self.id, author=self.author, headers=self.headers, include_system=self.include_system)
+        message = pb.Filter(
+            id=self.id, author=self.author, headers=self.headers, text=self.texts, include_system=self.include_system
+        )
         for time, ms, default in (message.since, self.since_ms, 0), (message.until, self.until_ms, MAX_INT64):
             if ms != default:
-                time.seconds, time.nanos = ms // 1000, ms % 1000 * 1_000_000
+                time.CopyFrom(timestamp_of(ms))
         return message
 
     @property
@@ -84,10 +94,27 @@ class Filter:
             and self.headers.items() <= record.headers.items()
             and self.since_ms <= record.time_ms < self.until_ms
             and (self.include_system or not record.is_system)
+            and (not self.texts or (not record.encrypted and has_texts(record.payload, self.texts)))
         )
 
 
 ALL_RECORDS = Filter()
+
+
+def _check_texts(texts: Sequence[str]) -> None:
+    if len(texts) > MAX_TEXTS:
+        raise BadRequest(f"the filter has {len(texts)} texts; give at most {MAX_TEXTS}")
+    for text in texts:
+        if len(text) > MAX_TEXT_CHARS or len(words := words_in(text)) > MAX_TEXT_WORDS:
+            raise BadRequest(
+                f"text {text[:32]!r} is too long; give at most {MAX_TEXT_WORDS} words and {MAX_TEXT_CHARS} characters"
+            )
+        if not words:
+            raise BadRequest(f"text {text[:32]!r} has no word; give letters or digits")
+
+
+def timestamp_of(time_ms: int) -> Timestamp:
+    return Timestamp(seconds=time_ms // 1000, nanos=time_ms % 1000 * 1_000_000)
 
 
 def _timestamp(name: str, time: datetime | None) -> Timestamp | None:
@@ -99,5 +126,6 @@ def _timestamp(name: str, time: datetime | None) -> Timestamp | None:
     return Timestamp(seconds=seconds, nanos=rest.microseconds * 1000)
 
 
-def _ms_rounded_up(time: Timestamp) -> int:
+def ms_rounded_up(time: Timestamp) -> int:
+    """Return the ms since 1970, from 0 to MAX_INT64."""
     return min(max(0, time.seconds * 1000 - (-time.nanos // 1_000_000)), MAX_INT64)

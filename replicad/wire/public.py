@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 
 from replicad.core.settings import BATCH_RECORDS
@@ -22,6 +22,9 @@ from replicad.wire.v1 import log_pb2 as internal
 
 PAGE_BYTES = (4 << 20) - 32  # of records in a response: gRPC's default limit, less the other fields
 PAGE_RECORDS = 1000  # unless the request has a limit
+DEFAULT_BUCKETS, MAX_BUCKETS = 100, 1000  # of a histogram
+
+Page = pb.ListResponse | pb.TailResponse
 
 LEVEL_NUMBERS = {"committed": pb.LEVEL_COMMITTED, "local": pb.LEVEL_LOCAL, "linearizable": pb.LEVEL_LINEARIZABLE}
 _LEVELS = {pb.LEVEL_UNSPECIFIED: "committed"} | {number: name for name, number in LEVEL_NUMBERS.items()}
@@ -72,13 +75,18 @@ class Query:
     limit: int
     min_size: int
     filter: Filter
+    before_offset: int = MAX_INT64
+    newest_first: bool = False
+    scan: bool = False
 
 
 def decode_list(data: bytes) -> Query:
     """Decode and check a ListRequest. Raises BadRequest."""
     request = parse_request(pb.ListRequest, data)
     min_size = request.min_offset + 1 if request.HasField("min_offset") else 0
-    return _query(request, limit=request.limit or PAGE_RECORDS, min_size=min_size)
+    before_offset = request.before_offset if request.HasField("before_offset") else MAX_INT64
+    query = _query(request, limit=request.limit or PAGE_RECORDS, min_size=min_size)
+    return replace(query, before_offset=before_offset, newest_first=request.newest_first, scan=request.scan)
 
 
 def decode_tail(data: bytes) -> Query:
@@ -95,19 +103,21 @@ def _query(request: pb.ListRequest | pb.TailRequest, *, limit: int, min_size: in
     return Query(request.from_offset, _LEVELS[request.level], limit, min_size, Filter.decode(request.filter))
 
 
-def fill_page(page: pb.ListResponse | pb.TailResponse, records: Iterable[Record], query: Query) -> None:
-    """Add the matching records that fit, and move ``page.next_offset`` to the first record that is left."""
-    room_bytes, start = PAGE_BYTES, page.next_offset
-    for record in records:
-        if query.filter.matches(record):
-            set_record(added := page.records.add(), record)
-            room_bytes -= field_bytes(added.ByteSize())
-            # An oversized record begins its page, so that a client which cannot receive it knows its offset.
-            if len(page.records) > query.limit or (room_bytes < 0 and record.offset > start):
-                del page.records[-1]
-                page.next_offset = record.offset
-                return
-        page.next_offset = record.offset + 1
+def fill_page(page: Page, records: Iterable[Record], query: Query, *, first_offset: int) -> int | None:
+    """Add the matching records that fit. Return the offset of the first one that does not, if any.
+
+    ``first_offset`` is where the page begins. An oversized record fits only there, so that a client which cannot
+    receive it knows its offset.
+    """
+    room_bytes = None
+    for record in filter(query.filter.matches, records):
+        room_bytes = PAGE_BYTES - page.ByteSize() if room_bytes is None else room_bytes
+        set_record(added := page.records.add(), record)
+        room_bytes -= field_bytes(added.ByteSize())
+        if len(page.records) > query.limit or (room_bytes < 0 and record.offset != first_offset):
+            del page.records[-1]
+            return record.offset
+    return None
 
 
 def set_record(message: pb.Record, record: Record) -> None:

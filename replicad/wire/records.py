@@ -6,7 +6,7 @@ A reader decodes whole lists at a time, because a Python step for each record wo
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import chain, repeat
 from types import MappingProxyType
@@ -30,6 +30,7 @@ _RECORDS_FIELD = log_pb2.ListResponse.RECORDS_FIELD_NUMBER
 
 _NO_HEADERS: Mapping[str, str] = MappingProxyType({})
 _EPOCH, _OFFSET, _TIME = 1, 9, 17  # their positions in a leaf, 8 bytes each
+_ALL = slice(None)
 _FEW = 8  # with fewer records, decoding by columns is slower
 _ID_LENGTH, _AUTHOR_LENGTH, _ID = LEAF_HEAD.size - 2, LEAF_HEAD.size - 1, LEAF_HEAD.size
 
@@ -100,17 +101,17 @@ def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
         raise malformed(f"a record is invalid: {exc}") from exc
 
 
-def stored_records(body: bytes, commit_size: int) -> list[Record]:
-    """Return the records in the body of a batch that this node has checked and stored."""
-    return _records_of(body_pb2.Records.FromString(body), commit_size)
+def stored_records(body: bytes, commit_size: int) -> Callable[[slice], list[Record]]:
+    """Return a function that decodes a slice of the records of a batch, which this node has checked and stored."""
+    return partial(_records_of, body_pb2.Records.FromString(body), commit_size)
 
 
-def _records_of(body: body_pb2.Records, commit_size: int) -> list[Record]:
-    leaves, payloads = body.leaves[:], body.payloads[:]
+def _records_of(body: body_pb2.Records, commit_size: int, part: slice = _ALL) -> list[Record]:
+    leaves, payloads = body.leaves[part], body.payloads[part]
     count = len(leaves)
     if not count:
         return []
-    if len(payloads) != count or len(body.headers) not in (0, count):
+    if len(payloads) != count or len(body.headers) not in (0, len(body.leaves)):
         raise malformed(f"{count} leaves with {len(payloads)} payloads and {len(body.headers)} headers")
     uniform = _columns_of_uniform(leaves)
     offsets, epochs, times, ids, authors = uniform if uniform is not None else _columns_of_any(leaves)
@@ -121,7 +122,7 @@ def _records_of(body: body_pb2.Records, commit_size: int) -> list[Record]:
         committed: Iterable[bool] = [offset < commit_size for offset in offsets]
     else:
         committed = repeat(end <= commit_size)
-    headers, encrypted = _headers_of(body.headers[:])
+    headers, encrypted = _headers_of(body.headers[part])
     not_decrypted = repeat(False)
     columns = zip(
         offsets, epochs, times, ids, authors, headers, payloads, committed, encrypted, not_decrypted, strict=False

@@ -15,9 +15,9 @@ import pytest
 
 from replicad import __version__
 from replicad.client import Applied, AsyncClient, Client, Encryption, IdConflict, NewMessage, Record, SizeMismatch
-from replicad.client.reading import FIRST_WINDOW
 from replicad.dev import DevCluster
 from replicad.errors import NotFound, TooLarge
+from replicad.transport.searching import SLICE_RECORDS
 from replicad.wire.json_text import time_text
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.commandline import CommandLine
@@ -27,7 +27,7 @@ from tests.support.rawlog import new_id
 from tests.support.results import all_posted
 from tests.support.waiting import PATIENCE_S
 
-COUNT = 3 * FIRST_WINDOW
+COUNT = 3 * SLICE_RECORDS
 KEY = "bOYbM4qT3ZX7mUSrSLQJQmXyyOAaXtGWbJh1Ynm0YfE="
 
 

@@ -160,18 +160,16 @@ async def test_filters_and_pages(logs: Logs) -> None:
         pages = await log.pages(at[0], filter=wanted)
         assert (offsets(*pages), pages[-1].next_offset) == (expected, at[-1] + 1), wanted
     assert offsets(*await log.pages(at[3], filter={"id": middle.id})) == []
-    assert await log.pages((1 << 64) - 1) == [pb.ListResponse(next_offset=(1 << 64) - 1)]
+    assert await log.pages((1 << 64) - 1) == [pb.ListResponse(next_offset=(1 << 64) - 1, size=at[-1] + 1)]
     assert offsets(await log.call("List", limit=1, filter={"include_system": True})) == [0]
     assert 0 not in offsets(await log.call("List"))
 
 
-async def test_a_large_record_hides_no_other_and_a_search_is_bounded(logs: Logs) -> None:
+async def test_a_large_record_hides_no_other(logs: Logs) -> None:
     log = PublicLog(logs["node-1"])
     at = [(await log.post(payload=bytes(size))).offset for size in (1, 4 * MIB, 1)]
     pages = await log.pages(at[0], min_offset=at[-1])
     assert [offsets(page) for page in pages] == [[offset] for offset in at]
-    search = await log.call("List", from_offset=at[0], filter={"author": "nobody"})
-    assert search == pb.ListResponse(next_offset=at[2], has_more=True)
 
 
 async def test_a_tail_follows_the_matching_records(log: PublicLog) -> None:

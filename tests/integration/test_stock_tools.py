@@ -52,6 +52,7 @@ def test_stock_stubs_find_health_and_services_and_post_by_reflection(cluster: De
     )  # type: ignore[call-overload]
     assert found["methods"] == [
         "Checkpoint",
+        "Histogram",
         "List",
         "Outcome",
         "Policy",

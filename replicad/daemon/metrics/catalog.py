@@ -65,6 +65,7 @@ METRICS = (
     Metric("disk_reserve_bytes", "The value of limits.disk_reserve: with less free space, the node stores no records."),
     Metric("disk_full", "1 if this node has no space for records."),
     Metric("damaged", "1 if this node has found damage on its disk that is not repaired yet."),
+    Metric("indexed_records", "Records in this node's search index. A search reads the other committed ones."),
     Metric("quarantined_records", "Records in this node's quarantine."),
     Metric("last_scrub_timestamp_seconds", "When the last complete scrub ended. Absent until one ends after a start."),
     Metric("scrub_interval_seconds", "The value of timeouts.scrub_interval. Absent if the scrub is turned off."),

@@ -99,6 +99,7 @@ class Meter:
             "disk_reserve_bytes": config.limits.disk_reserve,
             "disk_full": bool(runtime.no_space) or machine.state is State.READ_ONLY,
             "damaged": bool(state.damage),
+            "indexed_records": state.indexed,
             "quarantined_records": runtime.quarantined,
             "last_scrub_timestamp_seconds": state.scrubbed_ms / 1000 or None,
             "scrub_interval_seconds": config.timeouts.scrub_interval_s if config.limits.scrub_rate else None,

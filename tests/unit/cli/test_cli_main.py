@@ -63,7 +63,7 @@ def test_every_command_has_examples_and_the_common_options(name: str, capsys: py
     text = help_of(name, capsys)
     assert "Examples:" in text
     assert f"    replicad-cli {name}" in text
-    assert "--output [text|json]" in text
+    assert f"--output [text|json{'|csv' * (name == 'list')}]" in text
     offline = name.split(maxsplit=1)[0] in OFFLINE and name != "quarantine resubmit"
     assert ("--address HOST:PORT" in text) is not offline
 

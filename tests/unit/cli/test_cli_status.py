@@ -121,6 +121,7 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
     assert [line["node"] for line in lines] == list(NAMES)
     assert lines[2] == {
         "problems": [],
+        "indexed": None,
         "cluster": "c",
         "node": "n3",
         "address": "127.0.0.1:53",

@@ -29,6 +29,7 @@ OTHER_VALUES: dict[str, Any] = {
     "min_nodes": "majority",
     "failover": "manual",
     "reflection": True,
+    "search.words": False,
     "tokens_file": "/srv/tokens.yaml",
     "write_concern.default": "all",
     "write_concern.timeout": "7s",

@@ -44,9 +44,8 @@ def test_only_a_single_record_may_exceed_the_default_limit(
     sizes: list[int], start: int, offsets: list[int], next_offset: int
 ) -> None:
     records = [Record(n, 1, 0, f"id-{n}", "shop", {}, bytes(size), True) for n, size in enumerate(sizes, 1)]
-    page = pb.ListResponse(next_offset=start)
-    fill_page(page, records, decode_list(b""))
-    assert ([record.offset for record in page.records], page.next_offset) == (offsets, next_offset)
+    refused = fill_page(page := pb.ListResponse(), records, decode_list(b""), first_offset=start)
+    assert ([record.offset for record in page.records], refused) == (offsets, next_offset)
 
 
 def test_times_between_two_milliseconds_keep_their_meaning() -> None:

@@ -229,6 +229,10 @@ argument_specs:
         description: Section log of the configuration file; see replicad.yaml(5).
         type: dict
         default: {}
+      replicad_search:
+        description: "The section search of replicad.yaml(5), such as {words: false}."
+        type: dict
+        default: {}
       replicad_reflection:
         description: Whether to enable gRPC server reflection.
         type: bool

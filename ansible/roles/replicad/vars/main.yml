@@ -46,6 +46,7 @@ replicad_config_options:
   limits: "{{ replicad_limits }}"
   timeouts: "{{ replicad_timeouts }}"
   log: "{{ replicad_log }}"
+  search: "{{ replicad_search }}"
   reflection: "{{ replicad_reflection | bool }}"
   metrics: "{{ {'listen': replicad_metrics_listen} if replicad_metrics_listen_address else {} }}"
   audit: "{{ {'events': replicad_audit_events} if replicad_audit_events else {} }}"

@@ -1,0 +1,41 @@
+"""Records as CSV (RFC 4180) that is safe to open in a spreadsheet, for ``replicad-cli`` and the gateway.
+
+Anybody who can cause an event chooses a part of its text. A spreadsheet must not take that for a formula
+(https://owasp.org/www-community/attacks/CSV_Injection). So CSV is not exact; JSON is.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from replicad.wire.json_text import time_text
+
+if TYPE_CHECKING:  # it imports protobuf, which takes long; offline commands do not need it
+    from replicad.wire.records import Record
+
+CSV_HEAD = "\ufeffoffset,time,id,author,headers,payload\r\n"  # without the byte order mark, Excel does not read UTF-8
+CELL_CHARS = 32_000  # Excel continues a cell of more than 32,767 in the next row
+CUT = " (cut)"
+
+#: In many locales a semicolon begins a cell. Some programs also accept the full-width signs.
+_FORMULA = re.compile('(^|;)(?=[ "]*[-=+@\uff0d\uff1d\uff0b\uff20])')
+
+
+def record_csv(record: Record) -> str:
+    """Return a record as one line with the columns of CSV_HEAD."""
+    headers = ", ".join(f"{key}={value}" for key, value in record.headers.items())
+    is_secret = record.encrypted and not record.decrypted
+    payload = "(encrypted)" if is_secret else record.payload[: 4 * CELL_CHARS + 4].decode(errors="backslashreplace")
+    cells = ",".join(map(_cell, (record.id, record.author, headers, payload)))
+    return f"{record.offset},{time_text(record.time_ms)},{cells}\r\n"
+
+
+def _cell(text: str) -> str:
+    text = text[: CELL_CHARS + 1]
+    if not text.isprintable():
+        text = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+    text = _FORMULA.sub(r"\1'", text)
+    if len(encoded := text.encode("utf-16-le")) > 2 * CELL_CHARS:  # as Excel counts
+        text = encoded[: 2 * CELL_CHARS].decode("utf-16-le", errors="ignore") + CUT
+    return '"' + text.replace('"', '""') + '"'

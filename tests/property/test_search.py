@@ -1,0 +1,67 @@
+"""For any records and any filter, the index finds what a plain scan finds."""
+
+from __future__ import annotations
+
+import tempfile
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import patch
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from replicad.log.words import words_in
+from replicad.storage import search
+from replicad.transport import searching
+from replicad.wire.filters import Filter
+from tests.support.searching import SearchedLog
+
+PIECES = ["anna", "Root", "7", "é", "\\u00e9", "\\n", "\\", " ", " ", "/", '"', "“", "§any", "AND", "*", "\0"]
+PIECES += ["e\u0301", "\u0301", "\x1b[1m"]
+texts = st.lists(st.sampled_from(PIECES), max_size=6).map("".join)
+payloads = st.tuples(texts.map(str.encode), st.binary(max_size=2), texts.map(str.encode)).map(b"".join)
+headers = st.dictionaries(st.sampled_from(["a", "b", "replicad:encrypted"]), st.sampled_from(["", "1"]), max_size=2)
+authors, times = st.sampled_from(["shop", "bank"]), st.integers(0, 4)
+batches = st.tuples(st.lists(st.tuples(payloads, headers), min_size=1, max_size=7), authors, times)
+wanted_texts = st.sampled_from(["anna", "root", "É", "é", "7", "and", "any"]) | texts.filter(words_in)
+filters = st.builds(
+    Filter,
+    id=st.sampled_from(["", "", "", "id-3"]),
+    author=st.just("") | authors,
+    headers=st.just({}) | headers,
+    since_ms=st.just(0) | times,
+    until_ms=st.just(9) | times,
+    texts=st.lists(wanted_texts, max_size=2).map(tuple),
+)
+small = st.integers(1, 5)
+
+
+@given(st.lists(batches, min_size=3, max_size=10), st.lists(filters, min_size=5, max_size=10), st.data())
+def test_the_index_and_a_scan_agree(
+    log_batches: list[tuple[list[tuple[bytes, dict[str, str]]], str, int]], matches: list[Filter], data: st.DataObject
+) -> None:
+    with (
+        patch.multiple(search, FILE_RECORDS=data.draw(st.integers(3, 20)), STEP_BYTES=300, WORDS_BYTES=20),
+        patch.multiple(search, BLOCK_RECORDS=data.draw(small), FOUND_BLOCKS=data.draw(small)),
+        patch.multiple(searching, SLICE_RECORDS=data.draw(small), BACK_RECORDS=data.draw(small), STEP_WORK=0),
+        patch.object(searching, "CALL_WORK", data.draw(st.sampled_from([1, 1 << 20]))),
+        patch.object(searching, "PAUSE_S", data.draw(st.sampled_from([0, 1]))),
+        tempfile.TemporaryDirectory() as directory,
+        closing(SearchedLog(Path(directory))) as log,
+    ):
+        log.restart(words=data.draw(st.sampled_from([True, True, False])))
+        for batch, author, time_ms in log_batches:
+            log.add(batch, author=author, time_ms=time_ms)
+            if (step := data.draw(st.sampled_from(["build", "build", "", "close", "discard"]))) == "build":
+                log.build()
+            elif step:
+                getattr(log.index, f"{step}_open_file")()
+        if files := sorted((log.data_dir / "search").glob("*.db")):
+            for file in data.draw(st.lists(st.sampled_from(files), max_size=1)):
+                file.unlink()
+        for match in matches:
+            start, stop = data.draw(st.integers(0, 3)), max(0, len(log.records) - data.draw(st.integers(0, 3)))
+            offsets, limit = range(start, stop)[:: data.draw(st.sampled_from([1, -1]))], data.draw(small)
+            wanted = [offset for offset in offsets if match.matches(log.records[offset])]
+            assert log.search(match, offsets, limit=limit) == wanted
+            assert log.search(match, offsets, limit=limit, scan=True) == wanted

@@ -1,0 +1,232 @@
+"""The search index: its words, its files, and what it does with damaged or foreign ones."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import random
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from replicad.errors import BadRequest
+from replicad.log.words import words_in
+from replicad.net.quota import Quota
+from replicad.storage import search
+from replicad.storage.search import Wanted
+from replicad.transport import searching
+from replicad.v1 import log_pb2 as pb
+from replicad.wire.filters import Filter
+from replicad.wire.public import Query
+from replicad.wire.records import Record
+from tests.support.searching import SearchedLog
+
+RARE = Filter.of(text="rare")
+RARE_OFFSETS = [7, 307, 607, 907]
+
+
+def fill(log: SearchedLog, word: bytes = b"rare") -> SearchedLog:
+    for first in range(0, 1000, 100):
+        events = [(word if n in RARE_OFFSETS else b"event %d" % n, {"n": str(n)}) for n in range(first, first + 100)]
+        log.add(events, time_ms=first)
+    log.build()
+    return log
+
+
+@pytest.fixture
+def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SearchedLog]:
+    """Two finished files, and an open one."""
+    monkeypatch.setattr(search, "FILE_RECORDS", 384)
+    with closing(SearchedLog(tmp_path / "data")) as made:
+        yield fill(made)
+
+
+def files_of(log: SearchedLog) -> list[Path]:
+    return sorted((log.data_dir / "search").iterdir())
+
+
+def candidates(log: SearchedLog, wanted: Wanted) -> int:
+    count, left = 0, range(log.index.records)
+    while left:
+        found, left = log.index.find(wanted, left)
+        count += sum(map(len, found))
+    return count
+
+
+@pytest.mark.parametrize(
+    ("payload", "found", "not_found"),
+    [
+        (b"Order/4711 from 192.0.2.7", ["order 4711", "192.0.2.7", "FROM"], ["471", "4711 order", "192.0.2.70", "0.7"]),
+        ("“anna”\u00a0müller—x".encode(), ["anna", "Müller", "anna müller x"], ["ann", "MÜLLER", "ller"]),
+        (b"caf\xe9 root\xff\xfelogin", ["root login", "caf"], ["café"]),
+        (json.dumps({"m": "failed\nroot é \U00020000"}).encode(), ["failed root", "é", "\U00020000"], ["root m"]),
+        (json.dumps({"m": json.dumps("failed\nroot")}).encode(), ["root"], ["oot"]),
+        (b"\x1b[31mERROR\x1b[0m disk", ["error disk"], ["rror"]),
+        (json.dumps("\x1b[1;31mERROR").encode(), ["error"], ["rror"]),
+        ("काम U\u0308ber ✔\ufe0fok “\u0301a =\u0338b".encode(), ["काम", "Über", "ok a b"], ["कीमा", "क", "ber"]),
+        (rb"C:\new\user_name", ["C:\\new", "user", "name"], ["username"]),
+    ],
+)
+def test_a_text_is_found_as_whole_words(payload: bytes, found: list[str], not_found: list[str]) -> None:
+    record = Record(0, 1, 0, "id", "shop", {}, payload, True)
+    assert [text for text in found + not_found if Filter.of(text=text).matches(record)] == found
+    assert not Filter.of(text=found[0]).matches(record._replace(encrypted=True))
+
+
+@pytest.mark.parametrize("text", ["", "*", '"()"', "a " * 33, "a" * 1025, ["a"] * 17])
+def test_a_text_without_words_or_with_too_many_is_refused(text: str | list[str]) -> None:
+    with pytest.raises(BadRequest, match=r"text.*; give "):
+        Filter.of(text=text)
+
+
+def test_searches_agree_with_grep_except_for_separators(tmp_path: Path) -> None:
+    """grep takes "_" for a letter, and wants the same separators between words. So it gets lines without these."""
+    rng = random.Random(1)
+    shapes = [
+        "Dec 10 06:{0}:46 web-{0} sshd[{1}]: Failed password for invalid user {2} from 192.0.2.{0} port {1} ssh2",
+        "081109 2036{0} INFO dfs.DataNode$PacketResponder: Received block blk_-{1} of size {1} from /10.250.{0}.6",
+        '192.0.2.{0} - {2} [10/Oct/2026:13:55:{0} +0000] "GET /order/{1}?a=b HTTP/1.1" 200 {0}',
+    ]
+    users = ["root", "Anna", "anna_b", "root2"]
+    lines = [rng.choice(shapes).format(rng.randrange(60), rng.randrange(900), rng.choice(users)) for _ in range(3000)]
+
+    def grep(text: str, given: list[str]) -> list[int]:
+        ran = subprocess.run(
+            ["grep", "-niwF", text], input="\n".join(given), capture_output=True, text=True, check=False
+        )
+        return [int(line.partition(":")[0]) - 1 for line in ran.stdout.splitlines()]
+
+    with closing(SearchedLog(tmp_path)) as log:
+        log.add([(line.encode(), {}) for line in lines])
+        log.build()
+        plain = [b" ".join(words_in(line)).decode() for line in lines]
+        for text in ("root", "192.0.2.7", "failed password", "GET /order", "DataNode"):
+            assert log.search(Filter.of(text=text)) == grep(text, lines) != []
+        for text in ("anna", "blk", "user: root"):
+            assert log.search(Filter.of(text=text)) == grep(text.replace(":", ""), plain) != grep(text, lines)
+
+
+def test_each_condition_narrows_the_candidates(log: SearchedLog) -> None:
+    assert log.index.records == 960  # the last block is not full
+    assert candidates(log, Wanted(words=[b"rare"])) == 4 * 64
+    assert candidates(log, Wanted(headers={"n": "500"})) == 64
+    assert candidates(log, Wanted(author="nobody")) == candidates(log, Wanted(words=[b"event", b"none"])) == 0
+    assert candidates(log, Wanted(since_ms=400, until_ms=401)) == 128
+
+
+def test_a_stop_keeps_all_files_and_a_crash_the_finished_ones(log: SearchedLog) -> None:
+    crashed = shutil.copytree(log.data_dir / "search", log.data_dir / "crashed")
+    log.index.close_open_file()
+    assert (log.restart(), log.index.records) == ([], 960)
+    log.add([(b"rare", {})] * 64)
+    log.build()
+    assert log.search(RARE)[:5] == [*RARE_OFFSETS, 1000]
+    log.index.discard_open_file()
+    shutil.rmtree(log.data_dir / "search")
+    crashed.rename(log.data_dir / "search")
+    assert (log.restart(), log.index.records, len(files_of(log))) == ([], 768, 2)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_flipped_bit_or_a_cut_file_is_found_and_built_again(log: SearchedLog, seed: int) -> None:
+    log.index.close_open_file()
+    rng = random.Random(seed)
+    content = bytearray((file := rng.choice(files_of(log))).read_bytes())
+    content[rng.randrange(len(content))] ^= 1 << rng.randrange(8)
+    file.write_bytes(content if seed % 3 else content[: len(content) // 2])
+    assert (log.restart(), log.search(RARE)) == (["its SHA-256 is wrong"], RARE_OFFSETS)
+    log.build()
+    assert (log.index.records, log.search(RARE)) == (960, RARE_OFFSETS)
+
+
+@pytest.mark.parametrize("more", [0, 200], ids=["stopped", "finished"])
+def test_damage_of_the_open_file_does_not_last(log: SearchedLog, more: int) -> None:
+    content = (file := files_of(log)[-1]).read_bytes()
+    assert b"rare" in content
+    with file.open("r+b") as changed:
+        changed.write(content.replace(b"rare", b"rard"))
+    log.add([(b"more", {})] * (1 + more))
+    log.build()
+    log.index.close_open_file()
+    assert (log.restart(max_age_s=0), log.index.records) == ([], 768)
+    log.build()
+    assert log.search(RARE) == RARE_OFFSETS
+    assert (log.restart(max_age_s=0), log.index.records) == ([], 1152 if more else 768)
+
+
+def test_a_slow_filter_does_not_hold_the_event_loop(tmp_path: Path) -> None:
+    async def longest_step_s(log: SearchedLog) -> float:
+        texts, page, longest_s = ["a " * count + "b" for count in range(16, 32)], pb.ListResponse(), 0.0
+        query = Query(0, "committed", 1000, 0, Filter.of(text=texts))
+        filling = asyncio.create_task(log.searching.fill(page, query, range(101), Quota(1 << 30).share("reader")))
+        while not filling.done():
+            began_s = time.thread_time()
+            await asyncio.sleep(0)
+            longest_s = max(longest_s, time.thread_time() - began_s)
+        assert page.records
+        return longest_s
+
+    with closing(SearchedLog(tmp_path)) as log:
+        log.add([(b"a " * 499_995 + b". b", {}), *[(b"a " * 14_000 + b". b", {})] * 100])
+        assert asyncio.run(longest_step_s(log)) < 0.5
+
+
+@pytest.mark.parametrize("harm", [os.unlink, lambda file: os.truncate(file, 100)], ids=["deleted", "cut"])
+def test_a_file_that_fails_during_a_search_is_scanned_and_built_again(log: SearchedLog, harm: object) -> None:
+    assert callable(harm)
+    harm(files_of(log)[0])
+    assert (log.search(RARE), log.index.records) == (RARE_OFFSETS, 960 - 384)
+    log.build()
+    assert (log.index.records, len(files_of(log)), log.search(RARE)) == (960, 3, RARE_OFFSETS)
+
+
+def test_files_of_another_log_or_format_are_not_used(log: SearchedLog, tmp_path: Path) -> None:
+    log.index.close_open_file()
+    with closing(SearchedLog(tmp_path / "restored")) as other:
+        shutil.copytree(log.data_dir / "search", other.data_dir / "search")
+        assert (other.restart(), files_of(other)) == ([], [])  # its log is shorter
+        fill(other, b"other").index.discard_open_file()
+        shutil.rmtree(other.data_dir / "search")
+        shutil.copytree(log.data_dir / "search", other.data_dir / "search")
+        assert (other.restart(), other.index.records, other.search(Filter.of(text="other"))) == ([], 0, RARE_OFFSETS)
+    assert (log.restart(words=False), log.index.records) == ([], 0)
+    log.build()
+    assert (candidates(log, Wanted(words=[b"rare"])), log.search(RARE)) == (960, RARE_OFFSETS)
+
+
+def test_a_record_with_200000_different_words_is_found_by_each(tmp_path: Path) -> None:
+    with closing(SearchedLog(tmp_path)) as log:
+        log.add([(b"small", {}), (b" ".join(b"%x" % number for number in range(200_000)), {})])
+        log.build()
+        assert (log.index.records, [log.search(Filter.of(text=text)) for text in ("0", "30d3f")]) == (2, [[1], [1]])
+
+
+def test_one_call_does_a_bounded_amount_of_work(tmp_path: Path) -> None:
+    with closing(SearchedLog(tmp_path)) as log:
+        for _ in range(60):
+            log.add([(b"", {})] * 1000)
+        query, share = Query(0, "committed", 1000, 0, Filter.of(author="nobody")), Quota(1 << 30).share("reader")
+        assert 0 < len(asyncio.run(log.searching.fill(pb.ListResponse(), query, range(60_000), share))) < 60_000
+
+
+def test_a_histogram_counts_in_bounded_steps(log: SearchedLog, monkeypatch: pytest.MonkeyPatch) -> None:
+    def call(**fields: object) -> pb.HistogramResponse:
+        request = pb.HistogramRequest(**fields).SerializeToString()  # type: ignore[arg-type]
+        return pb.HistogramResponse.FromString(asyncio.run(log.searching.histogram(request, "reader")))
+
+    log.add([(b"the clock was set back", {})], time_ms=50)
+    whole = call(buckets=4)
+    assert (whole.bucket_ms, list(whole.counts), whole.HasField("next_time")) == (226, [301, 200, 200, 300], False)
+    monkeypatch.setattr(searching, "HISTOGRAM_BATCHES", 4)
+    parts = [call(buckets=4)]
+    while parts[-1].HasField("next_time"):
+        parts.append(call(buckets=4, since=whole.since, until=whole.until, from_time=parts[-1].next_time))
+    assert len(parts) == 3
+    assert list(map(sum, zip(*(each.counts for each in parts), strict=True))) == whole.counts
+    assert call(since={"seconds": 1 << 62}).counts == call(until={"seconds": -5}).counts == []

@@ -1,0 +1,29 @@
+"""Records as CSV for spreadsheets."""
+
+from __future__ import annotations
+
+import csv
+
+import pytest
+
+from replicad.wire.csv_text import CELL_CHARS, CSV_HEAD, CUT, record_csv
+from replicad.wire.records import Record
+
+
+@pytest.mark.parametrize(
+    ("payload", "cell"),
+    [
+        ('{"a": "ü,"}', '{"a": "ü,"}'),
+        ("=1+1", "'=1+1"),
+        (' "@SUM(1)', "' \"@SUM(1)"),
+        ("a;-1", "a;'-1"),
+        ("\uff1d1", "'\uff1d1"),
+        ("\t=1\r\n\u202e\udcff", "\\t=1\\r\\n\\u202e\\xff"),
+        ("😀" * CELL_CHARS, "😀" * (CELL_CHARS // 2) + CUT),
+    ],
+    ids=lambda text: ascii(text[:12]),
+)
+def test_no_cell_is_a_formula_or_a_second_line(payload: str, cell: str) -> None:
+    record = Record(7, 1, 0, "=id", "shop", {"+a": "1", "b": "2"}, payload.encode(errors="surrogateescape"), True)
+    [row] = csv.DictReader((CSV_HEAD + record_csv(record)).removeprefix("\ufeff").splitlines())
+    assert list(row.values()) == ["7", "1970-01-01T00:00:00.000Z", "'=id", "shop", "'+a=1, b=2", cell]
