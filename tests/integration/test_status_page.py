@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import codecs
+import csv
 import http.client
+import json
 import signal
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
@@ -24,12 +27,13 @@ from selenium.webdriver import Keys
 from replicad.client import Client, Encryption, NewMessage, verify_receipt
 from replicad.config.principals import Role
 from replicad.dev import DevCluster
-from replicad.wire.json_text import time_text
+from replicad.gateway.sources.journal import parse_journal
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
 from tests.support.gateway import TOKEN, Gateway, add_token, running_gateway
 from tests.support.nodes import PATIENT
 from tests.support.rawlog import new_id
 from tests.support.shared_clusters import SharedClusters, statuses
+from tests.support.sources import VECTORS, entries_of
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="install chromium and chromium-driver")
@@ -127,7 +131,7 @@ def open_record(page: Browser, offset: int) -> None:
 def search(page: Browser, **filters: str) -> None:
     fill = "document.querySelectorAll('#filters input').forEach((each) => each.value = arguments[0][each.name] ?? '')"
     page.value(fill, filters)
-    page.find("[name=id]").send_keys(Keys.ENTER)
+    page.find("[name=q]").send_keys(Keys.ENTER)
 
 
 def test_sign_in_and_out(page: Browser, site: Site) -> None:
@@ -170,7 +174,7 @@ def test_hostile_records_are_only_text(page: Browser, site: Site) -> None:
         == page.texts(f"{row(marked)} .payload")
         == [f"{html}\u2039U+202E\u203a\u2039U+001B\u203a"]
     )
-    assert page.texts("#record-fields dd")[-2:] == ["<b> = \u2039U+2066\u203a", "offset = 1"]
+    assert page.texts("#record-fields .header") == ["<b>=\u2039U+2066\u203a", "offset=1"]
     assert page.value("document.querySelectorAll('main img, dialog img, b').length") == 0
     page.press(Keys.ESCAPE)
     assert page.value("document.activeElement.ariaLabel") == f"Open record {marked}"
@@ -218,31 +222,76 @@ def test_the_latest_records_are_bounded_and_do_not_move_while_focused(page: Brow
     assert len(page.texts("#live-rows tr")) == 25
 
 
-def test_a_search_continues_to_the_end_of_the_log(page: Browser, site: Site) -> None:
-    mark = new_id()
+def post_and_wait(site: Site, messages: Sequence[NewMessage]) -> list[int]:
+    """Return the offsets, when all nodes have the records."""
     with client_of(site) as client:
-        first = client.post("first", headers={"mark": mark})
-        for _ in range(3):  # more than a node reads for one request
-            client.post(bytes(600_000))
-        last = max(each.offset for each in all_posted(client.post_many([NewMessage("", headers={"mark": mark})] * 59)))
-        record = next(iter(client.list(first.offset, limit=1, level="linearizable")))
-    eventually_true(lambda: all(each.commit_size > last for each in statuses(site.cluster)), what="all nodes have it")
-    page.find("#show-search").click()
+        offsets = [each.offset for each in all_posted(client.post_many(messages))]
+    eventually_true(
+        lambda: all(each.commit_size > offsets[-1] for each in statuses(site.cluster)), what="all nodes have it"
+    )
+    return offsets
 
-    search(page, header=f"mark={mark}", author=record.author, since=time_text(record.time_ms))
-    page.wait_for("#search-state", "Matches 1 to 50.")
-    assert sum(mark in url for url in site.proxy.urls) > 1
-    assert page.texts("#found-rows .offset")[0] == str(first.offset)
-    page.find("#search-more").send_keys(Keys.ENTER)
-    page.wait_for("#search-state", "Matches 51 to 60, the last ones.")
-    assert page.texts("#found-rows .offset")[-1] == str(last)
 
-    search(page, id=first.id)
-    page.wait_for("#search-state", "Found 1 record")
-    search(page, id=first.id, until=time_text(record.time_ms))
+def test_a_search_loads_more_on_scrolling_and_saves_all_matches(page: Browser, site: Site, tmp_path: Path) -> None:
+    mark = new_id()
+    offsets = post_and_wait(site, [NewMessage(f"={number}", headers={"mark": mark}) for number in range(1030)])
+    search(page, q=f"mark={mark} author=token", since="1h")
+    page.wait_for("#search-state", "The newest 50 matches.")
+    assert page.texts("#found-rows .offset") == list(map(str, offsets[:-51:-1]))
+    page.value("scrollTo(0, document.body.scrollHeight)")
+    page.wait_for("#search-state", "The newest 100 matches.")
+
+    page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
+    page.find("#search-csv").send_keys(Keys.ENTER)
+    page.wait_for("#search-state", "Saved records.csv with 1,030 records.")
+    eventually_true((file := tmp_path / "records.csv").exists, what="the download")
+    assert file.read_bytes().startswith(codecs.BOM_UTF8 + b"offset,")
+    rows = csv.DictReader(file.read_text(encoding="utf-8-sig").splitlines())
+    assert [each["payload"] for each in rows] == [f"'={number}" for number in reversed(range(1030))]
+
+    search(page, q=f"mark={mark}", until="1h")
     page.wait_for("#search-state", "No record matches")
     search(page, since="yesterday")
     page.wait_for("#search-state", "is not a time")
+    page.find("#search-clear").click()
+    page.wait_for("#live-state", "newest first")
+
+
+def test_journal_entries_are_found_marked_and_narrowed(page: Browser, site: Site) -> None:
+    mark = 'a "b" ' + new_id()
+    entries = entries_of(parse_journal, (VECTORS / "journal-upload.export").read_bytes())
+    offsets = post_and_wait(site, [NewMessage(each.payload, headers={**each.headers, "id": mark}) for each in entries])
+    search(page, q='"LOGIN failed" host=web-1')
+    page.wait_for(row(offsets[3]), "login failed")
+    assert page.texts(f"#found-rows {row(offsets[3])} :is(mark, .is-match)") == ["login failed", "host=web-1"]
+    page.wait_for("#bars .has-matches")
+
+    search(page, q="lines")  # it follows an escape in the payload
+    page.wait_for(f"#found-rows {row(offsets[4])} mark", "lines")
+    page.find(f"#found-rows {row(offsets[4])} .header:nth-child(2)").click()
+    page.wait_for("#search-state", "Found 1 record,")
+    assert page.find("[name=q]").get_property("value") == f'lines "id"={json.dumps(mark)}'
+    page.find(f"#found-rows {row(offsets[4])} .offset button").send_keys(Keys.ENTER)
+    page.wait_for("#payload", '\n  "TAG": [\n    "a",\n')
+    assert page.texts("#payload mark") == ["lines"]
+    page.find("#record-fields .link").send_keys(Keys.ENTER)
+    eventually_true(lambda: "author%3Dtoken" in page.driver.current_url, what="the URL has the author")
+
+    page.wait_for("#bars .has-matches")
+    page.find("#bars .has-matches").send_keys(Keys.ARROW_LEFT, Keys.ARROW_RIGHT)
+    page.press(Keys.ENTER)
+    eventually_true(lambda: "until=" in page.driver.current_url, what="the URL has the time")
+    page.wait_for("#search-state", "Found 1 record,")
+
+    url = page.driver.current_url  # for a colleague
+    page.find("#sign-out").click()
+    page.wait_for("#sign-in")
+    assert (TOKEN in url, page.driver.current_url) == (False, site.proxy.url)
+    page.driver.get(url)
+    page.find("#token").send_keys(TOKEN, Keys.ENTER)
+    page.wait_for(f"#found-rows {row(offsets[4])}")
+    page.emulate(width=360, height=740)
+    assert page.value("document.documentElement.scrollWidth") <= 360
 
 
 def test_a_killed_node_turns_red_and_comes_back(page: Browser, site: Site) -> None:

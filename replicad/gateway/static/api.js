@@ -42,11 +42,15 @@ export function parse(text) {
 /** Return the JSON of a path. Throws Problem. */
 export const get = (path, query, signal) => getText(path, query, signal, parse);
 
+/** Return a page of CSV, and the offset for the next one or null. Throws Problem. */
+export const getCsv = (path, query, signal) =>
+  getText(path, query, signal, (text, headers) => ({ text, next: headers.get("Replicad-Next-Offset") }));
+
 /** Return the text of a path, after `convert`. Throws Problem. */
 export async function getText(path, query, signal, convert = String) {
   try {
     const response = await call(path, query, AbortSignal.any([signal, AbortSignal.timeout(RESPONSE_TIMEOUT_MS)]));
-    return convert(await response.text());
+    return convert(await response.text(), response.headers);
   } catch (error) {
     throw problemOf(error);
   }

@@ -75,7 +75,7 @@ async function follow(controller) {
 
 function showForbidden() {
   isForbidden = true;
-  $("views").hidden = $("live").hidden = $("search").hidden = true;
+  $("reading").hidden = true;
   $("no-records").hidden = false;
 }
 

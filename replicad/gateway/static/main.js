@@ -3,7 +3,7 @@
 import { get, hasToken, setToken } from "./api.js";
 import { committedOf, showNoStatus, showStatus } from "./cluster.js";
 import { followLog, stopFollowing } from "./live.js";
-import "./search.js";
+import { followUrl, noteSize } from "./search.js";
 import { $, setText } from "./text.js";
 
 const POLL_MS = 1000;
@@ -29,7 +29,6 @@ $("sign-in").addEventListener("submit", (event) => {
   watch();
 });
 $("sign-out").addEventListener("click", () => signOut(""));
-for (const view of ["live", "search"]) $(`show-${view}`).addEventListener("click", () => showView(view));
 // A browser slows the timers of a hidden tab down, or stops them.
 document.addEventListener("visibilitychange", () => {
   if (isSignedIn && Date.now() - answeredMs > STALE_MS) showWaiting();
@@ -54,6 +53,7 @@ async function watch() {
     } else {
       showStatus(answer);
       followLog(answer.log_id, committedOf(answer.nodes));
+      noteSize(committedOf(answer.nodes));
     }
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
@@ -87,13 +87,7 @@ function showBoard() {
   $("board").hidden = $("sign-out").hidden = false;
   $("token").value = "";
   if (hadForm) $("verdict").focus();
-}
-
-function showView(chosen) {
-  for (const view of ["live", "search"]) {
-    $(view).hidden = view !== chosen;
-    $(`show-${view}`).setAttribute("aria-pressed", view === chosen);
-  }
+  followUrl();
 }
 
 function askForToken(refusal) {
@@ -109,6 +103,6 @@ function askForToken(refusal) {
 function signOut(refused) {
   setToken(null);
   $("board").hidden = true;
-  history.replaceState({ refused }, "");
+  history.replaceState({ refused }, "", refused ? null : location.pathname); // the next person must not see the search
   location.reload();
 }

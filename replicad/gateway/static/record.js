@@ -1,32 +1,67 @@
 // One record: as a row of a table, and in full. Everything in a record is untrusted.
 
 import { get, getText } from "./api.js";
-import { $, countText, element, hexDump, oneLine, setText, visible } from "./text.js";
+import { indented, marked, preview } from "./payload.js";
+import { NO_MARKS, authorTerm, headerTerm, narrow } from "./query.js";
+import { $, countText, element, hexDump, oneLine, save, setText, visible } from "./text.js";
 
-const PREVIEW_CHARS = 160;
+const ROW_HEADERS = 6;
+const HEADER_CHARS = 48; // in a row
 const FIRST_PART = 4096; // characters or bytes of a payload that are shown at first: the layout of 1 MiB takes seconds
 
 let loading = new AbortController();
+let currentMarks = NO_MARKS; // for the record that is opened
 
 const timeText = (record) => record.time.replace("T", " ").replace("Z", "");
 const kindOf = (record) => (record.encrypted ? "encrypted" : record.text === undefined ? "binary" : "text");
 
-/** Return the row of a record. It keeps only the beginning of the payload. */
-export function rowOf(record) {
+/** Mark these matches in records that are opened from now on. */
+export function setMarks(marks) {
+  currentMarks = marks;
+}
+
+/** Return a button that adds a term to the search. */
+function filterButton(className, term, ...children) {
+  const button = element("button", className, ...children);
+  button.title = "Show only such records";
+  button.addEventListener("click", (event) => {
+    event.stopPropagation();
+    $("record").close();
+    narrow(term);
+  });
+  return button;
+}
+
+const isolated = (text) => element("bdi", "", oneLine(text));
+const authorButton = (name) => filterButton("link", authorTerm(name), isolated(name));
+
+function headerButton([key, value], marks, chars = Infinity) {
+  const short = (text) => isolated(text.length > chars ? `${text.slice(0, chars)}…` : text);
+  const className = marks.headers.includes(`${key}=${value}`) ? "header is-match" : "header";
+  return filterButton(className, headerTerm(key, value), short(key), "=", short(value));
+}
+
+/** Return the row of a record. It keeps only a part of the payload. */
+export function rowOf(record, marks = NO_MARKS) {
   const { offset, payload } = record;
   const open = element("button", "link", String(offset));
   open.setAttribute("aria-label", `Open record ${offset}`);
   const size = (payload.length / 4) * 3 - (payload.slice(-2).split("=").length - 1);
-  const preview = record.text
-    ? element("td", "payload", visible(record.text.slice(0, PREVIEW_CHARS)))
-    : element("td", "payload remark", size ? `${kindOf(record)}, ${countText(size, "byte")}` : "empty");
-  const cells = [["time", timeText(record)], ["id", record.id], ["author", record.author]];
+  const isSystem = record.id.startsWith("replicad:");
+  const empty = isSystem ? oneLine(record.id) : "empty";
+  const text = record.text
+    ? element("div", "payload", ...preview(record.text, marks.words))
+    : element("div", "payload remark", size ? `${kindOf(record)}, ${countText(size, "byte")}` : empty);
+  const headers = Object.entries(record.headers).slice(0, ROW_HEADERS).map((each) => headerButton(each, marks, HEADER_CHARS));
+  const author = authorButton(record.author);
+  for (const button of [author, ...headers]) button.tabIndex = -1; // the keyboard reaches them in the opened record
   const row = element(
     "tr",
-    record.id.startsWith("replicad:") ? "system" : "",
+    isSystem ? "system" : "",
     element("td", "offset", open),
-    ...cells.map(([name, text]) => element("td", name, oneLine(text))),
-    preview,
+    element("td", "time", timeText(record)),
+    element("td", "author", author),
+    element("td", "content", text, element("div", "headers", ...headers)),
   );
   row.dataset.offset = offset;
   return row;
@@ -59,36 +94,35 @@ async function openRecord(offset) {
 }
 
 function showRecord(record) {
-  const value = (text) => element("bdi", "", oneLine(text));
-  const header = ([key, text]) => element("dd", "", value(key), " = ", value(text));
-  const headers = Object.entries(record.headers).map(header);
-  const fields = { Id: record.id, Time: `${timeText(record)} UTC`, Author: record.author, Epoch: String(record.epoch) };
+  const headers = Object.entries(record.headers).map((each) => headerButton(each, currentMarks));
+  const fields = {
+    Id: [isolated(record.id)],
+    Arrived: [`${timeText(record)} UTC`],
+    Author: [authorButton(record.author)],
+    Epoch: [String(record.epoch)],
+    Headers: headers.length ? headers : [element("span", "remark", "none")],
+  };
   $("record-fields").replaceChildren(
-    ...Object.entries(fields).flatMap(([name, text]) => [element("dt", "", name), element("dd", "", value(text))]),
-    element("dt", "", "Headers"),
-    ...(headers.length ? headers : [element("dd", "remark", "none")]),
+    ...Object.entries(fields).flatMap(([name, parts]) => [element("dt", "", name), element("dd", "", ...parts)]),
   );
+  const json = record.text ? indented(record.text) : null;
   const bytes = Uint8Array.from(atob(record.payload), (character) => character.charCodeAt(0));
-  setText($("payload-kind"), `${kindOf(record)}, ${countText(bytes.length, "byte")}`);
+  setText($("payload-kind"), `${json ? "JSON, indented here" : kindOf(record)}, ${countText(bytes.length, "byte")}`);
   URL.revokeObjectURL($("download").href);
   $("download").href = URL.createObjectURL(new Blob([bytes], { type: "application/octet-stream" }));
   $("download").download = `record-${record.offset}.bin`;
   setText($("record-state"), record.encrypted ? "The writer has encrypted the payload; the gateway has no keys." : "");
   $("receipt").onclick = () => downloadReceipt(record.offset, loading.signal);
   $("record-body").hidden = false;
-  showPayload(record.text, bytes, FIRST_PART);
+  showPayload(json ?? record.text, bytes, FIRST_PART);
 }
 
 async function downloadReceipt(offset, signal) {
   setText($("record-state"), "Waiting for the nodes to cosign…");
   try {
-    const receipt = await getText("v1/receipts", { offset }, signal);
-    const link = element("a", "");
-    link.href = URL.createObjectURL(new Blob([receipt], { type: "application/octet-stream" }));
-    link.download = `record-${offset}.tlog-proof`;
-    link.click();
-    URL.revokeObjectURL(link.href);
-    setText($("record-state"), `Saved ${link.download}. Check it with: replicad-cli verify-receipt`);
+    const name = `record-${offset}.tlog-proof`;
+    save(name, [await getText("v1/receipts", { offset }, signal)]);
+    setText($("record-state"), `Saved ${name}. Check it with: replicad-cli verify-receipt`);
   } catch (error) {
     if (!signal.aborted) setText($("record-state"), `Cannot get a receipt: ${visible(error.message)}`);
   }
@@ -98,7 +132,8 @@ function showPayload(text, bytes, length) {
   const isText = text !== undefined;
   $("payload").classList.toggle("binary", !isText);
   const width = innerWidth < 720 ? 8 : 16;
-  setText($("payload"), isText ? visible(text.slice(0, length)) : hexDump(bytes.subarray(0, length), width));
+  const parts = isText ? marked(text.slice(0, length), currentMarks.words) : [hexDump(bytes.subarray(0, length), width)];
+  $("payload").replaceChildren(...parts);
   const isWhole = length >= (text ?? bytes).length;
   if (isWhole && document.activeElement === $("payload-more")) $("payload").focus();
   $("payload-more").hidden = isWhole;

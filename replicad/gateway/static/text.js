@@ -49,3 +49,10 @@ export function hexDump(bytes, width) {
   }
   return lines.join("\n");
 }
+
+/** Let the browser save a file with these parts. */
+export function save(name, parts) {
+  const href = URL.createObjectURL(new Blob(parts, { type: "application/octet-stream" }));
+  Object.assign(element("a", ""), { href, download: name }).click();
+  URL.revokeObjectURL(href);
+}
