@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from benchmarks.events import in_batches, new_events, payload_of
 from benchmarks.others.system import CALLERS, BenchmarkError, Measures, Result, Size, result_of, run, wait_until
@@ -29,53 +30,69 @@ class PostgreSql:
 
     @contextlib.contextmanager
     def running(self, directory: Path) -> Iterator[Measures]:
-        programs, ports = _programs(), free_ports(3)
-        if programs is None:
-            raise BenchmarkError("PostgreSQL is not installed")
-        directory.chmod(0o755)
-        work = directory / "work"
-        run(["install", "-d", "-m", "755", *(["-o", _USER] if os.geteuid() == 0 else []), str(work)])
-        names = ("primary", "standby-1", "standby-2")
-
-        def pg(program: str, *arguments: str) -> str:
-            return run([str(programs / program), *arguments], user=_USER)
-
-        def ask(sql: str) -> str:
-            return pg("psql", "-h", "127.0.0.1", "-p", str(ports[0]), "-d", "postgres", "-Atc", sql)
-
-        def start(number: int, *options: str) -> None:
-            data = work / names[number]
-            settings = {
-                "port": str(ports[number]),
-                "listen_addresses": "127.0.0.1",
-                "unix_socket_directories": str(work),
-            }
-            flags = " ".join([*(f"-c {key}={value}" for key, value in settings.items()), *options])
-            pg("pg_ctl", "-D", str(data), "-w", "-l", str(work / f"{names[number]}.log"), "-o", flags, "start")
-            stack.callback(pg, "pg_ctl", "-D", str(data), "-m", "immediate", "stop")
-
-        with contextlib.ExitStack() as stack:
-            pg("initdb", "-D", str(work / names[0]), "-A", "trust", "-U", _USER)
-            start(0)
-            for number in (1, 2):
-                source = f"host=127.0.0.1 port={ports[0]} user={_USER} application_name=s{number}"
-                pg("pg_basebackup", "-D", str(work / names[number]), "-R", "-c", "fast", "-d", source)
-                start(number)
-            ask("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (s1, s2)'")
-            ask("SELECT pg_reload_conf()")
-            quorum = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
-            wait_until(lambda: ask(quorum).strip() == "2", "replication of PostgreSQL")
-            ask(_TABLE)
-            ask(_EVENTS)
+        with primary(directory, standbys=2) as server:
+            server.ask(_TABLE)
+            server.ask(_EVENTS)
             script = directory / "insert.sql"
             script.write_text(_INSERT)
-            pgbench = [str(programs / "pgbench"), "-h", "127.0.0.1", "-p", str(ports[0]), "-U", _USER, "-n"]
-            pgbench += ["-M", "prepared", "-j", "1", "-f", str(script)]
-            psql = [str(programs / "psql"), "-h", "127.0.0.1", "-p", str(ports[0]), "-d", "postgres", "-q"]
+            pgbench = [*server.command("pgbench"), "-n", "-M", "prepared", "-j", "1", "-f", str(script)]
             yield {
-                **{(name, "pgbench"): partial(_measure, [*pgbench, "-c", str(n)], work) for name, n in CALLERS.items()},
-                ("W9", "psql"): partial(_in_bulk, psql, directory / "events.sql"),
+                **{
+                    (name, "pgbench"): partial(_measure, [*pgbench, "-c", str(n)], server.work)
+                    for name, n in CALLERS.items()
+                },
+                ("W9", "psql"): partial(_in_bulk, server, directory / "events.sql"),
             }
+
+
+class Server(NamedTuple):
+    """A running server."""
+
+    programs: Path
+    port: int
+    work: Path  # a directory that its user may write
+
+    def command(self, program: str) -> list[str]:
+        """Return the command line with which a client program connects to it."""
+        return [str(self.programs / program), "-h", "127.0.0.1", "-p", str(self.port), "-U", _USER]
+
+    def ask(self, *commands: str) -> str:
+        """Return the output of psql for these commands, in one session. Raises BenchmarkError."""
+        return run(
+            [*self.command("psql"), "-Atq", "--set=ON_ERROR_STOP=1", *(f"-c{each}" for each in commands)], user=_USER
+        )
+
+
+@contextlib.contextmanager
+def primary(directory: Path, *, standbys: int) -> Iterator[Server]:
+    """Run a server, whose commits wait for one of its standbys if it has any. Raises BenchmarkError."""
+    programs, ports, work = _programs(), free_ports(1 + standbys), directory / "work"
+    if programs is None:
+        raise BenchmarkError("PostgreSQL is not installed")
+    directory.chmod(0o755)
+    run(["install", "-d", "-m", "755", *(["-o", _USER] if os.geteuid() == 0 else []), str(work)])
+
+    def pg(program: str, number: int, *arguments: str) -> None:
+        run([str(programs / program), "-D", str(work / str(number)), *arguments], user=_USER)
+
+    def start(number: int) -> None:
+        flags = f"-c port={ports[number]} -c listen_addresses=127.0.0.1 -c unix_socket_directories={work}"
+        pg("pg_ctl", number, "-w", "-l", str(work / f"{number}.log"), "-o", flags, "start")
+        stack.callback(pg, "pg_ctl", number, "-m", "immediate", "stop")
+
+    with contextlib.ExitStack() as stack:
+        pg("initdb", 0, "-A", "trust", "-U", _USER)
+        start(0)
+        server = Server(programs, ports[0], work)
+        for number in range(1, 1 + standbys):
+            source = f"host=127.0.0.1 port={ports[0]} user={_USER} application_name=s{number}"
+            pg("pg_basebackup", number, "-R", "-c", "fast", "-d", source)
+            start(number)
+        if standbys:
+            server.ask("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'", "SELECT pg_reload_conf()")
+            quorum = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
+            wait_until(lambda: int(server.ask(quorum)) == standbys, "replication of PostgreSQL")
+        yield server
 
 
 def _programs() -> Path | None:
@@ -95,7 +112,7 @@ def _measure(pgbench: Sequence[str], work: Path, size: Size) -> Result:
     return result_of(latencies_s, whole_s)
 
 
-def _in_bulk(psql: Sequence[str], script: Path, size: Size) -> Result:
+def _in_bulk(server: Server, script: Path, size: Size) -> Result:
     """Insert each batch of events in one transaction. As in replicad, an id that the table has is left out."""
     with script.open("w") as file:
         for batch in in_batches(new_events(size.events)):
@@ -103,5 +120,5 @@ def _in_bulk(psql: Sequence[str], script: Path, size: Size) -> Result:
             values = ", ".join(map(repr, rows))  # they have no single quotes, so this is SQL
             file.write(_INSERT_EVENTS % values)
     began = time.perf_counter()
-    run([*psql, "--set=ON_ERROR_STOP=1", f"--file={script}"], user=_USER)
+    server.ask(rf"\i {script}")
     return Result(size.events / (time.perf_counter() - began))

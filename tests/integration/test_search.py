@@ -1,0 +1,193 @@
+"""Searches on real nodes: through every interface, while the index is built, and after faults."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from replicad.client import AsyncClient, Client, NewMessage
+from replicad.dev import DevCluster
+from replicad.dev.layout import CLUSTER
+from replicad.errors import BadRequest, RateLimited
+from replicad.storage.bootstrap import mark_new_cluster
+from tests.support.commandline import CommandLine
+from tests.support.gateway import running_gateway
+from tests.support.nodes import TOKEN, events, running_cluster
+from tests.support.results import all_posted
+from tests.support.small_disk import fill, make_room, small_disk
+from tests.support.waiting import PATIENCE_S, eventually_true
+
+SMALL_FILES = {"storage.search.FILE_RECORDS": 512, "node.indexer.IDLE_S": 0.05, "node.indexer.FAILED_S": 0.1}
+
+
+def post(client: Client, count: int) -> list[int]:
+    """Post events, and return the offsets of those about order 4711 of anna: each hundredth."""
+    messages = [
+        NewMessage(f'{{"object": "order/{4711 + n % 50}"}}', headers={"actor": "anna" if n % 4 == 0 else "bo"})
+        for n in range(count)
+    ]
+    return [each.offset for each in all_posted(client.post_many(messages, write_concern="all"))][::100]
+
+
+def found(client: Client, **options: Any) -> list[int]:
+    return [each.offset for each in client.list(text="ORDER 4711", headers={"actor": "anna"}, **options)]
+
+
+def wait_for_the_index(client: Client) -> None:
+    def is_complete() -> bool:
+        found(client, limit=1)  # a read makes the node store its commit size
+        return ((status := client.status()).indexed or 0) > status.commit_size - 64
+
+    eventually_true(is_complete, what="the index is complete")
+
+
+@pytest.fixture(scope="module")
+def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
+    with running_cluster(tmp_path_factory.mktemp("search"), nodes=1, settings={"constants": SMALL_FILES}) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def client(single: DevCluster) -> Iterator[Client]:
+    with Client(single.master.address, token=TOKEN, timeout_s=PATIENCE_S) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def matches(client: Client) -> list[int]:
+    return post(client, 3000)
+
+
+async def test_all_interfaces_have_the_same_filters(
+    single: DevCluster, client: Client, matches: list[int], tmp_path: Path
+) -> None:
+    wait_for_the_index(client)
+    assert found(client) == found(client, scan=True) == matches
+    assert found(client, last=3) == matches[-3:]
+    assert found(client, newest_first=True, from_offset=matches[2], before_offset=matches[5]) == matches[4:1:-1]
+    assert next(client.tail(last=1, text=["order", "4711"], headers={"actor": "anna"})).offset == matches[-1]
+    with pytest.raises(BadRequest, match="has no word"):
+        list(client.list(text="--"))
+
+    cli, question = CommandLine.of(single), ("list", "--text", "order/4711", "--header", "actor=anna", "--since", "30d")
+    assert [each["offset"] for each in cli.objects(*question, "-n", "20")] == matches[-20:]
+    as_csv = cli.run(*question, "--newest-first", "--limit", "2", "--scan", "--output", "csv").out.splitlines()
+    assert [line.partition(",")[0] for line in as_csv] == ["\ufeffoffset", *map(str, matches[:-3:-1])]
+    assert cli.objects("status")[0]["indexed"] > 2900
+
+    with running_gateway(tmp_path, single.client_env()) as gateway:
+        async with gateway.client() as http, http.stream("text=order&text=4711&header=actor=anna") as stream:
+            assert [(await stream.record())["offset"] for _ in range(2)] == matches[:2]
+            query = "/v1/records?text=order/4711&header=actor=anna&newest_first=true&limit=20"
+            first = (await http.get(query)).json
+            second = (await http.get(f"{query}&before={first['next_offset']}")).json
+            assert [each["offset"] for each in first["records"] + second["records"]] == matches[::-1]
+            assert (first["has_more"], second["has_more"]) == (True, False)
+            assert sum((await http.get("/v1/histogram?since=1h")).json["counts"]) == client.status().commit_size
+
+
+@pytest.mark.parametrize("kills", [2, pytest.param(40, marks=pytest.mark.slow)])
+def test_results_are_complete_after_kills_while_the_index_is_built(
+    single: DevCluster, client: Client, matches: list[int], kills: int
+) -> None:
+    rng = random.Random(kills)
+    for _ in range(kills):
+        matches += post(client, 2000)
+        assert found(client) == matches
+        time.sleep(rng.uniform(0, 0.1))  # the moment of the kill
+        single.kill()
+        single.start(timeout_s=PATIENCE_S)
+        assert found(client, newest_first=True) == matches[::-1]
+    wait_for_the_index(client)
+    assert found(client) == matches
+    assert "index_failed" not in events(single.master)
+
+
+def test_a_damaged_or_unwritable_index_is_reported_and_stops_nothing(
+    single: DevCluster, client: Client, matches: list[int]
+) -> None:
+    wait_for_the_index(client)
+    single.stop(timeout_s=PATIENCE_S)
+    first, *others = sorted((directory := single.master.data_dir / "search").iterdir())
+    assert {each.suffix for each in others} == {".db"}
+    first.write_bytes(first.read_bytes().replace(b"4711", b"4710"))
+    (obstacle := directory / f"{0:010}.open").mkdir()
+    single.start(timeout_s=PATIENCE_S)
+    eventually_true(lambda: events(single.master).count("index_failed") >= 2, what="both are logged")
+    matches += post(client, 100)
+    assert found(client) == matches
+    obstacle.rmdir()
+    wait_for_the_index(client)
+    assert found(client) == matches
+
+
+@pytest.mark.slow
+def test_the_index_waits_while_the_disk_is_nearly_full(tmp_path: Path) -> None:
+    settings = {"constants": SMALL_FILES, "limits": {"disk_reserve": 8 << 20}}
+    with (
+        ExitStack() as disk,
+        running_cluster(tmp_path, nodes=1, settings=settings, start=(), mark=False) as cluster,
+        Client(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client,
+    ):
+        disk.enter_context(small_disk(cluster.master.data_dir, 256 << 20))
+        mark_new_cluster(cluster.master.data_dir, cluster=CLUSTER, node=cluster.master.name)
+        cluster.start(timeout_s=PATIENCE_S)
+        fill(cluster.master, left=64 << 20)
+        matches = post(client, 2000)
+        assert all((found(client), client.status().indexed) == (matches, 0) for _ in range(20))
+        make_room(cluster.master)
+        wait_for_the_index(client)
+
+
+@pytest.mark.slow
+def test_the_slowest_texts_cause_no_election(tmp_path: Path) -> None:
+    payloads = [b"0, " * 300_000 + b". unit", b"0 " * 14_000 + b". unit", "\\\\u00e9\u0301“".encode() * 70_000]
+    with (
+        running_cluster(tmp_path) as cluster,
+        Client(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as client,
+        ThreadPoolExecutor(6) as threads,
+    ):
+        all_posted(client.post_many(payloads * 5))
+        texts, epoch = ["0 " * count + "unit" for count in range(16, 32)], client.status().epoch
+        assert list(threads.map(lambda _: len(list(client.list(text=texts, scan=True))), range(6))) == [10] * 6
+        assert (client.status().epoch, "process_paused" in events(cluster.master)) == (epoch, False)
+
+
+@pytest.mark.slow
+async def test_posts_go_on_during_400_concurrent_searches(tmp_path: Path) -> None:
+    async def search(reader: AsyncClient, number: int) -> None:
+        while True:  # each block has these words, and no record has them in this order
+            with suppress(RateLimited):
+                assert [each async for each in reader.list(text="order object", newest_first=bool(number % 2))] == []
+
+    with (
+        running_cluster(tmp_path) as cluster,
+        Client(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as writer,
+    ):
+        post(writer, 100_000)
+        wait_for_the_index(writer)
+        epoch = writer.status().epoch
+        async with (
+            AsyncClient(cluster.master.address, token=TOKEN, timeout_s=PATIENCE_S) as reader,
+            asyncio.TaskGroup() as tasks,
+        ):
+            searches, longest_s, until = (
+                [tasks.create_task(search(reader, n)) for n in range(400)],
+                0.0,
+                time.monotonic() + 15,
+            )
+            while (began := time.monotonic()) < until:
+                await asyncio.to_thread(writer.post, "still going")
+                longest_s = max(longest_s, time.monotonic() - began)
+            for each in searches:
+                each.cancel()
+        print(f"the longest post took {longest_s:.2f} s")
+        assert writer.status().epoch == epoch
