@@ -78,7 +78,7 @@ function loadIfInSight() {
 async function search() {
   const controller = (running = new AbortController());
   const marks = marksOf(filters);
-  let [room, failure] = [ROWS, ""];
+  let [room, failure, remark] = [ROWS, "", ""];
   hasMore = true;
   showState("Searching…", "Stop");
   try {
@@ -88,6 +88,7 @@ async function search() {
       body.append(...page.records.map((record) => rowOf(record, marks)));
       times.push(...page.records.map((record) => Date.parse(record.time)));
       [before, hasMore, room] = [page.next_offset, page.has_more, room - page.records.length];
+      if (page.stale) remark = " The node is not in sync, so newer records may be missing.";
       markMatches(times);
       if (before < size) setText($("search-progress"), `${((size - before) * 100n) / size} % of the log is searched.`);
     }
@@ -97,7 +98,7 @@ async function search() {
   }
   if (running !== controller) return;
   [running, isStopped] = [null, Boolean(failure) || controller.signal.aborted];
-  showState(failure || resultText(), hasMore && times.length < MAX_ROWS ? "Load more" : "");
+  showState(failure || resultText() + remark, hasMore && times.length < MAX_ROWS ? "Load more" : "");
   loadIfInSight();
 }
 
