@@ -38,12 +38,12 @@ class _Sample(NamedTuple):
 
 
 class Indexer:
-    """Checks the files after the start and every ``timeouts.scrub_interval``, and adds the committed records."""
+    """Checks the files after the start and as often as the log is scrubbed, and adds the committed records."""
 
     def __init__(self, live: LiveConfig, runtime: Runtime, index: SearchIndex, *, log: Logger) -> None:
         self._live, self._runtime, self._index, self._log = live, runtime, index, log
         self._thread = ThreadPoolExecutor(1, "replicad-index")
-        self._checked_at = -math.inf  # inf while the index catches up after a check
+        self._checked_at: float | None = None  # inf while the index catches up after a check
         self._done = (-1, -1)  # with this commit size and so many indexed records, there was nothing to add
         self._used_s = 0.0  # the processor time of all steps
         self._sample, self._is_busy = (
@@ -65,12 +65,12 @@ class Indexer:
     async def _attempt(self) -> float:
         """Do what is due. Return the seconds until the next attempt."""
         try:
-            if time.monotonic() >= self._checked_at + self._live.config.timeouts.scrub_interval_s:
+            if self._checked_at is None or time.monotonic() >= self._checked_at + self._interval_s:
                 await self._check()
             while (size := self._runtime.commit_on_disk, self._index.records) != self._done:
                 if not await self._step(partial(self._extend, size)):
                     break
-            self._checked_at = min(self._checked_at, time.monotonic())
+            self._checked_at = min(self._checked_at or math.inf, time.monotonic())
         except DamagedError as exc:
             self._runtime.damaged(exc)
             return RETRY_S
@@ -81,9 +81,15 @@ class Indexer:
             return FAILED_S
         return IDLE_S
 
+    @property
+    def _interval_s(self) -> float:
+        """The time between two checks. They read the log again, so ``limits.scrub_rate: 0`` turns them off, too."""
+        config = self._live.config
+        return config.timeouts.scrub_interval_s if config.limits.scrub_rate else math.inf
+
     async def _check(self) -> None:
         for path in await self._step(self._index.unchecked):
-            size, age_s = self._runtime.commit_on_disk, self._live.config.timeouts.scrub_interval_s
+            size, age_s = self._runtime.commit_on_disk, self._interval_s
             if damage := await self._step(partial(self._index.check, path, commit_size=size, max_age_s=age_s)):
                 self._log.warning("index_failed", f"{path} is damaged, and is built again: {damage}")
         self._checked_at = math.inf

@@ -16,6 +16,7 @@ from replicad.client import AsyncClient, Posted, Status
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ExitCode, OperatorError, OutcomeUnknown, Unavailable
 from replicad.log.tree import TILE_WIDTH
+from replicad.storage.search import BLOCK_RECORDS
 from tests.support.commandline import CommandLine
 from tests.support.daemon import run as daemon
 from tests.support.nodes import TOKEN, edit, events, raw_logs, reload, wait_in_sync
@@ -53,7 +54,17 @@ class Scene:
             posted = await self.post(client, "all", records)
         async with raw_logs(self.cluster) as logs:
             await wait_in_sync(logs)
+        await self.wait_indexed(*self.cluster.nodes)
         return {number: each.offset for number, each in enumerate(posted)}
+
+    async def wait_indexed(self, *nodes: DevNode) -> None:
+        """Wait for the search index. Otherwise the indexer finds the damage before the reader that a test is about."""
+
+        async def is_indexed() -> bool:
+            statuses = [await status_of(self.cluster, node.name) for node in nodes]
+            return all((each.indexed or 0) > each.commit_size - BLOCK_RECORDS for each in statuses)
+
+        await eventually(is_indexed, what="the records are indexed")
 
     async def post(self, client: AsyncClient, w: int | str, records: int = RECORDS) -> list[Posted]:
         posted: list[Posted] = []
@@ -183,6 +194,7 @@ async def test_a_lagging_worker_catches_up_past_damage_on_the_master(cluster: De
     await asyncio.to_thread(cluster.stop, "node-3")
     async with client_of(cluster, "node-1") as client:
         await scene.post(client, 2)
+    await scene.wait_indexed(cluster.master)
     await scene.flip(cluster.master, 700)
     await asyncio.to_thread(cluster.start, "node-3")
     async with raw_logs(cluster) as logs:
@@ -245,6 +257,7 @@ async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(clus
     async with client_of(cluster, "node-1") as client:
         await client.post(b"open", write_concern="majority")
         await asyncio.to_thread(cluster.kill, "node-2")
+        assert not scene.logged(cluster.master, "damaged"), "without a scrub, nothing has read the record"
         async with RawLog(cluster.master.address, token=TOKEN) as log:  # the library would try again
             with pytest.raises(OutcomeUnknown, match="ask another node for the outcome of the id"):
                 await log.post(scene.payload(42), id=scene.id(42), w=1, timeout_s=PATIENCE_S)
