@@ -195,6 +195,12 @@ class DuplicateIdError(StorageError):
     """The log already has an id of the append. The transaction was rolled back."""
 
 
+class TargetError(StorageError):
+    """The directory or bucket of an archive cannot be read or written. Nothing is lost; try again."""
+
+    exit_code = ExitCode.TRY_AGAIN
+
+
 class SpoolError(StorageError):
     """The spool of an AuditHandler is full, or has a damaged entry. The log record is lost."""
 

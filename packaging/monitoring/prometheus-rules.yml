@@ -211,6 +211,16 @@ groups:
             Run `journalctl -u replicad-gateway EVENT=source_refused` on the gateways. Some senders drop their events after a
             minute of retries.
 
+      # The maximum is for a change of the master.
+      - alert: ReplicadConsumerLate
+        expr: max by (job, consumer) (replicad_consumer_lag_seconds > replicad_consumer_warn_after_seconds)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Records of {{ $labels.job }} have waited {{ $value | humanizeDuration }} for the consumer {{ $labels.consumer }}.
+          description: Run `replicad-cli consumers`, and check its program. For the archive, run `journalctl -u replicad-archive`.
+
       # One alert for the cluster, because its certificates usually expire together.
       - alert: ReplicadCertificateExpires
         expr: min by (job) (replicad_certificate_expiry_timestamp_seconds) - time() < 14 * 86400

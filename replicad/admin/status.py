@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from replicad.client.types import NodeStatus, Problem, Status
-from replicad.config.units import DAY_S
+from replicad.config.units import DAY_S, period_text
 from replicad.core.effects import Obstacle
 from replicad.core.health import Reason
 from replicad.errors import Forbidden, ServiceError, Unauthorized, Unavailable
@@ -530,6 +530,15 @@ def _mixed_versions(_: Status, rows: Sequence[Row]) -> Verdict | None:
     return Verdict(Condition.WARNING, "mixed_versions", summary, "upgrade the older nodes, one at a time")
 
 
+def _consumer_late(master: Status, _: Sequence[Row]) -> Verdict | None:
+    if not (late := [each for each in master.consumers if each.is_late]):
+        return None
+    names, age = ", ".join(each.name for each in late), period_text(max(each.lag_ms for each in late) / 1000)
+    summary = f"The consumer{' ' if len(late) == 1 else 's '}{names} {'is' if len(late) == 1 else 'are'} late"
+    remedy = "check the program that consumes, and its log; or remove a consumer that is no longer used"
+    return Verdict(Condition.WARNING, "consumer_late", f"{summary}: records have waited for {age}", remedy)
+
+
 #: The checks of a cluster with a master. The first problem is the verdict, so causes come before their effects.
 _CHECKS = (
     _two_masters,
@@ -542,6 +551,7 @@ _CHECKS = (
     _node_needs_attention,
     _no_failover,
     _mixed_versions,
+    _consumer_late,
 )
 
 

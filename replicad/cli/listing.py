@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import math
-import sys
-import time
 from collections.abc import Callable
 from contextlib import aclosing, closing
 from functools import partial
@@ -27,7 +24,7 @@ from replicad.cli.options import (
     timeout_option,
     timestamp,
 )
-from replicad.cli.output import Output
+from replicad.cli.output import Output, ProgressLine
 from replicad.errors import Unavailable
 from replicad.log.limits import LEVELS
 from replicad.wire.csv_text import CSV_HEAD, record_csv
@@ -44,27 +41,8 @@ JSON fields: offset, epoch, time, id, author, headers, committed, encrypted,
   decrypted, payload (base64), text (only if the payload is UTF-8).
 Encrypted payloads are decrypted if a matching key is available. Otherwise
   text output shows "(encrypted)" and the ciphertext."""
-PROGRESS_S = 0.5  # a search shows its progress after this time
 FROM_AND_LAST_ERROR = "--from and --last both set the first record: omit one of them."
 KEY_FILE_HELP = "File with keys to decrypt payloads.  [default: FERNET_KEY, else REPLICAD_FERNET_KEY_FILE]"
-
-
-class _Progress:
-    """A line on standard error that shows how far a long search is."""
-
-    def __init__(self, *, is_shown: bool) -> None:
-        self._from, self._text = time.monotonic() + PROGRESS_S if is_shown else math.inf, ""
-
-    def show(self, part: float) -> None:
-        if time.monotonic() >= self._from:
-            self._text = f"searching: {part:.0%} of the records"
-            print(f"\r{self._text}", end="", file=sys.stderr, flush=True)
-
-    def close(self) -> None:
-        """Remove the line, until the next progress."""
-        if self._text:
-            print(f"\r{' ' * len(self._text)}\r", end="", file=sys.stderr, flush=True)
-            self._text = ""
 
 
 def filter_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -179,7 +157,7 @@ def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **w
     async def work() -> None:
         client = make_client(session, timeout_s=timeout_s, encryption=encryption)
         head = CSV_HEAD if session.csv else ""  # after the first answer, so that an error leaves no output
-        with closing(_Progress(is_shown=not session.json and sys.stderr.isatty())) as progress:
+        with closing(ProgressLine("searching", output)) as progress:
             batches = client.list_batches(**wanted, progress=progress.show)
             async with client, aclosing(batches):  # also if the output is closed
                 async for records in batches:

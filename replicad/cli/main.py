@@ -42,6 +42,10 @@ SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
         "tail": ("tail", "Print records of the log, and wait for new ones."),
         "outcome": ("outcome", "Show whether a message is in the log, and at which offset."),
     },
+    "Consumers": {
+        "consume": ("consume", "Give each record to a command at least once, and keep the position."),
+        "consumers": ("consumers", "List, add, reset and remove named consumers."),
+    },
     "Proofs": {
         "receipt": ("receipt", "Print the proof that a record is in the log."),
         "verify-receipt": ("verify_receipt", "Verify a receipt offline."),

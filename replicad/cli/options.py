@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import click
 
 from replicad.address import DEFAULT_ADDRESS
-from replicad.config.units import DAY_S, parse_duration, parse_filter_time, parse_size
+from replicad.config.units import DAY_S, parse_duration, parse_filter_time, parse_period, parse_size
 from replicad.files import DEFAULT_CONFIG
 from replicad.log.limits import MAX_INT64, MAX_PAYLOAD_BYTES
 
@@ -166,6 +166,14 @@ def duration(text: str) -> float:
     if not 0.001 <= seconds <= DAY_S:
         raise click.BadParameter(f"{text!r} is not from 1ms to 24h")
     return seconds
+
+
+def period(text: str) -> float:
+    """Return the seconds of a period: see :func:`replicad.config.units.parse_period`."""
+    try:
+        return parse_period(text)
+    except ValueError as exc:
+        raise click.BadParameter(f"{text!r} is not a period; {exc}") from exc
 
 
 def size(text: str) -> int:

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 import sys
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from io import TextIOWrapper
 from typing import TYPE_CHECKING, TextIO
@@ -28,6 +30,7 @@ RECORD_FIELDS = ("offset", "time", "state", "id", "author", "headers", "payload"
 COMMA, EQUALS = r"\x2c", r"\x3d"  # `printf %b` decodes them
 
 ENCRYPTED = "(encrypted) "
+PROGRESS_S = 0.5  # work shows its progress after this time
 
 _JOINERS = "\u200c\u200d"  # invisible, but many scripts and emoji need them
 _SHORT_ESCAPES = {"\n": "\\n", "\r": "\\r", "\t": "\\t", "\\": "\\\\"}
@@ -144,6 +147,26 @@ class Output:
             parts.append(self.style("(not committed yet)", fg="yellow"))
         parts.append(self.style(record.id, dim=True))
         return "  ".join(parts)
+
+
+class ProgressLine:
+    """A line on standard error that shows how far long work is, if that is a terminal."""
+
+    def __init__(self, work: str, output: Output) -> None:
+        is_shown = not output.json and sys.stderr.isatty()
+        self._work, self._text, self._from = work, "", time.monotonic() + PROGRESS_S if is_shown else math.inf
+
+    def show(self, part: float) -> None:
+        """``part`` is from 0 to 1."""
+        if time.monotonic() >= self._from and (text := f"{self._work}: {part:.0%} of the records") != self._text:
+            self._text = text
+            print(f"\r{text}", end="", file=sys.stderr, flush=True)
+
+    def close(self) -> None:
+        """Remove the line, until the next progress."""
+        if self._text:
+            print(f"\r{' ' * len(self._text)}\r", end="", file=sys.stderr, flush=True)
+            self._text = ""
 
 
 def record_text(record: Record) -> str:

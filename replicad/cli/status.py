@@ -15,6 +15,7 @@ from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output, columns_text, count_text, escape_text
 from replicad.client import Status
+from replicad.config.units import period_text
 from replicad.errors import ExitCode
 
 MIB = 1 << 20
@@ -44,7 +45,7 @@ JSON fields, one object per node: cluster, node, address, reachable, error,
   voter, version, uptime_ms, master, commit_quorum, certificate_expires_ms,
   damage, missing_keys, quarantined (records), scrubbed_ms, detail, note,
   failover, spare, changes, heard_ms, log_id, origin, priority, partial,
-  links_down, indexed (records in the search index),
+  links_down, indexed (records in the search index), consumers (master only),
   successor, problems (reasons), condition, in_sync, can_restart, can_remove;
   null if unknown.
   Each object also has verdict, with condition, reason, summary and remedy.""",
@@ -77,7 +78,7 @@ def command(session: Session, timeout_s: float) -> None:
                 show_json(rows, await maintenance_of(client.status, rows), output)
             else:
                 show_table(rows, output)
-                output.write(_index_text(rows))
+                output.write(_index_text(rows) + _consumers_text(rows))
                 output.write(_verdict_text(verdict_of(rows), output))
                 output.write(f"failover: {escape_text(failover_text(rows))}\n")
         return verdict_of(rows)
@@ -137,6 +138,16 @@ def _index_text(rows: Sequence[Row]) -> str:
         if own and own.indexed is not None and own.commit_size - own.indexed > UNINDEXED_RECORDS
     ]
     return f"search index: {', '.join(behind)}; searches are complete, but slower\n" if behind else ""
+
+
+def _consumers_text(rows: Sequence[Row]) -> str:
+    """Return a line for each consumer."""
+    master = open_master(rows)
+    return "".join(
+        f"consumer {escape_text(each.name)}: position {each.position}, lag {each.lag}"
+        + (f", waiting for {period_text(each.lag_ms / 1000)}\n" if each.lag else "\n")
+        for each in (master.own.consumers if master and master.own else ())
+    )
 
 
 def _verdict_text(verdict: Verdict, output: Output) -> str:
@@ -215,6 +226,7 @@ def _fields(row: Row) -> dict[str, object]:
         "partial": row.partial,
         "links_down": row.links_down if own else None,
         "problems": [problem.reason for problem in own.problems] if own else None,
+        "consumers": [each._asdict() for each in own.consumers] if own and own.role == "master" else None,
         "note": row.note,
         "condition": row.condition,
     }

@@ -19,6 +19,7 @@ from replicad.cli.errors import service_failure
 from replicad.cli.listing import FIELDS_HELP, FROM_AND_LAST_ERROR, KEY_FILE_HELP, filter_options
 from replicad.cli.options import Session, common_options, count, epilog, key_file_option, offset, timeout_option
 from replicad.cli.output import Output, OutputClosed
+from replicad.client.nodes import OnOutage
 from replicad.errors import ServiceError
 from replicad.log.limits import LEVELS
 
@@ -81,21 +82,27 @@ def command(
     output = Output(session)
     encryption = find_encryption(key_file)
 
-    def report(error: ServiceError | None) -> None:
-        if error is None:
-            output.note("connected to the cluster again")
-        else:
-            output.note(f"waiting for the cluster: {service_failure(error).message}")
-
     async def work() -> None:
         async with make_client(session, timeout_s=timeout_s, encryption=encryption) as client:
-            batches = client.tail_batches(from_offset, last=last, waits=report, **wanted)
+            batches = client.tail_batches(from_offset, last=last, waits=outage_notes(output), **wanted)
             with _stop_on_closed_output():
                 async with contextlib.aclosing(batches):  # also if the output is closed
                     async for records in batches:
                         output.records(records, flush=True)
 
     run(work())
+
+
+def outage_notes(output: Output) -> OnOutage:
+    """Return a function that reports when no node answers, and when one does again."""
+
+    def report(error: ServiceError | None) -> None:
+        if error is None:
+            output.note("connected to the cluster again")
+        else:
+            output.note(f"waiting for the cluster: {service_failure(error).message}")
+
+    return report
 
 
 @contextlib.contextmanager

@@ -12,8 +12,9 @@ needs no client.
 
 import replicad.net.forking  # noqa: F401 - before anything imports gRPC
 from replicad.client.aio import AsyncClient
+from replicad.client.consumers import AsyncSubscription
 from replicad.client.encryption import Encryption
-from replicad.client.sync import Client
+from replicad.client.sync import Client, Subscription
 from replicad.client.types import (
     NewMaster,
     NewMessage,
@@ -52,15 +53,18 @@ from replicad.errors import (
 )
 from replicad.log.checkpoint import Checkpoint
 from replicad.log.receipt import Verified, verify_receipt
+from replicad.wire.consumers import Consumer
 from replicad.wire.records import Record
 
 __all__ = [
     "Applied",
     "AsyncClient",
+    "AsyncSubscription",
     "BadRequest",
     "Checkpoint",
     "Client",
     "ConfigError",
+    "Consumer",
     "Encryption",
     "Forbidden",
     "IdConflict",
@@ -87,6 +91,7 @@ __all__ = [
     "SizeMismatch",
     "Status",
     "StorageFull",
+    "Subscription",
     "TooLarge",
     "Unauthorized",
     "Unavailable",

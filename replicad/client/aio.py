@@ -10,9 +10,10 @@ from pathlib import Path
 from random import Random
 from typing import Self, Unpack
 
-from replicad.client import control, proofs
+from replicad.client import consumers, control, proofs
 from replicad.client.availability import Availability
-from replicad.client.connection import OUTCOME, STATUS
+from replicad.client.connection import BATCHES, OUTCOME, STATUS
+from replicad.client.consumers import AsyncSubscription
 from replicad.client.cursors import Range
 from replicad.client.encryption import Encryption
 from replicad.client.fork.relay import RelayedConnections
@@ -55,17 +56,22 @@ from replicad.client.types import (
     RecordBatches,
     Status,
 )
-from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
-from replicad.log.checkpoint import Checkpoint, parse_checkpoint
+from replicad.errors import BadRequest, IdConflict, NotMaster, PeerError, ServiceError, TooLarge, Unavailable
+from replicad.log.batch import Batch
+from replicad.log.checkpoint import Checkpoint, Consistency, parse_checkpoint
 from replicad.log.limits import LEVELS, MAX_INT64, MAX_PAYLOAD_BYTES, MAX_UINT32
 from replicad.log.parsing import parse_peer
 from replicad.log.policy import parse_policy
 from replicad.log.record import decode_headers
 from replicad.net import forking
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.consumers import Consumer, Place, Request, checked_name, place_of
 from replicad.wire.filters import Filter
+from replicad.wire.frames import decode_batch
+from replicad.wire.v1 import log_pb2 as internal
 
 Results = list[PostResult]  # named here, because inside the class `list` is the method
+Consumers = list[Consumer]
 
 
 class AsyncClient:
@@ -460,6 +466,120 @@ class AsyncClient:
             raise Unavailable(f"no master answers, and no other node has the id ({error.message})") from error
         found = parse_peer(pb.OutcomeResponse, data)
         return Outcome(id, found.offset, found.epoch, found.time.ToMilliseconds(), found.committed, found.nodes)
+
+    # --- consume ----------------------------------------------------------------------------------------------------
+
+    def consume(
+        self,
+        name: str,
+        *,
+        follow: bool = True,
+        max_records: int = consumers.MAX_RECORDS,
+        waits: OnOutage = lambda _: None,
+        **filters: Unpack[Filters],
+    ) -> AsyncSubscription:
+        """Read lists of committed records from a consumer's position on. Each record arrives **at least once**.
+
+        >>> async with client.consume("billing", headers={"kind": "order"}) as subscription:
+        ...     async for records in subscription:
+        ...         await process(records)
+        ...         await subscription.commit()
+
+        **Parameters:**
+
+        * **name** - A consumer that this client's principal owns.
+        * **follow** - False ends at the current end of the log, instead of waiting for new records.
+        * **max_records** - The most records in a list.
+        * **waits** - As for :meth:`tail_batches`.
+        * **id**, **author**, **headers**, **text**, **since**, **until**, **include_system** - Filters, as for
+          :meth:`list`. The position also moves past the records that do not match. Position records never match.
+
+        Raises NotFound for an unknown name; Forbidden; IdConflict if another instance has committed or an admin has
+        reset the consumer; and the errors of :meth:`tail`.
+        """
+        if not checked_number("max_records", max_records):
+            raise BadRequest("max_records is 0; give at least 1")
+        name, match = checked_name(name), Filter.of(**filters)
+        return AsyncSubscription(
+            self._nodes, name, match, follow=follow, max_records=max_records, waits=waits, decrypted=self._decrypted
+        )
+
+    async def list_consumers(self) -> Consumers:
+        """Return all consumers with their positions and lags, sorted by name."""
+        return await consumers.ask(self._nodes, pb.ListConsumersRequest())
+
+    async def consumer(self, name: str) -> Consumer:
+        """Return one consumer. Raises NotFound."""
+        return await self._consumer(pb.ListConsumersRequest(name=checked_name(name)))
+
+    async def add_consumer(
+        self, name: str, place: Place, *, owner: str = "", warn_after_s: float | None = None
+    ) -> Consumer:
+        """Create a consumer. Needs the role admin.
+
+        **Parameters:**
+
+        * **name** - 1 to 64 of a-z 0-9 . _ -, with a letter or digit first.
+        * **place** - Its first position: "start", "end", an offset, or a datetime with a time zone.
+        * **owner** - The principal that may move it forward; it needs the role reader. Default: only admins.
+        * **warn_after_s** - The status is a warning while a record has waited longer. Default: three hours.
+
+        Raises IdConflict if the name exists; BadRequest; Forbidden.
+        """
+        request = pb.AddConsumerRequest(
+            name=checked_name(name),
+            place=place_of(place),
+            owner=owner,
+            warn_after_ms=consumers.checked_ms(warn_after_s),
+        )
+        return await self._consumer(request)
+
+    async def reset_consumer(
+        self, name: str, place: Place | None = None, *, owner: str | None = None, warn_after_s: float | None = None
+    ) -> Consumer:
+        """Change a consumer; None keeps a value. See :meth:`add_consumer`. Raises NotFound, BadRequest, Forbidden."""
+        request = pb.ResetConsumerRequest(
+            name=checked_name(name),
+            place=None if place is None else place_of(place),
+            owner=owner,
+            warn_after_ms=consumers.checked_ms(warn_after_s),
+        )
+        return await self._consumer(request)
+
+    async def remove_consumer(self, name: str) -> Consumer:
+        """Remove a consumer, and return its last state. Raises NotFound, or Forbidden without the role admin."""
+        return await self._consumer(pb.RemoveConsumerRequest(name=checked_name(name)))
+
+    async def commit_consumer(self, name: str, position: int, *, version: str, note: str = "") -> Consumer:
+        """Move a consumer forward, for programs that read without :meth:`consume`. Returns its new state.
+
+        ``version`` is that of the consumer when you read its position; ``note`` has at most 1024 bytes. Raises
+        IdConflict if the consumer has changed since; NotFound, BadRequest, Forbidden.
+        """
+        position = checked_number("position", position)
+        return await self._consumer(
+            pb.CommitConsumerRequest(name=checked_name(name), position=position, version=version, note=note)
+        )
+
+    async def _consumer(self, request: Request) -> Consumer:
+        return (await consumers.ask(self._nodes, request))[0]
+
+    # --- for replicad-archive ---------------------------------------------------------------------------------------
+
+    async def stored_batches(
+        self, from_offset: int, *, with_edge: bool = False
+    ) -> tuple[Sequence[Batch], Sequence[bytes]]:
+        """Return unverified committed batches from the one with this offset on, and the tree's edge before them."""
+        request = internal.StoredRequest(from_offset=from_offset, with_edge=with_edge).SerializeToString()
+        response = parse_peer(internal.StoredResponse, await self._nodes.query(BATCHES, request))
+        batches = tuple(map(decode_batch, response.batches))
+        if not batches or not batches[0].first_offset <= from_offset < batches[0].end:
+            raise PeerError("gap", f"the node did not send the batch with offset {from_offset}")
+        return batches, tuple(response.edge)
+
+    async def consistency(self, old_size: int) -> Consistency:
+        """Return a new checkpoint with its proof from this size, both unverified."""
+        return await proofs.consistency(self._nodes, old_size)
 
     # --- prove ------------------------------------------------------------------------------------------------------
 

@@ -9,7 +9,7 @@ from replicad.client.connection import CHECKPOINT, POLICY, RECEIPT
 from replicad.client.nodes import Nodes
 from replicad.client.types import Receipt
 from replicad.errors import BadRequest, KeyFileError, Unavailable, VerificationError
-from replicad.log.checkpoint import Checkpoint, parse_checkpoint
+from replicad.log.checkpoint import Checkpoint, Consistency, parse_checkpoint
 from replicad.log.parsing import parse_peer
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.receipt import parse_receipt
@@ -43,19 +43,20 @@ async def receipt(nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | Non
     return Receipt(proof.encode(bare=bare), record)
 
 
+async def consistency(nodes: Nodes, old_size: int, *, cosigners: int = 0) -> Consistency:
+    """Return the newest checkpoint with its proof from this size, both unverified. Raises ServiceError."""
+    request = pb.CheckpointRequest(old_size=old_size, cosigners=cosigners)
+    response = parse_peer(pb.CheckpointResponse, await nodes.cosigned(CHECKPOINT, request))
+    return Consistency(old_size, tuple(response.consistency_proof), parse_checkpoint(response.checkpoint))
+
+
 async def checkpoint(nodes: Nodes, *, cosigners: int, policy: Policy | None, since: Checkpoint | None) -> Checkpoint:
     """Return the newest checkpoint. Raises ServiceError, or VerificationError, which has it as ``checkpoint``."""
     old_size = since.size if since else 0
-
-    async def ask() -> tuple[Checkpoint, list[bytes]]:
-        request = pb.CheckpointRequest(old_size=old_size, cosigners=cosigners)
-        response = parse_peer(pb.CheckpointResponse, await nodes.cosigned(CHECKPOINT, request))
-        return parse_checkpoint(response.checkpoint), list(response.consistency_proof)
-
-    found, proof = await ask()
+    _, proof, found = await consistency(nodes, old_size, cosigners=cosigners)
     if since and found.origin == since.origin and found.size < old_size:
         await asyncio.sleep(ASK_AGAIN_S)
-        found, proof = await ask()
+        _, proof, found = await consistency(nodes, old_size, cosigners=cosigners)
     try:
         times_s = sorted(policy.verify(found).cosigners.values()) if policy else []
         if since and old_size:

@@ -6,6 +6,7 @@ from typing import Any
 
 from replicad.client.types import NodeKey, NodeStatus, Problem, Status
 from replicad.log.parsing import parse_peer
+from replicad.wire.consumers import consumer_of
 from replicad.wire.v1 import log_pb2
 
 
@@ -17,6 +18,7 @@ def status_of(response: bytes) -> Status:
     same["nodes"] = tuple(map(_node_status, message.nodes))
     same["not_upgraded"] = tuple(message.not_upgraded)
     same["problems"] = tuple(Problem(each.reason, each.text, each.remedy) for each in message.problems)
+    same["consumers"] = tuple(map(consumer_of, message.consumers))
     return Status(**same)
 
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from functools import wraps
 from pathlib import Path
 from typing import Concatenate, ParamSpec, Self, TypeVar
 
 from replicad.client.aio import AsyncClient
+from replicad.client.consumers import AsyncSubscription
 from replicad.client.encryption import Encryption
 from replicad.client.loop_thread import Call, LoopThread
 from replicad.client.post.bulk import check_results, submitted
@@ -60,6 +61,18 @@ def _each_record(
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[Record]:
         return _flatten(_each_batch(batches)(self, *args, **kwargs))
+
+    return call
+
+
+def _subscribing(
+    method: Callable[Concatenate[AsyncClient, P], AsyncSubscription],
+) -> Callable[Concatenate[Client, P], Subscription]:
+    """Return the method of :class:`Client` with the same arguments."""
+
+    @wraps(method)
+    def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Subscription:
+        return Subscription(self, forking.never_free(method(self._client, *args, **kwargs)))
 
     return call
 
@@ -151,6 +164,21 @@ class Client:
     tail = _each_record(AsyncClient.tail, AsyncClient.tail_batches)
     tail_batches = _each_batch(AsyncClient.tail_batches)  # calls ``waits`` in the thread of the client
 
+    # --- consume ----------------------------------------------------------------------------------------------------
+
+    consume = _subscribing(AsyncClient.consume)
+    list_consumers = _blocking(AsyncClient.list_consumers)
+    consumer = _blocking(AsyncClient.consumer)
+    add_consumer = _blocking(AsyncClient.add_consumer)
+    reset_consumer = _blocking(AsyncClient.reset_consumer)
+    remove_consumer = _blocking(AsyncClient.remove_consumer)
+    commit_consumer = _blocking(AsyncClient.commit_consumer)
+
+    # --- for replicad-archive ---------------------------------------------------------------------------------------
+
+    stored_batches = _blocking(AsyncClient.stored_batches)
+    consistency = _blocking(AsyncClient.consistency)
+
     # --- prove ------------------------------------------------------------------------------------------------------
 
     receipt = _blocking(AsyncClient.receipt)
@@ -189,6 +217,48 @@ class Client:
             with suppress(Unavailable, RuntimeError):  # the client was closed, or the process was forked
                 _check_process(process)
                 self._start(ahead.close())  # without waiting: the garbage collector can run this in the loop's thread
+
+
+class Subscription:
+    """The blocking form of :class:`AsyncSubscription`. Use it in one thread."""
+
+    def __init__(self, client: Client, subscription: AsyncSubscription) -> None:
+        self._client, self._subscription, self._process = client, subscription, os.getpid()
+        self._lock = asyncio.Lock()  # after Ctrl-C, the cancelled call must end before the next one begins
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *error: object) -> None:
+        self._call(lambda: self._subscription.__aexit__(kind))
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> list[Record]:
+        if (records := self._call(lambda: anext(self._subscription, None))) is None:
+            raise StopIteration
+        return records
+
+    def commit(self, record: Record | None = None) -> None:
+        """See :meth:`AsyncSubscription.commit`."""
+        self._call(lambda: self._subscription.commit(record))
+
+    def flush(self) -> None:
+        """See :meth:`AsyncSubscription.flush`."""
+        self._call(self._subscription.flush)
+
+    def close(self) -> None:
+        """See :meth:`AsyncSubscription.close`."""
+        self._call(self._subscription.close)
+
+    def _call(self, work: Callable[[], Awaitable[T]]) -> T:
+        async def alone() -> T:
+            async with self._lock:
+                return await work()
+
+        _check_process(self._process)
+        return self._client._start(alone()).result()
 
 
 def post_within(client: Client, message: NewMessage, wait_s: float | None) -> None:

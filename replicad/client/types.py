@@ -8,6 +8,7 @@ from typing import NamedTuple, TypedDict
 
 from replicad.core.health import Problem
 from replicad.errors import ServiceError
+from replicad.wire.consumers import Consumer
 from replicad.wire.records import Record
 
 __all__ = ["NewMessage", "NodeKey", "NodeStatus", "Outcome", "Posted", "Problem", "Record", "RecordBatches", "Status"]
@@ -139,3 +140,4 @@ class Status(NamedTuple):
     origin: str = ""  # the name of its log in checkpoints; "" until all nodes have run release 0.4
     not_upgraded: tuple[str, ...] = ()  # only from a master without an origin: the nodes that it waits for
     indexed: int | None = None  # records in its search index; None from release 0.3
+    consumers: tuple[Consumer, ...] = ()  # only from the master

@@ -44,6 +44,21 @@ def parse_duration(value: object) -> float:
     return round(float(seconds), 9)  # 300 * 0.001 is not 0.3
 
 
+def parse_period(text: str) -> float:
+    """Return the seconds of ``90m``, ``36h``, ``400d`` or ``7y``; a year has 366 days, so that it is never too short.
+    The text of a ValueError is the remedy."""
+    seconds = _in_base_unit(text, {"y": 366 * DAY_S, **_AGE_UNITS}) if text[-1:].isalpha() else None
+    if seconds is None or not 0.001 <= seconds <= 30 * 366 * DAY_S:
+        raise ValueError("write a number with a unit, such as 90m, 36h, 400d or 7y, up to 30y")
+    return seconds
+
+
+def period_text(seconds: float) -> str:
+    """Return seconds for people, rounded down, in a unit of :func:`parse_period`."""
+    unit = next((unit for unit in "dhm" if seconds >= 2 * _AGE_UNITS[unit]), "s")
+    return f"{seconds // _AGE_UNITS[unit]:.0f}{unit}"
+
+
 def parse_time(value: object) -> datetime:
     """Return the time, in UTC unless it has another offset, of an ISO 8601 text, or of a date or time from YAML. The
     text of a ValueError is the remedy."""

@@ -272,6 +272,7 @@ class Node:
         reading = (
             self._scrubbing.run(),
             indexer.run(),
+            self._server.consumers.run(),
             self._watch_space(),
             self._watch_keys(),
             self._monitoring.run(),
@@ -344,6 +345,7 @@ class Node:
             missing_keys=self._missing_keys,
             certificate_expires_ms=self._tls.identity.expires_ms if self._tls else 0,
             indexed=self._index.records,
+            consumers=self._server.consumers.latest,
         )
 
     def _key_id(self) -> str:

@@ -40,7 +40,7 @@ from replicad.gateway.settings import Settings
 from replicad.gateway.sources import OTHER, SOURCES, WEBHOOK
 from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of
 from replicad.gateway.status import status_fields
-from replicad.log.checkpoint import to_base64
+from replicad.log.checkpoint import Consistency, parse_checkpoint
 from replicad.process import exposition
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.csv_text import CSV_HEAD, record_csv
@@ -57,6 +57,7 @@ WRITE_BYTES = 64 << 10  # of a response that are encoded and sent at a time
 NEXT_OFFSET = "Replicad-Next-Offset"  # the header of a page of CSV after which there may be more records
 
 _RECORD, _RECEIPT = "/v1/records/", "/v1/receipts/"  # an id follows
+_CONSUMER = "/v1/consumers/"  # a name follows, and for a change its action
 _GET = ("GET", "HEAD")
 _PROBE = (*_GET, "OPTIONS")  # the default method of HAProxy's checks
 
@@ -90,6 +91,9 @@ class Api:
             _RECEIPT: (_GET, self._receipt),
             "/v1/checkpoint": (_GET, self._checkpoint),
             "/v1/policy": (_GET, self._policy),
+            "/v1/consumers": (_GET, self._consumers),
+            _CONSUMER: (_GET, self._consumers),
+            **{f"{_CONSUMER}/{action}": (("POST",), self._consumers) for action in requests.CONSUMER_ACTIONS},
             "/v1/status": (_GET, self._status),
             "/metrics": (_GET, self._metrics),
             "/livez": (_PROBE, self._live),
@@ -101,7 +105,7 @@ class Api:
         """Answer a request of this peer. The response is sent when this returns."""
         path = request.rel_url.raw_path
         try:
-            if (route := self._routes.get(next(filter(path.startswith, (_RECORD, _RECEIPT)), path))) is None:
+            if (route := self._routes.get(_route_of(path))) is None:
                 raise NotFound("the gateway does not have this path; see /openapi.json")
             methods, endpoint = route
             if request.method not in methods:
@@ -235,16 +239,24 @@ class Api:
         token, query = requests.token_of(request), requests.checkpoint_request(request)
         async with self._limits.admitted(request, token, peer):
             found = await self._cluster.checkpoint(token, query)
-        # As in a request to a witness: C2SP tlog-witness, add-checkpoint.
-        proof = "".join(f"{to_base64(each)}\n" for each in found.consistency_proof)
-        head = f"old {query.old_size}\n{proof}\n" if "old_size" in request.query else ""
-        return await _send(request, _text_response(head + found.checkpoint))
+        with_proof = Consistency(query.old_size, found.consistency_proof, parse_checkpoint(found.checkpoint))
+        return await _send(
+            request, _text_response(with_proof.text if "old_size" in request.query else found.checkpoint)
+        )
 
     async def _policy(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token, cosigners = requests.token_of(request), requests.policy_cosigners(request)
         async with self._limits.admitted(request, token, peer):
             policy = await self._cluster.policy(token, cosigners)
         return await _send(request, _text_response(policy))
+
+    async def _consumers(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        token, path = requests.token_of(request), request.rel_url.raw_path
+        name, action = (*path.split("/")[3:], None, None)[:2]
+        query = requests.consumer_request(request, name, action)
+        async with self._limits.admitted(request, token, peer):
+            found = [each._asdict() for each in await self._cluster.consumers(token, query)]
+        return await _send(request, json_response(to_json(found[0] if query.name else {"consumers": found})))
 
     async def _status(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token = requests.token_of(request)
@@ -277,6 +289,13 @@ class Api:
 
     async def _openapi(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
         return await _send(request, json_response(self._document))
+
+
+def _route_of(path: str) -> str:
+    """Return the path without its id or name."""
+    if path.startswith(_CONSUMER):
+        return _CONSUMER + "".join(path.removeprefix(_CONSUMER).partition("/")[1:])
+    return next(filter(path.startswith, (_RECORD, _RECEIPT)), path)
 
 
 def _text_response(text: str) -> web.Response:

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from replicad.address import is_local
 from replicad.admin.status import Answer, survey
-from replicad.client import availability, proofs
+from replicad.client import availability, consumers, proofs
 from replicad.client.connection import (
     CHECKPOINT,
     HISTOGRAM,
@@ -32,6 +32,7 @@ from replicad.log.parsing import parse_peer
 from replicad.net.guard import AUTH_DELAY_S, LOCKED_OUT
 from replicad.process.logger import get_logger
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.consumers import Consumer, Request
 from replicad.wire.health import CHECK, MASTER, POSTS
 from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from replicad.wire.v1.log_pb2 import PrincipalResponse
@@ -174,6 +175,10 @@ class Cluster:
     async def policy(self, token: str, cosigners: int) -> str:
         """Return the policy. Raises ServiceError."""
         return await proofs.policy(self._nodes, cosigners, token=token)
+
+    async def consumers(self, token: str, request: Request) -> list[Consumer]:
+        """Return the consumers, after the change if the request is one. Raises ServiceError."""
+        return await consumers.ask(self._nodes, request, token=token)
 
     def tail(self, token: str, wanted: Range) -> RecordBatches:
         """Yield each record once, in order, and an empty list about once a second. Raises ServiceError.

@@ -300,6 +300,87 @@ paths:
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: "#/components/responses/Problem"}
 
+  /v1/consumers:
+    get:
+      operationId: listConsumers
+      summary: List the named consumers
+      description: Needs the role reader, admin or monitor.
+      responses:
+        "200":
+          description: All consumers, sorted by name.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [consumers]
+                properties:
+                  consumers: {type: array, items: {$ref: "#/components/schemas/Consumer"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/consumers/{name}:
+    get:
+      operationId: consumer
+      summary: Get the position and the lag of a consumer
+      description: Needs the role reader, admin or monitor.
+      parameters:
+        - $ref: "#/components/parameters/consumer"
+      responses:
+        "200": {$ref: "#/components/responses/Consumer"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/consumers/{name}/add:
+    post:
+      operationId: addConsumer
+      summary: Create a consumer
+      description: Needs the role admin.
+      parameters:
+        - $ref: "#/components/parameters/consumer"
+        - {name: from, in: query, required: true, schema: {$ref: "#/components/schemas/Place"}}
+        - $ref: "#/components/parameters/owner"
+        - $ref: "#/components/parameters/warn_after_ms"
+      responses:
+        "200": {$ref: "#/components/responses/Consumer"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/consumers/{name}/reset:
+    post:
+      operationId: resetConsumer
+      summary: Change the position or the settings of a consumer
+      description: Needs the role admin.
+      parameters:
+        - $ref: "#/components/parameters/consumer"
+        - {name: to, in: query, schema: {$ref: "#/components/schemas/Place"}}
+        - $ref: "#/components/parameters/owner"
+        - $ref: "#/components/parameters/warn_after_ms"
+      responses:
+        "200": {$ref: "#/components/responses/Consumer"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/consumers/{name}/remove:
+    post:
+      operationId: removeConsumer
+      summary: Remove a consumer
+      description: Needs the role admin.
+      parameters:
+        - $ref: "#/components/parameters/consumer"
+      responses:
+        "200": {$ref: "#/components/responses/Consumer"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/consumers/{name}/commit:
+    post:
+      operationId: commitConsumer
+      summary: Move a consumer forward
+      description: Needs the role admin, or reader for the owner. The status is 409 if the consumer has another version.
+      parameters:
+        - $ref: "#/components/parameters/consumer"
+        - {name: position, in: query, required: true, schema: {$ref: "#/components/schemas/Offset"}}
+        - {name: version, in: query, required: true, description: That of the consumer when you read its position., schema: {type: string}}
+        - {name: note, in: query, description: At most 512 characters of printable ASCII., schema: {type: string}}
+      responses:
+        "200": {$ref: "#/components/responses/Consumer"}
+        default: {$ref: "#/components/responses/Problem"}
+
   /v1/stream:
     get:
       operationId: stream
@@ -408,6 +489,13 @@ components:
       in: query
       description: Also return each new master's first record, and audit records. Without these, the offsets have gaps.
       schema: {type: boolean, default: false}
+    consumer: {name: name, in: path, required: true, schema: {type: string, pattern: "^[a-z0-9][a-z0-9._-]{0,63}$"}}
+    owner: {name: owner, in: query, description: A principal with the role reader that may commit., schema: {type: string}}
+    warn_after_ms:
+      name: warn_after_ms
+      in: query
+      description: The status is a warning while a record has waited longer. At first three hours.
+      schema: {type: integer, minimum: 1, maximum: 1000000000000}
     cosigners:
       name: cosigners
       in: query
@@ -443,6 +531,9 @@ components:
         Some entries may be stored. Send the request again after 429 or 503. A token that the nodes refuse also gets 503, so that
         the sender keeps its data.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+    Consumer:
+      description: The consumer.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Consumer"}}}
     Healthy:
       description: The check has passed.
       content:
@@ -452,6 +543,22 @@ components:
   schemas:
     Offset: {type: integer, format: int64, minimum: 0, maximum: 9223372036854775807}
     Role: {type: string, enum: [master, worker]}
+    Place: {type: string, description: "`start`, `end`, an offset, or a time as for `since`.", example: start}
+    Consumer:
+      type: object
+      required: [name, position, lag, lag_ms, warn_after_ms, owner, note, version, action, origin, commit_size]
+      properties:
+        name: {type: string}
+        position: {type: integer, description: The offset of the next record to process.}
+        lag: {type: integer, description: The number of committed records from the first one that waits.}
+        lag_ms: {type: integer, description: The age of that record.}
+        warn_after_ms: {type: integer}
+        owner: {type: string}
+        note: {type: string, description: From the last commit.}
+        version: {type: string, description: For the next commit.}
+        action: {type: string, enum: [add, commit, reset, change, remove], description: The last change.}
+        origin: {type: string, description: Of the log when the position was set.}
+        commit_size: {type: integer, description: The number of committed records.}
     Posted:
       type: object
       required: [id, offset, duplicate, nodes]

@@ -26,11 +26,19 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.record import MAX_HEADER_KEY_BYTES, id_fault
 from replicad.log.voters import MAX_VOTERS
 from replicad.v1 import log_pb2 as pb
+from replicad.wire.consumers import Request, checked_name, place_of
 from replicad.wire.filters import Filter
 from replicad.wire.public import LEVEL_NUMBERS, MAX_BUCKETS, PAGE_RECORDS
 
 MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
 MAX_SELECTED = 16  # values of an entry for its key, and as many for its headers: each takes a look-up
+#: The options of each change of a consumer.
+CONSUMER_ACTIONS = {
+    "add": ("from", "owner", "warn_after_ms"),
+    "reset": ("to", "owner", "warn_after_ms"),
+    "remove": (),
+    "commit": ("position", "version", "note"),
+}
 
 _OURS = re.compile("replicad-", re.IGNORECASE)
 _HEADER_NAME = re.compile("[-!#$%&'*+.^_`|~0-9A-Za-z]+")  # RFC 9110, section 5.1
@@ -195,6 +203,26 @@ def policy_cosigners(request: web.BaseRequest) -> int:
     return _cosigners(_options(request.query.items(), ("cosigners",))[0])
 
 
+def consumer_request(request: web.BaseRequest, name: str | None, action: str | None) -> Request:
+    """Return the request for all consumers, for one, or for one of CONSUMER_ACTIONS."""
+    options, _ = _options(request.query.items(), CONSUMER_ACTIONS[action] if action else ())
+    name = "" if name is None else checked_name(percent_decoded(name))
+    text, warn_after_ms = options.get("from", options.get("to")), _number(options, "warn_after_ms", least=1)
+    place, owner = None if text is None else place_of(text), options.get("owner")
+    if action in ("add", "reset"):
+        kind = pb.AddConsumerRequest if action == "add" else pb.ResetConsumerRequest
+        return kind(name=name, place=place, owner=owner, warn_after_ms=warn_after_ms)
+    if action == "remove":
+        return pb.RemoveConsumerRequest(name=name)
+    if action is None:
+        return pb.ListConsumersRequest(name=name)
+    if (position := _number(options, "position")) is None:
+        raise BadRequest("position is missing; give the next_offset of the last page that you have processed")
+    return pb.CommitConsumerRequest(
+        name=name, position=position, version=options.get("version"), note=options.get("note")
+    )
+
+
 def _cosigners(options: Mapping[str, str]) -> int:
     return _number(options, "cosigners", least=1, most=MAX_VOTERS) or 0
 
@@ -233,7 +261,7 @@ def _options(
             options[name] = value
         else:
             names = ", ".join(filter(None, (*known, repeatable)))
-            raise BadRequest(f"{name[:32]!r} is unknown or repeated; the options are {names}")
+            raise BadRequest(f"{name[:32]!r} is unknown or repeated; the options are {names or 'none'}")
     return options, values
 
 

@@ -107,6 +107,36 @@ class Checkpoint:
             raise VerificationError("consistency", text)
 
 
+class Consistency(NamedTuple):
+    """A checkpoint with the proof that its log begins with a log of ``old_size`` records."""
+
+    old_size: int
+    proof: Sequence[bytes]
+    checkpoint: Checkpoint
+
+    @property
+    def text(self) -> str:
+        """The encoding of a request to a witness: C2SP tlog-witness, add-checkpoint."""
+        hashes = "".join(f"{to_base64(each)}\n" for each in self.proof)
+        return f"old {self.old_size}\n{hashes}\n{self.checkpoint.note}"
+
+    def covers(self, old_root: bytes) -> bool:
+        """Return whether the checkpoint's first ``old_size`` records have this root."""
+        size, root = self.checkpoint.size, self.checkpoint.root
+        if size == self.old_size:
+            return root == old_root and not self.proof
+        return is_consistent(self.proof, old_size=self.old_size, old_root=old_root, size=size, root=root)
+
+
+def parse_consistency(text: str) -> Consistency:
+    """Parse :attr:`Consistency.text`, or a note alone, which covers its own size. Raises VerificationError."""
+    if not text.startswith("old "):
+        return Consistency((checkpoint := parse_checkpoint(text)).size, (), checkpoint)
+    head, _, note = text.removeprefix("old ").partition("\n\n")
+    old_size, *hashes = head.split("\n")
+    return Consistency(parse_number(old_size, "old size"), tuple(map(parse_hash, hashes)), parse_checkpoint(note))
+
+
 def origin_of(cluster: str, log_id: int, history: str) -> str:
     """Return the name of one history of a log."""
     return f"replicad/{cluster}/{log_id:016x}-{history}"

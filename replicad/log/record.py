@@ -44,6 +44,8 @@ def epoch_record_id(epoch: int) -> str:
 
 #: Header keys with this prefix are reserved. Messages may have only the one below.
 RESERVED_HEADER_PREFIX = "replicad:"
+#: The kind of one of replicad's own records.
+TYPE_HEADER = f"{RESERVED_HEADER_PREFIX}type"
 #: Marks an encrypted payload. The value is "fernet:" and a tag of the plain content
 #: (docs/understand/formats.md).
 ENCRYPTION_HEADER = "replicad:encrypted"

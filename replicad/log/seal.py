@@ -48,7 +48,7 @@ class Sealer:
         first_offset = tree.size
         count = sum(len(part.messages) for part in parts)
         salts = self.random_bytes(SALT_BYTES * count)
-        records = _records(parts, salts, first_offset=first_offset, epoch=epoch, time_ms=time_ms, version=version)
+        records = make_records(parts, salts, first_offset=first_offset, epoch=epoch, time_ms=time_ms, version=version)
         tiles = tree.append(leaf_hashes(records.leaves))
         signed_fields = (epoch, first_offset, count, time_ms, tree.root(), self.signer)
         signature = self.sign(signed_bytes(Batch(*signed_fields, b"", b""), cluster=self.cluster))
@@ -56,7 +56,7 @@ class Sealer:
         return Append(batch, [message_id for part in parts for message_id in part.messages.ids], tiles, lists)
 
 
-def _records(
+def make_records(
     parts: Sequence[Part], salts: bytes, *, first_offset: int, epoch: int, time_ms: int, version: int
 ) -> Records:
     """Return the records of all parts. This loop is most of the master's cost per message."""

@@ -151,6 +151,23 @@ def tile_levels(size: int) -> int:
     return max(1, -(-size.bit_length() // TILE_HEIGHT))
 
 
+def edge_of(hashes: Hashes, size: int) -> list[bytes]:
+    """Return the joined hashes of the last tile on each tile level, lowest first, of the first ``size`` leaves."""
+    return [
+        b"".join(
+            hashes(TILE_HEIGHT * level, index) for index in range(edge_start(size, level), size >> TILE_HEIGHT * level)
+        )
+        for level in range(tile_levels(size))
+    ]
+
+
+def tree_from_edge(size: int, edge: Sequence[bytes]) -> Tree:
+    """Return the tree with this result of :func:`edge_of`. Raises ValueError if its lengths are wrong."""
+    if list(map(len, edge)) != [HASH_BYTES * edge_length(size, level) for level in range(tile_levels(size))]:
+        raise ValueError(f"the edge is not that of a tree of {size} leaves")
+    return Tree.restore(size, [[tile[at : at + HASH_BYTES] for at in range(0, len(tile), HASH_BYTES)] for tile in edge])
+
+
 def subtree_root(nodes: Sequence[bytes]) -> bytes:
     """Return the root of a complete subtree, given all nodes of one of its levels."""
     while len(nodes) > 1:

@@ -17,7 +17,7 @@ Values = Mapping[str, Value | Mapping[str, Value] | None]
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """A metric. ``name`` is without PREFIX. The values of ``label`` come from a fixed list, or from the config.
+    """A metric. ``name`` is without PREFIX. The values of ``label`` come from a fixed list, or from an admin.
 
     If there are several labels, commas separate their names, and also their values.
     """

@@ -34,7 +34,13 @@ RULES: Mapping[str, Rule] = {
     "/replicad.v1.Log/Receipt": (Role.READER, Role.WRITER),  # a writer only for its own records
     "/replicad.v1.Log/Checkpoint": (Role.READER, Role.ADMIN, Role.MONITOR),
     "/replicad.v1.Log/Policy": (Role.READER, Role.WRITER, Role.ADMIN, Role.MONITOR),
+    "/replicad.v1.Log/ListConsumers": (Role.READER, Role.ADMIN, Role.MONITOR),
+    "/replicad.v1.Log/AddConsumer": (Role.ADMIN,),
+    "/replicad.v1.Log/ResetConsumer": (Role.ADMIN,),
+    "/replicad.v1.Log/RemoveConsumer": (Role.ADMIN,),
+    "/replicad.v1.Log/CommitConsumer": (Role.READER, Role.ADMIN),  # a reader only as the owner
     "/replicad.wire.v1.Log/PostStream": WRITERS,
+    "/replicad.wire.v1.Log/Batches": (Role.READER,),
     "/replicad.wire.v1.Log/List": (Role.READER,),
     "/replicad.wire.v1.Log/Tail": (Role.READER,),
     # An admin checks the nodes before and after a change of the master.

@@ -67,8 +67,7 @@ def back_up(
     meanwhile; DiskFullError; DiskFailedError.
     """
     path = schema.existing_database(data_dir)
-    if os.path.lexists(target):
-        raise DataDirectoryError(f"{target} exists and is not overwritten: use another file name or a directory")
+    check_missing(target)
     with closing(LogReader(path)) as reader:
         with opening(path):
             reader.prepare(1)
@@ -77,29 +76,45 @@ def back_up(
         checkpoint = checkpoint if checkpoint and _has_records_of(reader, checkpoint) else None
         begin = checkpoint.size if checkpoint else _read_state(reader)[0]
         check_free_space(path, target.parent, remedy="free some space, or use another --out")
-        with draft_directory(target.parent / f".replicad-backup-{cluster}-{node}.unfinished") as draft:
-            store = SqliteStore(draft, cluster=cluster, node=node)
-            with closing(store):
-                check = partial(check_batch, cluster=cluster, keyring=keyring)
-                tree, last_epoch = _copy(reader, store, begin, check)
-                end, state = _read_state(reader)  # again, so that the promise is not below the copied epochs
-                if end < begin or reader.root_at(begin) != tree.root():
-                    raise _truncated(begin)
-                if checkpoint and checkpoint.root != tree.root():
-                    raise DamagedError(
-                        f"the first {begin} records of this node contradict the cluster's checkpoint, so they were not"
-                        " backed up: run `replicad-cli status`, and back up another node"
-                    )
-                commit_size = begin if checkpoint else min(state.commit_size, begin)
-                store.set_promise(state.promised_epoch, state.promised_to, state.membership)
-                store.set_commit_size(commit_size)
-            finished = schema.database_path(draft)
-            if checkpoint:
-                _store_checkpoint(finished, checkpoint)
-            sync_closed(finished)
-            file_bytes = finished.stat().st_size
-            _publish(finished, target)
+        with new_backup(target, cluster=cluster, node=node, note=checkpoint.note if checkpoint else "") as store:
+            check = partial(check_batch, cluster=cluster, keyring=keyring)
+            tree, last_epoch = _copy(reader, store, begin, check)
+            end, state = _read_state(reader)  # again, so that the promise is not below the copied epochs
+            if end < begin or reader.root_at(begin) != tree.root():
+                raise _truncated(begin)
+            if checkpoint and checkpoint.root != tree.root():
+                raise DamagedError(
+                    f"the first {begin} records of this node contradict the cluster's checkpoint, so they were not"
+                    " backed up: run `replicad-cli status`, and back up another node"
+                )
+            commit_size = begin if checkpoint else min(state.commit_size, begin)
+            store.set_promise(state.promised_epoch, state.promised_to, state.membership)
+            store.set_commit_size(commit_size)
+    file_bytes = target.stat().st_size
     return Backup(target, file_bytes, cluster, node, tree.size, commit_size, last_epoch, tree.root(), checkpoint)
+
+
+def check_missing(target: Path) -> None:
+    """Raise DataDirectoryError if the file exists."""
+    if os.path.lexists(target):
+        raise DataDirectoryError(f"{target} exists and is not overwritten: use another file name or a directory")
+
+
+@contextmanager
+def new_backup(target: Path, *, cluster: str, node: str, note: str) -> Iterator[SqliteStore]:
+    """Yield an empty store, which becomes the file ``target`` if the block succeeds. Raises as :func:`back_up` does.
+
+    ``note`` is the checkpoint to store in it, with or without a consistency proof; "" for none.
+    """
+    with draft_directory(target.parent / f".replicad-backup-{cluster}-{node}.unfinished") as draft:
+        with closing(SqliteStore(draft, cluster=cluster, node=node)) as store:
+            yield store
+        finished = schema.database_path(draft)
+        if note:
+            with translated(f"write {finished}"), closing(schema.connect(finished, mode="rw")) as connection:
+                connection.execute("INSERT INTO meta VALUES (?, ?)", (schema.CHECKPOINT_KEY, note))
+        sync_closed(finished)
+        _publish(finished, target)
 
 
 def _has_records_of(reader: LogReader, checkpoint: Checkpoint) -> bool:
@@ -117,11 +132,6 @@ def _has_records_of(reader: LogReader, checkpoint: Checkpoint) -> bool:
         if time.monotonic() >= deadline:
             return False
         time.sleep(POLL_S)
-
-
-def _store_checkpoint(database: Path, checkpoint: Checkpoint) -> None:
-    with translated(f"write {database}"), closing(schema.connect(database, mode="rw")) as connection:
-        connection.execute("INSERT INTO meta VALUES (?, ?)", (schema.CHECKPOINT_KEY, checkpoint.note))
 
 
 def sync_closed(database: Path) -> None:

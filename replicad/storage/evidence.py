@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from replicad.errors import VerificationError
-from replicad.log.checkpoint import Checkpoint, parse_checkpoint
+from replicad.log.checkpoint import Checkpoint, Consistency, parse_consistency
 from replicad.log.policy import Cosigned, Policy
 
 _STORED = "the checkpoint in the backup"
@@ -23,10 +23,7 @@ class Proof(NamedTuple):
     cosigned: Cosigned | None = None
     was_kept: bool = False  # whether one from outside the copy agrees: only that shows that nobody has shortened it
     remark: str = ""  # why the copy's own checkpoint proves nothing
-
-    @property
-    def size(self) -> int:
-        return self.cosigned.checkpoint.size if self.cosigned else 0
+    size: int = 0  # of the records that it proves; less than its own in a backup from an archive
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,24 +36,27 @@ class Evidence:
 
     def prove(self, stored_note: str | None, *, size: int, root_at: Callable[[int], bytes]) -> Proof:
         """Return what the checkpoints prove of an undamaged copy of ``size`` records. Raises VerificationError."""
-        found = {name: self._verified(name, each) for name, each in self.kept.items()}
+        found = {
+            name: (Consistency(each.size, (), each), self._verified(name, each)) for name, each in self.kept.items()
+        }
         remark = "it has no checkpoint"
         if stored_note is not None:
             try:
-                found[_STORED], remark = self._verified(_STORED, parse_checkpoint(stored_note)), ""
+                stored = parse_consistency(stored_note)
+                found[_STORED], remark = (stored, self._verified(_STORED, stored.checkpoint)), ""
             except VerificationError as error:
                 remark = str(error)
-        for name, (checkpoint, _, _) in found.items():
-            if size < checkpoint.size:
-                text = f"records are missing: it has {size}, and {name} shows that the log had {checkpoint.size}"
+        for name, (claim, _) in found.items():
+            if size < claim.old_size:
+                text = f"records are missing: it has {size}, and {name} shows that the log had {claim.old_size}"
                 raise VerificationError("size", text)
-            if root_at(checkpoint.size) != checkpoint.root:
-                text = f"it was rewritten, or is another log: its first {checkpoint.size} records contradict {name}"
+            if not claim.covers(root_at(claim.old_size)):
+                text = f"it was rewritten, or is another log: its first {claim.old_size} records contradict {name}"
                 raise VerificationError("root", text)
         if not found and self.is_required:
             raise VerificationError("checkpoint", f"the policy proves nothing: {remark}")
-        best = max(found, key=lambda name: found[name].checkpoint.size, default="")
-        return Proof(found.get(best), was_kept=bool(self.kept), remark=remark)
+        proofs = [Proof(cosigned, bool(self.kept), remark, claim.old_size) for claim, cosigned in found.values()]
+        return max(proofs, key=lambda proof: proof.size, default=Proof(remark=remark))
 
     def _verified(self, name: str, checkpoint: Checkpoint) -> Cosigned:
         try:

@@ -85,6 +85,9 @@ class Store(Protocol):
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
         """Return the offsets of those ids that are in the log."""
 
+    def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
+        """Return the greatest id from ``start`` up to ``stop`` among the first ``size`` records, and its offset."""
+
     def time_range(self) -> range:
         """Return the times from that of the oldest record to that of the newest, in ms since 1970."""
 

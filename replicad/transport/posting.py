@@ -26,7 +26,8 @@ from replicad.core.settings import WAITING_FRAMES
 from replicad.core.shares import Shares
 from replicad.core.worker import Worker
 from replicad.core.write_concern import resolve
-from replicad.errors import ServiceError, TooLarge, Unavailable
+from replicad.errors import IdConflict, ServiceError, TooLarge, Unavailable
+from replicad.log.record import Messages
 from replicad.log.results import FrameResult
 from replicad.node.rate_limit import BURST_S, Rate, Rates
 from replicad.node.runtime import Runtime
@@ -43,6 +44,7 @@ QUEUE_BYTES = 64 << 20  # accepted and not yet committed; then posts wait. Half 
 STREAM_FRAMES = 1024  # of one stream that are not yet on disk; then the node stops reading the stream
 GATHER_S = 0.01  # longest wait of a batch for unary posts that have begun to arrive: enough for about 20 of them
 ACCEPT_ITERATIONS = 2  # of the event loop, from gRPC's acceptance of a call to the start of its handler
+COMMIT_S = 2.0  # longest wait for a majority for replicad's own records; a master that stops waits for them, too
 MAX_TIMEOUT_S = 3600.0  # longest timeout that a client can ask for
 WAITING_MESSAGES = 8  # so many messages of a frame count as one more waiting post: each may get an error of its own
 SMALL_WEIGHT = 8  # results of so many waiting posts are encoded without a turn, which would cost more
@@ -266,6 +268,24 @@ class PostMethods:
                     del frame  # free the payload while the post waits
             [result] = await results.next()
         return result
+
+
+async def append_committed(runtime: Runtime, messages: Messages, author: str) -> None:
+    """Append replicad's own records on the master, and return when a majority has them. Raises ServiceError.
+
+    IdConflict is raised only if all other messages are committed.
+    """
+    answer = asyncio.Queue[FrameResult]()
+    runtime.submit(
+        messages,
+        author=author,
+        nodes=runtime.machine.settings.commit_quorum,
+        deadline=asyncio.get_running_loop().time() + COMMIT_S,
+        answered=answer.put_nowait,
+    )
+    result = await answer.get()
+    if errors := [result.error] if result.error else [error for _, error in result.errors]:
+        raise min(errors, key=lambda error: isinstance(error, IdConflict))
 
 
 def _is_admitted(ticket: int, posts: Posts) -> bool:

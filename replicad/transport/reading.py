@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import aclosing, closing, suppress
+from functools import partial
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
@@ -15,10 +16,12 @@ from replicad.log.batch import Batch
 from replicad.log.body import decode_records, encode_records
 from replicad.log.limits import LEVELS, MAX_INT64
 from replicad.log.parsing import parse_request
+from replicad.log.tree import edge_of
 from replicad.net.quota import Quota, Share
 from replicad.node.runtime import Runtime
 from replicad.transport.addresses import redirect
 from replicad.transport.gate import Context
+from replicad.wire.frames import encode_batch
 from replicad.wire.records import encode_list_response
 from replicad.wire.v1 import log_pb2 as pb
 
@@ -40,7 +43,7 @@ async def confirm_master(runtime: Runtime, config: Config, what: str, wait_s: fl
 
 
 class ReadMethods:
-    """Handles List and Tail."""
+    """Handles List, Tail and Batches."""
 
     def __init__(self, runtime: Runtime, live: LiveConfig) -> None:
         self._runtime, self._live = runtime, live
@@ -122,6 +125,22 @@ class ReadMethods:
                 yield response
                 del response
                 share.give(held_bytes)
+
+    async def batches(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
+        """Handle Batches as a stream of one response, which counts for the caller's quota until it is sent."""
+        del context
+        query, store = parse_request(pb.StoredRequest, request), self._runtime.store
+        offset = query.from_offset
+        size = await self.readable_size("committed", offset + 1)
+        with closing(self.quota.share(author)) as share:
+            if not (batches := await self.read(share, offset, size, None, None)):
+                raise await self.missing(share, offset)
+            first = batches[0].first_offset
+            read_edge = partial(store.with_tree, first, lambda tree: edge_of(tree, first))
+            edge = await self._runtime.read(read_edge, author) if query.with_edge else []
+            response = pb.StoredResponse(batches=map(encode_batch, batches), edge=edge).SerializeToString()
+            del batches
+            yield response
 
     def _response(self, level: str, commit_size: int, bodies: list[bytes]) -> bytes:
         return encode_list_response(commit_size, bodies, stale=self.is_stale(level))

@@ -27,6 +27,7 @@ from replicad.security.roles import RULES, Rule
 from replicad.security.signing_key import Signer
 from replicad.storage.search import SearchIndex
 from replicad.transport.auditing import Auditing
+from replicad.transport.consumers import REQUESTS, ConsumerMethods
 from replicad.transport.control import ControlMethods
 from replicad.transport.cosigning import Checkpoints, Cosigner
 from replicad.transport.forwarding import Forwarder
@@ -44,6 +45,7 @@ from replicad.transport.sockets import Sockets
 from replicad.transport.status import NodeState, StatusMethods
 from replicad.transport.tls import NodeTls, node_names
 from replicad.v1 import log_pb2 as public_pb2
+from replicad.wire.consumers import method_of
 from replicad.wire.errors import failure, interrupted_posts_failure, post_failure, query_failure
 from replicad.wire.v1 import control_pb2, health_pb2, log_pb2, replication_pb2
 
@@ -88,6 +90,9 @@ class Server:
         self._searching = Searching(runtime, self._reading, index)
         self._status = StatusMethods(runtime, live, node_state)
         self._forwarder = Forwarder(runtime, live, tls)
+        self.consumers = ConsumerMethods(
+            runtime, access=self._gate.access, posting=self.posting, reading=self._reading, forwarder=self._forwarder
+        )
         self._control = ControlMethods(runtime, live, audit=audit, log=log)
         self.auditing = Auditing(runtime, live, audit, check_master=self.posting.check_master, tls=tls, log=log)
         self._repair = RepairMethods(runtime, live)
@@ -160,9 +165,11 @@ class Server:
             f"{PUBLIC}/Receipt": self._server_stream(proofs.receipt, query_failure),
             f"{PUBLIC}/Checkpoint": self._unary(proofs.checkpoint, query_failure),
             f"{PUBLIC}/Policy": self._unary(proofs.policy, query_failure),
+            **{method_of(kind): self._unary(self.consumers.method(kind), query_failure) for kind in REQUESTS},
             f"{LOG}/PostStream": self._both_streams(self.posting.post_stream),
             f"{LOG}/List": self._server_stream(reading.list_records),
             f"{LOG}/Tail": self._server_stream(reading.tail),
+            f"{LOG}/Batches": self._server_stream(reading.batches),
             f"{LOG}/Status": self._unary(status.status),
             f"{LOG}/Principal": self._unary(self._gate.access.describe),
             f"{CONTROL}/Promote": self._unary(self._control.promote),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,7 +22,7 @@ from replicad.security.keyring import keys_of
 from replicad.transport.addresses import address_for_caller, address_of
 from replicad.transport.health import why_no_posts
 from replicad.transport.reading import READ_WAIT_S, confirm_master
-from replicad.v1.log_pb2 import OutcomeResponse
+from replicad.v1.log_pb2 import Consumer, OutcomeResponse
 from replicad.wire.v1 import log_pb2 as pb
 
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
@@ -37,6 +37,7 @@ class NodeState(NamedTuple):
     missing_keys: str = ""  # public keys that the config lacks to verify the log
     certificate_expires_ms: int = 0
     indexed: int = 0  # records in the search index
+    consumers: Sequence[Consumer] = ()  # only on the master
 
 
 class StatusMethods:

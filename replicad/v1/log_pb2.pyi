@@ -18,6 +18,24 @@ ROLE_MASTER: Role
 ROLE_UNSPECIFIED: Role
 ROLE_WORKER: Role
 
+class AddConsumerRequest(_message.Message):
+    __slots__ = ["name", "owner", "place", "warn_after_ms"]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    PLACE_FIELD_NUMBER: _ClassVar[int]
+    WARN_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    owner: str
+    place: Place
+    warn_after_ms: int
+    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ...) -> None: ...
+
+class AddConsumerResponse(_message.Message):
+    __slots__ = ["consumer"]
+    CONSUMER_FIELD_NUMBER: _ClassVar[int]
+    consumer: Consumer
+    def __init__(self, consumer: _Optional[_Union[Consumer, _Mapping]] = ...) -> None: ...
+
 class CheckpointRequest(_message.Message):
     __slots__ = ["cosigners", "old_size", "timeout_ms"]
     COSIGNERS_FIELD_NUMBER: _ClassVar[int]
@@ -35,6 +53,50 @@ class CheckpointResponse(_message.Message):
     checkpoint: str
     consistency_proof: _containers.RepeatedScalarFieldContainer[bytes]
     def __init__(self, checkpoint: _Optional[str] = ..., consistency_proof: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class CommitConsumerRequest(_message.Message):
+    __slots__ = ["name", "note", "position", "version"]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NOTE_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    note: str
+    position: int
+    version: str
+    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., version: _Optional[str] = ..., note: _Optional[str] = ...) -> None: ...
+
+class CommitConsumerResponse(_message.Message):
+    __slots__ = ["consumer"]
+    CONSUMER_FIELD_NUMBER: _ClassVar[int]
+    consumer: Consumer
+    def __init__(self, consumer: _Optional[_Union[Consumer, _Mapping]] = ...) -> None: ...
+
+class Consumer(_message.Message):
+    __slots__ = ["action", "commit_size", "lag", "lag_ms", "name", "note", "origin", "owner", "position", "version", "warn_after_ms"]
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
+    LAG_FIELD_NUMBER: _ClassVar[int]
+    LAG_MS_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NOTE_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    WARN_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    action: str
+    commit_size: int
+    lag: int
+    lag_ms: int
+    name: str
+    note: str
+    origin: str
+    owner: str
+    position: int
+    version: str
+    warn_after_ms: int
+    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., owner: _Optional[str] = ..., note: _Optional[str] = ..., version: _Optional[str] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., warn_after_ms: _Optional[int] = ..., action: _Optional[str] = ..., origin: _Optional[str] = ..., commit_size: _Optional[int] = ...) -> None: ...
 
 class ErrorDetail(_message.Message):
     __slots__ = ["applied", "code", "master", "master_address", "message", "name", "nodes", "offset", "retry_after_ms"]
@@ -108,6 +170,18 @@ class HistogramResponse(_message.Message):
     since: _timestamp_pb2.Timestamp
     until: _timestamp_pb2.Timestamp
     def __init__(self, since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., bucket_ms: _Optional[int] = ..., counts: _Optional[_Iterable[int]] = ..., next_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+
+class ListConsumersRequest(_message.Message):
+    __slots__ = ["name"]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class ListConsumersResponse(_message.Message):
+    __slots__ = ["consumers"]
+    CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+    consumers: _containers.RepeatedCompositeFieldContainer[Consumer]
+    def __init__(self, consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ...) -> None: ...
 
 class ListRequest(_message.Message):
     __slots__ = ["before_offset", "filter", "from_offset", "level", "limit", "min_offset", "newest_first", "scan"]
@@ -191,6 +265,18 @@ class OutcomeResponse(_message.Message):
     offset: int
     time: _timestamp_pb2.Timestamp
     def __init__(self, offset: _Optional[int] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., committed: bool = ..., epoch: _Optional[int] = ..., nodes: _Optional[int] = ...) -> None: ...
+
+class Place(_message.Message):
+    __slots__ = ["end", "offset", "start", "time"]
+    END_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    TIME_FIELD_NUMBER: _ClassVar[int]
+    end: bool
+    offset: int
+    start: bool
+    time: _timestamp_pb2.Timestamp
+    def __init__(self, start: bool = ..., end: bool = ..., offset: _Optional[int] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class PolicyRequest(_message.Message):
     __slots__ = ["cosigners"]
@@ -315,6 +401,36 @@ class Record(_message.Message):
     payload: bytes
     time: _timestamp_pb2.Timestamp
     def __init__(self, offset: _Optional[int] = ..., id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., author: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., payload: _Optional[bytes] = ..., committed: bool = ..., epoch: _Optional[int] = ...) -> None: ...
+
+class RemoveConsumerRequest(_message.Message):
+    __slots__ = ["name"]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class RemoveConsumerResponse(_message.Message):
+    __slots__ = ["consumer"]
+    CONSUMER_FIELD_NUMBER: _ClassVar[int]
+    consumer: Consumer
+    def __init__(self, consumer: _Optional[_Union[Consumer, _Mapping]] = ...) -> None: ...
+
+class ResetConsumerRequest(_message.Message):
+    __slots__ = ["name", "owner", "place", "warn_after_ms"]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    PLACE_FIELD_NUMBER: _ClassVar[int]
+    WARN_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    owner: str
+    place: Place
+    warn_after_ms: int
+    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ...) -> None: ...
+
+class ResetConsumerResponse(_message.Message):
+    __slots__ = ["consumer"]
+    CONSUMER_FIELD_NUMBER: _ClassVar[int]
+    consumer: Consumer
+    def __init__(self, consumer: _Optional[_Union[Consumer, _Mapping]] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = []

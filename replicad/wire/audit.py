@@ -8,14 +8,13 @@ from typing import NamedTuple
 
 from replicad.errors import BadRequest
 from replicad.log.parsing import parse_request
-from replicad.log.record import RESERVED_HEADER_PREFIX, RESERVED_ID_PREFIX, Messages, encode_headers
+from replicad.log.record import RESERVED_HEADER_PREFIX, RESERVED_ID_PREFIX, TYPE_HEADER, Messages, encode_headers
 from replicad.wire.v1 import replication_pb2 as pb
 
 ID_BYTES = 16  # random, so that nobody can take an id first
 PAYLOAD_BYTES = 32 << 10  # of an event
 REQUEST_EVENTS = 32  # so that a request fits into a batch of 1 MiB
 
-TYPE_HEADER = f"{RESERVED_HEADER_PREFIX}type"
 EVENT_HEADER = f"{RESERVED_HEADER_PREFIX}event"
 
 

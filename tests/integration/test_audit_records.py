@@ -35,7 +35,7 @@ WORDS = ["master", "nodes", "keys", "tokens", "logins"]
 ALICE = new_token()
 LONG_MS = int(PATIENCE_S * 1000)
 CONSTANTS: dict[str, Any] = READY_AT_ONCE | {
-    "transport.auditing.COMMIT_S": 0.0,  # the master appends, but its answer comes too early: nodes must send again
+    "transport.posting.COMMIT_S": 0.0,  # the master appends, but its answer comes too early: nodes must send again
     "transport.auditing.AUDIT": AUDIT,
     "transport.auditing.RETRY_S": 0.02,
     "transport.auditing.RETRY_MAX_S": 0.5,

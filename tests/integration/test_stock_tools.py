@@ -51,14 +51,19 @@ def test_stock_stubs_find_health_and_services_and_post_by_reflection(cluster: De
         found["services"]
     )  # type: ignore[call-overload]
     assert found["methods"] == [
+        "AddConsumer",
         "Checkpoint",
+        "CommitConsumer",
         "Histogram",
         "List",
+        "ListConsumers",
         "Outcome",
         "Policy",
         "Post",
         "PostStream",
         "Receipt",
+        "RemoveConsumer",
+        "ResetConsumer",
         "Status",
         "Tail",
     ]

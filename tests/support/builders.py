@@ -81,6 +81,7 @@ class LogBuilder:
         self.appends: list[Append] = []
         self.time_ms = WALL_MS
         self.generation = 1  # of the key that signs
+        self.version = 1  # of the leaves
         self._cluster, self._seed = cluster, seed
         self._sealers: dict[tuple[str, int], Sealer] = {}
 
@@ -104,7 +105,9 @@ class LogBuilder:
     def add_parts(self, parts: Sequence[Part], lists: EpochLists | None = None) -> Append:
         """The next batch, of messages with their authors."""
         self.time_ms += 1
-        append = self._sealer().seal(parts, tree=self.tree, epoch=self.epoch, time_ms=self.time_ms, lists=lists)
+        append = self._sealer().seal(
+            parts, tree=self.tree, epoch=self.epoch, time_ms=self.time_ms, lists=lists, version=self.version
+        )
         self.appends.append(append)
         return append
 

@@ -188,6 +188,10 @@ class MemoryStore:
         self._check_open()
         return {message_id: self._ids[message_id] for message_id in ids if message_id in self._ids}
 
+    def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
+        self._check_open()
+        return max((each for each in self._ids.items() if start <= each[0] < stop and each[1] < size), default=None)
+
     def tile(self, level: int, index: int) -> bytes | None:
         self._check_open()
         return self._tiles.get((level, index))

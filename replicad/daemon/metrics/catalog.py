@@ -56,6 +56,11 @@ METRICS = (
     Metric("limits_reached_total", "Times that a caller was refused, slowed or disconnected.", "counter", "limit"),
     Metric("authentication_failures_total", "Calls with a refused token or certificate.", "counter", "reason"),
     Metric("certificate_expiry_timestamp_seconds", "When this node's certificate or its CA expires. Only with TLS."),
+    Metric("consumer_lag_records", "Records that wait for the consumer. Only on the master.", label="consumer"),
+    Metric("consumer_lag_seconds", "Age of the first of these records. Only on the master.", label="consumer"),
+    Metric(
+        "consumer_warn_after_seconds", "The age from which the consumer is late. Only on the master.", label="consumer"
+    ),
     # the disk
     Metric("sync_duration_seconds", "Time to write batches to disk and sync them.", "histogram"),
     Metric("written_bytes_total", "Bytes of batches that this node has stored.", "counter"),

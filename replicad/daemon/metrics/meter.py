@@ -122,8 +122,11 @@ class Meter:
         }
 
     def _master_values(self, master: Master) -> Values:
-        workers, size = master.workers.values(), master.log.stored_size
+        workers, size, consumers = master.workers.values(), master.log.stored_size, self._server.consumers.latest
         return {
+            "consumer_lag_records": {each.name: each.lag for each in consumers},
+            "consumer_lag_seconds": {each.name: each.lag_ms / 1000 for each in consumers},
+            "consumer_warn_after_seconds": {each.name: each.warn_after_ms / 1000 for each in consumers},
             "accepts_posts": not self._server.health.why_not_serving(POSTS),
             "spare_voters": master.spare,
             "queue_bytes": master.posts.queue_bytes,

@@ -184,12 +184,13 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ["certificate_expires_ms", "changes", "cluster", "commit_quorum", "commit_size", "damage", "detail", "epoch", "failover", "heard_ms", "indexed", "key_id", "log_id", "master", "master_address", "missing_keys", "node", "nodes", "not_upgraded", "obstacle", "origin", "problems", "quarantined", "refusal", "role", "root", "rss_bytes", "scrubbed_ms", "size", "spare", "state", "successor", "time_ms", "uptime_ms", "version"]
+    __slots__ = ["certificate_expires_ms", "changes", "cluster", "commit_quorum", "commit_size", "consumers", "damage", "detail", "epoch", "failover", "heard_ms", "indexed", "key_id", "log_id", "master", "master_address", "missing_keys", "node", "nodes", "not_upgraded", "obstacle", "origin", "problems", "quarantined", "refusal", "role", "root", "rss_bytes", "scrubbed_ms", "size", "spare", "state", "successor", "time_ms", "uptime_ms", "version"]
     CERTIFICATE_EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     COMMIT_QUORUM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
+    CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     DAMAGE_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -225,6 +226,7 @@ class StatusResponse(_message.Message):
     cluster: str
     commit_quorum: int
     commit_size: int
+    consumers: _containers.RepeatedCompositeFieldContainer[_log_pb2.Consumer]
     damage: str
     detail: str
     epoch: int
@@ -255,7 +257,23 @@ class StatusResponse(_message.Message):
     time_ms: int
     uptime_ms: int
     version: str
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., damage: _Optional[str] = ..., scrubbed_ms: _Optional[int] = ..., missing_keys: _Optional[str] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., not_upgraded: _Optional[_Iterable[str]] = ..., indexed: _Optional[int] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., epoch: _Optional[int] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., root: _Optional[bytes] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., commit_quorum: _Optional[int] = ..., detail: _Optional[str] = ..., key_id: _Optional[str] = ..., certificate_expires_ms: _Optional[int] = ..., damage: _Optional[str] = ..., scrubbed_ms: _Optional[int] = ..., missing_keys: _Optional[str] = ..., quarantined: _Optional[int] = ..., failover: _Optional[str] = ..., spare: _Optional[int] = ..., changes: _Optional[int] = ..., heard_ms: _Optional[int] = ..., log_id: _Optional[str] = ..., time_ms: _Optional[int] = ..., refusal: _Optional[str] = ..., obstacle: _Optional[str] = ..., successor: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., origin: _Optional[str] = ..., not_upgraded: _Optional[_Iterable[str]] = ..., indexed: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[_log_pb2.Consumer, _Mapping]]] = ...) -> None: ...
+
+class StoredRequest(_message.Message):
+    __slots__ = ["from_offset", "with_edge"]
+    FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    WITH_EDGE_FIELD_NUMBER: _ClassVar[int]
+    from_offset: int
+    with_edge: bool
+    def __init__(self, from_offset: _Optional[int] = ..., with_edge: bool = ...) -> None: ...
+
+class StoredResponse(_message.Message):
+    __slots__ = ["batches", "edge"]
+    BATCHES_FIELD_NUMBER: _ClassVar[int]
+    EDGE_FIELD_NUMBER: _ClassVar[int]
+    batches: _containers.RepeatedScalarFieldContainer[bytes]
+    edge: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, batches: _Optional[_Iterable[bytes]] = ..., edge: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class TailRequest(_message.Message):
     __slots__ = ["from_offset", "level"]

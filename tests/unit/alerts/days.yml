@@ -64,3 +64,13 @@ tests:
           - {labels: '{alertname="ReplicadScrubOverdue",instance="a"}', value: 1}
           - {labels: '{alertname="ReplicadScrubOverdue",instance="b"}', value: 1}
       - {eval_time: 10d, expr: ALERTS}
+
+  - name: a consumer with a limit of three hours stops for five hours
+    interval: 1h
+    input_series:
+      - {series: 'replicad_consumer_lag_seconds{job="replicad",instance="a",consumer="archive"}', values: 0+3600x5 0x2}
+      - {series: 'replicad_consumer_warn_after_seconds{job="replicad",instance="a",consumer="archive"}', values: 10800x8}
+    promql_expr_test:
+      - {eval_time: 3h, expr: ALERTS}
+      - {eval_time: 5h, expr: *firing, exp_samples: [{labels: '{alertname="ReplicadConsumerLate"}', value: 1}]}
+      - {eval_time: 7h, expr: ALERTS}

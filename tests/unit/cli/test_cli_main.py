@@ -70,7 +70,7 @@ def test_every_command_has_examples_and_the_common_options(name: str, capsys: py
 
 @pytest.mark.parametrize("name", sorted(set(ALL) - set(LEAVES)))
 def test_group_help_describes_its_commands_in_whole_sentences(name: str, capsys: pytest.CaptureFixture[str]) -> None:
-    listed = " ".join(help_of(name, capsys).partition("Commands:\n")[2].split())
+    listed = " ".join(help_of(name, capsys).partition("Commands:\n")[2].partition("\n\n")[0].split())
     command = ALL[name]
     assert isinstance(command, click.Group)
     for inner, each in command.commands.items():

@@ -122,6 +122,7 @@ def test_json_has_the_whole_root_and_numbers_as_numbers() -> None:
     assert lines[2] == {
         "problems": [],
         "indexed": None,
+        "consumers": None,
         "cluster": "c",
         "node": "n3",
         "address": "127.0.0.1:53",

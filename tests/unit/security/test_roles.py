@@ -158,12 +158,13 @@ def methods_of(role: Role) -> set[str]:
     return may - {"Check", "Watch", "ServerReflectionInfo"}
 
 
-def test_a_monitor_may_only_read_status_and_checkpoints() -> None:
-    assert methods_of(Role.MONITOR) == {"Status", "Checkpoint", "Policy", "Principal"}
+def test_a_monitor_may_only_read_status_checkpoints_and_positions() -> None:
+    assert methods_of(Role.MONITOR) == {"Status", "Checkpoint", "Policy", "Principal", "ListConsumers"}
 
 
 def test_an_admin_may_read_status_but_no_records() -> None:
-    assert methods_of(Role.ADMIN) == {"Promote", "Switchover", "Status", "Checkpoint", "Policy", "Principal"}
+    changes = {"Promote", "Switchover", "AddConsumer", "ResetConsumer", "RemoveConsumer", "CommitConsumer"}
+    assert methods_of(Role.ADMIN) == methods_of(Role.MONITOR) | changes
     with pytest.raises(Forbidden, match="shop lacks the role reader or admin, which"):
         authorize(SHOP, (Role.READER, Role.ADMIN), now_s=0.0, secure=False)
 

@@ -1,0 +1,159 @@
+"""``replicad-cli consumers``."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, TypeVar
+
+import click
+
+from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
+from replicad.cli.errors import service_failure
+from replicad.cli.options import Group, Session, common_options, epilog, period, timeout_option
+from replicad.cli.output import Output, count_text, escape_text
+from replicad.client import AsyncClient, Consumer
+from replicad.config.units import period_text
+from replicad.errors import Forbidden, NotFound
+
+T = TypeVar("T")
+
+_FIELDS = """\
+JSON fields: name, position, lag, lag_ms, warn_after_ms, owner, note,
+  version, action, origin, commit_size."""
+_PLACE = "start|end|OFFSET|TIME"
+
+
+@contextmanager
+def without_remedy() -> Iterator[None]:
+    """Omit the usual remedies, which are about messages and tokens: the errors about a consumer have their own."""
+    try:
+        yield
+    except (NotFound, Forbidden) as error:
+        failure = service_failure(error)
+        failure.remedy = "" if "; " in error.message else failure.remedy
+        raise failure from error
+
+
+def _ask(session: Session, timeout_s: float, call: Callable[[AsyncClient], Awaitable[T]]) -> T:
+    async def work() -> T:
+        async with make_client(session, timeout_s=timeout_s) as client:
+            return await call(client)
+
+    with without_remedy():
+        return run(work())
+
+
+def _show(session: Session, done: str, consumer: Consumer) -> None:
+    text = (
+        f"{done} the consumer {consumer.name}: position {consumer.position}, lag {count_text(consumer.lag, 'record')}"
+    )
+    Output(session).show_completed(text, consumer._asdict())
+
+
+def _options(function: Callable[..., None]) -> Callable[..., None]:
+    return timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")(common_options(click.pass_obj(function)))
+
+
+def _settings(function: Callable[..., None]) -> Callable[..., None]:
+    function = click.option(
+        "--warn-after",
+        "warn_after_s",
+        type=period,
+        metavar="PERIOD",
+        help="The status is a warning while a record has waited longer; at first 3h.",
+    )(function)
+    return click.option(
+        "--owner", metavar="PRINCIPAL", help="Who may move the position forward, besides admins; needs the role reader."
+    )(function)
+
+
+@click.group(
+    "consumers",
+    cls=Group,
+    invoke_without_command=True,
+    epilog=epilog(
+        """\
+POSITION: the offset of the next record to process.
+LAG, AGE: the number of records that wait, and the age of the first one.""",
+        _FIELDS,
+        """\
+Examples:
+  # List all consumers
+  replicad-cli consumers""",
+    ),
+)
+@_options
+def command(session: Session, timeout_s: float) -> None:
+    """List, add, reset and remove named consumers.
+
+    A consumer is a name with a position, which is stored in the log. Without a command, this lists them. All
+    changes need the role admin.
+    """
+    if click.get_current_context().invoked_subcommand:
+        return
+    output, found = Output(session), _ask(session, timeout_s, lambda client: client.list_consumers())
+    titles = ("NAME", "POSITION", "LAG", "AGE", "WARN-AFTER", "OWNER")
+    output.table(titles, [(_cells(each), each._asdict()) for each in found])
+    if not found:
+        output.hint("there are no consumers; to add one: replicad-cli consumers add NAME --from start")
+
+
+def _cells(consumer: Consumer) -> list[str]:
+    age, warn_after = (period_text(ms / 1000) for ms in (consumer.lag_ms, consumer.warn_after_ms))
+    cells = (consumer.name, consumer.position, consumer.lag, age if consumer.lag else "", warn_after, consumer.owner)
+    return [escape_text(str(each)) for each in cells]
+
+
+@command.command(
+    epilog=epilog(
+        _FIELDS,
+        """\
+Examples:
+  # For a program with the token "siem", which gets the whole log
+  replicad-cli consumers add siem --from start --owner siem
+
+  # For a nightly job that needs only new records
+  replicad-cli consumers add report --from end --warn-after 26h""",
+    )
+)
+@click.argument("name")
+@click.option("--from", "place", required=True, metavar=_PLACE, help="The first position.")
+@_settings
+@_options
+def add(session: Session, /, *, name: str, place: str, owner: str | None, timeout_s: float, **settings: Any) -> None:
+    """Create a consumer."""
+    added = _ask(session, timeout_s, lambda client: client.add_consumer(name, place, owner=owner or "", **settings))
+    _show(session, "added", added)
+
+
+@command.command(
+    epilog=epilog(
+        _FIELDS,
+        """\
+Examples:
+  # Deliver the last two days again
+  replicad-cli consumers reset siem --to 2d
+
+  # Change only the owner
+  replicad-cli consumers reset siem --owner siem-2""",
+    )
+)
+@click.argument("name")
+@click.option("--to", "place", metavar=_PLACE, help="The new position.")
+@_settings
+@_options
+def reset(session: Session, /, *, name: str, timeout_s: float, **changes: Any) -> None:
+    """Change the position or the settings of a consumer.
+
+    A running replicad-cli consume of this name ends with exit code 6.
+    """
+    _show(session, "reset", _ask(session, timeout_s, lambda client: client.reset_consumer(name, **changes)))
+
+
+@command.command(epilog=epilog(_FIELDS, "Examples:\n  replicad-cli consumers remove siem"))
+@click.argument("name")
+@_options
+def remove(session: Session, name: str, timeout_s: float) -> None:
+    """Remove a consumer."""
+    _show(session, "removed", _ask(session, timeout_s, lambda client: client.remove_consumer(name)))
