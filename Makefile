@@ -29,7 +29,7 @@ ANSIBLE_READY := $(ANSIBLE_VENV)/.ready
 RELEASE_READY := $(RELEASE_VENV)/.ready
 
 # The parts of `make test-release`. With `make test` and `make test-cluster`, they run every test.
-RELEASE_TESTS := test-thorough test-fuzz test-faults test-sources test-debian test-hosts test-containers test-dist test-molecule
+RELEASE_TESTS := test-thorough test-fuzz test-faults test-sources test-archive test-debian test-hosts test-containers test-dist test-molecule
 # The integration tests that depend most on the release of gRPC.
 GRPC_TESTS := tests/integration/test_public_api.py tests/integration/test_compressed_requests.py
 # The limits for one caller, also at their full size.
@@ -89,7 +89,7 @@ test-programs:  ## install the programs without which some tests are skipped; ne
 	    golang-golang-x-mod-dev
 	command -v npm >/dev/null || scripts/apt_install.sh npm
 
-test-release: test-programs  ## run all tests that CI leaves out: the next nine targets; needs root
+test-release: test-programs  ## run all tests that CI leaves out: the next ten targets; needs root
 	$(MAKE) --no-print-directory --jobs=1 --keep-going $(RELEASE_TESTS)
 
 test-thorough: $(READY)  ## run the tests that are marked slow, and the property tests with more examples
@@ -105,6 +105,10 @@ test-faults: $(READY)  ## test real nodes under real faults with fixed seeds; ne
 test-sources: $(READY)  ## test the gateway with real log shippers, while processes are killed; needs root
 	PYTHON="$(PYTHON)" scripts/install_shippers.sh
 	$(PY) $(PYTEST) tests/sources $(ARGS)
+
+test-archive: $(READY)  ## test the archive with a real bucket, query engines and kills; needs root and micromamba
+	PYTHON="$(PYTHON)" scripts/install_engines.sh
+	$(PY) $(PYTEST) tests/archive $(ARGS)
 
 # --tb=native avoids a crash of Python 3.11.2 in pytest's own tracebacks (python/cpython#106905).
 test-debian: $(DEBIAN_READY)  ## run the quick tests, or those in ARGS, with Debian's own Python libraries

@@ -32,3 +32,9 @@ lock test "Test tools without runtime dependencies, for Debian's own libraries."
 lock dev "All packages to develop, test and run replicad." --group dev --requirement "$work/runtime.txt"
 lock ansible "Ansible and its test tools." --group ansible
 lock release "Tools that build a release." --group release
+
+# The archiver's libraries for hosts and for its image, in the tested versions, with the hashes of all platforms.
+"$work/release/bin/pip" install --quiet uv
+printf '%s\n' pyarrow boto3 | "$work/release/bin/uv" pip compile - --quiet --native-tls --generate-hashes --no-annotate \
+    --constraint requirements/dev.txt --custom-compile-command "make lock" \
+    --output-file ansible/roles/replicad_archive/files/requirements.txt

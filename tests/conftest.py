@@ -30,7 +30,7 @@ with suppress(ImportError):  # package builds run the tests that need no Hypothe
 
 #: Long tests first, so that all processors end together. Directories that are named nowhere come behind these.
 EARLY = ("simulation", "property", "unit")
-CLUSTERS = ("smoke", "integration", "faults", "sources")
+CLUSTERS = ("smoke", "integration", "faults", "sources", "archive")
 PACKAGING, RELEASES = "packaging", ("bookworm", "trixie")
 
 

@@ -19,6 +19,7 @@ import click
 
 from replicad.config.model import MAX_NODES
 from replicad.dev import layout, process
+from replicad.dev.archive import running_archiver
 from replicad.dev.cluster import DevCluster
 from replicad.dev.gateway import running_gateway
 from replicad.errors import ExitCode, OperatorError, ReplicadError
@@ -101,6 +102,9 @@ _dir_option = click.option(
     help="Whether a new cluster uses TLS, with its own CA in DIR/pki.  [default: --tls]",
 )
 @click.option("--no-gateway", is_flag=True, help="Do not start the HTTP gateway.")
+@click.option(
+    "--archive", type=_directory, metavar="DIR", help="Archive the log to this directory; needs replicad[archive]."
+)
 @click.pass_obj
 def dev(command: Sequence[str] | None, /, *, no_gateway: bool, **options: Any) -> int:
     """Run a cluster on this machine for development and tests.
@@ -144,6 +148,7 @@ def run(
     base_port: int | None = None,
     tls: bool | None = None,
     gateway: bool = True,
+    archive: Path | None = None,
     command: Sequence[str] | None = None,
     then: Callable[[DevCluster], bool] | None = None,
 ) -> int:
@@ -161,9 +166,12 @@ def run(
             cluster.layout.env_file.unlink(missing_ok=True)  # written again when all nodes are ready
             try:
                 _say(f"starting {len(cluster.nodes)} nodes in {cluster.layout.directory} ...")
-                with running_gateway(cluster.layout, say=_say) if gateway else contextlib.nullcontext("") as url:
+                with contextlib.ExitStack() as helpers:
+                    url = helpers.enter_context(running_gateway(cluster.layout, say=_say)) if gateway else ""
                     cluster.layout = replace(cluster.layout, http=url)
                     if cluster.start(interrupt_fd=stop_fd, say=_say):
+                        if archive:
+                            helpers.enter_context(running_archiver(cluster.layout, archive, say=_say))
                         cluster.layout.publish_env()
                         if then is None or then(cluster):
                             running = cluster.running()

@@ -39,7 +39,7 @@ def running_gateway(
                 yield f"http://{gateway.address}"
                 return
         finally:
-            _stop(starting.child)
+            stop_child(starting.child)
 
 
 def _is_listening(starting: process.Starting, *, may_be_taken: bool, say: Callable[[str], None]) -> bool:
@@ -52,7 +52,8 @@ def _is_listening(starting: process.Starting, *, may_be_taken: bool, say: Callab
         raise
 
 
-def _stop(child: subprocess.Popen[bytes]) -> None:
+def stop_child(child: subprocess.Popen[bytes]) -> None:
+    """End a process, with SIGKILL if SIGTERM does not."""
     child.terminate()
     with contextlib.suppress(subprocess.TimeoutExpired):
         child.wait(STOP_TIMEOUT_S)

@@ -186,7 +186,7 @@ def launch(node: DevNode, command: Sequence[str], *, token: str = "", ends_with_
             stdout=log,
             stderr=log,
             cwd=node.directory,
-            env=_node_env(os.environ, token=token) | {"NOTIFY_SOCKET": f"@{address}"},
+            env=node_env(token=token) | {"NOTIFY_SOCKET": f"@{address}"},
             start_new_session=True,  # Ctrl-C must reach only `replicad dev`, which stops the nodes in order
             preexec_fn=set_death_signal if ends_with_parent else None,  # noqa: PLW1509 - one system call, no locks
         )
@@ -242,7 +242,8 @@ def node_command(module: str = "replicad") -> list[str]:
     return [sys.executable, *(["-I"] if sys.flags.isolated else []), "-m", module]
 
 
-def _node_env(env: Mapping[str, str], *, token: str) -> dict[str, str]:
+def node_env(env: Mapping[str, str] = os.environ, *, token: str) -> dict[str, str]:
+    """Return the environment for a program of the cluster."""
     inherited = {name: value for name, value in env.items() if name not in NOT_INHERITED}
     package = str(Path(replicad.__file__).resolve().parent.parent)  # replicad may not be installed
     paths = [package, *filter(None, [env.get("PYTHONPATH", "")])]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 
-_MODULES = {"replicad": "replicad", "replicad-cli": "replicad.cli"}
+_MODULES = {"replicad": "replicad", "replicad-cli": "replicad.cli", "replicad-archive": "replicad.archive"}
 #: A client's settings: a test's programs must not find somebody's own cluster.
 _NOT_INHERITED = ("REPLICAD_ADDRESS", "AUTH_TOKEN", "REPLICAD_CA", "REPLICAD_CERTIFICATE", "REPLICAD_KEY")
 

@@ -24,7 +24,7 @@ def parsers() -> Iterator[str]:
         try:
             module = importlib.import_module(module_info.name)
         except ImportError:
-            assert module_info.name == "replicad.process.journal"  # systemd's module is Debian's, and optional
+            assert module_info.name.startswith(("replicad.process.journal", "replicad.archive."))  # need extras
             continue
         for name, function in inspect.getmembers(module, inspect.isfunction):
             if function.__module__ == module.__name__ and not name.startswith("_") and _PARSER.match(name):

@@ -1,13 +1,15 @@
-"""Parsers of checkpoints, receipts and policies."""
+"""Parsers of checkpoints, receipts, policies, position records and the archive's footers."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
 
+from replicad.archive.layout import Footer, parse_footer
 from replicad.errors import KeyFileError, VerificationError
-from replicad.log.checkpoint import parse_checkpoint
+from replicad.log.checkpoint import parse_checkpoint, parse_consistency
 from replicad.log.policy import parse_policy
+from replicad.log.position import Position, parse_position, position_id
 from replicad.log.receipt import parse_receipt, verify_receipt
 from tests.fuzz.registry import Target
 
@@ -36,11 +38,48 @@ def policy(data: bytes) -> None:
     assert 0 <= parsed.cosigners <= len(parsed.witnesses)
 
 
+def consistency(data: bytes) -> None:
+    parsed = parse_consistency(data.decode(errors="replace"))
+    assert parse_consistency(parsed.text) == parsed
+    assert not parsed.covers(b"")
+
+
+def footer(data: bytes) -> None:
+    assert parse_footer(data).encode().encode() == data
+
+
+def _footers() -> list[bytes]:
+    return [Footer(0, bytes(32), [b""], parse_consistency(_vector("add-checkpoint").decode())).encode().encode()]
+
+
+_POSITION = Position("archive", 1, "add", "origin", 0, "owner", 1)
+
+
+def position(data: bytes) -> None:
+    parsed = parse_position(position_id("archive", 1), data)
+    assert parse_position(position_id("archive", 1), parsed.message().payloads[0]) == parsed
+
+
 _OF_CHECKPOINTS = tuple(f"log.checkpoint.parse_{each}" for each in ("checkpoint", "signature", "number", "hash"))
 TARGETS = (
     Target("proofs.checkpoint", checkpoint, (VerificationError,), _OF_CHECKPOINTS, _seeds("old.checkpoint")),
     Target(
         "proofs.receipt", receipt, (VerificationError,), ("log.receipt.parse_receipt",), _seeds("receipt.tlog-proof")
+    ),
+    Target(
+        "proofs.consistency",
+        consistency,
+        (VerificationError,),
+        ("log.checkpoint.parse_consistency",),
+        _seeds("add-checkpoint"),
+    ),
+    Target("proofs.footer", footer, (VerificationError,), ("archive.layout.parse_footer",), _footers),
+    Target(
+        "proofs.position",
+        position,
+        (ValueError,),
+        ("log.position.parse_position",),
+        lambda: [*_POSITION.message().payloads],
     ),
     Target("proofs.policy", policy, (KeyFileError,), ("log.policy.parse_policy",), _seeds("policy")),
 )

@@ -18,6 +18,7 @@ from replicad.cli import input_lines, lines, options
 from replicad.config import model, values
 from replicad.config.diff import plan
 from replicad.config.file import load_config
+from replicad.config.units import parse_period, period_text
 from replicad.config.values import BadValue
 from replicad.errors import ConfigError, KeyFileError
 from replicad.log.public_key import parse_vkey
@@ -248,7 +249,13 @@ def _key_files() -> Iterable[bytes]:
     yield private.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
 
 
+def period(data: bytes) -> None:
+    seconds = parse_period(data.decode(errors="surrogateescape"))
+    assert seconds < 1 or parse_period(period_text(seconds)) <= seconds
+
+
 TARGETS = (
+    Target("text.period", period, (ValueError,), ("config.units.parse_period",), lambda: [b"7y", b"1.5h", b"400d"]),
     Target(
         "text.config_file",
         config_file,

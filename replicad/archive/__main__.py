@@ -1,0 +1,7 @@
+"""``python -m replicad.archive``."""
+
+import sys
+
+from replicad.archive.command import main
+
+sys.exit(main())

@@ -1,0 +1,67 @@
+"""Any log survives the way through Parquet."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+pytest.importorskip("pyarrow", reason="only with the extra archive")
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from replicad.archive import parquet
+from replicad.archive.restore import files_to_restore, write_backup
+from replicad.archive.target import Directory
+from replicad.archive.verify import Wanted, verify
+from replicad.log.record import ENCRYPTION_HEADER
+from replicad.log.seal import Part
+from replicad.storage.evidence import Evidence
+from replicad.storage.reader import LogReader
+from replicad.storage.verify import verify_directory
+from tests.support.archives import trusting, write_file
+from tests.support.builders import CLUSTER, LogBuilder, keyring, messages
+
+PAYLOADS = st.binary() | st.text().map(str.encode) | st.sampled_from([b"\xed\xa0\x80", b"\xc0\x80", b"\xef\xbb\xbf\0"])
+HEADERS = st.dictionaries(st.text(min_size=1, max_size=8) | st.just(ENCRYPTION_HEADER), st.text(max_size=8), max_size=3)
+RECORDS = st.lists(st.tuples(PAYLOADS, HEADERS, st.sampled_from(["a", "müller", ""])), min_size=1, max_size=6)
+
+
+@given(
+    batches=st.lists(st.tuples(RECORDS, st.booleans(), st.booleans()), min_size=1, max_size=8),
+    filler=st.sampled_from([1, 255, 256, 300]),
+    group=st.integers(1, 8),
+    chunk=st.integers(1, 4),
+)
+def test_batches_come_back_byte_for_byte(
+    batches: Sequence[tuple[list[tuple[bytes, dict[str, str], str]], bool, bool]], filler: int, group: int, chunk: int
+) -> None:
+    log, firsts = LogBuilder(), [0]
+    log.add(filler)
+    for records, is_new_epoch, is_new_file in batches:
+        firsts += [log.size] * is_new_file
+        if is_new_epoch:
+            log.add_epoch(log.epoch + 1, node=f"n{log.epoch % 3 + 1}")
+            log.version = 2
+        ids = [f"id {log.size + index}" for index in range(len(records))]
+        parts = zip(ids, records, strict=True)
+        log.add_parts([Part(messages(each, payloads=[data], headers=[pairs]), by) for each, (data, pairs, by) in parts])
+    with TemporaryDirectory() as name, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(parquet, "GROUP_RECORDS", group * 200)
+        patch.setattr(parquet, "CHUNK_BYTES", chunk * 300)
+        target, backup = Directory(root := Path(name, "archive")), Path(name, "log.backup")
+        for first, end in zip(firsts, [*firsts[1:], log.size], strict=True):
+            write_file(root, log, first, end)
+        report = verify(target, Wanted(trusting(), keyring()))
+        assert report.problems == []
+        write_backup(
+            target, files_to_restore(report, log=None, unproved=False), backup, keyring=keyring(), progress=print
+        )
+        found = verify_directory(backup, cluster=CLUSTER, keyring=keyring(), evidence=Evidence(trusting()[0]))
+        assert (found.fault, found.proof.size, found.root) == (None, log.size, log.tree.root())
+        with closing(LogReader(backup)) as reader:
+            assert reader.read(0, max_bytes=1 << 30) == [each.batch for each in log.appends]

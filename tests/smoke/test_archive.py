@@ -1,0 +1,28 @@
+"""One node, the archiver and DuckDB, with the SQL of the docs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+pytest.importorskip("duckdb", reason="only in the environment for development")
+
+import duckdb
+
+from tests.support.archives import archive_program, check_answers, client_of, documented_sql, post_audit_events
+from tests.support.nodes import running_cluster
+
+
+def test_duckdb_answers_the_questions_of_the_docs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with running_cluster(tmp_path / "cluster", nodes=1) as cluster, client_of(cluster) as client:
+        client.add_consumer("archive", "start")
+        first = post_audit_events(client)
+        records = list(client.list())
+        archive_program(cluster, tmp_path).good("run", "--once", "archive")
+    monkeypatch.chdir(tmp_path)
+    with duckdb.connect() as engine:
+        _, *answers = [engine.execute(each).fetchall() for each in documented_sql("DuckDB")]
+        check_answers(answers, first, [each.time_ms for each in records[first:]])
+        columns = "log_offset, epoch, epoch_ms(time), id, author, headers, coalesce(encode(text), data)"
+        assert engine.execute(f"select {columns} from log order by 1").fetchall() == [each[:7] for each in records]  # noqa: S608
