@@ -3,7 +3,7 @@
 #
 #   apt/                                                          apt repository with the Debian packages
 #   replicad-VERSION-py3-none-any.whl, replicad-VERSION.tar.gz    Python packages
-#   replicad-VERSION-image.tar.gz                                 container image
+#   replicad-VERSION-image.tar.gz, replicad-archive-VERSION-...   container images
 #   replicad-cluster-VERSION.tar.gz                               Ansible collection
 #   FILE.cdx.json                                                 software bill of materials of FILE (CycloneDX)
 #   SHA256SUMS                                                    checksums of all files
@@ -26,7 +26,7 @@ git archive HEAD | tar --extract --directory "$work/source"
 packaging/build-deb.sh
 packaging/build-apt-repository.sh "$dist/apt" build/deb ${KEY:+--key "$KEY"}
 packaging/build-collection.sh "$dist"
-packaging/container/build.sh "$dist/$image"
+packaging/container/build.sh "$dist/$image" "$dist/replicad-archive-$version-image.tar.gz"
 
 # The components of the wheel are its dependencies with those of the gateway, in the versions that the tests use.
 python3 -m venv --without-pip "$work/venv"

@@ -75,7 +75,7 @@
   ansible.builtin.import_playbook: parts/check_replication.yml
 
 - name: Add the node to the gateways' settings
-  ansible.builtin.import_playbook: parts/gateways.yml
+  ansible.builtin.import_playbook: parts/clients.yml
 
 - name: Add the node to the targets of Prometheus
   ansible.builtin.import_playbook: prometheus.yml

@@ -2,7 +2,7 @@
 # Stop all nodes, the master first, and remove the packages. Logs, keys and configuration files stay on the hosts unless
 # replicad_decommission_purge is set. If a run fails, run it again.
 - name: Confirm and remove the nodes
-  hosts: master:workers{{ ':gateways' if 'gateways' in groups else '' }}
+  hosts: master:workers{{ ':gateways' if 'gateways' in groups else '' }}{{ ':archivers' if 'archivers' in groups else '' }}
   any_errors_fatal: true
   serial: 1
   gather_facts: false
@@ -21,6 +21,12 @@
           the cluster's name. Run again with -e replicad_decommission_confirm={{ replicad_decommission_cluster }}
       vars:
         replicad_decommission_cluster: "{{ replicad_cluster | default('replicad') }}"
+
+    - name: Remove the archiver from this host
+      ansible.builtin.include_role:
+        name: replicad.cluster.replicad_archive
+        tasks_from: decommission
+      when: "'archivers' in group_names"
 
     - name: Remove the node from this host
       ansible.builtin.include_role:

@@ -43,7 +43,7 @@
     - role: replicad.cluster.replicad_master
 
 - name: Deploy the gateways
-  ansible.builtin.import_playbook: parts/gateways.yml
+  ansible.builtin.import_playbook: parts/clients.yml
 
 - name: Write the files for Prometheus
   ansible.builtin.import_playbook: prometheus.yml

@@ -68,7 +68,7 @@
   ansible.builtin.import_playbook: parts/check_replication.yml
 
 - name: Remove the node from the gateways' settings
-  ansible.builtin.import_playbook: parts/gateways.yml
+  ansible.builtin.import_playbook: parts/clients.yml
   vars:
     replicad_gateway_pattern: "gateways:!{{ worker }}" # its host may be down
 

@@ -77,7 +77,7 @@
         tasks_from: restore_finish
 
 - name: Deploy the gateways
-  ansible.builtin.import_playbook: parts/gateways.yml
+  ansible.builtin.import_playbook: parts/clients.yml
 
 - name: Write the files for Prometheus
   ansible.builtin.import_playbook: prometheus.yml

@@ -46,7 +46,7 @@
   ansible.builtin.import_playbook: parts/check_replication.yml
 
 - name: Renew the gateways' certificates
-  ansible.builtin.import_playbook: parts/gateways.yml
+  ansible.builtin.import_playbook: parts/clients.yml
   vars:
     replicad_gateway_renews: "{{ replicad_pki_ca_stage | default('issue') == 'issue' }}"
 

@@ -37,7 +37,7 @@
     replicad_more_packages: "{{ ['replicad-gateway'] if 'gateways' in group_names else [] }}"
 
 - name: Upgrade the gateways on other hosts
-  ansible.builtin.import_playbook: parts/gateways.yml
+  ansible.builtin.import_playbook: parts/clients.yml
   vars:
     replicad_package_state: latest
 

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Build the image of the last commit for a release: build.sh OUT.tar.gz
+# Build the images of the last commit for a release: build.sh OUT.tar.gz ARCHIVE-OUT.tar.gz
 #
-# `docker load` and `podman load` read the file and name the image replicad:latest. No registry is needed: the base is made
-# from Debian's packages. Two builds of a commit are equal unless Debian has updated a package. Needs root.
+# `docker load` and `podman load` read the files and name the images replicad and replicad-archive. No registry is needed: the
+# base is made from Debian's packages. Two builds of a commit are equal unless Debian has updated a package. Needs root.
 set -euo pipefail
-out=$(realpath "$1")
+out=$(realpath "$1") archive_out=$(realpath "$2")
 cd "$(dirname "$0")/../.."
 scripts/apt_install.sh buildah jq >&2
 base=$(packaging/container/root.sh base)
@@ -20,19 +20,25 @@ mkdir "$work/source"
 git -c tar.umask=0022 archive HEAD | tar --extract --directory "$work/source"
 date=$(git log -1 --format=%ct)
 version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' replicad/__init__.py)
-buildah build --pull-never --isolation chroot --network host --format docker \
-    --timestamp "$date" --label "org.opencontainers.image.version=$version" \
-    --tag replicad --file "$work/source/packaging/container/Dockerfile" "$work/source" >&2
-buildah push --quiet replicad "docker-archive:$work/image.tar:docker.io/library/replicad:latest" >&2
 
-# Write the archive again without the random names of the build's containers.
-mkdir "$work/image"
-cd "$work/image"
-tar --extract --file "$work/image.tar"
-config=$(jq --raw-output '.[0].Config' manifest.json)
-layer=$(jq --raw-output '.[0].Layers[0]' manifest.json)
-jq --compact-output 'del(.container, .container_config, .config.Hostname)' "$config" >config.json
-jq --compact-output '.[0].Config = "config.json" | .[0].RepoTags = ["replicad:latest"]' manifest.json >new.json
-mv new.json manifest.json
-tar --create --owner 0 --group 0 --numeric-owner --mode 644 --mtime "@$date" manifest.json config.json "$layer" |
-    gzip --no-name >"$out"
+build() { # build NAME DOCKERFILE OUT
+    buildah build --pull-never --isolation chroot --network host --format docker \
+        --timestamp "$date" --label "org.opencontainers.image.version=$version" \
+        --secret "id=ca,src=${PIP_CERT:-/etc/ssl/certs/ca-certificates.crt}" \
+        --tag "$1" --file "$work/source/packaging/container/$2" "$work/source" >&2
+    buildah push --quiet "$1" "docker-archive:$work/$1.tar:docker.io/library/$1:latest" >&2
+
+    # Write the archive again without the random names of the build's containers.
+    mkdir "$work/$1"
+    cd "$work/$1"
+    tar --extract --file "$work/$1.tar"
+    config=$(jq --raw-output '.[0].Config' manifest.json)
+    mapfile -t layers < <(jq --raw-output '.[0].Layers[]' manifest.json)
+    jq --compact-output 'del(.container, .container_config, .config.Hostname, .parent)' "$config" >config.json
+    jq --compact-output --arg tag "$1:latest" '.[0].Config = "config.json" | .[0].RepoTags = [$tag]' manifest.json >new.json
+    mv new.json manifest.json
+    tar --create --owner 0 --group 0 --numeric-owner --mode 644 --mtime "@$date" manifest.json config.json "${layers[@]}" |
+        gzip --no-name >"$3"
+}
+build replicad Dockerfile "$out"
+build replicad-archive archive.Dockerfile "$archive_out"

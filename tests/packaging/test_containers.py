@@ -140,6 +140,19 @@ def test_messages_are_posted_and_read_in_the_containers(cluster: Cluster) -> Non
     assert "event=open" in cluster.sh("docker compose logs master")
 
 
+def test_the_archiver_runs_from_its_image(cluster: Cluster) -> None:
+    cluster.sh(f"docker load <{ROOT}/dist/replicad-archive-{__version__}-image.tar.gz")
+    cluster.sh(
+        "docker compose cp setup:/admin/client/. for-archive; chmod -R a+rX for-archive; install -d -o 900 archive"
+    )
+    client = ". for-archive/env; REPLICAD_CA=for-archive/ca.crt replicad-cli"
+    cluster.sh(f"{client} consumers add archive --from start; {client} policy >for-archive/policy")
+    run = "docker run --rm --network host --env REPLICAD_ADDRESS --env AUTH_TOKEN"
+    run += ' --volume "$PWD/for-archive:/in" --volume "$PWD/archive:/archive"'
+    cluster.sh(f". for-archive/env; {run} replicad-archive run --once --ca /in/ca.crt /archive")
+    assert "proved up to offset" in cluster.sh(f"{run} replicad-archive verify /archive --policy /in/policy")
+
+
 def test_clients_on_the_host_follow_the_master(cluster: Cluster) -> None:
     enter = documented("hello from outside")
     cluster.sh(enter)

@@ -36,6 +36,11 @@ replicad:
 #   hosts:
 #     log-2:
 
+# Optional: hosts that archive the log as Parquet files. See "Archive" in README.md.
+# archivers:
+#   hosts:
+#     log-3:
+
 # Optional: hosts that run Prometheus. See "Monitoring" in README.md.
 # scrapers:
 #   hosts:

@@ -23,6 +23,9 @@ replicad_metrics_listen: "{{ replicad_metrics_listen_address | replicad.cluster.
 replicad_metrics_on_network: "{{ replicad_metrics_listen_address | replicad.cluster.on_network }}"
 
 replicad_operator_token: "{{ lookup('ansible.builtin.file', replicad_operator_token_file) | trim }}"
+# The lookup creates its file at the first use.
+replicad_archiver_token: >-
+  rpcd_{{ lookup('ansible.builtin.password', replicad_fleet_dir ~ '/archiver.secret', length=43, chars=['ascii_letters', 'digits']) }}
 
 replicad_config:
   cluster: "{{ replicad_cluster }}"

@@ -1,5 +1,5 @@
 ---
-# Deploy the HTTP gateways, or give them the current nodes and certificates. Other playbooks import this one.
+# Deploy the HTTP gateways and the archivers, or give them the current nodes and certificates. Other playbooks import this one.
 - name: Deploy the gateways one at a time
   # The group is optional, and Ansible warns of a pattern with an unknown group.
   hosts: "{{ replicad_gateway_pattern | default('gateways') if 'gateways' in groups else '!all' }}"
@@ -9,3 +9,10 @@
   become: true
   roles:
     - role: replicad.cluster.replicad_gateway
+
+- name: Deploy the archivers
+  hosts: "{{ 'archivers' if 'archivers' in groups else '!all' }}"
+  gather_facts: false
+  become: true
+  roles:
+    - role: replicad.cluster.replicad_archive

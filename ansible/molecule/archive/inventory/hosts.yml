@@ -1,0 +1,21 @@
+---
+all:
+  vars:
+    lab_number: 32
+    replicad_archive_every: 1s
+    replicad_archive_pip_args: --cert /etc/ssl/controller.crt
+  children:
+    replicad:
+      children:
+        master:
+          hosts:
+            log-1: {ansible_host: 198.18.32.11, lab_release: bookworm}
+        workers:
+    archivers:
+      hosts:
+        log-1:
+        vault-1:
+          ansible_host: 198.18.32.12
+          lab_release: "{{ lookup('ansible.builtin.env', 'RELEASES') | default('trixie', true) | split | last }}"
+          replicad_archive_consumer: vault
+          replicad_archive_target: /srv/archive

@@ -1,0 +1,31 @@
+---
+- name: Change nothing in a second run, replace the token, and reboot
+  hosts: archivers
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Run deploy again
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy
+
+    - name: Check that nothing has changed
+      ansible.builtin.assert:
+        that: played.changes | sum == 0
+        fail_msg: "{{ played.text }}"
+        quiet: true
+
+    - name: Delete the token
+      ansible.builtin.file:
+        path: "{{ replicad_fleet_dir }}/archiver.secret"
+        state: absent
+      delegate_to: localhost
+      run_once: true
+
+    - name: Run deploy for the new token
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy
+
+    - name: Reboot
+      ansible.builtin.include_tasks: ../shared/tasks/reboot.yml

@@ -1,0 +1,8 @@
+---
+# Descriptions: meta/argument_specs.yml
+replicad_archive_target: /var/lib/replicad-archive
+replicad_archive_consumer: archive
+replicad_archive_every: 1h
+replicad_archive_lock: ""
+replicad_archive_environment: {}
+replicad_archive_pip_args: ""

@@ -1,0 +1,12 @@
+---
+galaxy_info:
+  author: replicad maintainers
+  description: Archive the log of a replicad cluster as Parquet files
+  license: Apache-2.0
+  min_ansible_version: "2.19"
+  platforms:
+    - name: Debian
+      versions:
+        - bookworm
+        - trixie
+dependencies: []
