@@ -94,6 +94,8 @@ def parse_command(arguments: list[str]) -> None:
     context = click.Context(cli)
     while isinstance(command, click.Group):
         _, arguments, _ = command.make_parser(context).parse_args(arguments)
+        if command.invoke_without_command and not arguments:
+            return
         name, *arguments = arguments
         found = command.get_command(context, name)
         assert found is not None, name
