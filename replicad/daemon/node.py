@@ -40,6 +40,7 @@ from replicad.files import sync_directory
 from replicad.log.batch import Batch
 from replicad.log.body import encode_records
 from replicad.log.seal import Sealer
+from replicad.log.state import StoreState
 from replicad.net import event_loop, listening
 from replicad.node import missing_keys
 from replicad.node.audit.auditor import Auditor
@@ -59,7 +60,7 @@ from replicad.storage.probe import DiskProbe
 from replicad.storage.quarantine import quarantined_records, write_quarantine
 from replicad.storage.search import SearchIndex
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import Store, StoreState
+from replicad.storage.store import Store
 from replicad.transport import tls
 from replicad.transport.listeners import find_loopback_ports
 from replicad.transport.peers import Peers

@@ -18,9 +18,10 @@ from typing import Any, TypeVar, cast
 
 from replicad.errors import DiskFullError, DuplicateIdError
 from replicad.log.batch import Append
+from replicad.log.state import StoreState
 from replicad.net.turns import FairThreads, Turns
 from replicad.process.histogram import Histogram
-from replicad.storage.store import READ_THREADS, Store, StoreState
+from replicad.storage.store import READ_THREADS, Store
 
 GROUP_BYTES = 8 << 20  # of bodies in one transaction; beyond this size, the cost of one more sync does not matter
 

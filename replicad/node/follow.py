@@ -19,8 +19,7 @@ from replicad.log.limits import MAX_INT64
 from replicad.node.repair import Fetch
 from replicad.storage.lock import as_owner_of
 from replicad.storage.quarantine import Signing, write_quarantine
-from replicad.storage.reader import LogReader, log_end
-from replicad.storage.salvage import emptying
+from replicad.storage.salvage import OldLog, emptying
 from replicad.wire.frames import encode_batch
 
 
@@ -41,8 +40,7 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
     """
     data_dir = Path(config.data_dir)
     with emptying(data_dir, cluster=config.cluster, node=config.node) as old:
-        with old.snapshot() as connection:
-            size = log_end(connection).size
+        size = old.size()
         common = await _common_size(old, size, name, fetch)
         if not common and not await fetch(name, 0, MAX_INT64):
             raise Unavailable(f"{name} has no committed records; choose a node that has the log")
@@ -60,7 +58,7 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
     return FollowResult(common, size - common, Path(manifest.file).stem if manifest else None)
 
 
-async def _common_size(own: LogReader, size: int, name: str, fetch: Fetch) -> int:
+async def _common_size(own: OldLog, size: int, name: str, fetch: Fetch) -> int:
     """Return the size of the common prefix of both logs, by binary search: a root covers all records before it."""
     low, high = 0, size
     while low < high:
@@ -72,7 +70,7 @@ async def _common_size(own: LogReader, size: int, name: str, fetch: Fetch) -> in
     return low
 
 
-def _batches(log: LogReader, offset: int) -> Iterator[Batch]:
+def _batches(log: OldLog, offset: int) -> Iterator[Batch]:
     while found := log.read(offset, max_bytes=READ_BYTES):
         yield from found
         offset = found[-1].end

@@ -15,7 +15,7 @@ from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
 from replicad.storage.salvage import Salvaged, rebuilding
-from replicad.storage.sqlite import SqliteStore
+from replicad.storage.store import Store
 
 #: Return the log size of the named node, which must be the master: no node has acknowledged a record beyond it.
 #: Raises ServiceError, PeerError.
@@ -81,7 +81,7 @@ def _others(config: Config) -> list[str]:
 class _Rebuild:
     """A rebuild in progress. ``tree`` covers all verified records; those in ``_waiting`` are not in the new log yet."""
 
-    def __init__(self, config: Config, keyring: Keyring, fetch: FetchOfLog, old: Salvaged, store: SqliteStore) -> None:
+    def __init__(self, config: Config, keyring: Keyring, fetch: FetchOfLog, old: Salvaged, store: Store) -> None:
         self._config, self._fetch, self._old, self._store = config, fetch, old, store
         self._check = partial(check_batch, cluster=config.cluster, keyring=keyring)
         self.tree, self._last_epoch = Tree(), 0

@@ -14,11 +14,10 @@ from replicad.errors import DamagedError, PeerError, PromiseLostError, ServiceEr
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
+from replicad.log.state import StoreState
 from replicad.log.tree import Tree
 from replicad.process.logger import Logger
-from replicad.storage.scrub import Gap
-from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import StoreState
+from replicad.storage.store import Gap, RepairableStore
 
 #: Return the committed batches of the named node that hold these offsets. Raises ServiceError, PeerError.
 Fetch = Callable[[str, int, int], Awaitable[Sequence[Batch]]]
@@ -78,7 +77,7 @@ def with_remedy(error: DamagedError) -> DamagedError:
 
 
 async def repair_and_load(
-    store: SqliteStore,
+    store: RepairableStore,
     load: Callable[[], Awaitable[StoreState]],
     *,
     config: Config,

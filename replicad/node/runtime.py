@@ -72,12 +72,13 @@ from replicad.log.body import decode_records
 from replicad.log.checkpoint import origin_of
 from replicad.log.record import SALT_BYTES, Messages, Records
 from replicad.log.results import FrameResult
+from replicad.log.state import StoreState
 from replicad.net.event_loop import TICK_S
 from replicad.node.disk import Disk
 from replicad.node.fork import ForkMark
 from replicad.node.rate_limit import Bucket
 from replicad.process.logger import Logger
-from replicad.storage.store import Store, StoreState
+from replicad.storage.store import Store
 
 COMMIT_WAIT_S = 1.0  # longest wait of a reader for the newest commit size, if the disk hangs
 CATCH_UP_BURST_S = 0.25  # a larger read is allowed, and the following ones wait longer

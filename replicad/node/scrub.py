@@ -17,9 +17,7 @@ from replicad.node.repair import Fetch, fetch_copy
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.security.keyring import keyring_of
-from replicad.storage.derived import Corruption
-from replicad.storage.scrub import Gap, ScrubStep
-from replicad.storage.sqlite import SqliteStore
+from replicad.storage.store import Corruption, Gap, RepairableStore, ScrubStep
 
 FIRST_DELAY_S = 60.0  # delay after a start
 STEP_BYTES = 64 << 10  # verified at a time, in a few milliseconds of a reading thread
@@ -37,7 +35,7 @@ class Scrubber:
         self,
         live: LiveConfig,
         runtime: Runtime,
-        store: SqliteStore,
+        store: RepairableStore,
         damage: Damage,
         *,
         fetch: Fetch,

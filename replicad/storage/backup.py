@@ -178,9 +178,7 @@ def _copy(
 def _was_truncated(reader: LogReader, tree: Tree) -> bool:
     """Return whether the log no longer has the records of ``tree``."""
     with contextlib.suppress(DamagedError):
-        with reader.snapshot() as connection:
-            size = log_end(connection).size
-        return size < tree.size or reader.root_at(tree.size) != tree.root()
+        return reader.size() < tree.size or reader.root_at(tree.size) != tree.root()
     return False
 
 

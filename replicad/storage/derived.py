@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 import sqlite3
 from contextlib import suppress
-from typing import NamedTuple
 
 from replicad.errors import DamagedError
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.tree import HASH_BYTES, TILE_HEIGHT, TILE_WIDTH
 from replicad.storage.reader import stored_tile
+from replicad.storage.store import Corruption
 
 _TILE_BYTES = TILE_WIDTH * HASH_BYTES
 
@@ -18,14 +18,6 @@ _WRONG_ID = """SELECT wanted.key, wanted.value, ids."offset" FROM json_each(?) A
 LEFT JOIN ids ON ids.id = wanted.value WHERE ids."offset" IS NOT wanted.key + ? ORDER BY wanted.key LIMIT 1"""
 
 _IN_TIME = "SELECT 1 FROM batches INDEXED BY batches_by_time WHERE time_ms = ? AND first_offset = ?"
-
-
-class Corruption(NamedTuple):
-    """Damage in the log, or in data that is derived from it."""
-
-    offset: int  # of the first affected record
-    reason: str
-    append: Append | None = None  # the batch, if it is intact and only its indexes or tiles are damaged
 
 
 def find_entry_damage(connection: sqlite3.Connection, append: Append) -> Corruption | None:

@@ -26,6 +26,8 @@ from replicad.storage.reader import LogReader, intact_state
 from replicad.storage.scrub import intact_batch, next_intact
 from replicad.storage.sqlite import SqliteStore
 
+OldLog = LogReader  # that is about to be replaced
+
 _DRAFT = "rebuild.unfinished"
 
 
@@ -76,7 +78,7 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
 
 
 @contextmanager
-def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[LogReader]:
+def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
     """Open the log for reading. After the block, replace it with an empty one, and allow the node to start.
 
     If the block fails, the log is unchanged. Raises DataDirectoryError as :func:`rebuilding` does; DamagedError;

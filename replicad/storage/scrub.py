@@ -9,7 +9,6 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import dataclass
 
 from replicad.errors import DamagedError, PeerError
 from replicad.log.batch import Append, Batch
@@ -17,30 +16,12 @@ from replicad.log.body import decode_records
 from replicad.log.check import check_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree, leaf_hashes
-from replicad.storage.derived import Corruption, find_entry_damage, find_time_index_damage
+from replicad.storage.derived import find_entry_damage, find_time_index_damage
 from replicad.storage.reader import stored_batches
+from replicad.storage.store import Corruption, Gap, ScrubStep
 
 _PREVIOUS_BATCH = "SELECT max(first_offset) FROM batches WHERE first_offset < ?"
 _NEXT_BATCH = "SELECT min(first_offset) FROM batches WHERE first_offset > ?"
-
-
-@dataclass(frozen=True, slots=True)
-class ScrubStep:
-    """The result of one step: all records below ``tree.size`` are intact."""
-
-    tree: Tree  # over the intact records
-    bodies: int  # bytes checked
-    fault: Corruption | None  # found at ``tree.size``
-
-
-@dataclass(frozen=True, slots=True)
-class Gap:
-    """The damaged offsets ``start`` to ``end - 1``, between intact batches or the log's ends."""
-
-    start: int
-    end: int
-    last_epoch: int  # of the batch before; 0 for none
-    after: Batch | None  # the intact batch that begins at ``end``
 
 
 def scrub_step(connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:

@@ -7,15 +7,14 @@ same time, and see only what is on disk.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from dataclasses import dataclass
+from typing import NamedTuple, Protocol, TypeVar
 
 from replicad.errors import invariant
 from replicad.log.batch import Append, Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership, StoreState
 from replicad.log.tree import Hashes, Tree
-
-__all__ = ["MAX_INT64", "READ_THREADS", "Store", "StoreState", "check_appends", "check_promise", "check_truncate"]
 
 T = TypeVar("T")
 
@@ -106,6 +105,58 @@ class Store(Protocol):
         """Return ``use(hashes)``, for the tree over the first ``size`` records, which must be on disk."""
 
     def close(self) -> None: ...
+
+
+class Corruption(NamedTuple):
+    """Damage in the log, or in data that is derived from it."""
+
+    offset: int  # of the first affected record
+    reason: str
+    append: Append | None = None  # the batch, if it is intact and only its indexes or tiles are damaged
+
+
+@dataclass(frozen=True, slots=True)
+class ScrubStep:
+    """The result of one step: all records below ``tree.size`` are intact."""
+
+    tree: Tree  # over the intact records
+    bodies: int  # bytes checked
+    fault: Corruption | None  # found at ``tree.size``
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """The damaged offsets ``start`` to ``end - 1``, between intact batches or the log's ends."""
+
+    start: int
+    end: int
+    last_epoch: int  # of the batch before; 0 for none
+    after: Batch | None  # the intact batch that begins at ``end``
+
+
+class RepairableStore(Store, Protocol):
+    """A store that can find and replace records that the disk has damaged."""
+
+    @property
+    def log_id(self) -> int:
+        """The id of the log, which is known even if :meth:`load` finds damage."""
+
+    def scrub_step(self, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
+        """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at damage."""
+
+    def gap_at(self, offset: int) -> Gap:
+        """Return the damaged range around the batch with ``offset``, which counts as damaged."""
+
+    def tree_at(self, size: int) -> Tree:
+        """Return the tree over the first ``size`` records. Raises DamagedError if it lacks the signed root."""
+
+    def replace(self, gap: Gap, appends: Sequence[Append]) -> None:
+        """Replace a damaged range by verified batches, with their entries in the indexes and tiles.
+
+        Raises InvariantError if the batches do not fill the gap exactly. Raises DamagedError if the structure of the
+        file is damaged, or if the damaged records may not have been committed, because then they may differ from other
+        nodes'. Raises DiskFullError, DiskFailedError.
+        """
 
 
 def check_appends(appends: Sequence[Append], *, size: int, commit_size: int) -> int:

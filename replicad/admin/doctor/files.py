@@ -19,9 +19,9 @@ from replicad.files import has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
 from replicad.security import certificates, signing_key, tokens_file
 from replicad.security.certificates import Identity
-from replicad.storage import lock, schema
+from replicad.storage import lock
 from replicad.storage.errors import check_inodes
-from replicad.storage.verify import open_read_only
+from replicad.storage.verify import check_owner, log_files
 from replicad.transport import tls
 
 SYSTEMD = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
@@ -187,8 +187,7 @@ def _data(config: Config) -> Finding:
         return from_error("data", str(exc))
     if not data_dir.exists():
         return ok("data", f"{data_dir} does not exist yet; the node creates it")
-    database = schema.database_path(data_dir)
-    for path in (database, *data_dir.glob(f"{database.name}-*"), data_dir / lock.LOCK_NAME):
+    for path in (*log_files(data_dir), data_dir / lock.LOCK_NAME):
         if path.exists() and not os.access(path, os.R_OK | os.W_OK, effective_ids=True):
             remedy = f"chown -R {our_user()}: {data_dir} && chmod -R u+rw {data_dir}"
             return failed("data", f"user {our_user()} may not write to {path}", remedy)
@@ -222,12 +221,11 @@ def _size_text(size_bytes: int) -> str:
 
 def _log(config: Config) -> list[Finding]:
     """Check whose log it is, and that the config has its keys. The records are left to the scrub and to `verify`."""
-    path = schema.database_path(Path(config.data_dir))
+    path, *_ = log_files(Path(config.data_dir))
     if not path.exists():
         return [ok("log", "the node has no log yet")]
     try:
-        with open_read_only(path) as connection:
-            schema.check_meta(connection, path, cluster=config.cluster, node=config.node)
+        check_owner(path, cluster=config.cluster, node=config.node)
     except (DataDirectoryError, DiskFullError) as exc:
         return [from_error("log", str(exc))]
     except DamagedError as exc:

@@ -14,10 +14,10 @@ import pytest
 from replicad.config.model import Config
 from replicad.errors import DamagedError
 from replicad.log.batch import Batch
+from replicad.log.state import StoreState
 from replicad.node.repair import repair_and_load
 from replicad.process.logger import get_logger
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import StoreState
 from tests.storage_log import CLUSTER, NODE, LogMaker
 
 CONFIG = cast(Config, SimpleNamespace(cluster=CLUSTER, node=NODE, nodes=[SimpleNamespace(name=n) for n in (NODE, "b")]))

@@ -19,8 +19,8 @@ from replicad.node.repair import Fetch
 from replicad.node.runtime import Runtime
 from replicad.node.scrub import Scrubber
 from replicad.process.logger import get_logger
-from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.store import Gap, ScrubStep
 from tests.support.waiting import eventually
 
 STRUCTURE, GONE = 10, 99  # offsets: in a page that is malformed, and of what was taken off the log

@@ -18,8 +18,8 @@ from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
 from replicad.storage.salvage import rebuilding
-from replicad.storage.scrub import Gap, ScrubStep
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.store import Gap, ScrubStep
 from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker
 
