@@ -259,6 +259,8 @@ class Forbidden(ServiceError):
 
 
 class NotFound(ServiceError):
+    """There is no such id, offset or consumer. For an id, ``offset`` is the begin of a log that has dropped records."""
+
     code, name, grpc_status, applied = 404, "NOT_FOUND", "NOT_FOUND", Applied.NOT_A_POST
     exit_code = ExitCode.NOT_FOUND
 
@@ -271,6 +273,8 @@ class IdConflict(ServiceError):
 
 
 class OffsetExpired(ServiceError):
+    """Retention has dropped the records. ``offset`` is the begin of the log on the node that answered."""
+
     code, name, grpc_status, applied = 410, "OFFSET_EXPIRED", "OUT_OF_RANGE", Applied.NOT_A_POST
     exit_code = ExitCode.NOT_FOUND
 

@@ -6,10 +6,10 @@
 # clients and nodes share, if you use one. Never write a token into this file.
 #
 # A reload (systemctl reload replicad, or SIGHUP) applies changes of all keys that have a default, except these, which
-# need a restart, as do the required keys: limits.payload, limits.sockets, limits.disk_reserve, timeouts.idle_connection,
-# reflection, search.words, nodes[].mutual_address, nodes[].voter. A reload also applies changes of the nodes' public keys.
+# need a restart, as do the required keys: limits.payload, limits.sockets, timeouts.idle_connection, reflection, search.words,
+# nodes[].mutual_address, nodes[].voter. A reload also applies changes of the nodes' public keys, and of retention.
 #
-# Lines with a # and no space after it are for TLS or tokens. Remove the # to use them.
+# Lines with a # and no space after it are for TLS, tokens or retention. Remove the # to use them.
 
 # The cluster's name: 1-64 of a-z 0-9 . _ -, with a letter or digit first. Every signature covers it, so it cannot change
 # later. Must be the same on all nodes.
@@ -178,6 +178,14 @@ metrics:
   # HOST:PORT to listen on; each node of a host needs its own port. On a loopback address the port has plain HTTP and needs
   # no token. On another address it has TLS with the node's certificate, and /metrics needs the role monitor.
   listen: 127.0.0.1:9469
+
+# Drop old records, if a majority of the voters agrees. Without this section the node drops nothing. Read
+# docs/operate/retention.md first.
+#retention:
+  # How long this node keeps a record at least, by its own clock: from 1d to 30y.
+  #keep: 400d
+  # Consumers, such as archive, that must have read a record before this node drops it. Default: [].
+  #wait_for: []
 
 # The search index, in the directory search of data_dir.
 search:

@@ -52,14 +52,14 @@ groups:
 
       - alert: ReplicadDiskLow
         expr: |
-          replicad_disk_free_bytes / replicad_disk_size_bytes < 0.2
+          (replicad_disk_free_bytes + replicad_disk_reusable_bytes or replicad_disk_free_bytes) / replicad_disk_size_bytes < 0.2
           unless replicad_disk_full == 1
         for: 30m
         labels:
           severity: warning
         annotations:
           summary: Only {{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free.
-          description: Run `df -h /var/lib/replicad` on its host, and enlarge the file system. The log only grows.
+          description: Run `df -h /var/lib/replicad` on its host, and enlarge the file system. Without retention, the log only grows.
 
       # A node usually repairs itself within seconds.
       - alert: ReplicadLogDamaged
@@ -220,6 +220,15 @@ groups:
         annotations:
           summary: Records of {{ $labels.job }} have waited {{ $value | humanizeDuration }} for the consumer {{ $labels.consumer }}.
           description: Run `replicad-cli consumers`, and check its program. For the archive, run `journalctl -u replicad-archive`.
+
+      - alert: ReplicadRetentionLate
+        expr: replicad_overdue_records > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} keeps {{ $value }} records that expired more than a day ago."
+          description: Run `replicad-cli status`. It says what retention waits for.
 
       # One alert for the cluster, because its certificates usually expire together.
       - alert: ReplicadCertificateExpires

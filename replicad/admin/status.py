@@ -539,6 +539,46 @@ def _consumer_late(master: Status, _: Sequence[Row]) -> Verdict | None:
     return Verdict(Condition.WARNING, "consumer_late", f"{summary}: records have waited for {age}", remedy)
 
 
+def _consumer_expired(master: Status, rows: Sequence[Row]) -> Verdict | None:
+    begin = max(row.own.begin for row in rows if row.own)
+    if (first := next((each for each in master.consumers if each.position < begin), None)) is None:
+        return None
+    summary = f"The consumer {first.name} has missed records: offsets {first.position} to {begin - 1} were dropped"
+    remedy = f"to skip them: replicad-cli consumers reset {first.name} --to start"
+    return Verdict(Condition.WARNING, "consumer_expired", summary, remedy)
+
+
+def _retention_waits(master: Status, rows: Sequence[Row]) -> Verdict | None:
+    names = {each.name for each in master.consumers}
+    if unknown := [
+        name for name in master.wait_for if name not in names and f"{name}, which" in master.retention_waits
+    ]:
+        summary = f"Retention drops nothing: it waits for the consumer {unknown[0]}, which does not exist"
+        remedy = f"correct retention.wait_for, or run: replicad-cli consumers add {unknown[0]} --from start"
+        return Verdict(Condition.WARNING, "retention_waits", summary, remedy)
+    if (own := next((each for each in (master, *(row.own for row in rows)) if each and each.overdue), None)) is None:
+        return None
+    summary = f"Retention is late: {own.node} has {own.overdue} records that expired more than a day ago"
+    remedy = f"it waits for {own.retention_waits or 'its next check'}; see docs/operate/retention.md"
+    return Verdict(Condition.WARNING, "retention_waits", summary, remedy)
+
+
+def retention_text(rows: Sequence[Row]) -> str:
+    """Return where the log begins, and what retention waits for; "" if it is off and nothing was dropped."""
+    nodes = [row.own for row in rows if row.own]
+    own, begins = _newest_master(nodes) or nodes[0], {each.node: each.begin for each in nodes}
+    if not (own.keep_ms or any(begins.values())):
+        return ""
+    others = ", ".join(f"on {node} at {begin}" for node, begin in begins.items() if begin != own.begin)
+    parts = (
+        f"keep {period_text(own.keep_ms / 1000)}" if own.keep_ms else "off",
+        f"the log begins at offset {own.begin}{others and f', {others}'}",
+        f"older records may be in {', '.join(own.wait_for)}" if own.begin and own.wait_for else "",
+        own.retention_waits and f"waits for {own.retention_waits}",
+    )
+    return "; ".join(filter(None, parts))
+
+
 #: The checks of a cluster with a master. The first problem is the verdict, so causes come before their effects.
 _CHECKS = (
     _two_masters,
@@ -551,7 +591,9 @@ _CHECKS = (
     _node_needs_attention,
     _no_failover,
     _mixed_versions,
+    _consumer_expired,
     _consumer_late,
+    _retention_waits,
 )
 
 

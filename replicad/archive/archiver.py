@@ -18,7 +18,15 @@ from replicad.archive import parquet
 from replicad.archive.layout import FileName, Footer, Note, day_of, folder_of, name_of, note_of
 from replicad.archive.target import Target, scratch_file, sha256_of
 from replicad.client import Client, Consumer
-from replicad.errors import CommandRefused, ExitCode, IdConflict, PeerError, TargetError, VerificationError
+from replicad.errors import (
+    CommandRefused,
+    ExitCode,
+    IdConflict,
+    OffsetExpired,
+    PeerError,
+    TargetError,
+    VerificationError,
+)
 from replicad.log.batch import Batch, signed_bytes
 from replicad.log.checkpoint import cluster_of
 from replicad.log.position import RESET
@@ -59,6 +67,7 @@ class Archiver:
         own = [each for each in names if each.folder == folder and each.first <= position]
         former = {each.folder: each for each in names if each.folder != folder and each.first <= position}
         self.check_last_file(consumer)
+        self._client.stored_batches(position)  # fails if the record was dropped, before any file is compared
         if own:
             done = self._existing(consumer, own[-1]) or self._identical(consumer, former.values())
         else:
@@ -104,7 +113,7 @@ class Archiver:
         return done if done.end > consumer.position else None
 
     def _identical(self, consumer: Consumer, names: Iterable[FileName]) -> Done | None:
-        """Return the one among these files of former logs that begins at the position, and has only our records."""
+        """Return the file of a former log that begins at the position, and has only our records."""
         for name in names:
             with suppress(VerificationError):  # `verify` reports it
                 if name.first == consumer.position and (done := self._compare(name, consumer.name)[0]):
@@ -134,16 +143,26 @@ class Archiver:
 
     def _has_our_start(self, name: FileName, end: int) -> bool:
         """Return whether the file, which has our records up to ``end``, is of a log that began like ours."""
+        if (begin := self._kept_from(name.first)) > name.first:
+            return end > begin
         edge = self._client.stored_batches(name.first, with_edge=True)[1]
         with self._target.open(name.path) as file:
             return end > 0 and list(parquet.Reader(file, name).footer.edge) == list(edge)
 
+    def _kept_from(self, offset: int) -> int:
+        """Return the first offset from this one on that the log has not dropped."""
+        try:
+            self._client.stored_batches(offset)
+        except OffsetExpired as error:
+            return error.offset or 0
+        return offset
+
     def _compare(self, name: FileName, consumer: str) -> tuple[Done | None, int]:
-        """Verify a file. Return it if the log has all its batches, and the offset up to which it has them."""
+        """Verify a file. Return it if the log has all its kept batches, and the offset up to which it has them."""
         size = self._client.consumer(consumer).commit_size  # its writer has known of no more records
         with self._target.open(name.path) as file:
-            reader, logged = parquet.Reader(file, name), self._batches(name.first, size)
-            for head, _, _ in reader.batches():
+            reader, logged = parquet.Reader(file, name), self._batches(begin := self._kept_from(name.first), size)
+            for head in (each.head for each in reader.batches() if each.head.end > begin):
                 if (batch := next(logged, None)) is None or replace(batch, body=b"") != head:
                     return None, head.first_offset
             reader.check_encoding()

@@ -158,7 +158,7 @@ def run(session: Session, /, *, url: str, timeout_s: float, lock_s: float | None
 
     addresses, certificate = node_addresses(session), session.certificate
     client = Client(addresses, timeout_s=timeout_s, ca=session.ca, certificate=certificate, key=session.key)
-    with client, without_remedy():
+    with client, without_remedy(options["consumer"]):
         signal.signal(signal.SIGTERM, lambda *_: os._exit(ExitCode.OK if not options["once"] else TERMINATED))
         Service(client, target, Output(session), **options).run()
 
@@ -239,7 +239,7 @@ def verify(
 @program.command(
     epilog=epilog(
         """\
-JSON fields: file, log, size, root, proved.
+JSON fields: file, log, begin, size, root, proved.
 Exit code 10: a file that is needed is changed, missing or not proved.""",
         """\
 Examples:
@@ -279,9 +279,10 @@ def restore(
     unproved: bool,
     **options: Any,
 ) -> None:
-    """Write a backup file with all records of a cluster in TARGET.
+    """Write a backup file with the log of a cluster in TARGET.
 
-    Use it after all nodes are lost. It needs no node and no private key.
+    Use it after all nodes are lost. It needs no node and no private key. Records that retention has dropped stay
+    in the archive only.
     """
     target, output = _open(url, timeout_s), Output(session)
     from replicad.archive.restore import files_to_restore, write_backup
@@ -295,13 +296,21 @@ def restore(
         output.note(line)
     files = files_to_restore(report, log=log, unproved=unproved)
     with closing(ProgressLine("writing", output)) as progress:
-        write_backup(target, files, out, keyring=keyring_of(config), progress=progress.show)
+        begin = write_backup(target, files, out, keyring=keyring_of(config), progress=progress.show)
     last = files[-1]
     (size, root), is_proved = last.end, last.proved == last.end
     output.show_completed(
-        f"{out}: {count_text(size, 'record')} up to {time_text(last.points[last.end])}, root {root.hex()}, "
+        f"{out}: {count_text(size - begin, 'record')}{f' from offset {begin}' * bool(begin)} "
+        f"up to {time_text(last.points[last.end])}, root {root.hex()}, "
         f"{'proved' if is_proved else 'not proved'}\nrestore each node from it: replicad-cli restore {out}",
-        {"file": str(out), "log": last.name.folder, "size": size, "root": root.hex(), "proved": is_proved},
+        {
+            "file": str(out),
+            "log": last.name.folder,
+            "begin": begin,
+            "size": size,
+            "root": root.hex(),
+            "proved": is_proved,
+        },
     )
 
 

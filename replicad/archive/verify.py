@@ -17,6 +17,7 @@ from replicad.archive import parquet
 from replicad.archive.layout import FileName, Note, name_of, note_of
 from replicad.archive.target import DRAFT, Stored, Target, sha256_of
 from replicad.errors import PeerError, VerificationError
+from replicad.log.base import RETAIN_PREFIX, Retain, parse_retain
 from replicad.log.batch import signed_bytes
 from replicad.log.checkpoint import Checkpoint, Consistency, cluster_of
 from replicad.log.keyring import Keyring
@@ -61,6 +62,7 @@ class Checked:
     proof: Cosigned | None = None
     proved: Point = (0, b"")
     refusal: str = ""  # why no policy accepts its own checkpoint
+    retains: Sequence[tuple[int, Retain]] = ()  # with their offsets
     flaw: VerificationError | None = None  # of its encoding
     has_hash: bool = False  # a position record confirms its SHA-256
     before: Checked | None = None  # the file with the batch that ends at its start
@@ -157,7 +159,7 @@ class _Cluster:
 
     def _read(self, name: FileName, version: str) -> Checked:
         keyring, prefix = self._wanted.keyring, f"{POSITION_PREFIX}{self._wanted.consumer}:"
-        positions, points = list[tuple[int, Position]](), dict[Point, int]()
+        positions, points, retains = list[tuple[int, Position]](), dict[Point, int](), list[tuple[int, Retain]]()
         with self._target.open(name.path, version) as content:
             reader = parquet.Reader(content, name)
             for head, records, ids in reader.batches():
@@ -167,8 +169,11 @@ class _Cluster:
                 try:
                     if keyring:
                         keyring.check(head, signed_bytes(head, cluster=name.cluster))
-                    own = [index for index, each in enumerate(ids) if each.startswith(prefix)]
-                    positions += [(head.first_offset + n, parse_position(ids[n], records.payloads[n])) for n in own]
+                    for n in (n for n, each in enumerate(ids) if each.startswith((prefix, RETAIN_PREFIX))):
+                        if ids[n].startswith(prefix):
+                            positions.append((head.first_offset + n, parse_position(ids[n], records.payloads[n])))
+                        else:
+                            retains.append((head.first_offset + n, parse_retain(records.payloads[n])))
                 except (PeerError, ValueError) as exc:
                     raise VerificationError("signature" if isinstance(exc, PeerError) else "format", str(exc)) from exc
             footer, digest, flaw = reader.footer, sha256_of(content), None
@@ -177,7 +182,9 @@ class _Cluster:
             except VerificationError as exc:
                 flaw = exc
         start, end = (name.first, reader.first_root), (footer.end, footer.root)
-        file = Checked(name, version, digest, start, end, footer.consistency, positions, points, flaw=flaw)
+        file = Checked(
+            name, version, digest, start, end, footer.consistency, positions, points, retains=retains, flaw=flaw
+        )
         self._prove(file)
         return file
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import click
@@ -15,7 +17,7 @@ from replicad.cli.output import Output
 from replicad.cli.proofs import write_file
 from replicad.cli.rebuild import repair_client
 from replicad.config.file import load_config
-from replicad.errors import ReplicadError, Unavailable
+from replicad.errors import OffsetExpired, ReplicadError, Unavailable
 from replicad.log.checkpoint import Checkpoint
 from replicad.node.missing_keys import require_keys
 from replicad.security.keyring import keyring_of, policy_of
@@ -75,16 +77,15 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
     require_keys(config, config_file)
     if out.is_dir():
         out /= f"{config.cluster}-{config.node}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.backup"
-    began, began_s = time.monotonic(), time.time()
+    began, began_s, attempts = time.monotonic(), time.time(), 2
     with output.busy(f"backing up {config.data_dir} ..."):
-        checkpoint, why_none = _checkpoint(config_file)
-        made = back_up(
-            Path(config.data_dir),
-            out,
-            cluster=config.cluster,
-            keyring=keyring_of(config),
-            checkpoint=checkpoint,
-        )
+        copy = partial(back_up, Path(config.data_dir), out, cluster=config.cluster, keyring=keyring_of(config))
+        while True:
+            checkpoint, why_none = _checkpoint(config_file)
+            with suppress(*([OffsetExpired] if attempts else [])):  # retention has overtaken the copy
+                attempts -= 1
+                made = copy(checkpoint=checkpoint)
+                break
     try:
         record_backup(Path(config.data_dir), began_s)
     except OSError as exc:
@@ -102,7 +103,8 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
         write_file(checkpoint_out, note.encode())
     output.as_utf8()
     output.show_completed(
-        f"{made.file}: node {made.node} of cluster {made.cluster}: size {made.size}, commit size {made.commit_size}, "
+        f"{made.file}: node {made.node} of cluster {made.cluster}: {f'begin {made.begin}, ' * bool(made.begin)}"
+        f"size {made.size}, commit size {made.commit_size}, "
         f"epoch {made.last_epoch}, root {made.root.hex()}  ({made.file_bytes} B, {time.monotonic() - began:.1f} s)"
         + (note and f"\nkeep this checkpoint in another place:\n{note.rstrip()}"),
         {
@@ -110,6 +112,7 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
             "bytes": made.file_bytes,
             "cluster": made.cluster,
             "node": made.node,
+            "begin": made.begin,
             "size": made.size,
             "commit_size": made.commit_size,
             "last_epoch": made.last_epoch,

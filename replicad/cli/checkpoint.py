@@ -15,7 +15,7 @@ from replicad.cli.options import FilePath, Session, common_options, epilog, time
 from replicad.cli.output import Output, count_text
 from replicad.cli.proofs import cosigners_option, policy_option, read_checkpoint, read_policy
 from replicad.client import Checkpoint
-from replicad.errors import ExitCode, VerificationError
+from replicad.errors import ExitCode, OffsetExpired, VerificationError
 from replicad.files import replace_atomically, take_lock, write_new
 from replicad.log.checkpoint import parse_checkpoint
 from replicad.log.policy import Policy
@@ -97,6 +97,13 @@ def _advance(state: Path, policy: Policy, ask: Callable[[Checkpoint | None], Che
     saved = read_checkpoint(state) if os.path.lexists(state) else None
     try:
         found = ask(saved)
+    except OffsetExpired as error:
+        raise Failure(
+            f"the log cannot be compared with {state}, which is older than retention.keep: {error.message}",
+            exit_code=error.exit_code,
+            remedy=f"compare the archive with it: replicad-archive verify TARGET --policy POLICY --checkpoint {state}; "
+            "then move the file away",
+        ) from error
     except VerificationError as error:
         is_new_log = saved and error.check == "origin" and not error.checkpoint.startswith(f"{saved.origin}\n")
         if error.check != "consistency" and not is_new_log:  # else the policy is wrong, or outdated

@@ -91,7 +91,7 @@ def command(
     if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:  # the command has another session, and would not get it
         signal.signal(signal.SIGHUP, lambda *_: signal.raise_signal(signal.SIGTERM))
     try:
-        with without_remedy():
+        with without_remedy(wanted["name"]):
             run_posts(work())
     except Interrupted as stop:
         if stop.exit_code != TERMINATED:

@@ -14,7 +14,7 @@ from replicad.cli.options import Group, Session, common_options, epilog, period,
 from replicad.cli.output import Output, count_text, escape_text
 from replicad.client import AsyncClient, Consumer
 from replicad.config.units import period_text
-from replicad.errors import Forbidden, NotFound
+from replicad.errors import Forbidden, NotFound, OffsetExpired
 
 T = TypeVar("T")
 
@@ -25,10 +25,14 @@ _PLACE = "start|end|OFFSET|TIME"
 
 
 @contextmanager
-def without_remedy() -> Iterator[None]:
+def without_remedy(name: str = "NAME") -> Iterator[None]:
     """Omit the usual remedies, which are about messages and tokens: the errors about a consumer have their own."""
     try:
         yield
+    except OffsetExpired as error:
+        failure = service_failure(error)
+        failure.remedy = f"to skip the dropped records: replicad-cli consumers reset {name} --to start"
+        raise failure from error
     except (NotFound, Forbidden) as error:
         failure = service_failure(error)
         failure.remedy = "" if "; " in error.message else failure.remedy

@@ -286,15 +286,21 @@ def unexpected_failure(exc: BaseException) -> Failure:
 def _remedy(error: ReplicadError) -> str:
     if isinstance(error, NotMaster) and error.master_address:
         return f"the master is {error.master}: use --address {error.master_address}"
+    if isinstance(error, NotFound) and error.offset:
+        return "check the id, and look in the archive; a message with the id of a dropped record is stored again"
     if isinstance(error, RateLimited) and error.retry_after_s:
         return f"try again in {error.retry_after_s:g} s, or post more slowly"
     if isinstance(error, Unavailable):
-        if error.offset is not None:
-            return f"continue after the damaged records: --from {error.offset}"
-        if error.master:
-            return f"start {error.master}; if it is lost, promote another node: replicad-cli promote NODE"
-        return tls_errors.remedy(error.message) or _REMEDIES[Unavailable]
+        return _remedy_if_unavailable(error)
     return _REMEDIES.get(type(error), "")
+
+
+def _remedy_if_unavailable(error: Unavailable) -> str:
+    if error.offset is not None:
+        return f"continue after the damaged records: --from {error.offset}"
+    if error.master:
+        return f"start {error.master}; if it is lost, promote another node: replicad-cli promote NODE"
+    return tls_errors.remedy(error.message) or _REMEDIES[Unavailable]
 
 
 def _facts(error: ServiceError) -> dict[str, object]:

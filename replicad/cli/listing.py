@@ -25,7 +25,7 @@ from replicad.cli.options import (
     timestamp,
 )
 from replicad.cli.output import Output, ProgressLine
-from replicad.errors import Unavailable
+from replicad.errors import OffsetExpired, Unavailable
 from replicad.log.limits import LEVELS
 from replicad.wire.csv_text import CSV_HEAD, record_csv
 
@@ -43,6 +43,11 @@ Encrypted payloads are decrypted if a matching key is available. Otherwise
   text output shows "(encrypted)" and the ciphertext."""
 FROM_AND_LAST_ERROR = "--from and --last both set the first record: omit one of them."
 KEY_FILE_HELP = "File with keys to decrypt payloads.  [default: FERNET_KEY, else REPLICAD_FERNET_KEY_FILE]"
+
+
+def dropped_notes(output: Output) -> Callable[[OffsetExpired], None]:
+    """Return a function that reports that a read has reached the begin of the log."""
+    return lambda error: output.note(f"older records were dropped: {error.message.partition(': ')[2]}")
 
 
 def filter_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -119,10 +124,8 @@ Examples:
     "--from",
     "from_offset",
     type=offset,
-    default="0",
-    show_default=True,
     metavar="N",
-    help="Offset of the first record.",
+    help="Offset of the first record.  [default: the oldest one]",
 )
 @click.option("--before", "before_offset", type=offset, metavar="N", help="Print only records below this offset.")
 @click.option("--newest-first", is_flag=True, help="Begin with the newest record.")
@@ -158,7 +161,7 @@ def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **w
         client = make_client(session, timeout_s=timeout_s, encryption=encryption)
         head = CSV_HEAD if session.csv else ""  # after the first answer, so that an error leaves no output
         with closing(ProgressLine("searching", output)) as progress:
-            batches = client.list_batches(**wanted, progress=progress.show)
+            batches = client.list_batches(**wanted, progress=progress.show, dropped=dropped_notes(output))
             async with client, aclosing(batches):  # also if the output is closed
                 async for records in batches:
                     progress.close()

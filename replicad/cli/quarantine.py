@@ -150,9 +150,10 @@ Examples:
 @click.argument("entry")
 @_config_option
 @write_concern_option("majority", "How many nodes must store each message.")
+@click.option("--yes", is_flag=True, help="Do not ask if the records are older than the begin of the log.")
 @partial(common_options, address="REPLICAD_ADDRESS, else the config's nodes", ca="the config's CA")
 @click.pass_obj
-def resubmit(session: Session, *, entry: str, config_file: Path, write_concern: str) -> None:
+def resubmit(session: Session, *, entry: str, config_file: Path, write_concern: str, yes: bool) -> None:
     """Post the messages of an entry again.
 
     They keep their ids and headers, and get new offsets at the end of the log. Their author is now the principal of
@@ -163,7 +164,7 @@ def resubmit(session: Session, *, entry: str, config_file: Path, write_concern: 
     config = load_config(config_file, signs=False, dials=False)
     _require_verified(found := _entry(config, entry))
     messages = (record for records in _records(config, found) for record in records if not record.is_system)
-    post_again(session, config, messages, write_concern=write_concern)
+    post_again(session, config, messages, write_concern=write_concern, is_confirmed=yes)
 
 
 def _entries(config: Config) -> list[QuarantineEntry]:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     "rebuild",
     epilog=epilog(
         """\
-JSON fields: data_dir, node, size, own, fetched, root.
+JSON fields: data_dir, node, begin, size, own, fetched, root.
 Exit code 11: too many records are damaged, or no other node can provide them
   now. The log is then unchanged.""",
         """\
@@ -37,9 +37,14 @@ Examples:
     ),
 )
 @config_option("Config of the node to rebuild.")
+@click.option(
+    "--drop-older",
+    is_flag=True,
+    help="If the other nodes have dropped a record that is damaged here, begin the log where theirs begins.",
+)
 @output_option
 @click.pass_obj
-def command(session: Session, *, config_file: Path) -> None:
+def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
     """Rebuild a damaged log with records from other nodes.
 
     A running node repairs single damaged records itself. Use this command if the node does not start because the
@@ -56,13 +61,26 @@ def command(session: Session, *, config_file: Path) -> None:
     client = repair_client(config)
     require_keys(config, config_file)
     with output.busy(f"rebuilding {config.data_dir} ..."):
-        result = asyncio.run(rebuild(config, keyring=keyring_of(config), fetch=client.batches, end=client.end))
+        result = asyncio.run(
+            rebuild(
+                config,
+                keyring=keyring_of(config),
+                fetch=client.batches,
+                end=client.end,
+                base_of=client.base,
+                drop_older=drop_older,
+            )
+        )
+    records = count_text(result.size - result.begin, "record") + (
+        f" from offset {result.begin}" if result.begin else ""
+    )
     output.show_completed(
-        f"{config.data_dir}: node {result.node} has {count_text(result.size, 'record')}: {result.own} kept, "
+        f"{config.data_dir}: node {result.node} has {records}: {result.own} kept, "
         f"{result.fetched} fetched from other nodes; root {result.root.hex()}",
         {
             "data_dir": str(config.data_dir),
             "node": result.node,
+            "begin": result.begin,
             "size": result.size,
             "own": result.own,
             "fetched": result.fetched,

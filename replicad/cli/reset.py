@@ -57,6 +57,10 @@ def command(session: Session, *, config_file: Path, name: str, key_file: Path | 
     with output.busy(f"comparing the log with that of {name} ..."):
         result = asyncio.run(follow(config, name, fetch=repair_client(config).batches, signer=signer))
     resubmit = f", then post them again: replicad-cli quarantine resubmit {result.entry}" if result.entry else ""
+    if result.entry and result.are_dropped:
+        resubmit = (
+            f"; {name} has dropped these offsets, so do not post them again; keep or delete the entry {result.entry}"
+        )
     output.show_completed(
         f"{config.data_dir}: {count_text(result.quarantined, 'record')} moved to quarantine; "
         f"start node {config.node}{resubmit}",

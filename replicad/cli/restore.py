@@ -13,7 +13,8 @@ from replicad.address import split_address
 from replicad.cli.errors import Failure
 from replicad.cli.evidence import evidence_of, evidence_options, proof_fields, proof_text
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
-from replicad.cli.output import Output, confirm, count_text
+from replicad.cli.output import Output, confirm
+from replicad.cli.verify import records_text
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode
@@ -97,6 +98,8 @@ def command(
     output = Output(session)
     config = load_config(config_file, signs=False, dials=False)
     evidence = evidence_of(config, policy_file, checkpoint_files)
+    if config.retention:
+        output.note("the config has retention, so the nodes will drop the expired records of the backup")
     if not yes:
         confirm(f"{_WARNING}\nRestore this node of cluster {config.cluster}?", config.cluster)
     data_dir = Path(config.data_dir)
@@ -133,12 +136,12 @@ def command(
     advice = f"; restore the other nodes with --log-id {log_id:016x}" if is_first and len(config.nodes) > 1 else ""
     output.show_completed(
         f"{data_dir}: node {config.node} of cluster {report.cluster} has "
-        f"{count_text(report.records, 'record')}, epoch {report.last_epoch}, root {report.root.hex()}{advice}\n"
-        + proof_text(report),
+        f"{records_text(report)}, epoch {report.last_epoch}, root {report.root.hex()}{advice}\n" + proof_text(report),
         {
             "data_dir": str(data_dir),
             "cluster": report.cluster,
             "node": config.node,
+            "begin": report.begin,
             "size": report.records,
             "commit_size": report.commit_size,
             "last_epoch": report.last_epoch,

@@ -5,21 +5,24 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import islice
 
 from replicad.cli.connect import fill_from_config, make_client, run
 from replicad.cli.errors import Failure, service_failure
 from replicad.cli.options import Session
-from replicad.cli.output import Output, count_text
-from replicad.client import Record
+from replicad.cli.output import Output, confirm, count_text
+from replicad.client import AsyncClient, Record
 from replicad.config.model import Config
-from replicad.errors import ExitCode, IdConflict, ServiceError
+from replicad.errors import ExitCode, Forbidden, IdConflict, ServiceError
 
 CONCURRENT_POSTS = 512  # the client sends them together in a few frames
 TIMEOUT_S = 30.0  # for each message; enough for a failover
 
 
-def post_again(session: Session, config: Config, records: Iterable[Record], *, write_concern: str) -> None:
+def post_again(
+    session: Session, config: Config, records: Iterable[Record], *, write_concern: str, is_confirmed: bool
+) -> None:
     """Post each record with its id. Raises Failure if one cannot be posted, or has a conflict."""
     output, results = Output(session), Counter[str]()
     fill_from_config(session, config)
@@ -36,6 +39,8 @@ def post_again(session: Session, config: Config, records: Iterable[Record], *, w
                 return "present" if posted.duplicate else "posted", posted.offset
 
             while some := list(islice(remaining, CONCURRENT_POSTS)):
+                if not (is_confirmed or results):
+                    await _confirm_if_dropped(client, some[0].offset)
                 answers = await asyncio.gather(*map(one, some), return_exceptions=True)
                 failed = None
                 for record, answer in zip(some, answers, strict=True):
@@ -65,6 +70,14 @@ def post_again(session: Session, config: Config, records: Iterable[Record], *, w
             exit_code=ExitCode.CONFLICT,
             remedy="print the entry with `replicad-cli quarantine show`, and post these messages with another id",
         )
+
+
+async def _confirm_if_dropped(client: AsyncClient, offset: int) -> None:
+    """Ask the operator if the log has dropped this offset: it cannot tell duplicates then."""
+    with suppress(Forbidden):  # a token that may only post
+        if offset < (begin := (await client.status()).begin):
+            text = f"The log begins at offset {begin}, so these records may have been committed and dropped since."
+            confirm(f"{text}\nPost them again?", "yes")
 
 
 def _summary(results: Counter[str]) -> str:

@@ -9,7 +9,17 @@ from dataclasses import asdict
 import click
 
 from replicad.admin.maintenance import Maintenance, maintenance_of
-from replicad.admin.status import Condition, Row, Verdict, failover_text, open_master, rows_of, survey, verdict_of
+from replicad.admin.status import (
+    Condition,
+    Row,
+    Verdict,
+    failover_text,
+    open_master,
+    retention_text,
+    rows_of,
+    survey,
+    verdict_of,
+)
 from replicad.cli.connect import make_client, node_addresses, run, status_by
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
@@ -46,6 +56,7 @@ JSON fields, one object per node: cluster, node, address, reachable, error,
   damage, missing_keys, quarantined (records), scrubbed_ms, detail, note,
   failover, spare, changes, heard_ms, log_id, origin, priority, partial,
   links_down, indexed (records in the search index), consumers (master only),
+  begin, keep_ms, expired_size, overdue (records), retention_waits,
   successor, problems (reasons), condition, in_sync, can_restart, can_remove;
   null if unknown.
   Each object also has verdict, with condition, reason, summary and remedy.""",
@@ -79,6 +90,7 @@ def command(session: Session, timeout_s: float) -> None:
             else:
                 show_table(rows, output)
                 output.write(_index_text(rows) + _consumers_text(rows))
+                output.write(f"retention: {escape_text(text)}\n" if (text := retention_text(rows)) else "")
                 output.write(_verdict_text(verdict_of(rows), output))
                 output.write(f"failover: {escape_text(failover_text(rows))}\n")
         return verdict_of(rows)
@@ -200,7 +212,7 @@ def _cells(row: Row) -> tuple[str, ...]:
 _OWN_FIELDS = (
     *("cluster", "state", "epoch", "size", "commit_size", "rss_bytes", "version", "uptime_ms", "master"),
     *("commit_quorum", "damage", "missing_keys", "quarantined", "detail", "spare", "changes", "heard_ms"),
-    *("failover", "successor", "indexed"),
+    *("failover", "successor", "indexed", "begin", "keep_ms", "expired_size", "overdue", "retention_waits"),
 )
 
 

@@ -16,7 +16,7 @@ import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run, stoppable
 from replicad.cli.errors import service_failure
-from replicad.cli.listing import FIELDS_HELP, FROM_AND_LAST_ERROR, KEY_FILE_HELP, filter_options
+from replicad.cli.listing import FIELDS_HELP, FROM_AND_LAST_ERROR, KEY_FILE_HELP, dropped_notes, filter_options
 from replicad.cli.options import Session, common_options, count, epilog, key_file_option, offset, timeout_option
 from replicad.cli.output import Output, OutputClosed
 from replicad.client.nodes import OnOutage
@@ -49,10 +49,8 @@ Examples:
     "--from",
     "from_offset",
     type=_start,
-    default="0",
-    show_default=True,
     metavar="N|end",
-    help="Offset of the first record; end: only new records.",
+    help="Offset of the first record; end: only new records.  [default: the oldest one]",
 )
 @click.option("-n", "--last", type=count, metavar="N", help="Start with the last N records.")
 @click.option(
@@ -68,7 +66,14 @@ Examples:
 @common_options
 @click.pass_obj
 def command(
-    session: Session, /, *, from_offset: int, last: int | None, timeout_s: float, key_file: Path | None, **wanted: Any
+    session: Session,
+    /,
+    *,
+    from_offset: int | None,
+    last: int | None,
+    timeout_s: float,
+    key_file: Path | None,
+    **wanted: Any,
 ) -> None:
     """Print records of the log, and wait for new ones.
 
@@ -77,14 +82,16 @@ def command(
     """
     if last is not None and from_offset:
         raise click.UsageError(FROM_AND_LAST_ERROR)
-    if from_offset < 0:
-        from_offset, last = 0, 0
+    if from_offset == -1:
+        from_offset, last = None, 0
     output = Output(session)
     encryption = find_encryption(key_file)
 
     async def work() -> None:
         async with make_client(session, timeout_s=timeout_s, encryption=encryption) as client:
-            batches = client.tail_batches(from_offset, last=last, waits=outage_notes(output), **wanted)
+            batches = client.tail_batches(
+                from_offset, last=last, waits=outage_notes(output), dropped=dropped_notes(output), **wanted
+            )
             with _stop_on_closed_output():
                 async with contextlib.aclosing(batches):  # also if the output is closed
                     async for records in batches:

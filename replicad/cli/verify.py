@@ -175,7 +175,7 @@ def _keyring(key_lines: tuple[str, ...]) -> Keyring:
 
 def _text(report: Report, seconds: float, *, key_is_missing: bool, checks_signatures: bool) -> str:
     verified = (
-        f"{count_text(report.records, 'record')} in {report.batches} batch{'' if report.batches == 1 else 'es'}, "
+        f"{records_text(report)} in {report.batches} batch{'' if report.batches == 1 else 'es'}, "
         f"epoch {report.last_epoch}, root {report.root.hex()}"
         f"  ({seconds:.1f} s)"
     )
@@ -188,6 +188,12 @@ def _text(report: Report, seconds: float, *, key_is_missing: bool, checks_signat
     return (
         f"{'not verified, a public key is missing' if key_is_missing else 'INVALID'}: {node}: verified only {verified}"
     )
+
+
+def records_text(report: Report) -> str:
+    """Return how many records a copy has, and where they begin."""
+    kept = count_text(max(0, report.records - report.begin), "record")
+    return f"{kept} from offset {report.begin} on" if report.begin else kept
 
 
 def _signers_text(report: Report) -> str:
@@ -206,6 +212,7 @@ def _fields(report: Report, directory: Path) -> dict[str, object]:
         "data_dir": str(directory),
         "cluster": report.cluster,
         "node": report.node,
+        "begin": report.begin,
         "records": report.records,
         "batches": report.batches,
         "epochs": report.epochs,

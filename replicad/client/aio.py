@@ -32,7 +32,7 @@ from replicad.client.post.messages import (
     reject_single_message,
 )
 from replicad.client.post.poster import Poster
-from replicad.client.reading import OnProgress, list_or_tail, record_at
+from replicad.client.reading import OnDropped, OnProgress, list_or_tail, record_at
 from replicad.client.retry import Route
 from replicad.client.settings import (
     checked_address,
@@ -316,7 +316,7 @@ class AsyncClient:
 
     def list(
         self,
-        from_offset: int = 0,
+        from_offset: int | None = None,
         *,
         last: int | None = None,
         limit: int | None = None,
@@ -334,7 +334,7 @@ class AsyncClient:
 
         **Parameters:**
 
-        * **from_offset** - The offset to start at.
+        * **from_offset** - The offset to start at. Default: the oldest record that the node keeps.
         * **last** - Read this many records from the end, instead of starting at ``from_offset``.
         * **limit** - The maximum number of records.
         * **level** - "committed": records that can't be lost any more. "local": all records that the node has.
@@ -357,8 +357,8 @@ class AsyncClient:
         and have ``decrypted`` set. If no key fits or the record was changed, it is returned as it is in the log.
 
         Raises OffsetExpired, BadRequest, Unauthorized or Forbidden; Unavailable or another error if no node answers
-        within the client's timeout; and PeerError if a node skips or repeats a record. If the next record is damaged on
-        all nodes, the Unavailable has in ``offset`` where to continue.
+        within the client's timeout; and PeerError if a node skips or repeats a record. If the next record was dropped,
+        or is damaged on all nodes, the OffsetExpired or Unavailable has in ``offset`` where to continue.
         """
         return _flatten(
             self.list_batches(
@@ -376,7 +376,7 @@ class AsyncClient:
 
     def list_batches(
         self,
-        from_offset: int = 0,
+        from_offset: int | None = None,
         *,
         last: int | None = None,
         limit: int | None = None,
@@ -386,14 +386,16 @@ class AsyncClient:
         newest_first: bool = False,
         scan: bool = False,
         progress: OnProgress = lambda _: None,
+        dropped: OnDropped = lambda _: None,
         **filters: Unpack[Filters],
     ) -> RecordBatches:
         """Read records as :meth:`list` does, but yield lists of them, which is faster.
 
-        During a search, ``progress`` is called with the part that is done, from 0 to 1.
+        During a search, ``progress`` is called with the part that is done, from 0 to 1. If there is no
+        ``from_offset``, and records that might have matched were dropped, ``dropped`` is called with the node's error.
         """
         wanted = Range(
-            checked_number("from_offset", from_offset),
+            checked_number("from_offset", from_offset) or 0,
             checked_level(level, LEVELS),
             Filter.of(**filters),
             limit=checked_number("limit", limit),
@@ -401,19 +403,24 @@ class AsyncClient:
             end=MAX_INT64 if before_offset is None else checked_number("before_offset", before_offset),
             newest_first=newest_first,
             scan=scan,
+            from_begin=from_offset is None or last is not None,
         )
-        return self._decrypted(
-            list_or_tail(self._nodes, wanted, last=checked_last(last, from_offset), progress=progress)
-        )
+        last = checked_last(last, from_offset)
+        return self._decrypted(list_or_tail(self._nodes, wanted, last=last, progress=progress, dropped=dropped))
 
     def tail(
-        self, from_offset: int = 0, *, last: int | None = None, level: str = "committed", **filters: Unpack[Filters]
+        self,
+        from_offset: int | None = None,
+        *,
+        last: int | None = None,
+        level: str = "committed",
+        **filters: Unpack[Filters],
     ) -> AsyncGenerator[Record, None]:
         """Read records in order, then wait for new ones. It never ends by itself.
 
         **Parameters:**
 
-        * **from_offset** - The offset to start at.
+        * **from_offset** - The offset to start at. Default: the oldest record that the node keeps.
         * **last** - Start this many records before the end of the log, instead of ``from_offset``. 0 reads only new
           records.
         * **level** - "committed" or "local", as for :meth:`list`.
@@ -429,21 +436,23 @@ class AsyncClient:
 
     def tail_batches(
         self,
-        from_offset: int = 0,
+        from_offset: int | None = None,
         *,
         last: int | None = None,
         level: str = "committed",
         waits: OnOutage = lambda _: None,
+        dropped: OnDropped = lambda _: None,
         **filters: Unpack[Filters],
     ) -> RecordBatches:
         """Read records as :meth:`tail` does, but yield lists of them, which is faster.
 
         ``waits`` is called with an error if no node has answered for the client's timeout, and with None when one
-        answers again.
+        answers again. ``dropped`` is as for :meth:`list_batches`.
         """
-        offset = checked_number("from_offset", from_offset)
-        wanted = Range(offset, checked_level(level, LEVELS[:2]), Filter.of(**filters), follow=True)
-        return self._decrypted(list_or_tail(self._nodes, wanted, last=checked_last(last, offset), waits=waits))
+        offset, from_begin = checked_number("from_offset", from_offset) or 0, from_offset is None or last is not None
+        level, last = checked_level(level, LEVELS[:2]), checked_last(last, offset)
+        wanted = Range(offset, level, Filter.of(**filters), follow=True, from_begin=from_begin)
+        return self._decrypted(list_or_tail(self._nodes, wanted, last=last, waits=waits, dropped=dropped))
 
     def _decrypted(self, batches: RecordBatches) -> RecordBatches:
         return batches if self._encryption is None else decrypt_batches(batches, self._encryption)

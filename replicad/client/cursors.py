@@ -6,12 +6,12 @@ A read continues on another node if its call fails. No record is skipped or repe
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from replicad.client.connection import LIST, LIST_STORED, TAIL, TAIL_STORED
 from replicad.client.types import Record
-from replicad.errors import PeerError, ServiceError, Unavailable
+from replicad.errors import OffsetExpired, PeerError, ServiceError, Unavailable
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer
 from replicad.v1 import log_pb2 as public
@@ -34,6 +34,7 @@ class Range:
     follow: bool = False  # wait for new records
     newest_first: bool = False  # from ``end`` down to ``from_offset``
     scan: bool = False  # without the search index
+    from_begin: bool = False  # the caller gave no offset: begin later if ``from_offset`` was dropped
 
 
 class Cursor(ABC):
@@ -52,6 +53,7 @@ class Cursor(ABC):
         self.waits_forever = False  # true for a tail after its first answer
         self.damage: ServiceError | None = None  # from the first node whose copy of the next record is damaged
         self.damaged_at = 0.0  # by the loop's clock
+        self.skipped: OffsetExpired | None = None  # why the read does not include ``from_offset``
         self._has_more = True
 
     @abstractmethod
@@ -90,6 +92,16 @@ class Cursor(ABC):
         """Note that the node has ended the call without an error. Raises Unavailable for a tail."""
         if self.wanted.follow:
             raise Unavailable(f"{address} ended the tail")
+
+    def skips(self, error: OffsetExpired) -> bool:
+        """Leave out the dropped records, if the caller gave no offset and has not got any older one."""
+        wanted, begin = self.wanted, error.offset or 0
+        has_begun = not wanted.newest_first and self.next_offset != wanted.from_offset
+        if has_begun or not wanted.from_begin or begin <= wanted.from_offset:
+            return False
+        self.wanted, self.skipped = replace(wanted, from_offset=begin), error
+        self.next_offset = self.next_offset if wanted.newest_first else begin
+        return True
 
     def failed(self, error: ServiceError, now: float) -> None:
         """Remember the error if it reports that the next record is damaged."""

@@ -26,7 +26,15 @@ from replicad.client.connection import (
 from replicad.client.cursors import Cursor, require_search
 from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import RecordBatches
-from replicad.errors import Applied, InternalError, OutcomeUnknown, RateLimited, ServiceError, Unavailable
+from replicad.errors import (
+    Applied,
+    InternalError,
+    OffsetExpired,
+    OutcomeUnknown,
+    RateLimited,
+    ServiceError,
+    Unavailable,
+)
 from replicad.log.limits import MAX_UINT32
 from replicad.log.parsing import malformed, parse_peer
 from replicad.v1 import log_pb2 as pb
@@ -243,6 +251,9 @@ class Nodes:
                             yield records
                 self.route.succeeded()
                 give_up_at = loop.time() + self._timeout_s
+            except OffsetExpired as exc:
+                if not cursor.skips(exc):
+                    raise
             except ServiceError as exc:
                 tries += isinstance(exc.__cause__, TimeoutError)  # only a timeout makes the next wait longer
                 if heard:

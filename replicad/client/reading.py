@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import replace
+from functools import partial
 
 from replicad.client.connection import STATUS
 from replicad.client.cursors import Range, Scan, Search, SearchBackwards
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.types import Record, RecordBatches
+from replicad.errors import OffsetExpired
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer
 from replicad.v1 import log_pb2 as public
@@ -19,6 +21,8 @@ from replicad.wire.v1 import log_pb2
 
 #: Called with the part of a search that is done, from 0 to 1.
 OnProgress = Callable[[float], None]
+#: Called with the node's error if a read without an offset leaves out dropped records that might have matched.
+OnDropped = Callable[[OffsetExpired], None]
 
 
 async def list_or_tail(
@@ -28,8 +32,10 @@ async def list_or_tail(
     last: int | None = None,
     waits: OnOutage = lambda _: None,
     progress: OnProgress = lambda _: None,
+    dropped: OnDropped = lambda _: None,
 ) -> RecordBatches:
     """Yield the records, from ``wanted.from_offset`` or from the ``last`` ones on. Raises ServiceError, PeerError."""
+    read = partial(_read, nodes, waits=waits, progress=progress, dropped=dropped)
     if last is not None or (_is_search(wanted) and not wanted.follow):
         size = await _size(nodes, wanted)
         # A node that is behind waits for these records, and a search ends even if posts are faster than it.
@@ -41,44 +47,57 @@ async def list_or_tail(
             wanted = replace(wanted, from_offset=max(0, known.end - last))
             wanted = wanted if wanted.follow else replace(wanted, limit=limit, min_offset=known.min_offset)
         else:
-            if records := (await _last(nodes, known, last, progress))[:limit]:
+            if records := (await _last(nodes, known, last, read))[:limit]:
                 yield records
             if not wanted.follow:
                 return
-            wanted = replace(wanted, from_offset=size)
-    async with aclosing(_read(nodes, wanted, waits, progress)) as batches:
+            wanted = replace(wanted, from_offset=size, from_begin=False)
+    async with aclosing(read(wanted)) as batches:
         async for records in batches:
             yield records
 
 
-async def _last(nodes: Nodes, wanted: Range, count: int, progress: OnProgress) -> list[Record]:
+async def _last(nodes: Nodes, wanted: Range, count: int, read: Callable[[Range], RecordBatches]) -> list[Record]:
     """Return the last matches, the oldest first. A node of release 0.3 can search only from the beginning."""
     backwards = (await nodes.page(public.ListRequest(from_offset=MAX_INT64, level=public.LEVEL_LOCAL))).HasField("size")
     found = deque[Record](maxlen=count)
-    async for records in _read(
-        nodes, replace(wanted, newest_first=backwards, limit=count if backwards else None), lambda _: None, progress
-    ):
+    async for records in read(replace(wanted, newest_first=backwards, limit=count if backwards else None)):
         found.extend(records)
     return list(found)[:: -1 if backwards else 1]
 
 
-async def _read(nodes: Nodes, wanted: Range, waits: OnOutage, progress: OnProgress) -> RecordBatches:
+async def _read(
+    nodes: Nodes, wanted: Range, *, waits: OnOutage, progress: OnProgress, dropped: OnDropped
+) -> RecordBatches:
     cursor = (SearchBackwards if wanted.newest_first else Search if _is_search(wanted) else Scan)(wanted)
-    first = cursor.next_offset
+
+    async def report_dropped() -> None:
+        if error := cursor.skipped:
+            cursor.skipped, since_ms = None, wanted.filter.since_ms
+            oldest = await record_at(nodes, error.offset) if since_ms else None
+            if oldest is None or oldest.time_ms >= since_ms:
+                dropped(error)
+
     async with aclosing(nodes.read(cursor, waits=waits)) as batches:
         async for records in batches:
+            if not wanted.newest_first:
+                await report_dropped()
             if records:
                 yield records
-            if wanted.from_offset < wanted.end < MAX_INT64:
-                progress(min(1, abs(cursor.next_offset - first) / (wanted.end - wanted.from_offset)))
+            if (start := cursor.wanted.from_offset) < wanted.end < MAX_INT64:
+                first = wanted.end if wanted.newest_first else start
+                progress(min(1, abs(cursor.next_offset - first) / (wanted.end - start)))
+    if cursor.left != 0:
+        await report_dropped()
 
 
 async def record_at(nodes: Nodes, offset: int | None) -> Record | None:
     """Return the record, or None if the node that answers does not have it."""
     if offset is not None:
-        async with aclosing(list_or_tail(nodes, Range(offset, "local", limit=1, min_offset=offset))) as batches:
-            async for records in batches:
-                return records[0]
+        with suppress(OffsetExpired):
+            async with aclosing(list_or_tail(nodes, Range(offset, "local", limit=1, min_offset=offset))) as batches:
+                async for records in batches:
+                    return records[0]
     return None
 
 

@@ -126,7 +126,7 @@ def checked_number(name: str, value: N) -> N:
     return value
 
 
-def checked_last(last: int | None, from_offset: int) -> int | None:
+def checked_last(last: int | None, from_offset: int | None) -> int | None:
     """Return the count of last records. Raises BadRequest if there is an offset to start from, too."""
     if last is not None and from_offset:
         raise BadRequest(f"from_offset is {from_offset} and last is {last}; give only one of them")

@@ -141,3 +141,9 @@ class Status(NamedTuple):
     not_upgraded: tuple[str, ...] = ()  # only from a master without an origin: the nodes that it waits for
     indexed: int | None = None  # records in its search index; None from release 0.3
     consumers: tuple[Consumer, ...] = ()  # only from the master
+    begin: int = 0  # the oldest offset that it keeps
+    keep_ms: int = 0  # its retention.keep; 0 if it drops nothing
+    wait_for: tuple[str, ...] = ()  # its retention.wait_for
+    expired_size: int = 0  # its config, its clock and these consumers allow to drop the records below it
+    overdue: int = 0  # records that expired more than a day ago, and are still kept
+    retention_waits: str = ""  # what retention waits for, as text

@@ -17,7 +17,7 @@ def digests_of(config: Config) -> tuple[str, ...]:
     keys = [(n.name, n.public_key, [(k.public_key, k.until) for k in n.former_keys]) for n in config.nodes]
     former_keys = [(n.name, [(k.public_key, k.until) for k in n.keys]) for n in config.former_nodes]
     principals = [(p.source, p.name, sorted(p.roles), p.expires_at, p.rate, p.rate_bytes) for p in config.principals]
-    groups = {
+    groups: dict[str, object] = {
         "nodes": sorted((node.name, node.voter, node.priority) for node in config.nodes),
         "public keys": [sorted(keys), sorted(former_keys)],
         "principals": sorted(principals),
@@ -28,4 +28,6 @@ def digests_of(config: Config) -> tuple[str, ...]:
         "timeouts": [timeouts.heartbeat_s, timeouts.failover_s],
         "limits.payload": config.limits.payload_bytes,
     }
+    if config.this_node.voter:  # a node without a vote may keep the whole log
+        groups["retention"] = config.retention and [config.retention.keep_s, config.retention.wait_for]
     return tuple(f"{name}={sha256(json.dumps(value).encode()).hexdigest()[:16]}" for name, value in groups.items())

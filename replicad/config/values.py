@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from replicad.address import split_address
-from replicad.config.units import SIZE_UNITS, parse_duration, parse_size
+from replicad.config.units import DAY_S, SIZE_UNITS, parse_duration, parse_period, parse_size
 from replicad.errors import KeyFileError
 from replicad.log.limits import MAX_INT64
 from replicad.log.public_key import parse_vkey
@@ -88,6 +88,21 @@ class Name(Text):
 
     def form(self) -> str:
         return f"a name: 1 to {NAME_CHARS} of a-z 0-9 . _ -, with a letter or digit first"
+
+
+class Names(Key):
+    """A list of names. The value has them sorted, each once."""
+
+    def read(self, value: object) -> Any:
+        if not isinstance(value, list | tuple):
+            raise BadValue(f"is {shown(value)}, not a list", "write the names in brackets: [archive]")
+        return tuple(sorted(set(map(Name("").read, value))))
+
+    def show(self, value: Any) -> str:
+        return f"[{', '.join(value)}]"
+
+    def form(self) -> str:
+        return "a list of names"
 
 
 class FilePath(Text):
@@ -282,6 +297,21 @@ class Duration(Range):
         if value >= 60 and value % 60 == 0:
             return f"{int(value // 60)}m"
         return f"{value:.12g}s" if value >= 1 else f"{value * 1000:.9g}ms"
+
+
+class Period(Duration):
+    """A long time, which must have a unit: see :func:`replicad.config.units.parse_period`."""
+
+    what = "period"
+
+    def parse(self, value: object) -> float:
+        try:
+            return parse_period(value if isinstance(value, str) else "")
+        except ValueError as exc:
+            raise ValueError("write a number with a unit, such as 400d or 7y, up to 30y") from exc
+
+    def show(self, value: Any) -> str:
+        return f"{value / DAY_S:.12g}d" if value % (366 * DAY_S) else f"{value // (366 * DAY_S):.0f}y"
 
 
 # --- helpers ----------------------------------------------------------------------------------------------------

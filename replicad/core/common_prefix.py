@@ -54,10 +54,10 @@ class RootSearch:
     Roots that are in memory or in the peer's Promise are not requested.
     """
 
-    __slots__ = ("_own", "_peer_root", "_promise", "_search", "_session", "peer", "steps")
+    __slots__ = ("_own", "_peer_root", "_promise", "_search", "_session", "low", "peer", "steps")
 
     def __init__(self, peer: str, session: int, promise: Promise, *, low: int, high: int) -> None:
-        self.peer = peer
+        self.peer, self.low = peer, low
         self.steps = 0  # comparisons that had to wait for a root
         self._session, self._promise = session, promise
         self._search = PrefixSearch(low=min(low, high), high=high)

@@ -13,15 +13,16 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from replicad.core.health import Observed
-from replicad.core.messages import MasterFrame, WorkerFrame
+from replicad.core.messages import InstallBase, MasterFrame, WorkerFrame
 from replicad.core.settings import CoreSettings
 from replicad.errors import ServiceError
+from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.keyring import Keyring
 from replicad.log.record import Messages
 from replicad.log.results import FrameResult
 from replicad.log.seal import Sealer
-from replicad.log.state import EpochRecord, Membership
+from replicad.log.state import EpochRecord, Membership, StoreState
 from replicad.log.tree import Tree
 from replicad.log.voters import VoterList
 
@@ -51,6 +52,14 @@ class DropTail:
 
     size: int
     reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class StoreBase:
+    """Replace the log by this base and its first batch, which is committed; answered by :class:`BaseStored`."""
+
+    base: Base
+    append: Append
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +106,14 @@ class ReadRoot:
     peer: str
     session: int
     size: int
+
+
+@dataclass(frozen=True, slots=True)
+class ReadBase:
+    """Read the base and the first kept batch; answered by :class:`BaseRead`."""
+
+    peer: str
+    session: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,18 +235,19 @@ class Note:
     fields: dict[str, object] = field(default_factory=dict)
 
 
+PeerRead = ReadBatches | ReadRoot | ReadBase
+Read = PeerRead | FindIds | ReadContent
+
 Effect = (
     StorePromise
     | StoreBatch
     | DropTail
+    | StoreBase
     | ProbeDisk
     | Forked
     | Send
     | Hangup
-    | ReadBatches
-    | ReadRoot
-    | FindIds
-    | ReadContent
+    | Read
     | Answer
     | Confirmed
     | SwitchoverEnded
@@ -348,6 +366,27 @@ class TailDropped:
 
 
 @dataclass(frozen=True, slots=True)
+class BaseStored:
+    """A :class:`StoreBase` is done."""
+
+    state: StoreState
+
+
+@dataclass(frozen=True, slots=True)
+class Dropped:
+    """Retention has dropped the records below ``begin``. Reads may show that before this event arrives."""
+
+    begin: int
+
+
+@dataclass(frozen=True, slots=True)
+class Expired:
+    """The records below ``size`` are older than this node's own ``retention.keep``."""
+
+    size: int
+
+
+@dataclass(frozen=True, slots=True)
 class DiskProbed:
     error: str = ""
 
@@ -372,7 +411,7 @@ class CertificateChecked:
 class BatchesRead:
     peer: str
     session: int
-    batches: Sequence[Batch]
+    batches: Sequence[Batch]  # none if they were dropped meanwhile
 
 
 @dataclass(frozen=True, slots=True)
@@ -380,7 +419,14 @@ class RootRead:
     peer: str
     session: int
     size: int
-    root: bytes
+    root: bytes  # b"" if the size is below the begin by now
+
+
+@dataclass(frozen=True, slots=True)
+class BaseRead:
+    peer: str
+    session: int
+    frame: InstallBase
 
 
 @dataclass(frozen=True, slots=True)
@@ -391,7 +437,7 @@ class IdsFound:
 
 @dataclass(frozen=True, slots=True)
 class ReadFailed:
-    """The records that FindIds or ReadContent needs are damaged on disk, and were not repaired in time."""
+    """The records that FindIds or ReadContent needs were dropped, or are damaged and were not repaired in time."""
 
     ticket: int
     text: str
@@ -442,12 +488,16 @@ Event = (
     | Stored
     | StoreFailed
     | TailDropped
+    | BaseStored
+    | Dropped
+    | Expired
     | DiskProbed
     | PortChecked
     | CertificateChecked
     | Observed
     | BatchesRead
     | RootRead
+    | BaseRead
     | IdsFound
     | ContentRead
     | Tick

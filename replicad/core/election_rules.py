@@ -25,6 +25,7 @@ def pre_vote_reply(settings: CoreSettings, log: OwnLog, now: float, *, epoch: in
         log_id=log.membership.log_id,
         start_id=settings.start_id,
         uptime_ms=settings.uptime_ms(now),
+        begin=log.begin,
     )
 
 
@@ -56,3 +57,8 @@ def epoch_refusal(prepare: Prepare, *, epoch: int, promised_to: str) -> str:
     if prepare.epoch == epoch and prepare.master != promised_to:
         return f"epoch {epoch} is already {promised}"
     return ""
+
+
+def behind_begin_text(node: str, begin: int) -> str:
+    """Return why a node cannot become the master if it lacks records that ``node`` has dropped."""
+    return f"this node lacks records below offset {begin}, which {node} has dropped: run `replicad-cli promote {node}`"

@@ -26,12 +26,15 @@ from replicad.core import election_rules, switchover
 from replicad.core.admission import Posts
 from replicad.core.effects import (
     Answer,
+    BaseRead,
     BatchesRead,
     Confirm,
     Confirmed,
     ContentRead,
+    Dropped,
     Effect,
     Event,
+    Expired,
     Follow,
     FrameArrived,
     Hangup,
@@ -148,6 +151,9 @@ class Master:
             PeerUp: lambda event: self._replication.peer_up(event, self._now),
             PeerDown: self._replication.peer_down,
             BatchesRead: self._replication.batches_read,
+            BaseRead: self._replication.base_read,
+            Dropped: self._dropped,
+            Expired: lambda _: [],  # only a worker takes a base
             RootRead: lambda event: self._replication.root_read(event) + self._advance(),
             IdsFound: self._ids_found,
             ContentRead: self._content_read,
@@ -219,6 +225,9 @@ class Master:
         )
         if opening.must_restart:
             return effects + self._step_down("a voter with a new data directory has reconnected", opening.lead)
+        if text := opening.cannot_fetch:
+            note = Note("error", "leadership_abandoned", text, {"epoch": self.epoch})
+            return [*effects, note, *self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up=True))]
         if not opening.is_open:
             return effects
         self._opening = None
@@ -413,6 +422,11 @@ class Master:
     def _refuse_queued(self, error: ServiceError) -> list[Effect]:
         """Refuse the queued messages. A post that has only duplicates left may then meet its write concern."""
         return self.posts.refuse_queued(error, tip=self.log.tip) + self._reached()
+
+    def _dropped(self, event: Dropped) -> list[Effect]:
+        self.log.dropped(event.begin)
+        self.posts.ids.dropped(event.begin)
+        return []
 
     def _set_unfit(self, event: Unfit) -> list[Effect]:
         """Record whether the disk is full. A damaged record is no reason to step down: the others are still served."""

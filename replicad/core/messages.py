@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from replicad.log.base import Base
 from replicad.log.batch import Batch
 
 
@@ -28,6 +29,12 @@ class RootQuery:
 @dataclass(frozen=True, slots=True)
 class Truncate:
     size: int
+
+
+@dataclass(frozen=True, slots=True)
+class InstallBase:
+    base: Base
+    batch: Batch
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +104,7 @@ class PreVoteReply:
     start_id: int = 0
     uptime_ms: int = 0
     asked_ms: int = 0
+    begin: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +116,7 @@ class Promise:
     commit_size: int
     partial: bool = False
     format: int = 0
+    begin: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,5 +152,17 @@ class Refused:
     promised_to: str = ""
 
 
-MasterFrame = Prepare | RootQuery | Truncate | AppendBatch | Heartbeat | Fetch | PreVote | TimeoutNow | Ping | Refused
+MasterFrame = (
+    Prepare
+    | RootQuery
+    | Truncate
+    | InstallBase
+    | AppendBatch
+    | Heartbeat
+    | Fetch
+    | PreVote
+    | TimeoutNow
+    | Ping
+    | Refused
+)
 WorkerFrame = Promise | RootAnswer | Truncated | Ack | Supply | Refused | PreVoteReply | Ping

@@ -163,7 +163,8 @@ class Monitor:
             effects += self._stream_changed(event.peer, is_up=isinstance(event, PeerUp))
         elif isinstance(event, Unfit):
             self._is_disk_full = event.no_space
-            return self._update(effects, events)
+            effects, observed = self._update(effects, [])
+            return effects, events + observed  # a worker could campaign on the report, before it knows that it is unfit
         elif isinstance(event, Tick) and now >= self._check_at:
             return self._update(effects + self._check(), events)
         return effects, events

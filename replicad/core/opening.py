@@ -6,7 +6,8 @@
    Any majority includes a node that has every committed record.
 4. If that is another node, the master fetches the records that it lacks. If its own log differs from there on, it moves
    its own records to quarantine first: they were never committed. If the node sends nothing, and the others are a
-   majority, the master continues without its promise.
+   majority, the master continues without its promise. If the node has dropped records that the master lacks, the master
+   gives up: only a worker takes a base.
 5. The log may name other lists of voters that may still be in force. A majority of each must promise, too
    (docs/understand/adr/0023).
 6. These nodes answer a probe, which shows that none of them has lost its disk since its promise.
@@ -22,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
-from replicad.core import voters_text
+from replicad.core import election_rules, voters_text
 from replicad.core.common_prefix import RootSearch, fork_text
 from replicad.core.effects import (
     DropTail,
@@ -81,6 +82,7 @@ class Opening:
         self.detail = "writing the promise to disk"
         self.is_open = False
         self.must_restart = False  # a partial voter that is needed has a new session, and perhaps another disk
+        self.cannot_fetch = ""  # why this node must give up
 
     def start(self, now: float) -> list[Effect]:
         self.progress_at = now
@@ -225,13 +227,18 @@ class Opening:
 
     def _choose_source(self, promise: Promise) -> list[Effect]:
         log, source = self._log, self._replication.workers[promise.node]
+        if log.tip < promise.begin:
+            self.cannot_fetch = election_rules.behind_begin_text(promise.node, promise.begin)
+            return []
         self._source, self._source_promise = source, promise
         self.detail = (
             f"{source.name} has a more recent log: size {promise.size}, epoch {promise.last_epoch}; fetching it"
         )
         note = Note("info", "fetch", self.detail, {"peer": source.name, "size": log.tip, "peer_size": promise.size})
         high = min(promise.size, log.stored_size)
-        self._search = RootSearch(source.name, source.session, promise, low=log.commit_size, high=high)
+        self._search = RootSearch(
+            source.name, source.session, promise, low=max(log.commit_size, promise.begin), high=high
+        )
         return [note, *self._search.ask(log)]
 
     def _skip_stuck_source(self, now: float) -> list[Effect]:
@@ -267,6 +274,9 @@ class Opening:
     def _end_search(self, search: RootSearch) -> list[Effect]:
         log, agreed = self._log, search.agreed
         if agreed is None or (agreed < log.tip and log.pending_root_reads):  # do not truncate under a pending read
+            return []
+        if agreed < search.low > log.commit_size:
+            self.cannot_fetch = election_rules.behind_begin_text(search.peer, search.low)
             return []
         if agreed < log.commit_size:
             text = fork_text(search.peer, log.commit_size)

@@ -54,7 +54,7 @@ class RecentBatches:
 
 @dataclass(slots=True)
 class OwnLog:
-    """The sizes and the tree of the local log. commit_size <= stored_size <= tip; commit_size never decreases."""
+    """The local log: begin <= commit_size <= stored_size <= tip; the first two never decrease."""
 
     tree: Tree  # over all appended records, on disk or not
     stored_size: int
@@ -64,13 +64,15 @@ class OwnLog:
     epoch_offset: int = -1  # of the last epoch's first record; -1 for an empty log
     lists: EpochLists | None = None  # the lists of voters in that record
     membership: Membership = Membership()  # as it is on disk
+    begin: int = 0  # the oldest offset that is kept
     pending_root_reads: int = 0  # outstanding ReadRoot effects: the log must not be truncated meanwhile
 
     @classmethod
     def restore(cls, start: StoreState, cache_bytes: int) -> OwnLog:
         offset, lists = _parse_epoch_record(start.epoch_record)
         recent = RecentBatches(cache_bytes)
-        return cls(start.tree, start.size, start.commit_size, start.last_epoch, recent, offset, lists, start.membership)
+        sizes = start.size, start.commit_size
+        return cls(start.tree, *sizes, start.last_epoch, recent, offset, lists, start.membership, start.begin)
 
     @property
     def tip(self) -> int:
@@ -98,6 +100,10 @@ class OwnLog:
     def commit(self, size: int) -> None:
         invariant(size <= self.stored_size, f"commit size {size} exceeds the {self.stored_size} records on disk")
         self.commit_size = max(self.commit_size, size)
+
+    def dropped(self, begin: int) -> None:
+        invariant(begin <= self.commit_size, f"the log begins at {begin}, above its commit size {self.commit_size}")
+        self.begin = max(self.begin, begin)
 
     def reset(self, tree: Tree, last_epoch: int, epoch_record: EpochRecord | None) -> None:
         """Set the log to what is on disk."""

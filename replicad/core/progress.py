@@ -10,7 +10,7 @@ a worker that is far behind.
 | PREPARING   | Promise                | PROBING if the epoch has begun, else HELD                        |
 | HELD        | the start of the epoch | PROBING                                                          |
 | PROBING     | roots of both logs     | REPLICATING if the worker's log is a shorter prefix of this one, |
-|             |                        | else TRUNCATING                                                  |
+|             |                        | else TRUNCATING, also for a worker that gets a base              |
 | TRUNCATING  | Truncated              | REPLICATING                                                      |
 | REPLICATING | Ack                    | -                                                                |
 """
@@ -23,12 +23,14 @@ from dataclasses import dataclass, field
 from enum import Enum, StrEnum
 
 from replicad.core.common_prefix import RootSearch, fork_text
-from replicad.core.effects import Effect, Hangup, Note, ReadBatches, Send
+from replicad.core.effects import Effect, Hangup, Note, ReadBase, ReadBatches, Send
 from replicad.core.health import DiskState
-from replicad.core.messages import Ack, AppendBatch, Heartbeat, Promise, Refused, Truncate
+from replicad.core.messages import Ack, AppendBatch, Heartbeat, InstallBase, Promise, Refused, Truncate
 from replicad.core.ownlog import OwnLog
 from replicad.errors import InvariantError
 from replicad.log.batch import Batch
+
+DROPPED = "retention has dropped records that the stream needs"
 
 
 class Phase(Enum):
@@ -172,13 +174,19 @@ class Progress:
         if promise is None:
             raise InvariantError("no Promise before the search")
         self.phase = Phase.PROBING
+        if promise.size < log.begin:
+            return [ReadBase(self.name, self.session)]
+        if promise.begin > log.stored_size:
+            return self._fork()
         high = min(promise.size, log.tip)
         if high > log.stored_size and (high != promise.size or log.known_root(high) != promise.root):
             high = log.stored_size  # the roots beyond it cannot be read from disk yet
-        self.search = RootSearch(self.name, self.session, promise, low=promise.commit_size, high=high)
+        self.search = RootSearch(self.name, self.session, promise, low=max(promise.commit_size, log.begin), high=high)
         return self.search.ask(log) + self._found(log)
 
     def own_root_read(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
+        if not root:
+            return [self.hang_up(DROPPED)]
         return self.search.own_root(size, root, log) + self._found(log) if self.search else []
 
     def peer_root_arrived(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
@@ -186,10 +194,12 @@ class Progress:
 
     def _found(self, log: OwnLog) -> list[Effect]:
         """Continue when the search has ended."""
-        agreed = self.search.agreed if self.search else None
-        if agreed is None or self.promise is None:
+        search = self.search
+        if search is None or (agreed := search.agreed) is None or self.promise is None:
             return []
         self.search = None
+        if agreed < search.low > self.promise.commit_size:  # they differ at the begin; below it there are no roots
+            return [ReadBase(self.name, self.session)]
         if agreed < self.promise.commit_size:
             return self._fork()
         surplus = self.promise.size - agreed
@@ -201,6 +211,12 @@ class Progress:
         text = f"{self.name} has {surplus} records that are not known to be committed; it moves them to quarantine"
         fields = {"peer": self.name, "size": agreed, "peer_size": self.promise.size}
         return [Note("warning", "truncation_requested", text, fields), Send(self.name, Truncate(agreed))]
+
+    def base_read(self, frame: InstallBase) -> list[Effect]:
+        """Send the base to a worker that lacks records below it. It gives up all that it has."""
+        self.phase, self.acked_size, self.next_offset = Phase.TRUNCATING, 0, frame.batch.end
+        text = f"{self.name} lacks records that are dropped here; it gets the log from offset {frame.base.begin} on"
+        return [Note("info", "base_sent", text, {"peer": self.name}), Send(self.name, frame)]
 
     def _fork(self) -> list[Effect]:
         committed = self.promise.commit_size if self.promise else 0
@@ -235,6 +251,8 @@ class Progress:
         return effects
 
     def batches_read(self, batches: Sequence[Batch], log: OwnLog) -> list[Effect]:
+        if not batches:
+            return [self.hang_up(DROPPED)]
         self.reading = False
         effects: list[Effect] = []
         for batch in batches:

@@ -55,6 +55,10 @@ class RecentIds:
         for message_id in ids:
             del self._offsets[message_id]
 
+    def dropped(self, begin: int) -> None:
+        """Forget the ids of the records below ``begin``."""
+        self._offsets = {message_id: offset for message_id, offset in self._offsets.items() if offset >= begin}
+
     def hold(self, ticket: int, *, stored_size: int) -> None:
         """Keep the ids from offset ``stored_size`` on: the answer from disk for this ticket may not include them."""
         self._held[ticket] = stored_size

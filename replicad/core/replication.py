@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from replicad.core.effects import BatchesRead, Effect, Hangup, Note, PeerDown, PeerUp, RootRead, Send
+from replicad.core.effects import BaseRead, BatchesRead, Effect, Hangup, Note, PeerDown, PeerUp, RootRead, Send
 from replicad.core.growth import SizeHistory
 from replicad.core.instances import SECOND_INSTANCE
 from replicad.core.messages import Ack, Prepare, Promise, RootAnswer, Truncated, WorkerFrame
@@ -162,6 +162,10 @@ class Replication:
     def batches_read(self, event: BatchesRead) -> list[Effect]:
         worker = self.workers[event.peer]
         return worker.batches_read(event.batches, self.log) if event.session == worker.session else []
+
+    def base_read(self, event: BaseRead) -> list[Effect]:
+        worker = self.workers[event.peer]
+        return worker.base_read(event.frame) if event.session == worker.session else []
 
     def root_read(self, event: RootRead) -> list[Effect]:
         worker = self.workers[event.peer]

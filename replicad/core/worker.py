@@ -11,6 +11,8 @@ on disk.
 4. Until the worker knows that its log is a prefix of the master's, it sends Ack(0) and does not advance the commit
    size. It knows after Truncate, or after a batch whose signed root matches its own tree.
 5. From then on no record is truncated in that epoch, whatever the master asks for.
+6. The exception is a worker that lacks records which the master has dropped. It gets InstallBase, and gives up its log:
+   records that are not known to be committed go to quarantine, and the others must have expired by its own clock.
 """
 
 from __future__ import annotations
@@ -21,12 +23,15 @@ from dataclasses import replace
 from replicad.core import election_rules
 from replicad.core.effects import (
     Answer,
+    BaseStored,
     BatchesRead,
     Confirm,
     Confirmed,
+    Dropped,
     DropTail,
     Effect,
     Event,
+    Expired,
     Follow,
     Forked,
     FrameArrived,
@@ -44,6 +49,7 @@ from replicad.core.effects import (
     Send,
     State,
     StateChanged,
+    StoreBase,
     StoreBatch,
     Stored,
     StoreFailed,
@@ -62,6 +68,7 @@ from replicad.core.messages import (
     AppendBatch,
     Fetch,
     Heartbeat,
+    InstallBase,
     Prepare,
     PreVote,
     PreVoteReply,
@@ -75,8 +82,10 @@ from replicad.core.messages import (
     Truncated,
 )
 from replicad.core.ownlog import OwnLog
+from replicad.core.progress import DROPPED
 from replicad.core.settings import CoreSettings
 from replicad.errors import BadRequest, PeerError, ServiceError, Unavailable, invariant
+from replicad.log.base import check_base
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.results import FrameResult
@@ -111,6 +120,8 @@ class Worker:
         self._truncate_to: int | None = None  # requested in this session
         self._agreed_epoch = 0  # the latest epoch in which this log was known to be a prefix of the master's
         self._truncating = False
+        self._base: StoreBase | None = None  # requested in this session
+        self._expired_size: int | None = None  # None until the runtime has computed it
         self._membership = start.membership  # the latest value, which may not be on disk yet
         self.last_heard = 0.0
         self.master_can_commit = True  # from the latest heartbeat; always True with a master of release 0.3
@@ -126,6 +137,9 @@ class Worker:
             PromiseStored: self._promise_stored,
             StoreFailed: self._store_failed,
             TailDropped: self._tail_dropped,
+            BaseStored: self._base_stored,
+            Dropped: self._dropped,
+            Expired: self._expired,
             BatchesRead: self._batches_read,
             RootRead: self._root_read,
             Tick: self._tick,
@@ -142,6 +156,7 @@ class Worker:
             Heartbeat: self._heartbeat,
             RootQuery: self._root_query,
             Truncate: self._truncate,
+            InstallBase: self._install_base,
             Fetch: self._fetch,
             TimeoutNow: self._timeout_now,
         }
@@ -241,7 +256,7 @@ class Worker:
         self._session, self._promise_sent, self.last_heard = peer, False, self._now
         self.election.heard_master(prepare.master, self._now)
         self._master_commit_size, self._probe, self._truncate_to, self.master_can_commit = 0, 0, None, True
-        self._keeps_up, self._has_caught_up = True, False
+        self._keeps_up, self._has_caught_up, self._base = True, False, None
         if prepare.epoch != self.epoch:
             effects += self.election.drop_request(f"{prepare.master} has become the master meanwhile")
         partial = self._membership.partial or self._membership.log_id != prepare.log_id
@@ -280,7 +295,7 @@ class Worker:
         self._promise_sent = True
         log = self.log
         position = (log.last_epoch, log.tip, log.tree.root(), log.commit_size)
-        promise = Promise(self.settings.node, *position, log.membership.partial, self.settings.format)
+        promise = Promise(self.settings.node, *position, log.membership.partial, self.settings.format, log.begin)
         self.state, self._detail = State.FOLLOWING, f"connected to master {self.master}, epoch {self.epoch}"
         fields: dict[str, object] = {"peer": self.master, "epoch": self.epoch, "size": log.tip}
         return [
@@ -392,7 +407,9 @@ class Worker:
 
     def _root_read(self, event: RootRead) -> list[Effect]:
         self.log.pending_root_reads -= 1
-        return [Send(event.peer, RootAnswer(event.size, event.root))] if event.peer == self._session else []
+        if event.peer != self._session:
+            return []
+        return [Send(event.peer, RootAnswer(event.size, event.root)) if event.root else Hangup(event.peer, DROPPED)]
 
     def _fetch(self, fetch: Fetch) -> list[Effect]:
         log = self.log
@@ -404,11 +421,14 @@ class Worker:
             return []
         return [Send(event.peer, Supply(tuple(event.batches), self.log.stored_size))]
 
+    @property
+    def _is_busy(self) -> bool:
+        return bool(self._truncating or self.log.pending_root_reads or self.log.stored_size < self.log.tip)
+
     def _truncate(self, truncate: Truncate) -> list[Effect]:
         """Move records that the master does not have to quarantine. Stop the node if one of them is committed here."""
         log = self.log
-        busy = self._truncating or log.pending_root_reads or log.stored_size < log.tip
-        if busy or (self._agreed and truncate.size < log.tip):
+        if self._is_busy or (self._agreed and truncate.size < log.tip):
             raise PeerError(
                 "align", "the master asks for a truncation twice, or while other requests or writes are in progress"
             )
@@ -437,12 +457,59 @@ class Worker:
         if self._session is not None and self._truncate_to == self.log.tip:
             effects += self._truncated()
         self._truncate_to, self._truncating = None, False
+        if self._session is not None and self._base is not None:
+            return effects + self._replace_log(self._base)
         return effects + self._send_promise()
 
     def _truncated(self) -> list[Effect]:
         self._agreed_epoch = self.epoch
         self._advance_commit(0)
         return [Send(self._session or "", Truncated(self.log.tip))]
+
+    # --- retention ---------------------------------------------------------------------------------
+
+    def _dropped(self, event: Dropped) -> list[Effect]:
+        self.log.dropped(event.begin)
+        return []
+
+    def _expired(self, event: Expired) -> list[Effect]:
+        self._expired_size = event.size
+        return []
+
+    def _install_base(self, frame: InstallBase) -> list[Effect]:
+        log, base = self.log, frame.base
+        append, _ = check_base(base, frame.batch, cluster=self.settings.cluster, keyring=self._keyring)
+        if self._is_busy or log.commit_size >= base.begin or (self._agreed and log.tip >= base.begin):
+            raise PeerError("align", f"the master sent a base for offset {base.begin} twice, or at a wrong time")
+        if log.commit_size and self._expired_size is None:
+            return [Hangup(self._session or "", "this node does not know yet which of its records have expired")]
+        return self._replace_log(StoreBase(base, append))
+
+    def _replace_log(self, store: StoreBase) -> list[Effect]:
+        """Take the next step towards the base. No roots can be compared, so only these checks protect the log."""
+        log, base, self._base = self.log, store.base, None
+        lacking = f"this node lacks records below offset {base.begin}, which {self.master} has dropped"
+        reset = f"`replicad-cli reset --follow {self.master}`"
+        if log.commit_size > (self._expired_size or 0):
+            why = f"its own {log.commit_size} records have not all expired by its retention.keep and its clock"
+            return self._end_session("retention", f"{lacking}, and {why}: correct these, or run {reset} here")
+        if log.epoch_offset < log.commit_size and log.history not in ("", base.retain.history):
+            why = "data loss was accepted since, so only this node may have some of its records"
+            return self._end_session("retention", f"{lacking}, and {why}: run {reset} here")
+        self._base, self._truncating, self._agreed_epoch = store, True, 0
+        return [DropTail(log.commit_size, lacking) if log.commit_size < log.tip else store]
+
+    def _base_stored(self, event: BaseStored) -> list[Effect]:
+        log, state = self.log, event.state
+        log.reset(state.tree, state.last_epoch, state.epoch_record)
+        log.commit(state.commit_size)
+        log.dropped(state.begin)
+        text = f"this node's log now begins at offset {log.begin}, as that of {self.master} does"
+        effects: list[Effect] = [Note("info", "base_stored", text, {"size": log.tip})]
+        if self._session is not None and self._base is not None:
+            effects += self._truncated()
+        self._base, self._truncating = None, False
+        return effects + self._send_promise()
 
     # --- batches -----------------------------------------------------------------------------------
 

@@ -48,6 +48,7 @@ from replicad.node.damage import Damage
 from replicad.node.fork import ForkMark
 from replicad.node.indexer import Indexer
 from replicad.node.repair import Fetch, repair_and_load, with_remedy
+from replicad.node.retention import Retainer, Sweeper
 from replicad.node.runtime import Machine, RoleChange, Runtime, role_of
 from replicad.node.scrub import Scrubber
 from replicad.process.hangup import Hangup
@@ -64,6 +65,7 @@ from replicad.storage.store import Store
 from replicad.transport import tls
 from replicad.transport.listeners import find_loopback_ports
 from replicad.transport.peers import Peers
+from replicad.transport.posting import append_committed
 from replicad.transport.repair import RepairClient
 from replicad.transport.server import Server
 from replicad.transport.status import NodeState
@@ -195,14 +197,19 @@ class Node:
         )
         self._set_catch_up_rate()
         self._live.on_replaced(self._set_catch_up_rate)
+        self._live.on_replaced(lambda: store.set_reserve(self._live.config.limits.disk_reserve))
         self._live.on_replaced(self._reconfigured.set)
         self._tls = tls.NodeTls(self._live, identity, log=_log) if identity else None
+        others = RepairClient(config, tls=self._tls)
         self._scrubbing = Scrubber(
+            self._live, self._runtime, store, self._damage, fetch=_same_log_fetcher(others, store), log=_log
+        )
+        self._retainer = Retainer(
             self._live,
             self._runtime,
-            store,
-            self._damage,
-            fetch=_same_log_fetcher(RepairClient(config, tls=self._tls), store),
+            written_ms=store.written_ms,
+            expired_on=lambda name: others.expired_size(name, store.log_id),
+            append=lambda messages: append_committed(self._runtime, messages, f"node:{config.node}"),
             log=_log,
         )
         self._index = SearchIndex(Path(config.data_dir), store, words=config.search.words)
@@ -273,6 +280,8 @@ class Node:
         reading = (
             self._scrubbing.run(),
             indexer.run(),
+            self._retainer.run(),
+            Sweeper(self._runtime, log=_log).run(),
             self._server.consumers.run(),
             self._watch_space(),
             self._watch_keys(),
@@ -347,6 +356,7 @@ class Node:
             certificate_expires_ms=self._tls.identity.expires_ms if self._tls else 0,
             indexed=self._index.records,
             consumers=self._server.consumers.latest,
+            **self._retainer.state._asdict(),
         )
 
     def _key_id(self) -> str:

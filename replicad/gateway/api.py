@@ -195,12 +195,17 @@ class Api:
         requests.no_query(request)
         if not (wanted := requests.percent_decoded(request.rel_url.raw_path.removeprefix(_RECORD))):
             raise BadRequest("the id is empty; use /v1/records/ID")
+        begin = 0
         async with self._limits.admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
             for level in (pb.LEVEL_COMMITTED, pb.LEVEL_LINEARIZABLE):  # the node may be behind the master
                 query = pb.ListRequest(level=level, filter=pb.Filter(id=wanted, include_system=True))
-                for record in (await self._cluster.list_records(token, query)).records:
+                for record in (page := await self._cluster.list_records(token, query)).records:
                     return await self._limits.turn(token).run(_send_json(request, record_parts(record_of(record))))
-        raise NotFound("the log has no committed record with this id; a post that is on its way may still add it")
+                begin = page.begin
+        kept = f" from offset {begin} on, and older ones were dropped" if begin else ""
+        raise NotFound(
+            f"the log has no committed record with this id{kept}; a post that is on its way may still add it"
+        )
 
     async def _stream(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token, query = requests.token_of(request), requests.tail_range(request)
@@ -374,7 +379,8 @@ def _page_parts(page: pb.ListResponse) -> Iterator[str]:
     for index, record in enumerate(page.records):
         yield "," if index else ""
         yield from record_parts(record_of(record))
-    yield f'],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)},"stale":{to_json(page.stale)}}}'
+    yield f'],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)},"stale":{to_json(page.stale)},'
+    yield f'"begin":{page.begin}}}'
 
 
 def _events(records: Sequence[Record]) -> Iterator[str]:

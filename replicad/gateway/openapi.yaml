@@ -457,7 +457,11 @@ components:
       description: The password is the token, and the user name is ignored. A post with an Origin header gets 403.
 
   parameters:
-    from: {name: from, in: query, description: The first offset., schema: {$ref: "#/components/schemas/Offset"}}
+    from:
+      name: from
+      in: query
+      description: The first offset; by default the oldest one. If it was dropped, the answer is 410 with the begin as `offset`.
+      schema: {$ref: "#/components/schemas/Offset"}
     id: {name: id, in: query, description: Only the record with this id., schema: {type: string, minLength: 1}}
     author: {name: author, in: query, description: Only records of this author., schema: {type: string, minLength: 1}}
     header:
@@ -584,7 +588,7 @@ components:
         text: {type: string, description: The payload as text. Missing if it is not UTF-8 or is encrypted.}
     Page:
       type: object
-      required: [records, next_offset, has_more, stale]
+      required: [records, next_offset, has_more, stale, begin]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
         next_offset: {type: integer, format: int64, description: "The `from` of the next page; newest first, its `before`."}
@@ -592,6 +596,7 @@ components:
         stale:
           type: boolean
           description: True if the gateway reaches no node that is in sync with a master. The log may have more records.
+        begin: {type: integer, format: int64, description: The oldest offset that the node keeps.}
     Status:
       type: object
       description: The fields from `cluster` to `master` are those of one node; the one that the gateway uses, if it answers.
@@ -610,6 +615,8 @@ components:
         remedy: {type: string, description: What to do; empty if the condition is ok.}
         accepts_posts: {type: boolean, description: True if `replicad-cli status` would exit with 0.}
         failover: {type: string, description: Whether another node can take over; for people.}
+        retention: {type: string, description: "Where the log begins, and what retention waits for; for people."}
+        begin: {type: integer, format: int64, description: The oldest offset that the node keeps.}
         spare:
           type: integer
           nullable: true

@@ -158,7 +158,8 @@ def tail_range(request: web.BaseRequest) -> Range:
     """Return the records of a stream. Last-Event-ID takes precedence over ``from``."""
     options, match = _filtered(request, "from")
     start, last = _number(options, "from"), _number(request.headers, "Last-Event-ID")
-    return Range((start or 0) if last is None else last + 1, filter=match, follow=True)
+    start = start if last is None else last + 1
+    return Range(start or 0, filter=match, follow=True, from_begin=start is None)
 
 
 def histogram_request(request: web.BaseRequest) -> pb.HistogramRequest:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import asdict
 
-from replicad.admin.status import Answer, Row, failover_text, open_master, rows_of, verdict_of
+from replicad.admin.status import Answer, Row, failover_text, open_master, retention_text, rows_of, verdict_of
 from replicad.client.types import Status
 
 
@@ -14,11 +14,12 @@ def status_fields(answers: Mapping[str, Answer]) -> dict[str, object]:
     first = next(answer for answer in answers.values() if isinstance(answer, Status))
     rows = rows_of(answers)
     master, verdict = open_master(rows), verdict_of(rows)
-    names = ("cluster", "log_id", "origin", "node", "version", "role", "size", "commit_size", "master")
+    names = ("cluster", "log_id", "origin", "node", "version", "role", "begin", "size", "commit_size", "master")
     return {
         **asdict(verdict),
         "accepts_posts": verdict.accepts_posts,
         "failover": failover_text(rows),
+        "retention": retention_text(rows),
         "spare": master.own.spare if master and master.own else None,
         **{name: getattr(first, name) for name in names},
         "detail": f"{first.state}: {first.detail}",
@@ -28,7 +29,7 @@ def status_fields(answers: Mapping[str, Answer]) -> dict[str, object]:
 
 def _node_fields(row: Row) -> dict[str, object]:
     own = row.own
-    names = ("epoch", "size", "commit_size", "version", "uptime_ms")
+    names = ("epoch", "begin", "size", "commit_size", "version", "uptime_ms")
     return {
         "name": row.name,
         "address": row.address,

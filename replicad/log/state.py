@@ -41,3 +41,4 @@ class StoreState:
     epoch_record: EpochRecord | None  # of `last_epoch`; None when the log has none
     tree: Tree  # over all `size` records; the caller may change it
     membership: Membership = Membership()
+    begin: int = 0  # the oldest offset that is kept; at most commit_size, and below size unless both are 0

@@ -95,6 +95,10 @@ class Tree:
         copy._edge = [hashes.copy() for hashes in self._edge]
         return copy
 
+    def edge(self) -> tuple[bytes, ...]:
+        """Return what :func:`edge_of` does."""
+        return tuple(b"".join(hashes) for hashes in self._edge[: tile_levels(self.size)])
+
     def root(self) -> bytes:
         """Return the root: MTH over all leaves in RFC 6962."""
         return _fold(peak for peak in self._peaks if peak)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from replicad.config.model import Config
 from replicad.core.settings import READ_BYTES
-from replicad.errors import Unavailable
+from replicad.errors import OffsetExpired, Unavailable
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
 from replicad.node.repair import Fetch
@@ -30,6 +30,7 @@ class FollowResult:
     common: int
     quarantined: int
     entry: str | None
+    are_dropped: bool = False  # the other log begins after all quarantined records
 
 
 async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) -> FollowResult:
@@ -40,14 +41,15 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
     """
     data_dir = Path(config.data_dir)
     with emptying(data_dir, cluster=config.cluster, node=config.node) as old:
-        size = old.size()
-        common = await _common_size(old, size, name, fetch)
-        if not common and not await fetch(name, 0, MAX_INT64):
+        begin = await _begin_on(name, fetch)
+        common = await _common_size(old, max(begin, old.begin), name, fetch)
+        if not common and not begin and not await fetch(name, 0, MAX_INT64):
             raise Unavailable(f"{name} has no committed records; choose a node that has the log")
+        first, size = max(common, old.begin), old.size()
         with as_owner_of(data_dir):
             manifest = write_quarantine(
                 data_dir,
-                _batches(old, common),
+                _batches(old, first),
                 cluster=config.cluster,
                 node=config.node,
                 reason=f"an operator chose the log of {name}",
@@ -55,19 +57,30 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
                 signer=signer,
                 time_ms=time.time_ns() // 1_000_000,
             )
-    return FollowResult(common, size - common, Path(manifest.file).stem if manifest else None)
+    return FollowResult(common, size - first, Path(manifest.file).stem if manifest else None, 0 < size <= begin)
 
 
-async def _common_size(own: OldLog, size: int, name: str, fetch: Fetch) -> int:
-    """Return the size of the common prefix of both logs, by binary search: a root covers all records before it."""
-    low, high = 0, size
+async def _begin_on(name: str, fetch: Fetch) -> int:
+    try:
+        await fetch(name, 0, 1)
+    except OffsetExpired as error:
+        return error.offset or 0
+    return 0
+
+
+async def _common_size(own: OldLog, begin: int, name: str, fetch: Fetch) -> int:
+    """Return the size of the common prefix of both logs, by binary search: a root covers all records before it.
+
+    Return 0 if they have no equal batch from ``begin`` on.
+    """
+    common, low, high = 0, begin, own.size()
     while low < high:
         batch = own.read((low + high) // 2, max_bytes=1)[0]
-        if any(other.root == batch.root for other in await fetch(name, batch.first_offset, batch.end)):
-            low = batch.end
+        if any(other.root == batch.root for other in await fetch(name, max(begin, batch.first_offset), batch.end)):
+            common = low = batch.end
         else:
             high = batch.first_offset
-    return low
+    return common
 
 
 def _batches(log: OldLog, offset: int) -> Iterator[Batch]:

@@ -13,7 +13,8 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from replicad.config.live import LiveConfig
-from replicad.errors import DamagedError
+from replicad.config.units import DAY_S
+from replicad.errors import DamagedError, OffsetExpired
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.storage.search import SearchIndex
@@ -45,6 +46,8 @@ class Indexer:
         self._thread = ThreadPoolExecutor(1, "replicad-index")
         self._checked_at: float | None = None  # inf while the index catches up after a check
         self._done = (-1, -1)  # with this commit size and so many indexed records, there was nothing to add
+        self._begin = 0  # of the log, when the files of dropped records were last deleted
+        self._forgotten = (0, -math.inf)  # the same for the file with the begin, and when that was, by the wall clock
         self._used_s = 0.0  # the processor time of all steps
         self._sample, self._is_busy = (
             _Sample(time.monotonic(), time.process_time(), runtime.machine.log.stored_size),
@@ -67,13 +70,17 @@ class Indexer:
         try:
             if self._checked_at is None or time.monotonic() >= self._checked_at + self._interval_s:
                 await self._check()
+            await self._forget()
             while (size := self._runtime.commit_on_disk, self._index.records) != self._done:
+                await self._forget()
                 if not await self._step(partial(self._extend, size)):
                     break
             self._checked_at = min(self._checked_at or math.inf, time.monotonic())
         except DamagedError as exc:
             self._runtime.damaged(exc)
             return RETRY_S
+        except OffsetExpired:
+            await self._step(self._index.discard_open_file)
         except Exception as exc:
             text = f"the search index cannot be written: {exc}; searches read the records that it lacks"
             self._log.warning("index_failed", text)
@@ -93,6 +100,15 @@ class Indexer:
             if damage := await self._step(partial(self._index.check, path, commit_size=size, max_age_s=age_s)):
                 self._log.warning("index_failed", f"{path} is damaged, and is built again: {damage}")
         self._checked_at = math.inf
+
+    async def _forget(self) -> None:
+        """Delete the words of dropped records. The file with the begin is built again, so only twice a day."""
+        begin, (forgotten, at_s) = self._runtime.store.begin, self._forgotten
+        partly = begin > forgotten and abs(time.time() - at_s) >= DAY_S / 2
+        if partly or begin > self._begin:
+            await self._step(partial(self._index.forget, partly=partly))
+            self._begin, self._forgotten = begin, (begin, time.time()) if partly else self._forgotten
+            self._done = (-1, -1)
 
     def _extend(self, commit_size: int) -> bool:
         config = self._live.config

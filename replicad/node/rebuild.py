@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 from replicad.config.model import Config
-from replicad.errors import DamagedError, PeerError, ServiceError
+from replicad.core.messages import InstallBase
+from replicad.errors import DamagedError, OffsetExpired, PeerError, ServiceError
+from replicad.log.base import Base, check_base
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
@@ -23,6 +26,8 @@ End = Callable[[str, int], Awaitable[int]]
 #: Return the named node's committed batches between two offsets. Both callables take the log id as their last argument:
 #: a restored log begins like this one, so its later records would pass every other check.
 FetchOfLog = Callable[[str, int, int, int], Awaitable[Sequence[Batch]]]
+#: Return the base of the named node.
+BaseOf = Callable[[str, int], Awaitable[InstallBase]]
 
 _GROUP_BYTES = 8 << 20  # of bodies in one transaction
 
@@ -36,10 +41,16 @@ class Rebuilt:
     own: int
     fetched: int
     root: bytes
+    begin: int = 0
 
 
-async def rebuild(config: Config, *, keyring: Keyring, fetch: FetchOfLog, end: End) -> Rebuilt:
+async def rebuild(
+    config: Config, *, keyring: Keyring, fetch: FetchOfLog, end: End, base_of: BaseOf, drop_older: bool = False
+) -> Rebuilt:
     """Rebuild the log of the config's node. ``end`` is called if the old file does not show where its log ended.
+
+    The log keeps its own base. It takes another node's if that has dropped the records that are damaged here. If
+    intact records would go with them, that needs ``drop_older``: other nodes must not decide what this one keeps.
 
     Raises DamagedError if records are damaged here and no reachable node has them committed, and the errors of
     :func:`replicad.storage.salvage.rebuilding`. Then nothing has changed.
@@ -48,13 +59,14 @@ async def rebuild(config: Config, *, keyring: Keyring, fetch: FetchOfLog, end: E
         old,
         store,
     ):
-        work = _Rebuild(config, keyring, fetch, old, store)
+        work = _Rebuild(config, keyring, old, store, fetch=fetch, base_of=base_of)
         size = await _master_size(config, end, old) if old.size is None else old.size
+        await work.begin()
         while work.tree.size < size:
-            await work.step(size)
+            await work.step(size, drop_older=drop_older)
         work.take_rest()
         work.flush()
-        return Rebuilt(old.node, work.tree.size, work.own, work.fetched, work.tree.root())
+        return Rebuilt(old.node, work.tree.size, work.own, work.fetched, work.tree.root(), store.begin)
 
 
 async def _master_size(config: Config, end: End, old: Salvaged) -> int:
@@ -81,8 +93,12 @@ def _others(config: Config) -> list[str]:
 class _Rebuild:
     """A rebuild in progress. ``tree`` covers all verified records; those in ``_waiting`` are not in the new log yet."""
 
-    def __init__(self, config: Config, keyring: Keyring, fetch: FetchOfLog, old: Salvaged, store: Store) -> None:
+    def __init__(
+        self, config: Config, keyring: Keyring, old: Salvaged, store: Store, *, fetch: FetchOfLog, base_of: BaseOf
+    ) -> None:
         self._config, self._fetch, self._old, self._store = config, fetch, old, store
+        self._base_of, self._check_base = base_of, partial(check_base, cluster=config.cluster, keyring=keyring)
+        self._begins: dict[str, int] = {}  # of the nodes that have dropped the records that are needed next
         self._check = partial(check_batch, cluster=config.cluster, keyring=keyring)
         self.tree, self._last_epoch = Tree(), 0
         self.own = self.fetched = 0
@@ -90,7 +106,52 @@ class _Rebuild:
         self._waiting: list[Append] = []
         self._waiting_bytes = 0
 
-    async def step(self, size: int) -> None:
+    async def begin(self) -> None:
+        """Take the own base, if it is intact. Its first batch may come from another node."""
+        if (base := self._old.base()) is None:
+            return
+        if self._take_base(base, self._old.batch_at(base.begin)):
+            self.own += self.tree.size - base.begin
+            return
+        for name in _others(self._config):
+            with suppress(ServiceError, PeerError):
+                batches = await self._fetch(name, base.begin, self._old.next_after(base.begin), self._log_id)
+                if batches and self._take_base(base, batches[0]):
+                    self.fetched += batches[0].count
+                    return
+
+    @property
+    def _log_id(self) -> int:
+        return self._old.membership.log_id
+
+    def _take_base(self, base: Base, first: Batch | None) -> bool:
+        """Begin the new log with this base, if the batch proves it."""
+        try:
+            if first is None or base.begin < self.tree.size:
+                return False
+            append, self.tree = self._check_base(base, first)
+        except PeerError:
+            return False
+        self._waiting, self._waiting_bytes, self._last_epoch = [], 0, first.epoch
+        self._store.install(base, append)
+        self.own = self.fetched = 0
+        return True
+
+    async def _take_other_base(self, reasons: list[str], *, drop_older: bool) -> bool:
+        """Take the oldest base among the nodes that have dropped the next records, or add a remedy to ``reasons``."""
+        for name in sorted(self._begins, key=self._begins.__getitem__):
+            with suppress(ServiceError, PeerError):
+                found = await self._base_of(name, self._log_id)
+                begin = found.base.begin
+                if not drop_older and (self.own or self._old.next_after(self.tree.size) < begin):
+                    reasons.append(f"to give up this node's intact records below offset {begin}, pass --drop-older")
+                    return False
+                if self._take_base(found.base, found.batch):
+                    self.fetched += found.batch.count
+                    return True
+        return False
+
+    async def step(self, size: int, *, drop_older: bool) -> None:
         """Take the next batches, from this node or another.
 
         Below this node's commit size, local batches are preferred. Beyond it, committed batches of other nodes come
@@ -104,7 +165,7 @@ class _Rebuild:
         if not self._peers_exhausted:
             end = self._old.next_after(start)
             await self._take_from_peers(start, end if is_committed and end <= commit_size else MAX_INT64, reasons)
-            if self.tree.size > start:
+            if self.tree.size > start or await self._take_other_base(reasons, drop_older=drop_older):
                 return  # the next step continues from there
         if not is_committed:
             self._peers_exhausted = True  # no node has committed the following records
@@ -117,13 +178,16 @@ class _Rebuild:
 
     async def _take_from_peers(self, start: int, end: int, reasons: list[str]) -> None:
         """Take batches from the first node that has any; add the other nodes' reasons to ``reasons``."""
+        self._begins.clear()
         for name in _others(self._config):
             try:
-                for batch in await self._fetch(name, start, end, self._old.membership.log_id):
+                for batch in await self._fetch(name, start, end, self._log_id):
                     self._take(batch)
                     self.fetched += batch.count
             except (ServiceError, PeerError) as exc:
                 reasons.append(f"{name}: {exc}")
+                if isinstance(exc, OffsetExpired):
+                    self._begins[name] = exc.offset or 0
             if self.tree.size > start:
                 return
 

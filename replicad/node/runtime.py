@@ -13,42 +13,46 @@ import itertools
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from typing import Protocol, TypeVar, cast
 
 from replicad.core.admission import Posts
 from replicad.core.effects import (
     Answer,
+    BaseStored,
     BatchesRead,
     Confirm,
     Confirmed,
-    ContentRead,
     DiskProbed,
     DropTail,
     Effect,
     Event,
+    Expired,
     FindIds,
     Follow,
     Forked,
     FrameArrived,
     Hangup,
-    IdsFound,
     Lead,
     Note,
     PeerDown,
+    PeerRead,
     PeerUp,
     ProbeDisk,
     PromiseStored,
     Promote,
+    Read,
+    ReadBase,
     ReadBatches,
     ReadContent,
     ReadFailed,
     ReadRoot,
     RootRead,
-    SaltedLeaf,
     Send,
     State,
     StateChanged,
     Stop,
+    StoreBase,
     StoreBatch,
     Stored,
     StoreFailed,
@@ -67,16 +71,15 @@ from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.monitor import Monitor
 from replicad.core.worker import Worker
 from replicad.errors import DamagedError, DiskFullError, ExcludedError, OutcomeUnknown, Unavailable
-from replicad.log.batch import Batch
-from replicad.log.body import decode_records
 from replicad.log.checkpoint import origin_of
-from replicad.log.record import SALT_BYTES, Messages, Records
+from replicad.log.record import Messages
 from replicad.log.results import FrameResult
 from replicad.log.state import StoreState
 from replicad.net.event_loop import TICK_S
 from replicad.node.disk import Disk
 from replicad.node.fork import ForkMark
 from replicad.node.rate_limit import Bucket
+from replicad.node.reads import perform_read
 from replicad.process.logger import Logger
 from replicad.storage.store import Store
 
@@ -86,7 +89,6 @@ DAMAGE_WAIT_S = 5.0  # longest wait of a post that must be compared with a damag
 RETRY_S = 1.0  # until a promise or a truncation is tried again on a full disk, or a damaged record is read again
 FREQUENT_CHANGES, FREQUENT_S = 3, 600.0  # this many new masters in this time suggest a wrong timeout or a bad link
 HELD_EVENTS = 10_000  # kept while a role change waits for a hung disk; older ones belong to ended streams
-CONTENT_READ_BYTES = 1  # one batch at a time: duplicates are rare
 
 T = TypeVar("T")
 
@@ -161,6 +163,7 @@ class Runtime:
         self._catch_up: Bucket | None = None
         self._damaged_since: dict[int, float] = {}  # by ticket: when its records were first found damaged
         self._unfit = Unfit("")
+        self._expired: tuple[Expired, ...] = ()  # the latest, once it is known
         self.no_space = ""  # why the disk accepts no records, from the latest check
         self._no_files: Problem | None = None
         self.quarantined = 0  # records in this node's quarantine, as last counted
@@ -173,7 +176,7 @@ class Runtime:
         self.links: dict[str, Link] = {}
         self.sizes = SizeWatch()
         self.turns = self.disk.turns
-        self._commit_on_disk = machine.log.commit_size
+        self._commit_on_disk = self._commit_asked = machine.log.commit_size
         self._commit_write: asyncio.Future[bool] | None = None
         self._tickets = itertools.count(1)
         self._answers: dict[int, Callable[[FrameResult], None]] = {}
@@ -192,13 +195,12 @@ class Runtime:
             Note: self._note,
             StorePromise: self._store_promise,
             DropTail: self._drop_tail,
+            StoreBase: self._store_base,
             ProbeDisk: lambda _: self.disk.probe(self._probe_disk, lambda error: self.feed(DiskProbed(error))),
             Forked: self._forked,
             Hangup: self._hang_up,
             ReadBatches: self._read_batches,
-            ReadRoot: self._read_root,
-            FindIds: self._find_ids,
-            ReadContent: self._read_content,
+            **dict.fromkeys((ReadRoot, ReadBase, FindIds, ReadContent), self._read),
             Confirmed: self._answer_request,
             SwitchoverEnded: self._answer_request,
             StateChanged: self._change_state,
@@ -280,12 +282,14 @@ class Runtime:
         if self._stopped:
             return
         try:
+            # A reader may have had a larger commit size written after the state was loaded.
+            state = replace(state, commit_size=max(state.commit_size, self._commit_asked))
             self.machine = self._next_machine(effect, state)
             held, self._held = self._held or (), None
             self._damaged_since.clear()
             self._role_changed()
             self.start()
-            for event in (self._unfit, self.monitor.observed, *map(PeerUp, self.links), *held):
+            for event in (self._unfit, *self._expired, self.monitor.observed, *map(PeerUp, self.links), *held):
                 self._step(event)
         except Exception as exc:  # as in feed(): without a machine the node would only seem to run
             self._stop_with_error(exc)
@@ -295,6 +299,11 @@ class Runtime:
         if (event := Unfit(reason, no_space=bool(self.no_space))) != self._unfit:
             self._unfit = event
             self.feed(event)
+
+    def set_expired(self, size: int) -> None:
+        """Set the size below which all records have expired by this node's config and clock."""
+        self._expired = (Expired(size),)
+        self.feed(*self._expired)
 
     async def switchover(self, to: str, timeout_s: float) -> str:
         """Make the node ``to`` the master and return its name; "" lets the master choose.
@@ -488,7 +497,7 @@ class Runtime:
 
     def _write_commit(self) -> asyncio.Future[bool]:
         """Start to write the current commit size. The result is False if the disk is full."""
-        size = self.machine.log.commit_size
+        size = self._commit_asked = self.machine.log.commit_size
         written: asyncio.Future[bool] = self._loop.create_future()
 
         def done(result: object) -> None:
@@ -634,6 +643,23 @@ class Runtime:
 
         self.disk.write(truncate, done)
 
+    def _store_base(self, effect: StoreBase) -> None:
+        machine = self.machine
+
+        def install() -> StoreState:
+            self.store.install(effect.base, effect.append)
+            return self.store.load()
+
+        def done(result: StoreState | DiskFullError) -> None:
+            if isinstance(result, DiskFullError):
+                self._log.warning("disk_full", f"cannot store the base of the log: {result}")
+                self._loop.call_later(RETRY_S, self._retry, machine, effect)
+            else:
+                self._commit_on_disk = result.commit_size
+                self.feed(BaseStored(result))
+
+        self.disk.write(install, done)
+
     def _retry(self, machine: Machine, effect: Effect) -> None:
         if self._is_current(machine):
             self._perform_by_type[type(effect)](effect)
@@ -642,7 +668,7 @@ class Runtime:
         """Return whether this is the current machine, and is not being replaced."""
         return self.machine is machine and self._held is None
 
-    def _read(self, effect: ReadBatches | ReadRoot | FindIds | ReadContent, function: Callable[[], Event]) -> None:
+    def _read(self, effect: Read) -> None:
         """Read in a thread, and feed the result to the machine. An error other than damage is a bug: the node stops."""
 
         machine = self.machine
@@ -669,16 +695,14 @@ class Runtime:
         author = ""
         if isinstance(effect, FindIds | ReadContent) and isinstance(machine, Master):
             author = machine.posts.author_of(effect.ticket)
-        task = self._loop.create_task(run(self.disk.read(function, author)))
+        task = self._loop.create_task(run(self.disk.read(lambda: perform_read(self.store, effect), author)))
         self._reads.add(task)
         task.add_done_callback(self._reads.discard)
 
-    def _read_again(
-        self, machine: Machine, effect: ReadBatches | ReadRoot | FindIds | ReadContent, fault: DamagedError
-    ) -> None:
+    def _read_again(self, machine: Machine, effect: Read, fault: DamagedError) -> None:
         """Retry a read of damaged records: for a stream while it exists, for a post up to DAMAGE_WAIT_S."""
         now = self._loop.time()
-        if isinstance(effect, ReadBatches | ReadRoot):
+        if isinstance(effect, PeerRead):
             link = self.links.get(effect.peer)
             if link is not None and isinstance(machine, Worker):  # a new master can fetch from another node
                 link.hang_up(str(fault))
@@ -700,15 +724,10 @@ class Runtime:
         bucket = self._catch_up if isinstance(self.machine, Master) else None
         if bucket is not None and (wait_s := bucket.wait_s(1, self._loop.time())):
             self._read_later(min(wait_s, RETRY_S), effect)  # a reload may raise the rate meanwhile
-            return
+        else:
+            self._read(effect)
 
-        def read() -> Event:
-            batches = self.store.read(effect.from_offset, max_bytes=effect.max_bytes, until_offset=effect.until_offset)
-            return BatchesRead(effect.peer, effect.session, batches)
-
-        self._read(effect, read)
-
-    def _read_later(self, wait_s: float, effect: ReadBatches | ReadRoot) -> None:
+    def _read_later(self, wait_s: float, effect: PeerRead) -> None:
         """Perform a read for a stream after ``wait_s``, if the stream still exists."""
         machine, link = self.machine, self.links.get(effect.peer)
 
@@ -719,33 +738,6 @@ class Runtime:
                 self.feed(RootRead(effect.peer, effect.session, effect.size, b""))
 
         self._loop.call_later(wait_s, retry)
-
-    def _read_root(self, effect: ReadRoot) -> None:
-        self._read(effect, lambda: RootRead(effect.peer, effect.session, effect.size, self.store.root_at(effect.size)))
-
-    def _find_ids(self, effect: FindIds) -> None:
-        self._read(effect, lambda: IdsFound(effect.ticket, self.store.find_ids(effect.ids)))
-
-    def _read_content(self, effect: ReadContent) -> None:
-        self._read(effect, lambda: ContentRead(effect.ticket, read_contents(self.store, effect.offsets)))
-
-
-def read_contents(store: Store, offsets: Sequence[int]) -> dict[int, SaltedLeaf]:
-    """Return leaf and salt of each record at ``offsets`` (ascending). Each batch is read once."""
-    contents: dict[int, SaltedLeaf] = {}
-    batch: Batch | None = None
-    records = Records((), b"", (), ())
-    for offset in offsets:
-        if batch is None or offset >= batch.end:
-            found = store.read(offset, max_bytes=CONTENT_READ_BYTES)
-            if not found:
-                raise DamagedError(f"no batch holds offset {offset}", offset=offset)
-            batch = found[0]
-            records = decode_records(batch.body)
-        index = offset - batch.first_offset
-        salt = records.salts[SALT_BYTES * index : SALT_BYTES * (index + 1)]
-        contents[offset] = SaltedLeaf(records.leaves[index], salt)
-    return contents
 
 
 class SizeWatch:

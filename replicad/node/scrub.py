@@ -8,7 +8,8 @@ from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 
 from replicad.config.live import LiveConfig
-from replicad.errors import DamagedError, DiskFullError, PeerError, ReplicadError
+from replicad.errors import DamagedError, DiskFullError, OffsetExpired, PeerError, ReplicadError
+from replicad.log.base import tree_of
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.log.tree import Tree, leaf_hashes
@@ -77,6 +78,8 @@ class Scrubber:
             await work
         except DamagedError as exc:
             self._damage.found(exc)
+        except OffsetExpired:  # retention has overtaken it, so it begins again
+            self._damage.scrubs_needed = max(1, self._damage.scrubs_needed)
 
     async def _sleep_until(self, due: float) -> None:
         """Sleep until ``due``, new damage, a change of the config, or the next retry of failed repairs."""
@@ -92,7 +95,8 @@ class Scrubber:
 
     async def _scrub(self) -> None:
         """Verify all records that are committed now."""
-        until, tree, began = await self._runtime.visible_size("committed"), Tree(), time.monotonic()
+        tree = await self._read(lambda: tree_of(self._store.base()))
+        first, until, began = tree.size, await self._runtime.visible_size("committed"), time.monotonic()
         known, faults, met = set(self._damage.offsets), 0, (-1, "")
         while tree.size < until:
             # A scrub may take days, and readers wait for the damaged records.
@@ -116,7 +120,7 @@ class Scrubber:
         if not faults and known.issuperset(self._damage.offsets):  # else new damage may be in a verified part
             self._damage.clear()
         self._log.info(
-            "scrubbed", f"{until} records verified", faults=faults, took_s=round(time.monotonic() - began, 1)
+            "scrubbed", f"{until - first} records verified", faults=faults, took_s=round(time.monotonic() - began, 1)
         )
 
     async def _scrub_step(self, tree: Tree, until: int) -> ScrubStep:
@@ -150,7 +154,7 @@ class Scrubber:
         ``before`` is the tree over the intact records before them, if known.
         """
         gap = await self._read(lambda: self._store.gap_at(offset))
-        if gap.start >= gap.end:  # the record was truncated; it was never committed
+        if gap.start >= gap.end:  # the record was dropped, or truncated
             self._damage.clear(offset, offset + 1)
             return True
         try:

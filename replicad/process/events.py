@@ -324,6 +324,22 @@ EVENTS: dict[str, EventKind] = {
     ),
     "stopping": EventKind("98635a641d4d4ba28b4d7553e51e8da1", "The node is stopping."),
     "stopped": EventKind("aeb7613a70c74f5396598336a1812e02", "The node has stopped and closed its log."),
+    "dropped": EventKind(
+        "2aff635b2c9a402894a3b25699e5b73c",
+        "Retention has dropped RECORDS records. The log now begins at the offset BEGIN.",
+    ),
+    "swept": EventKind(
+        "8a150b7b65734ade9c6b4143b0dab9d3",
+        "The dropped records are deleted from the file, and new ones reuse their space.",
+    ),
+    "base_sent": EventKind(
+        "69592a12f9ec416a9f2452100ca23ff9",
+        "PEER lacks records that the master has dropped, and gets the log from its begin on.",
+        repeats=True,
+    ),
+    "base_stored": EventKind(
+        "906324e7776d4b9093d56c2c781e0cd0", "This node has replaced its log by one that begins where the master's does."
+    ),
     "index_failed": EventKind(
         "b3f47d20c9a1468e8e05d6a27c51f9b4",
         "A file of the search index is damaged or cannot be written. Searches are slower until it is built again.",

@@ -51,6 +51,7 @@ RULES: Mapping[str, Rule] = {
     "/replicad.wire.v1.Replication/Replicate": NODES,
     "/replicad.wire.v1.Replication/Status": NODES,
     "/replicad.wire.v1.Replication/Batches": NODES,
+    "/replicad.wire.v1.Replication/Base": NODES,
     "/replicad.wire.v1.Replication/End": NODES,
     "/replicad.wire.v1.Replication/Audit": NODES,
     "/replicad.wire.v1.Replication/Cosign": NODES,

@@ -15,15 +15,14 @@ import os
 import shutil
 import stat
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
-from replicad.errors import DamagedError, DataDirectoryError, DiskFullError, PeerError
+from replicad.errors import DamagedError, DataDirectoryError, DiskFullError, OffsetExpired, PeerError, Unavailable
 from replicad.files import sync_directory
-from replicad.log.batch import Append
+from replicad.log.base import check_base, retain_id
 from replicad.log.check import check_batch
 from replicad.log.checkpoint import Checkpoint, cluster_of, origin_of
 from replicad.log.keyring import Keyring
@@ -52,6 +51,7 @@ class Backup:
     last_epoch: int
     root: bytes
     checkpoint: Checkpoint | None  # that is stored in it
+    begin: int = 0  # the oldest offset in it
 
 
 def back_up(
@@ -64,7 +64,8 @@ def back_up(
     Works with and without a running daemon. The next backup of the same node to the same directory deletes the files of
     an interrupted one. Raises DataDirectoryError if there is no log, it is of another cluster, or ``target`` exists or
     cannot be created; DamagedError if a batch is not valid, or the log contradicts the checkpoint or was truncated
-    meanwhile; DiskFullError; DiskFailedError.
+    meanwhile; OffsetExpired if the node has dropped records meanwhile; Unavailable if it has not caught up since it got
+    its base; DiskFullError; DiskFailedError.
     """
     path = schema.existing_database(data_dir)
     check_missing(target)
@@ -74,24 +75,24 @@ def back_up(
         with reader.snapshot() as connection:
             node = schema.read_meta(connection, path, cluster=cluster).get("node", "")
         checkpoint = checkpoint if checkpoint and _has_records_of(reader, checkpoint) else None
-        begin = checkpoint.size if checkpoint else _read_state(reader)[0]
+        size = checkpoint.size if checkpoint else reader.size()
         check_free_space(path, target.parent, remedy="free some space, or use another --out")
         with new_backup(target, cluster=cluster, node=node, note=checkpoint.note if checkpoint else "") as store:
-            check = partial(check_batch, cluster=cluster, keyring=keyring)
-            tree, last_epoch = _copy(reader, store, begin, check)
+            tree, last_epoch = _copy(reader, store, size, cluster=cluster, keyring=keyring)
             end, state = _read_state(reader)  # again, so that the promise is not below the copied epochs
-            if end < begin or reader.root_at(begin) != tree.root():
-                raise _truncated(begin)
+            if end < size or reader.root_at(size) != tree.root():
+                raise _truncated(size)
             if checkpoint and checkpoint.root != tree.root():
                 raise DamagedError(
-                    f"the first {begin} records of this node contradict the cluster's checkpoint, so they were not"
+                    f"the first {size} records of this node contradict the cluster's checkpoint, so they were not"
                     " backed up: run `replicad-cli status`, and back up another node"
                 )
-            commit_size = begin if checkpoint else min(state.commit_size, begin)
             store.set_promise(state.promised_epoch, state.promised_to, state.membership)
-            store.set_commit_size(commit_size)
+            store.set_commit_size(commit_size := size if checkpoint else min(state.commit_size, size))
     file_bytes = target.stat().st_size
-    return Backup(target, file_bytes, cluster, node, tree.size, commit_size, last_epoch, tree.root(), checkpoint)
+    return Backup(
+        target, file_bytes, cluster, node, tree.size, commit_size, last_epoch, tree.root(), checkpoint, store.begin
+    )
 
 
 def check_missing(target: Path) -> None:
@@ -149,30 +150,44 @@ def _read_state(reader: LogReader) -> tuple[int, StoredState]:
         return log_end(connection).size, intact_state(connection)
 
 
-def _copy(
-    reader: LogReader, store: SqliteStore, size: int, check: Callable[..., tuple[Append, Tree]]
-) -> tuple[Tree, int]:
-    """Copy and check the first ``size`` records. Return the tree over them and their last epoch."""
-    tree, last_epoch = Tree(), 0
+def _copy(reader: LogReader, store: SqliteStore, size: int, *, cluster: str, keyring: Keyring) -> tuple[Tree, int]:
+    """Copy and check the base and the kept records below ``size``. Return the tree and the last epoch."""
+    tree, last_epoch, base = Tree(), 0, reader.base()
+    if base:
+        own = retain_id(base.begin)
+        if (offset := reader.find_ids([own]).get(own)) is None:
+            raise Unavailable("this node has not caught up since it got the base of the log; back up another node")
+        if offset >= size:
+            raise OffsetExpired("the node has dropped records during the backup; try again", offset=base.begin)
+        try:
+            first, tree = check_base(base, reader.read(base.begin, max_bytes=1)[0], cluster=cluster, keyring=keyring)
+        except PeerError as exc:
+            raise _invalid(base.begin, exc) from exc
+        store.install(base, first)
+        last_epoch = base.retain.epoch
     while tree.size < size:
         appends = []
         try:
             for batch in reader.read(tree.size, max_bytes=STEP_BYTES, until_offset=size):
-                append, tree = check(batch, tree=tree, last_epoch=last_epoch)
+                append, tree = check_batch(batch, tree=tree, last_epoch=last_epoch, cluster=cluster, keyring=keyring)
                 last_epoch = batch.epoch
                 appends.append(append)
         except (PeerError, DamagedError) as exc:
             if _was_truncated(reader, tree):
                 raise _truncated(size) from exc
-            reason = f"{exc.reason}: {exc}" if isinstance(exc, PeerError) else str(exc)
-            raise DamagedError(
-                f"the log is not valid at offset {tree.size} ({reason}), so it was not backed up: run `replicad-cli "
-                "verify` on a copy, and back up another node"
-            ) from exc
+            raise _invalid(tree.size, exc) from exc
         if not appends:
             raise _truncated(size)
         store.append(appends, commit_size=0)
     return tree, last_epoch
+
+
+def _invalid(offset: int, exc: PeerError | DamagedError) -> DamagedError:
+    reason = f"{exc.reason}: {exc}" if isinstance(exc, PeerError) else str(exc)
+    return DamagedError(
+        f"the log is not valid at offset {offset} ({reason}), so it was not backed up: run `replicad-cli verify` on a "
+        "copy, and back up another node"
+    )
 
 
 def _was_truncated(reader: LogReader, tree: Tree) -> bool:

@@ -20,10 +20,13 @@ LEFT JOIN ids ON ids.id = wanted.value WHERE ids."offset" IS NOT wanted.key + ? 
 _IN_TIME = "SELECT 1 FROM batches INDEXED BY batches_by_time WHERE time_ms = ? AND first_offset = ?"
 
 
-def find_entry_damage(connection: sqlite3.Connection, append: Append) -> Corruption | None:
-    """Check the batch's ids in the index and its hashes in the tiles. Return the first one that is missing or wrong."""
+def find_entry_damage(connection: sqlite3.Connection, append: Append, *, ids_from: int) -> Corruption | None:
+    """Check the batch's ids in the index and its hashes in the tiles. Return the first one that is missing or wrong.
+
+    ``ids_from`` is the result of :func:`replicad.storage.reader.id_bound`.
+    """
     first = append.batch.first_offset
-    row = connection.execute(_WRONG_ID, (json.dumps(list(append.ids)), first)).fetchone()
+    row = connection.execute(_WRONG_ID, (json.dumps(list(append.ids)), first)).fetchone() if first >= ids_from else None
     if row is None:
         return next(filter(None, (find_tile_damage(connection, tile, may_grow=True) for tile in append.tiles)), None)
     index, message_id, indexed = row

@@ -34,8 +34,9 @@ class Evidence:
     is_required: bool = False  # a copy without a valid checkpoint fails
     kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # by the name of its file
 
-    def prove(self, stored_note: str | None, *, size: int, root_at: Callable[[int], bytes]) -> Proof:
-        """Return what the checkpoints prove of an undamaged copy of ``size`` records. Raises VerificationError."""
+    def prove(self, stored_note: str | None, *, sizes: range, root_at: Callable[[int], bytes]) -> Proof:
+        """Return what the checkpoints prove of an undamaged copy with roots at ``sizes``. Raises VerificationError."""
+        size = sizes[-1]
         found = {
             name: (Consistency(each.size, (), each), self._verified(name, each)) for name, each in self.kept.items()
         }
@@ -50,6 +51,9 @@ class Evidence:
             if size < claim.old_size:
                 text = f"records are missing: it has {size}, and {name} shows that the log had {claim.old_size}"
                 raise VerificationError("size", text)
+            if claim.old_size < sizes.start:
+                text = f"it begins at offset {sizes.start}, so it cannot be compared with the {claim.old_size} records"
+                raise VerificationError("expired", f"{text} of {name}; use a newer one, or verify the archive")
             if not claim.covers(root_at(claim.old_size)):
                 text = f"it was rewritten, or is another log: its first {claim.old_size} records contradict {name}"
                 raise VerificationError("root", text)

@@ -7,10 +7,10 @@ from functools import lru_cache
 from replicad.errors import DamagedError
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
-from replicad.log.position import POSITION_PREFIX, REMOVE, Position, parse_position, position_id
+from replicad.log.position import CHANGE, POSITION_PREFIX, REMOVE, Position, parse_position, position_id
 from replicad.log.record import parse_leaf
 from replicad.storage.reader import decode_body
-from replicad.storage.store import Store
+from replicad.storage.store import Readable
 
 MAX_CONSUMERS = 100  # the master reads all of them each second, and each has metrics
 STEP_BYTES = 64 << 10  # of position records that are skipped at a time
@@ -24,7 +24,7 @@ class Positions:
     ``size`` is a number of committed records, which never change, so results are cached.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Readable) -> None:
         self._store, self._at = store, lru_cache(2 * MAX_CONSUMERS)(self._read)
         self._waiting: dict[str, tuple[int, int, int | None]] = {}  # by name: a position, and its last result
 
@@ -32,27 +32,42 @@ class Positions:
         """Return whether the log has a position record."""
         return self._store.last_id(POSITION_PREFIX, _AFTER_ALL, size=size) is not None
 
-    def all(self, size: int) -> list[Position]:
-        """Return the state of all consumers that are not removed, sorted by name."""
+    def all(self, size: int, *, removed: bool = False) -> list[Position]:
+        """Return the state of all consumers, sorted by name; with ``removed``, also of those that were removed."""
         found, stop = list[Position](), _AFTER_ALL
         while last := self._store.last_id(POSITION_PREFIX, stop, size=size):
             found.append(self._at(*last))
             stop = position_id(found[-1].name, 0)
-        return sorted(each for each in found if each.action != REMOVE)
+        return sorted(each for each in found if removed or each.action != REMOVE)
 
     def newest(self, name: str, size: int) -> Position | None:
         """Return the last state of this name, also if that is its removal."""
         last = self._store.last_id(position_id(name, 0), position_id(name, MAX_INT64), size=size)
         return self._at(*last) if last else None
 
+    def renewed(self, begin: int, size: int) -> list[Position]:
+        """Return the next state of each name whose last record is below ``begin``, so that it outlasts a drop.
+
+        That includes removed names, because nodes that keep more records still know their numbers.
+        """
+        found = []
+        for state in self.all(size, removed=True):
+            if self.newest(state.name, begin) == state:
+                action = REMOVE if state.action == REMOVE else CHANGE
+                found.append(state._replace(number=state.number + 1, action=action))
+        return found
+
     def first_waiting(self, state: Position, size: int, *, now_ms: int) -> tuple[int, int | None]:
         """Return the offset and time of the first record from the position on that is no position record.
 
         Without one, the time is None. For a record from the future, it is the ``now_ms`` of the first call.
+        If the record was dropped, return the position and the time of the oldest kept record.
         """
         position, offset, time_ms = self._waiting.get(state.name, (-1, 0, None))
         if position != state.position:
             offset, time_ms = state.position, None
+        if time_ms is None and offset < (begin := self._store.begin):
+            time_ms = min(self._batches(begin, begin + 1)[0].time_ms, now_ms)
         while time_ms is None and offset < size:
             for batch in self._batches(offset, size):
                 leaves = map(parse_leaf, decode_body(batch).leaves[max(0, offset - batch.first_offset) :])

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from replicad.errors import DamagedError, PromiseLostError
 from replicad.files import sync_directory
+from replicad.log.base import Base
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
@@ -22,7 +23,7 @@ from replicad.storage import schema
 from replicad.storage.backup import draft_directory, sync_closed
 from replicad.storage.errors import opening, translated
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, FORK_NAME, LOCK_NAME, DirectoryLock
-from replicad.storage.reader import LogReader, intact_state
+from replicad.storage.reader import LogReader, id_bound, intact_state, stored_base
 from replicad.storage.scrub import intact_batch, next_intact
 from replicad.storage.sqlite import SqliteStore
 
@@ -43,6 +44,12 @@ class Salvaged:
     membership: Membership
     size: int | None  # of the old log, whose records may all have been acknowledged; None if it cannot be read
     why: str = ""  # the reason, if ``size`` is None
+
+    def base(self) -> Base | None:
+        """Return the base, if there is one and it is intact."""
+        with suppress(sqlite3.DatabaseError, DamagedError):
+            return stored_base(self.connection)
+        return None
 
     def batch_at(self, offset: int) -> Batch | None:
         """Return the batch that begins at ``offset``, if it is intact."""
@@ -149,7 +156,7 @@ def _size(connection: sqlite3.Connection) -> tuple[int | None, str]:
     The size is the maximum of the last batch's end and the number of ids: a partly unreadable table appears smaller
     than it was, and the missing records may have been acknowledged.
     """
-    sizes, errors = [], []
+    sizes, errors = [], list[Exception]()
     try:
         (last_offset,) = connection.execute("SELECT max(first_offset) FROM batches").fetchone()
         last = None if last_offset is None else intact_batch(connection, last_offset)
@@ -157,8 +164,9 @@ def _size(connection: sqlite3.Connection) -> tuple[int | None, str]:
     except sqlite3.DatabaseError as exc:
         errors.append(exc)
     try:
-        sizes.append(int(connection.execute("SELECT count(*) FROM ids").fetchone()[0]))
-    except sqlite3.DatabaseError as exc:
+        query, first = 'SELECT count(*) FROM ids WHERE "offset" NOT BETWEEN 0 AND ? - 1', id_bound(connection)
+        sizes.append(first + int(connection.execute(query, (first,)).fetchone()[0]))
+    except (sqlite3.DatabaseError, DamagedError) as exc:
         errors.append(exc)
     why = "; ".join(map(str, errors)) or "there is neither a last batch nor an index of ids"
     return (max(sizes), "") if sizes else (None, why)

@@ -9,15 +9,17 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import takewhile
 
 from replicad.errors import DamagedError, PeerError
+from replicad.log.base import begin_of
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
 from replicad.log.check import check_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.storage.derived import find_entry_damage, find_time_index_damage
-from replicad.storage.reader import stored_batches
+from replicad.storage.reader import checked_base, id_bound, stored_base, stored_batches
 from replicad.storage.store import Corruption, Gap, ScrubStep
 
 _PREVIOUS_BATCH = "SELECT max(first_offset) FROM batches WHERE first_offset < ?"
@@ -26,12 +28,15 @@ _NEXT_BATCH = "SELECT min(first_offset) FROM batches WHERE first_offset > ?"
 
 def scrub_step(connection: sqlite3.Connection, tree: Tree, *, until: int, max_bytes: int) -> ScrubStep:
     """Check the batches that follow ``tree``. Stop at offset ``until``, after ``max_bytes``, or at the first damage."""
-    bodies = 0
+    bodies, begin = 0, begin_of(checked_base(connection, tree.size))
     try:
+        ids_from = id_bound(connection)
         with closing(stored_batches(connection, tree.size, until=until)) as found:
             for batch, intact in found:
-                tree, fault = _check(connection, tree, batch, intact=intact)
+                tree, fault = _check(connection, tree, batch, intact=intact, ids_from=ids_from)
                 bodies += len(batch.body)
+                if fault:  # a tile also has hashes of dropped records
+                    fault = fault._replace(offset=max(fault.offset, begin))
                 if fault or bodies >= max_bytes:
                     return ScrubStep(tree, bodies, fault)
     except (sqlite3.DatabaseError, DamagedError) as exc:
@@ -43,7 +48,9 @@ def scrub_step(connection: sqlite3.Connection, tree: Tree, *, until: int, max_by
     return ScrubStep(tree, bodies, None)
 
 
-def _check(connection: sqlite3.Connection, tree: Tree, batch: Batch, *, intact: bool) -> tuple[Tree, Corruption | None]:
+def _check(
+    connection: sqlite3.Connection, tree: Tree, batch: Batch, *, intact: bool, ids_from: int
+) -> tuple[Tree, Corruption | None]:
     """Return the tree including the batch; if the batch is damaged, ``tree`` and the damage."""
     if not intact:
         return tree, Corruption(tree.size, "the batch is damaged: its checksum is wrong")
@@ -58,14 +65,17 @@ def _check(connection: sqlite3.Connection, tree: Tree, batch: Batch, *, intact: 
     append = Append(batch, ids, after.append(leaf_hashes(records.leaves)))
     if after.root() != batch.root:
         return tree, Corruption(tree.size, "the batch does not have the root that was signed")
-    mismatch = find_entry_damage(connection, append) or find_time_index_damage(connection, batch)
+    mismatch = find_entry_damage(connection, append, ids_from=ids_from) or find_time_index_damage(connection, batch)
     return (tree, mismatch._replace(append=append)) if mismatch else (after, None)
 
 
 def gap_at(connection: sqlite3.Connection, offset: int, *, size: int) -> Gap:
     """Return the damaged range around the batch with ``offset``, which counts as damaged, in a log of ``size``."""
-    before = next((b for b in _intact_batches(connection, _PREVIOUS_BATCH, offset + 1) if b.end <= offset), None)
-    start = before.end if before else 0
+    if offset < (begin := begin_of(stored_base(connection))):
+        return Gap(begin, begin, 0, None)
+    earlier = takewhile(lambda b: b.first_offset >= begin, _intact_batches(connection, _PREVIOUS_BATCH, offset + 1))
+    before = next((b for b in earlier if b.end <= offset), None)
+    start = before.end if before else begin
     after = next((b for b in _intact_batches(connection, _NEXT_BATCH, offset) if b.first_offset >= start), None)
     return Gap(start, after.first_offset if after else size, before.epoch if before else 0, after)
 

@@ -49,7 +49,8 @@ CREATE TABLE IF NOT EXISTS about (format TEXT, size INTEGER, root BLOB, begun_s 
 CREATE TABLE IF NOT EXISTS blocks (number INTEGER PRIMARY KEY, start INT, stop INT, oldest_ms INT, newest_ms INT);
 CREATE VIRTUAL TABLE IF NOT EXISTS terms USING fts5(x, content='', detail=none, columnsize=0, tokenize='ascii');
 """
-_ABOUT = "SELECT *, (SELECT min(oldest_ms) FROM blocks), (SELECT max(newest_ms) FROM blocks) FROM about"
+_ABOUT = """SELECT *, (SELECT min(oldest_ms) FROM blocks), (SELECT max(newest_ms) FROM blocks),
+(SELECT min(start) FROM blocks) FROM about"""
 _WANTED = "stop > :start AND start < :stop AND newest_ms >= :since AND oldest_ms < :until"
 _BY_TIME = f"SELECT start, stop FROM blocks WHERE {_WANTED} ORDER BY number {{}} LIMIT :limit"  # noqa: S608 - constants
 _BY_TERMS = f"""SELECT start, stop FROM terms CROSS JOIN blocks ON number = terms.rowid
@@ -80,7 +81,7 @@ class _Block(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _File:
-    """A usable file. It covers the offsets from ``number * FILE_RECORDS`` up to ``size``."""
+    """A usable file. It covers the offsets from ``number * FILE_RECORDS`` up to ``size`` that were kept."""
 
     number: int
     path: Path
@@ -89,6 +90,7 @@ class _File:
     is_final: bool
     oldest_ms: int = MAX_INT64
     newest_ms: int = 0
+    start: int = MAX_INT64  # of its first block
 
 
 class SearchIndex:
@@ -108,8 +110,9 @@ class SearchIndex:
 
     @property
     def records(self) -> int:
-        """The number of records that the usable files cover."""
-        return sum(file.size - file.number * FILE_RECORDS for file in list(self._files.values()))
+        """The number of records that the usable files cover, or that are dropped."""
+        begin, files = self._store.begin, list(self._files.values())
+        return begin + sum(max(0, file.size - max(begin, file.number * FILE_RECORDS)) for file in files)
 
     # --- searching ----------------------------------------------------------------------------------------------------
 
@@ -198,17 +201,31 @@ class SearchIndex:
     def _described(self, number: int, path: Path, commit_size: int) -> _File | None:
         with closing(_read_only(path)) as connection:
             file_format, size, root, *rest = connection.execute(_ABOUT).fetchone()
-        fits = file_format == self._format and size <= commit_size and (size - 1) // FILE_RECORDS == number
+        fits = (
+            file_format == self._format
+            and self._store.begin < size <= commit_size
+            and (size - 1) // FILE_RECORDS == number
+        )
         return _File(number, path, size, *rest) if fits and root == self._store.root_at(size) else None
+
+    def forget(self, *, partly: bool) -> None:
+        """Delete the files of dropped records; with ``partly``, also one that has kept records, too."""
+        for file in list(self._files.values()):
+            if (file.start if partly else file.size - 1) < self._store.begin:
+                if self._open is not None and self._open[0] == file.number:
+                    self.discard_open_file()
+                self._files.pop(file.number, None)
+                file.path.unlink(missing_ok=True)
 
     # --- building -----------------------------------------------------------------------------------------------------
 
     def extend(self, commit_size: int) -> bool:
         """Index about STEP_BYTES of the oldest records that no file covers. Return False if there is no whole block."""
-        number = 0
+        self.forget(partly=False)
+        number = (begin := self._store.begin) // FILE_RECORDS
         while (file := self._files.get(number)) is not None and file.size == (number + 1) * FILE_RECORDS:
             number += 1
-        start = file.size if file else number * FILE_RECORDS
+        start = file.size if file else max(begin, number * FILE_RECORDS)
         if start >= (stop := min(commit_size, end := (number + 1) * FILE_RECORDS)):
             return False
         if not (batches := self._store.read(start, max_bytes=STEP_BYTES, until_offset=stop)):
@@ -273,7 +290,8 @@ class SearchIndex:
                 connection.execute("INSERT INTO terms (rowid, x) VALUES (?, ?)", (number, terms))
             connection.commit()
             self._is_torn = False
-            self._files[file.number] = replace(file, size=blocks[-1].stop, oldest_ms=oldest_ms, newest_ms=newest_ms)
+            file = replace(file, start=min(file.start, blocks[0].start), size=blocks[-1].stop)
+            self._files[file.number] = replace(file, oldest_ms=oldest_ms, newest_ms=newest_ms)
 
     def close_open_file(self, *, compact: bool = False) -> None:
         """Give the open file its SHA-256, so that it is used after a start. ``compact`` takes about a second."""

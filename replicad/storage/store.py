@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypeVar
 
 from replicad.errors import invariant
+from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership, StoreState
@@ -21,15 +22,85 @@ T = TypeVar("T")
 READ_THREADS = 2  # so that one slow read, such as a long List, does not block the others
 
 
-class Store(Protocol):
+class Readable(Protocol):
+    """A log that can be read, also by another process than its node.
+
+    Reads ignore all records below ``begin``, which never decreases. They raise OffsetExpired for such an offset.
+    """
+
+    @property
+    def begin(self) -> int:
+        """The oldest offset that is kept."""
+
+    def base(self) -> Base | None:
+        """Return the base; None if the log begins at offset 0."""
+
+    def read(
+        self,
+        from_offset: int,
+        *,
+        max_bytes: int,
+        until_offset: int = MAX_INT64,
+        since_ms: int = 0,
+        until_ms: int = MAX_INT64,
+    ) -> list[Batch]:
+        """Read batches in order, beginning with the one that contains ``from_offset``.
+
+        Returns the batches with since_ms <= time_ms < until_ms that begin below ``until_offset`` and within
+        ``max_bytes`` of bodies, at least one if there is any. Returns [] at the end of the log.
+        """
+
+    def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
+        """Return the offsets of those ids that are in the log."""
+
+    def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
+        """Return the greatest id from ``start`` up to ``stop`` among the first ``size`` records, and its offset."""
+
+    def time_range(self) -> range:
+        """Return the times from that of the oldest record to that of the newest, in ms since 1970."""
+
+    def count_by_time(self, buckets: range, *, from_ms: int, size: int, max_batches: int) -> tuple[dict[int, int], int]:
+        """Count the first ``size`` records by their time, from ``from_ms`` on. ``buckets`` has the time at which each
+        begins.
+
+        Return the counts by the bucket's index, and the time up to which they are counted: after about ``max_batches``,
+        that is before ``buckets.stop``.
+        """
+
+    def root_at(self, size: int) -> bytes:
+        """Return the root of the tree over the first ``size`` records, which must be on disk."""
+
+    def with_tree(self, size: int, use: Callable[[Hashes], T]) -> T:
+        """Return ``use(hashes)`` for the stored tree. It has the roots and proofs from ``size`` on."""
+
+
+class Store(Readable, Protocol):
     """A node's log on its disk.
 
     1. Every writing call is one transaction. It is on disk when the call returns; if the call raises, nothing changed.
-    2. Offsets have no gaps, and ids are unique.
+    2. Offsets have no gaps. An id is repeated only after a retain record whose begin is above its former record.
     3. ``commit_size`` and ``promised_epoch`` never decrease, and ``commit_size <= size``.
     """
 
     def load(self) -> StoreState: ...
+
+    def drop(self, base: Base) -> None:
+        """Make the log begin at this base, unless it begins there or later. :meth:`sweep` then frees the space.
+
+        Raises InvariantError if the batch at that begin is not committed.
+        """
+
+    def install(self, base: Base, first: Append) -> None:
+        """Replace the log by a base and its first batch, which is committed.
+
+        Raises InvariantError unless the log ends at or below that begin.
+        """
+
+    def sweep(self) -> bool:
+        """Delete some dropped records, in about 10 ms. Return whether more are left."""
+
+    def sweep_ids(self, after: str) -> str | None:
+        """Delete the dropped ones among some ids that follow ``after``. Return the next ``after``; None at the end."""
 
     def append(self, appends: Sequence[Append], *, commit_size: int) -> None:
         """Append batches in order, and raise the commit size to ``commit_size`` if that is higher.
@@ -37,6 +108,10 @@ class Store(Protocol):
         Raises DuplicateIdError if an id is in the log already, or twice in ``appends``; DiskFullError; DiskFailedError;
         InvariantError if the first batch does not begin at the end of the log.
         """
+
+    @property
+    def reusable_bytes(self) -> int:
+        """The free space within the store's file, which appends use first."""
 
     def check_disk_space(self) -> None:
         """Raise DiskFullError if the disk has too little free space to append records."""
@@ -63,46 +138,8 @@ class Store(Protocol):
         if it is below the commit size.
         """
 
-    def read(
-        self,
-        from_offset: int,
-        *,
-        max_bytes: int,
-        until_offset: int = MAX_INT64,
-        since_ms: int = 0,
-        until_ms: int = MAX_INT64,
-    ) -> list[Batch]:
-        """Read batches in order, beginning with the one that contains ``from_offset``.
-
-        Returns the batches with since_ms <= time_ms < until_ms that begin below ``until_offset`` and within
-        ``max_bytes`` of bodies, at least one if there is any. Returns [] at the end of the log.
-        """
-
     def next_intact(self, offset: int) -> int:
         """Return the offset of the first undamaged batch after ``offset``; the log's size if there is none."""
-
-    def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
-        """Return the offsets of those ids that are in the log."""
-
-    def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
-        """Return the greatest id from ``start`` up to ``stop`` among the first ``size`` records, and its offset."""
-
-    def time_range(self) -> range:
-        """Return the times from that of the oldest record to that of the newest, in ms since 1970."""
-
-    def count_by_time(self, buckets: range, *, from_ms: int, size: int, max_batches: int) -> tuple[dict[int, int], int]:
-        """Count the first ``size`` records by their time, from ``from_ms`` on. ``buckets`` has the time at which each
-        begins.
-
-        Return the counts by the bucket's index, and the time up to which they are counted: after about ``max_batches``,
-        that is before ``buckets.stop``.
-        """
-
-    def root_at(self, size: int) -> bytes:
-        """Return the root of the tree over the first ``size`` records, which must be on disk."""
-
-    def with_tree(self, size: int, use: Callable[[Hashes], T]) -> T:
-        """Return ``use(hashes)``, for the tree over the first ``size`` records, which must be on disk."""
 
     def close(self) -> None: ...
 
@@ -178,6 +215,17 @@ def check_promise(epoch: int, master: str, *, promised_epoch: int, promised_to: 
         epoch > promised_epoch or (epoch, master) == (promised_epoch, promised_to),
         f"epoch {epoch} is promised to {master!r}, after epoch {promised_epoch} to {promised_to!r}",
     )
+
+
+def check_drop(base: Base, *, commit_size: int) -> None:
+    """Check that only committed records are dropped, and never all. Raises InvariantError."""
+    invariant(base.begin < commit_size, f"drop below {base.begin}: only {commit_size} records are committed")
+
+
+def check_install(base: Base, first: Append, *, size: int) -> int:
+    """Check that a base replaces no record from its begin on, and return the new size. Raises InvariantError."""
+    invariant(size <= base.begin, f"a base for offset {base.begin} cannot replace a log of {size} records")
+    return check_appends([first], size=base.begin, commit_size=0)
 
 
 def check_truncate(size: int, *, log_size: int, commit_size: int) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from replicad.errors import DamagedError
+from replicad.log.base import Base
 from replicad.log.tree import (
     HASH_BYTES,
     TILE_WIDTH,
@@ -27,6 +28,12 @@ def partial_tiles(size: int) -> Iterator[tuple[int, int, int]]:
     """Return (level, index, number of hashes) of the last tile on each level, lowest first; it has 0 to 255 hashes."""
     for level in range(tile_levels(size)):
         yield level, edge_start(size, level) // TILE_WIDTH, edge_length(size, level)
+
+
+def dropped_hashes(base: Base | None, start: int, stop: int) -> list[bytes]:
+    """Return the leaf hashes of the dropped ones among these records, which are in the tile of the begin or later."""
+    places = (offset % TILE_WIDTH * HASH_BYTES for offset in range(start, min(stop, base.begin if base else 0)))
+    return [base.edge[0][at : at + HASH_BYTES] for at in places] if base else []
 
 
 def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tree:

@@ -1,8 +1,8 @@
 """Verify a log offline, with only the public keys.
 
-The log is undamaged if every batch passes the checks of a worker, from the first one on, and if the indexes and tiles
-match it exactly. Only checkpoints prove it (:mod:`replicad.storage.evidence`). Nothing in the data directory is
-trusted, and nothing is changed.
+The log is undamaged if every batch passes the checks of a worker, from the first kept one on, and if the indexes and
+tiles match it exactly. A log that begins after offset 0 must have the retain record that allows it. Only checkpoints
+prove it (:mod:`replicad.storage.evidence`). Nothing in the data directory is trusted, and nothing is changed.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from replicad.errors import (
     StorageError,
     VerificationError,
 )
+from replicad.log.base import Base, begin_of, parse_retain, retain_id, tree_of
 from replicad.log.batch import Batch, Tile
 from replicad.log.body import decode_records
 from replicad.log.check import check_batch, check_records
@@ -35,8 +36,17 @@ from replicad.storage.derived import find_entry_damage, find_tile_damage
 from replicad.storage.errors import opening, translated
 from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, Evidence, Proof
 from replicad.storage.lock import DirectoryLock
-from replicad.storage.reader import StoredState, has_valid_ranges, stored_batches, stored_state, tree_hashes
+from replicad.storage.reader import (
+    StoredState,
+    has_valid_ranges,
+    id_bound,
+    stored_base,
+    stored_batches,
+    stored_state,
+    tree_hashes,
+)
 from replicad.storage.store import Corruption
+from replicad.storage.tiles import partial_tiles
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +86,7 @@ class Report:
     fault: Violation | None
     signers: tuple[Signing, ...] = ()
     proof: Proof = NO_PROOF
+    begin: int = 0  # the records below it were dropped; ``records`` includes them
 
     @property
     def ok(self) -> bool:
@@ -177,6 +188,9 @@ class _Verification:
         self._connection = connection
         self._check = partial(check_batch, cluster=cluster, keyring=keyring)
         self.tree = Tree()
+        self._base: Base | None = None
+        self._begin = self._ids_from = 0
+        self._retain_offset: int | None = None  # of the record that allows the begin
         self._last_tiles: dict[int, Tile] = {}  # of each level
         self._batches = self._epochs = self._last_epoch = 0
         self._signers: list[Signing] = []
@@ -191,11 +205,14 @@ class _Verification:
             raise _ViolationError(None, f"meta has the rows {sorted(self._meta)}, not {sorted(schema.META_KEYS)}")
         self._connection.execute("BEGIN")  # all statements see the same state of the log
         try:
-            self._state = stored_state(self._connection)
+            self._state, self._base = stored_state(self._connection), stored_base(self._connection)
         except DamagedError as exc:
             raise _ViolationError(None, str(exc)) from exc
+        self.tree, self._begin, self._ids_from = tree_of(self._base), begin_of(self._base), id_bound(self._connection)
+        if self._base:
+            self._last_tiles = {tile.level: tile for tile in self._base.tiles()}
         try:
-            for batch, intact in stored_batches(self._connection, 0):
+            for batch, intact in stored_batches(self._connection, self._begin):
                 self._check_batch(batch)
                 if not intact:
                     raise _ViolationError(batch.first_offset, f"the batch at {batch.first_offset} has a wrong checksum")
@@ -209,7 +226,12 @@ class _Verification:
     def prove(self, evidence: Evidence) -> None:
         """Compare the verified log with checkpoints. Raises VerificationError."""
         root = partial(root_at, tree_hashes(self._connection, self.tree.size))
-        self._proof = evidence.prove(self._meta.get(schema.CHECKPOINT_KEY), size=self.tree.size, root_at=root)
+        self._proof = evidence.prove(
+            self._meta.get(schema.CHECKPOINT_KEY), sizes=range(self._begin, self.tree.size + 1), root_at=root
+        )
+        if self._proof.cosigned and self._proof.size <= (self._retain_offset or -1):  # any one key can append it
+            text = f"it begins at offset {self._begin}, and no checkpoint proves the retain record that allows this"
+            raise VerificationError("begin", f"{text}: its older records were cut off, or you need a newer checkpoint")
 
     def report(self, violation: Violation | None) -> Report:
         return Report(
@@ -224,6 +246,7 @@ class _Verification:
             fault=violation,
             signers=tuple(self._signers),
             proof=self._proof,
+            begin=self._begin,
         )
 
     def _check_batch(self, batch: Batch) -> None:
@@ -234,7 +257,11 @@ class _Verification:
         except PeerError as exc:
             unknown_key = exc.reason in ("signer", "signature")
             raise _ViolationError(self._locate(batch), f"{exc.reason}: {exc}", unknown_key=unknown_key) from exc
-        _raise(find_entry_damage(self._connection, append))
+        _raise(find_entry_damage(self._connection, append, ids_from=self._ids_from))
+        if self._base and (own := retain_id(self._begin)) in append.ids:
+            index = append.ids.index(own)
+            if _is_record_of(self._base, decode_records(batch.body).payloads[index]):
+                self._retain_offset = batch.first_offset + index
         self._last_tiles |= {tile.level: tile for tile in append.tiles}
         self.tree = tree
         self._batches += 1
@@ -267,24 +294,32 @@ class _Verification:
         """Check the last tile of each level, which may be partial, and that there are no surplus tiles."""
         for tile in self._last_tiles.values():
             _raise(find_tile_damage(self._connection, tile))
-        expected = sum(tile.index + 1 for tile in self._last_tiles.values())
+        dropped = {level: index for level, index, _ in partial_tiles(self._begin)}  # the sweep may not have ended
+        expected = sum(tile.index + 1 - dropped.get(tile.level, 0) for tile in self._last_tiles.values())
         (tiles,) = self._connection.execute("SELECT count(*) FROM tiles").fetchone()
+        query = 'SELECT count(*) FROM tiles WHERE level = ? AND "index" >= 0 AND "index" < ?'
+        tiles -= sum(self._connection.execute(query, place).fetchone()[0] for place in dropped.items())
         if tiles != expected:
             raise _ViolationError(self.tree.size, f"there are {tiles} tiles, but the log has {expected}")
 
     def _check_surplus_ids(self, last: int) -> None:
         """Check that the index has no ids up to offset ``last`` other than those of the verified records."""
-        query, size = 'SELECT count(*) FROM ids WHERE "offset" <= ?', self.tree.size
-        if self._connection.execute(query, (last,)).fetchone()[0] == size:
+        place = {"last": last, "first": self._ids_from, "size": self.tree.size}
+        rows = 'FROM ids WHERE "offset" <= :last AND "offset" NOT BETWEEN 0 AND :first - 1'
+        (count,) = self._connection.execute(f"SELECT count(*) {rows}", place).fetchone()
+        if count == max(0, self.tree.size - self._ids_from):
             return
-        query = """SELECT "offset" FROM ids WHERE "offset" <= ?
-GROUP BY "offset" HAVING "offset" < 0 OR "offset" >= ? OR count(*) > 1 LIMIT 1"""
-        (offset,) = self._connection.execute(query, (last, size)).fetchone() or (None,)
+        surplus = 'GROUP BY "offset" HAVING "offset" < 0 OR "offset" >= :size OR count(*) > 1'
+        (offset,) = self._connection.execute(f'SELECT "offset" {rows} {surplus} LIMIT 1', place).fetchone() or (None,)
         raise _ViolationError(offset, f"the index of ids has an id at offset {offset} that no record has")
 
     def _check_end(self) -> None:
         size, state = self.tree.size, self._state
-        (rows,) = self._connection.execute("SELECT count(*) FROM batches").fetchone()
+        if self._base and self._retain_offset is None:
+            why = "its older records were cut off, or the node has not caught up since it got its base"
+            raise _ViolationError(None, f"it begins at offset {self._begin}, but has no retain record for that: {why}")
+        query = "SELECT count(*) FROM batches WHERE first_offset NOT BETWEEN 0 AND ? - 1"
+        (rows,) = self._connection.execute(query, (self._begin,)).fetchone()
         if rows != self._batches:
             raise _ViolationError(None, f"there are {rows} batches, but the log consists of {self._batches}")
         if not 0 <= state.commit_size <= size:
@@ -297,6 +332,13 @@ GROUP BY "offset" HAVING "offset" < 0 OR "offset" >= ? OR count(*) > 1 LIMIT 1""
         damage = self._connection.execute("PRAGMA integrity_check(1)").fetchone()[0]
         if damage != "ok":
             raise _ViolationError(None, f"the database file is damaged: {damage}")
+
+
+def _is_record_of(base: Base, payload: bytes) -> bool:
+    try:
+        return parse_retain(payload) == base.retain
+    except ValueError:
+        return False
 
 
 def _raise(mismatch: Corruption | None) -> None:

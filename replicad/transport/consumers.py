@@ -13,11 +13,21 @@ from functools import partial
 
 from replicad.config.principals import Role
 from replicad.core.master import Master
-from replicad.errors import BadRequest, Forbidden, IdConflict, NotFound, NotMaster, Unavailable, WriteConcernTimeout
+from replicad.errors import (
+    BadRequest,
+    Forbidden,
+    IdConflict,
+    NotFound,
+    NotMaster,
+    OffsetExpired,
+    Unavailable,
+    WriteConcernTimeout,
+)
 from replicad.log.parsing import parse_request
 from replicad.log.position import ADD, CHANGE, COMMIT, REMOVE, RESET, Position
 from replicad.node.runtime import Runtime, origin_at
 from replicad.storage.positions import MAX_CONSUMERS, Positions
+from replicad.storage.retention import last_retain
 from replicad.transport.access import Access
 from replicad.transport.forwarding import RETRY_S, Forwarder
 from replicad.transport.gate import UnaryMethod
@@ -58,7 +68,7 @@ class ConsumerMethods:
         """Update ``latest`` until cancelled."""
         runtime = self._runtime
         while True:
-            with suppress(Unavailable):  # the damage is reported
+            with suppress(Unavailable, OffsetExpired):  # the damage is reported
                 has_any = partial(self._positions.has_any, runtime.machine.log.commit_size)
                 if isinstance(runtime.machine, Master) and await runtime.read(has_any):
                     await self._all(await runtime.visible_size("committed"))  # which can need a write
@@ -174,18 +184,21 @@ class ConsumerMethods:
         return owner
 
     async def _position_of(self, place: pb.Place, size: int, author: str) -> int:
+        store = self._runtime.store
+        retain = await self._runtime.read(partial(last_retain, store, size=size), author)  # other nodes may have obeyed
+        start = max(store.begin, retain.begin if retain else 0)
         if place.HasField("time"):
             if ms_rounded_up(place.time) > _now_ms() + FUTURE_MS:
                 raise BadRequest("the time is in the future; to skip all records, give the position end")
-            read = partial(
-                self._runtime.store.read, 0, max_bytes=1, until_offset=size, since_ms=ms_rounded_up(place.time)
-            )
+            read = partial(store.read, start, max_bytes=1, until_offset=size, since_ms=ms_rounded_up(place.time))
             return next((batch.first_offset for batch in await self._runtime.read(read, author)), size)
         if not (place.start or place.end or place.HasField("offset")):
             raise BadRequest("the request has no position; give start, end, an offset or a time")
         if place.offset > size:
             raise BadRequest(f"offset {place.offset} is beyond the log, which has {size} records; give at most that")
-        return size if place.end else place.offset
+        position = size if place.end else start if place.start else place.offset
+        self._reading.check_kept(position)
+        return position
 
     async def _all(self, size: int, principal: str = "") -> Sequence[pb.Consumer]:
         origin = self._origin

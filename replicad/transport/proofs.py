@@ -18,7 +18,6 @@ from replicad.log.checkpoint import Checkpoint
 from replicad.log.parsing import parse_request
 from replicad.log.receipt import RecordProof
 from replicad.log.tree import Hashes, consistency_proof, inclusion_proof, is_consistent, is_included, root_at
-from replicad.net.quota import Quota
 from replicad.node.runtime import Runtime, origin_at
 from replicad.security.keyring import policy_of
 from replicad.storage.store import Store
@@ -28,6 +27,7 @@ from replicad.transport.cosigning import Checkpoints
 from replicad.transport.forwarding import RETRY_S, Forwarder
 from replicad.transport.gate import Context
 from replicad.transport.public import PUBLIC
+from replicad.transport.reading import ReadMethods
 from replicad.transport.status import StatusMethods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import set_record
@@ -48,17 +48,17 @@ class ProofMethods:
         *,
         access: Access,
         status: StatusMethods,
-        quota: Quota,
+        reading: ReadMethods,
         forwarder: Forwarder,
     ) -> None:
         self._runtime, self._live, self._checkpoints = runtime, live, checkpoints
-        self._access, self._status, self._quota, self._forwarder = access, status, quota, forwarder
+        self._access, self._status, self._reading, self._forwarder = access, status, reading, forwarder
 
     async def receipt(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
         """Handle Receipt as a stream of one response, which counts for the caller's quota until it is sent."""
         del context
         query = parse_request(pb.ReceiptRequest, request)
-        with closing(self._quota.share(author)) as share:
+        with closing(self._reading.quota.share(author)) as share:
             try:
                 offset, checkpoint = await self._cosigned_offset(query, author)
             except NotMaster as refusal:
@@ -82,6 +82,7 @@ class ProofMethods:
             await runtime.confirm_master(deadline - asyncio.get_running_loop().time())
             if offset >= master.log.tip:
                 raise NotFound(f"offset {offset} is not in the log")
+        self._reading.check_kept(offset)
         await runtime.wait_for_size("committed", offset + 1, deadline - asyncio.get_running_loop().time())
         if master.log.commit_size <= offset:
             raise Unavailable(f"offset {offset} is not committed yet; try again", retry_after_s=RETRY_S)
@@ -117,6 +118,7 @@ class ProofMethods:
         )
         proof: list[bytes] = []
         if 0 < query.old_size < checkpoint.size:
+            self._reading.check_kept(query.old_size)
             proof = await runtime.read(lambda: _prove_growth(runtime.store, query.old_size, checkpoint), author)
         return pb.CheckpointResponse(checkpoint=checkpoint.note, consistency_proof=proof).SerializeToString()
 
@@ -159,7 +161,7 @@ def _prove_record(store: Store, offset: int, checkpoint: Checkpoint) -> tuple[Re
         raise DamagedError(f"no batch holds offset {offset}", offset=offset)
     index, size = offset - batches[0].first_offset, checkpoint.size
     one = decode_records(batches[0].body).cut(index, index + 1)
-    hashes = store.with_tree(size, lambda tree: inclusion_proof(tree, offset, size))
+    hashes = store.with_tree(offset, lambda tree: inclusion_proof(tree, offset, size))
     if not is_included(one.leaves[0], hashes, index=offset, size=size, root=checkpoint.root):
         raise TreeDamagedError(f"the stored tree gives a wrong proof for offset {offset} at size {size}")
     [record] = stored_records(encode_records(one), size)(slice(1))
@@ -176,4 +178,4 @@ def _prove_growth(store: Store, old_size: int, checkpoint: Checkpoint) -> list[b
             raise TreeDamagedError(f"the stored tree gives a wrong proof from size {old_size} to size {size}")
         return proof
 
-    return store.with_tree(size, prove)
+    return store.with_tree(old_size, prove)  # which fails if that size was dropped meanwhile

@@ -105,8 +105,9 @@ class PublicMethods:
                 response = await self._forwarder.unary(f"{PUBLIC}/List", request, author, refusal)
                 share.give(READ_BYTES - len(response))
             else:
-                page, stop = pb.ListResponse(size=size), min(size, query.before_offset)
-                offsets = range(query.from_offset, max(stop, query.from_offset))
+                page, stop = pb.ListResponse(size=size, begin=self._runtime.store.begin), min(size, query.before_offset)
+                self._reading.check_kept(first := page.begin if query.from_offset is None else query.from_offset)
+                offsets = range(first, max(stop, first))
                 left = await self._searching.fill(page, query, offsets[::-1] if query.newest_first else offsets, share)
                 page.next_offset = left.start + query.newest_first
                 page.has_more, page.stale = bool(left), self._reading.is_stale(query.level)
@@ -117,9 +118,9 @@ class PublicMethods:
         """Handle Tail."""
         del context
         query, runtime = public.decode_tail(request), self._runtime
-        offset = query.from_offset
+        offset = runtime.store.begin if query.from_offset is None else query.from_offset
         while True:
-            page = pb.TailResponse()
+            page = pb.TailResponse(begin=runtime.store.begin)
             with closing(self._reading.quota.share(author)) as share:
                 offsets = range(offset, max(offset, await runtime.visible_size(query.level)))
                 page.next_offset = (await self._searching.fill(page, query, offsets, share)).start

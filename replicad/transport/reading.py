@@ -11,7 +11,8 @@ from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.core.settings import READ_BYTES
 from replicad.core.worker import Worker
-from replicad.errors import BadRequest, DamagedError, StorageError, Unavailable
+from replicad.errors import BadRequest, DamagedError, OffsetExpired, StorageError, Unavailable
+from replicad.log.base import check_kept
 from replicad.log.batch import Batch
 from replicad.log.body import decode_records, encode_records
 from replicad.log.limits import LEVELS, MAX_INT64
@@ -102,7 +103,7 @@ class ReadMethods:
     async def _tail(self, request: bytes, share: Share) -> AsyncGenerator[bytes, None]:
         query = parse_request(pb.TailRequest, request)
         level = await self._level(query.level, LEVELS[:2])
-        offset = query.from_offset
+        self.check_kept(offset := query.from_offset)
         yield self._response(level, await self._runtime.visible_size("committed"), [])
         while True:
             if not await self._runtime.wait_for_size(level, offset + 1, TAIL_HEARTBEAT_S):
@@ -144,6 +145,21 @@ class ReadMethods:
 
     def _response(self, level: str, commit_size: int, bodies: list[bytes]) -> bytes:
         return encode_list_response(commit_size, bodies, stale=self.is_stale(level))
+
+    def check_kept(self, offset: int) -> None:
+        """Raise OffsetExpired if this node has dropped the record."""
+        try:
+            check_kept(offset, self._runtime.store.begin)
+        except OffsetExpired as exc:
+            raise self._expired(exc) from None
+
+    def _expired(self, error: OffsetExpired) -> OffsetExpired:
+        """Return the error with the consumers that have the dropped records, such as the archive."""
+        names = self._live.config.retention.wait_for if self._live.config.retention else ()
+        where = (
+            f"; older records may have gone to the consumer{'s' * (len(names) > 1)} {', '.join(names)}" if names else ""
+        )
+        return OffsetExpired(error.message + where, offset=error.offset)
 
     def is_stale(self, level: str) -> bool:
         """Return whether other nodes may have more records. Raises Unavailable if they have another history."""
@@ -204,6 +220,8 @@ class ReadMethods:
                 batches = await self._runtime.disk.read(read_store, share.principal)
             except DamagedError as exc:
                 raise await self._damaged(offset, exc) from exc
+            except OffsetExpired as exc:
+                raise self._expired(exc) from None
             share.give(max_bytes - _size_bytes(batches))
             return batches
 

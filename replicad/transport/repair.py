@@ -1,4 +1,4 @@
-"""Repair over the network: Batches returns committed batches to a node that lost them, End returns the log's size.
+"""Repair over the network: Batches and Base return the log to a node that lost it, and End returns its size.
 
 The node that asks verifies each batch.
 """
@@ -13,7 +13,7 @@ from grpc import aio
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
-from replicad.core.messages import Supply
+from replicad.core.messages import InstallBase, Supply
 from replicad.core.settings import READ_BYTES
 from replicad.errors import BadRequest, PeerError, ReplicadError, Unavailable
 from replicad.log.batch import Batch
@@ -21,16 +21,20 @@ from replicad.log.checkpoint import Checkpoint, parse_checkpoint
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer, parse_request
 from replicad.net.calls import next_message
+from replicad.node.reads import read_base
 from replicad.node.runtime import Runtime
 from replicad.transport.gate import Context
 from replicad.transport.peers import connected, token_metadata
 from replicad.transport.reading import confirm_master
 from replicad.transport.tls import NodeTls
 from replicad.wire.errors import error_of_call
-from replicad.wire.frames import decode_worker_frame, encode_worker_frame
+from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame
+from replicad.wire.v1 import log_pb2
 from replicad.wire.v1 import replication_pb2 as pb
 
 BATCHES = "/replicad.wire.v1.Replication/Batches"
+BASE = "/replicad.wire.v1.Replication/Base"
+STATUS = "/replicad.wire.v1.Replication/Status"
 END = "/replicad.wire.v1.Replication/End"
 CHECKPOINT = "/replicad.wire.v1.Replication/Checkpoint"
 MAX_FETCH_BYTES = 256 << 20  # held in memory until it is verified
@@ -39,7 +43,7 @@ END_WAIT_S = 4.0  # for each of the two waits of End; together less than PEER_TI
 
 
 class RepairMethods:
-    """Handles Batches and End."""
+    """Handles Batches, Base and End."""
 
     def __init__(self, runtime: Runtime, live: LiveConfig) -> None:
         self._runtime, self._live = runtime, live
@@ -54,6 +58,14 @@ class RepairMethods:
         while offset < end and (batches := await self._read(offset, end)):
             yield encode_worker_frame(Supply(batches, end))
             offset = batches[-1].end
+
+    async def base(self, request: bytes, author: str) -> bytes:
+        """Handle Base."""
+        del author
+        self._check_log(parse_request(pb.EndRequest, request))
+        if not (store := self._runtime.store).begin:
+            raise BadRequest("the log of this node begins at offset 0")
+        return encode_master_frame(await self._runtime.read(lambda: read_base(store)))
 
     async def end(self, request: bytes, author: str) -> bytes:
         """Handle End."""
@@ -81,7 +93,7 @@ class RepairMethods:
 
 
 class RepairClient:
-    """Calls Batches, End and Checkpoint with a node's credentials, over a new connection for each call.
+    """Calls other nodes with a node's credentials, over a new connection for each call.
 
     With ``log_id``, a node with another log refuses the call.
     """
@@ -117,11 +129,24 @@ class RepairClient:
         is invalid.
         """
         request = pb.EndRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
-        async with calling(self._config, name, self._tls) as channel:
-            ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(END)
-            async with asyncio.timeout(PEER_TIMEOUT_S):
-                data = await ask(request, metadata=token_metadata(self._config))
-        return parse_peer(pb.EndResponse, data).size
+        return parse_peer(pb.EndResponse, await self._ask(name, END, request)).size
+
+    async def base(self, name: str, log_id: int) -> InstallBase:
+        """Return the base of node ``name`` with its first batch, without verifying them. Raises as :meth:`end` does."""
+        request = pb.EndRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
+        if not isinstance(frame := decode_master_frame(await self._ask(name, BASE, request)), InstallBase):
+            raise PeerError("malformed", "its response has no base")
+        return frame
+
+    async def expired_size(self, name: str, log_id: int) -> int:
+        """Return the size below which node ``name`` allows to drop records. Raises as :meth:`end` does."""
+        status = parse_peer(log_pb2.StatusResponse, await self._ask(name, STATUS, b""))
+        return status.expired_size if (status.node, status.log_id) == (name, f"{log_id:016x}") else 0
+
+    async def _ask(self, name: str, method: str, request: bytes) -> bytes:
+        async with calling(self._config, name, self._tls) as channel, asyncio.timeout(PEER_TIMEOUT_S):
+            call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(method)
+            return await call(request, metadata=token_metadata(self._config))
 
     async def checkpoint(self) -> Checkpoint:
         """Return the newest checkpoint, without verifying it. Asks all voters, of which the master answers.
@@ -130,9 +155,7 @@ class RepairClient:
         """
 
         async def ask(name: str) -> Checkpoint:
-            async with calling(self._config, name, self._tls) as channel, asyncio.timeout(PEER_TIMEOUT_S):
-                call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(CHECKPOINT)
-                data = await call(b"", metadata=token_metadata(self._config))
+            data = await self._ask(name, CHECKPOINT, b"")
             return parse_checkpoint(parse_peer(pb.CheckpointResponse, data).checkpoint)
 
         calls, faults = [asyncio.create_task(ask(node.name)) for node in self._config.nodes if node.voter], list[str]()

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 
-from replicad.errors import BadRequest, Unavailable
+from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.log.batch import Batch
 from replicad.log.parsing import parse_request
 from replicad.log.words import words_in
@@ -55,7 +55,7 @@ class Searching:
             search.work += STEP_WORK
             if search.candidates:
                 await self._read(search, share, commit_size)
-            elif match.id:
+            elif match.id and not query.scan:
                 found = await runtime.read(partial(runtime.store.find_ids, [match.id]), share.principal)
                 ranges = [range(at, at + offsets.step, offsets.step) for at in found.values() if at in offsets]
                 search.candidates, search.rest = deque(ranges), range(offsets.stop, offsets.stop, offsets.step)
@@ -66,6 +66,8 @@ class Searching:
                     partial(self._index.find, wanted, search.rest), share.principal
                 )
                 search.candidates = deque(ranges)
+        if done := offsets[: abs(search.left.start - offsets.start)]:  # the indexes ignore what was dropped meanwhile
+            self._reading.check_kept(min(done[0], done[-1]))
         share.give(-page.ByteSize())
         return search.left
 
@@ -94,7 +96,7 @@ class Searching:
     async def _read_backwards(self, share: Share, offsets: range) -> list[Batch]:
         """Return batches newest first, from the one with the first of these offsets."""
         stop = offsets.start + 1
-        with suppress(Unavailable):  # damage among older records must not hide this one
+        with suppress(Unavailable, OffsetExpired):  # older records that are damaged or dropped must not hide this one
             batches = await self._reading.read(share, offsets[:BACK_RECORDS][-1], stop, None, None)
             if batches and batches[-1].end >= stop:
                 return batches[::-1]

@@ -151,7 +151,7 @@ class Server:
             self.checkpoints,
             access=self._gate.access,
             status=status,
-            quota=reading.quota,
+            reading=reading,
             forwarder=self._forwarder,
         )
         methods = {
@@ -177,6 +177,7 @@ class Server:
             f"{REPLICATION}/Replicate": self._both_streams(acceptor.replicate),
             f"{REPLICATION}/Status": self._unary(status.status),
             f"{REPLICATION}/Batches": self._server_stream(self._repair.batches),
+            f"{REPLICATION}/Base": self._unary(self._repair.base),
             f"{REPLICATION}/End": self._unary(self._repair.end),
             f"{REPLICATION}/Audit": self._server_stream(self.auditing.audit),
             f"{REPLICATION}/Cosign": self._unary(self._cosigner.handle),

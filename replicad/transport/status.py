@@ -17,7 +17,8 @@ from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DamagedError, NotFound, Unavailable
 from replicad.log.parsing import parse_request
 from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
-from replicad.node.runtime import Runtime, origin_at, read_contents, role_of
+from replicad.node.reads import read_contents
+from replicad.node.runtime import Runtime, origin_at, role_of
 from replicad.security.keyring import keys_of
 from replicad.transport.addresses import address_for_caller, address_of
 from replicad.transport.health import why_no_posts
@@ -38,6 +39,11 @@ class NodeState(NamedTuple):
     certificate_expires_ms: int = 0
     indexed: int = 0  # records in the search index
     consumers: Sequence[Consumer] = ()  # only on the master
+    keep_ms: int = 0  # this and the rest: RetentionState
+    wait_for: Sequence[str] = ()
+    expired_size: int = 0
+    overdue: int = 0
+    retention_waits: str = ""
 
 
 class StatusMethods:
@@ -92,6 +98,7 @@ class StatusMethods:
             time_ms=int(time.time() * 1000),
             problems=[pb.Problem(**problem._asdict()) for problem in runtime.problems],
             origin=origin_at(machine),
+            begin=runtime.store.begin,
             **self._node_state()._asdict(),
         )
         if isinstance(machine, Master):
@@ -143,7 +150,8 @@ class StatusMethods:
             machine = runtime.machine
             offset = await self._offset(message_id, principal)  # this node may be a master with a longer log by now
         if offset is None:
-            raise NotFound(f"id {message_id!r} is not in the log")
+            kept = f" from offset {begin} on; older records were dropped" if (begin := runtime.store.begin) else ""
+            raise NotFound(f"id {message_id!r} is not in the log{kept}", offset=begin or None)
         # Before the leaf is read: until then the record may be replaced.
         committed = await runtime.visible_size("committed") > offset
         leaf = await self._leaf(message_id, offset, principal)

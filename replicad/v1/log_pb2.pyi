@@ -204,18 +204,20 @@ class ListRequest(_message.Message):
     def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., filter: _Optional[_Union[Filter, _Mapping]] = ..., min_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., newest_first: bool = ..., scan: bool = ...) -> None: ...
 
 class ListResponse(_message.Message):
-    __slots__ = ["has_more", "next_offset", "records", "size", "stale"]
+    __slots__ = ["begin", "has_more", "next_offset", "records", "size", "stale"]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
+    begin: int
     has_more: bool
     next_offset: int
     records: _containers.RepeatedCompositeFieldContainer[Record]
     size: int
     stale: bool
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: bool = ..., stale: bool = ..., size: _Optional[int] = ...) -> None: ...
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., has_more: bool = ..., stale: bool = ..., size: _Optional[int] = ..., begin: _Optional[int] = ...) -> None: ...
 
 class Message(_message.Message):
     __slots__ = ["headers", "id", "payload"]
@@ -437,7 +439,8 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ["cluster", "commit_size", "detail", "master", "node", "nodes", "origin", "role", "size", "version"]
+    __slots__ = ["begin", "cluster", "commit_size", "detail", "master", "node", "nodes", "origin", "role", "size", "version"]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
@@ -448,6 +451,7 @@ class StatusResponse(_message.Message):
     ROLE_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
+    begin: int
     cluster: str
     commit_size: int
     detail: str
@@ -458,7 +462,7 @@ class StatusResponse(_message.Message):
     role: Role
     size: int
     version: str
-    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., detail: _Optional[str] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., master: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., origin: _Optional[str] = ...) -> None: ...
+    def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., detail: _Optional[str] = ..., size: _Optional[int] = ..., commit_size: _Optional[int] = ..., master: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., origin: _Optional[str] = ..., begin: _Optional[int] = ...) -> None: ...
 
 class TailRequest(_message.Message):
     __slots__ = ["filter", "from_offset", "level"]
@@ -471,14 +475,16 @@ class TailRequest(_message.Message):
     def __init__(self, from_offset: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., filter: _Optional[_Union[Filter, _Mapping]] = ...) -> None: ...
 
 class TailResponse(_message.Message):
-    __slots__ = ["next_offset", "records", "stale"]
+    __slots__ = ["begin", "next_offset", "records", "stale"]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
+    begin: int
     next_offset: int
     records: _containers.RepeatedCompositeFieldContainer[Record]
     stale: bool
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., stale: bool = ...) -> None: ...
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., stale: bool = ..., begin: _Optional[int] = ...) -> None: ...
 
 class Level(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = []

@@ -16,6 +16,7 @@ from replicad.core.messages import (
     AppendBatch,
     Fetch,
     Heartbeat,
+    InstallBase,
     MasterFrame,
     Ping,
     Prepare,
@@ -31,6 +32,7 @@ from replicad.core.messages import (
     Truncated,
     WorkerFrame,
 )
+from replicad.log.base import Base, parse_retain
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import malformed, parse_peer
@@ -45,6 +47,7 @@ _MASTER_KINDS: dict[str, type[MasterFrame]] = {
     "prepare": Prepare,
     "root_query": RootQuery,
     "truncate": Truncate,
+    "install_base": InstallBase,
     "heartbeat": Heartbeat,
     "fetch": Fetch,
     "pre_vote": PreVote,
@@ -69,6 +72,10 @@ def encode_master_frame(frame: MasterFrame) -> bytes:
     """Encode a frame from a master as a MasterFrame message."""
     if isinstance(frame, AppendBatch):
         return _encode_append(frame)
+    if isinstance(frame, InstallBase):
+        base = pb.Base(retain=frame.base.retain.encode(), edge=frame.base.edge)
+        install = pb.InstallBase(base=base, batch=_batch_message(frame.batch, frame.batch.body))
+        return pb.MasterFrame(install_base=install).SerializeToString()
     return pb.MasterFrame(**_kind_and_values(frame)).SerializeToString()
 
 
@@ -159,6 +166,14 @@ def _batches(messages: Iterable[pb.Batch]) -> tuple[Batch, ...]:
     return tuple(map(_batch, messages))
 
 
+def _base(message: pb.Base) -> Base:
+    try:
+        (base := Base(parse_retain(message.retain), tuple(message.edge))).tree()
+    except ValueError as exc:
+        raise malformed(f"the base is invalid: {exc}") from exc
+    return base
+
+
 def _int64(value: int) -> int:
     if value > MAX_INT64:
         raise malformed(f"{value} is larger than any size, offset, epoch or time can be")
@@ -180,9 +195,11 @@ def _root(value: bytes) -> bytes:
 #: The check of a field, by its name. It returns the value, and raises PeerError if the value is invalid.
 _CHECKS: dict[str, Callable[[Any], Any]] = {
     **dict.fromkeys(("epoch", "last_epoch", "promised_epoch", "log_id"), _int64),
-    **dict.fromkeys(("size", "commit_size", "from_offset", "max_bytes"), _int64),
+    **dict.fromkeys(("size", "commit_size", "from_offset", "max_bytes", "begin"), _int64),
     **dict.fromkeys(("links_down", "digests", "client_ports_closed"), _names),
     "root": _root,
     "batches": _batches,
+    "batch": _batch,
+    "base": _base,
 }
 _FIELDS = {kind: [(field.name, _CHECKS.get(field.name)) for field in fields(kind)] for kind in _KIND_OF}

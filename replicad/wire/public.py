@@ -20,7 +20,7 @@ from replicad.wire.posts import FRAME_HEADERS, Admit, FrameError, PostFrame, che
 from replicad.wire.records import Record
 from replicad.wire.v1 import log_pb2 as internal
 
-PAGE_BYTES = (4 << 20) - 32  # of records in a response: gRPC's default limit, less the other fields
+PAGE_BYTES = (4 << 20) - 48  # of records in a response: gRPC's default limit, less the other fields
 PAGE_RECORDS = 1000  # unless the request has a limit
 DEFAULT_BUCKETS, MAX_BUCKETS = 100, 1000  # of a histogram
 
@@ -70,7 +70,7 @@ def encode_post_stream(result: FrameResult) -> bytes:
 class Query:
     """A ListRequest or a TailRequest."""
 
-    from_offset: int
+    from_offset: int | None  # None: the begin of the log
     level: str
     limit: int
     min_size: int
@@ -100,7 +100,8 @@ def decode_tail(data: bytes) -> Query:
 def _query(request: pb.ListRequest | pb.TailRequest, *, limit: int, min_size: int) -> Query:
     if request.level not in _LEVELS:
         raise BadRequest(f"level: {request.level} is unknown; use a value of the enum Level")
-    return Query(request.from_offset, _LEVELS[request.level], limit, min_size, Filter.decode(request.filter))
+    from_offset = request.from_offset if request.HasField("from_offset") else None
+    return Query(from_offset, _LEVELS[request.level], limit, min_size, Filter.decode(request.filter))
 
 
 def fill_page(page: Page, records: Iterable[Record], query: Query, *, first_offset: int) -> int | None:
@@ -149,6 +150,7 @@ def encode_status(status: internal.StatusResponse) -> bytes:
         commit_size=status.commit_size,
         master=status.master,
         origin=status.origin,
+        begin=status.begin,
         nodes=[
             pb.Node(name=node.name, address=node.address, role=_ROLES[node.role], voter=not node.no_vote)
             for node in status.nodes

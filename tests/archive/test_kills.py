@@ -22,8 +22,8 @@ from replicad.dev import DevCluster
 from replicad.security import signing_key
 from tests.archive.minio import TARGET, Minio
 from tests.support.archives import archive_program, client_of, offsets_in
+from tests.support.clocks import with_clock
 from tests.support.nodes import PATIENT, running_cluster, verified
-from tests.support.tuned_node import NODE_PROGRAM
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 KILLS = 50
@@ -33,13 +33,6 @@ DYING = (
     "commit = c.Client.commit_consumer;"
     "c.Client.commit_consumer = lambda *a, **k: os._exit(9) if k.get('note') else commit(*a, **k); sys.exit(main())"
 )
-
-
-def with_clock(file: Path) -> list[str]:
-    """Return the program of a node whose wall clock has the offset in this file."""
-    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
-    faked = ["env", f"LD_PRELOAD={library}", f"FAKETIME_TIMESTAMP_FILE={file}", "FAKETIME_CACHE_DURATION=1"]
-    return [*faked, "FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_FORCE_MONOTONIC_FIX=0", *NODE_PROGRAM]
 
 
 @pytest.mark.timeout(1200)

@@ -35,6 +35,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, help="which faults, in which order; not how the machine runs them")
     parser.add_argument("--nodes", type=int, default=3, choices=(3, 5), help="default: %(default)s")
     parser.add_argument("--only", action="append", choices=FAULTS, metavar="FAULT", help="as named in the report")
+    parser.add_argument("--retention", action="store_true", help="the nodes drop records after 30 s")
     options = parser.parse_args()
     if os.geteuid() != 0:
         parser.error("network namespaces and disks need root")
@@ -61,7 +62,8 @@ def main() -> int:
                 interrupted.is_set() or (len(results) > 1 and time.monotonic() > began + options.seconds)
             ),
             kinds=options.only or FAULTS,
-            previous=None if why or seed % 2 else directory / "previous",
+            previous=None if why or seed % 2 or options.retention else directory / "previous",
+            retention=options.retention,
         )
         results.append(campaign.result)
         try:

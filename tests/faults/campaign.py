@@ -64,12 +64,13 @@ class Campaign:
         interrupted: Callable[[], bool] = lambda: False,
         previous: Path | None = None,
         kinds: Collection[str] = FAULTS,
+        retention: bool = False,
     ) -> None:
         """``say`` gets a line after each fault. Once ``interrupted`` returns true, the remaining faults are skipped.
         ``previous`` is the directory of the previous release, with which the cluster starts. ``kinds`` are the faults.
         """
         self._directory, self._say, self._previous = directory, say, previous
-        self._number, self._interrupted = number, interrupted
+        self._number, self._interrupted, self._retention = number, interrupted, retention
         self._kinds = [kind for kind in kinds if kind not in impossible()]
         self._rng = random.Random(seed)
         self._history = History()
@@ -78,7 +79,11 @@ class Campaign:
     def run(self) -> Result:
         """Run the campaign. Raises Violation if a guarantee is broken; the cluster's directory is kept then."""
         with FaultCluster(
-            self._directory, nodes=self.result.nodes, number=self._number, previous=self._previous
+            self._directory,
+            nodes=self.result.nodes,
+            number=self._number,
+            previous=self._previous,
+            retention=self._retention,
         ) as cluster:
             for name in cluster.names:
                 cluster.start(name)
@@ -134,6 +139,7 @@ class Campaign:
         """Wait until all nodes have the same committed log and have scrubbed it."""
         for name in cluster.names:
             cluster.configure(name, {"timeouts": {"scrub_interval": "2s"}})
+            cluster.configure(name, {"retention": {"keep": "30y"}} if self._retention else {})  # so the log stays idle
             cluster.signal(name, signal.SIGHUP)
         loop, now_ms = asyncio.get_running_loop(), time.time() * 1000
         deadline, why = loop.time() + SETTLED_S, ""
@@ -169,18 +175,22 @@ class Campaign:
             if cluster.wait(name) != 0:
                 raise Violation(f"{name} did not stop as it should")
         self._look_at_logs(cluster)
-        logs = {}
+        logs, seen = {}, self._history.seen
         for name in cluster.names:
             node = cluster.nodes[name]
             config = load_config(node.config_file, env={})
             report = verify_directory(node.data_dir, cluster=config.cluster, keyring=keyring_of(config))
             if not report.ok:
                 raise Violation(f"the log of {name} fails the verification: {report.fault}")
-            logs[name] = ids_of(node.data_dir, name)
+            if unseen := [offset for offset in range(report.begin) if offset not in seen]:
+                raise Violation(f"{name} has dropped {len(unseen)} records that the tail has not read: {unseen[:5]}")
+            logs[name] = [*map(seen.__getitem__, range(report.begin)), *ids_of(node.data_dir, name)]
             with closing(LogReader(node.data_dir / "log.db")) as reader:
                 for size, root in self._history.roots:
-                    if size > report.records or reader.root_at(size) != root:
+                    if size > report.records or (size >= report.begin and reader.root_at(size) != root):
                         raise Violation(f"a checkpoint of size {size} contradicts the log of {name}")
+            if self._retention and not report.begin:
+                raise Violation(f"{name} has dropped nothing")
         self.result.lost = len(self._history.lost(logs))
         self._history.judge(logs)
 

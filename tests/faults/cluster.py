@@ -39,16 +39,26 @@ SETTINGS: dict[str, dict[str, object]] = {
     "timeouts": {"suspect": "1s", "unhealthy": "2s"},
     "limits": {"disk_reserve": "16MiB", "scrub_rate": "64MiB"},
 }
+#: With retention, `keep: 1d` lasts 30 s: longer than a client repeats a post.
+RETENTION_CONSTANTS = {
+    "node.retention.MS_PER_S": 30_000 / 86_400,
+    "node.retention.MARK_S": 2.0,
+    "node.retention.PROPOSE_S": 3.0,
+    "node.retention.SETTLE_S": 0.0,
+    "node.retention.OVERDUE_S": 10**9,
+}
 
 
 class FaultCluster:
     """A cluster of daemons for fault injection. A node that was killed or has ended is not restarted automatically."""
 
-    def __init__(self, directory: Path, *, nodes: int, number: int, previous: Path | None = None) -> None:
+    def __init__(
+        self, directory: Path, *, nodes: int, number: int, previous: Path | None = None, retention: bool = False
+    ) -> None:
         """``previous`` is a directory with the package of the previous release, which nodes run until they are
         upgraded.
         """
-        self.directory = directory
+        self.directory, self.has_retention = directory, retention
         self.names = [f"node-{each}" for each in range(1, nodes + 1)]
         self.network = Network([*self.names, SPARE], number=number)
         self._code = dict.fromkeys(self.names, previous or ROOT) | {SPARE: ROOT}
@@ -82,8 +92,9 @@ class FaultCluster:
         """Create keys, certificates and configurations, each node with its own address."""
         ports = range(20_001, 20_001 + len(self.names))
         mutual_ports = range(21_001, 21_001 + len(self.names))
+        settings = SETTINGS | ({"retention": {"keep": "1d"}} if self.has_retention else {})
         layout.create(
-            self.directory, ports=ports, mutual_ports=mutual_ports, token=TOKEN, settings=SETTINGS, mark=False
+            self.directory, ports=ports, mutual_ports=mutual_ports, token=TOKEN, settings=settings, mark=False
         )
         now = datetime.now(UTC)
         authority, _ = pki.Authority.create(self.directory / layout.PKI, name="", days=1, now=now)
@@ -157,7 +168,7 @@ class FaultCluster:
         program = "replicad"
         if self._code[name] == ROOT:
             program = "tests.support.tuned_node"
-            set_constants(node.config_file, {})
+            set_constants(node.config_file, RETENTION_CONSTANTS if self.has_retention else {})
         with node.log_file.open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 self.network.command(name, sys.executable, "-m", program, "--config", str(node.config_file)),

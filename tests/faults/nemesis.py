@@ -307,7 +307,8 @@ async def cut_file(nemesis: Nemesis) -> str:
     if code != ExitCode.STORAGE:
         raise Violation(f"{name} ended with {code} when its file was cut to {share:.0%}")
     deadline = asyncio.get_running_loop().time() + RECOVERED_S
-    while said := await asyncio.to_thread(cluster.cli, name, "rebuild"):
+    options = ["--drop-older"] if cluster.has_retention else []
+    while said := await asyncio.to_thread(cluster.cli, name, "rebuild", *options):
         if asyncio.get_running_loop().time() > deadline:
             raise Violation(f"{name}, its file cut to {share:.0%}, was not rebuilt within {RECOVERED_S:g} s: {said}")
     for kept in cluster.nodes[name].data_dir.glob("log.db.damaged-*"):

@@ -17,10 +17,10 @@ LEAST_BYTES = 64  # a shorter payload may stand in the file by chance
 
 
 def ids_of(data_dir: Path, node: str) -> list[str]:
-    """Return the ids of all records in the order of their offsets."""
+    """Return the ids of all kept records in the order of their offsets."""
     ids: list[str] = []
     with closing(SqliteStore(data_dir, cluster=CLUSTER, node=node)) as store:
-        while batches := store.read(len(ids), max_bytes=READ_BYTES):
+        while batches := store.read(store.begin + len(ids), max_bytes=READ_BYTES):
             ids += [parse_leaf(leaf).id for batch in batches for leaf in decode_records(batch.body).leaves]
     return ids
 
@@ -32,7 +32,9 @@ def payload_places(data_dir: Path, rng: random.Random) -> tuple[int, int] | None
         committed = store.load().commit_size
         payloads = {}
         for _ in range(TRIES if committed else 0):
-            offset = rng.randrange(committed)
+            offset = rng.randrange(
+                max(store.begin, committed - 50) if store.begin else 0, committed
+            )  # not about to expire
             (batch, *_) = store.read(offset, max_bytes=1)
             payload = decode_records(batch.body).payloads[offset - batch.first_offset]
             if len(payload) >= LEAST_BYTES:

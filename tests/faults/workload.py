@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import count
 
 from replicad.client import AsyncClient
 from replicad.client.connection import LIST_STORED, Connections, read_response
-from replicad.errors import NotFound, ServiceError, VerificationError
+from replicad.errors import NotFound, OffsetExpired, ServiceError, VerificationError
 from replicad.log.receipt import parse_receipt
 from replicad.wire.records import decode_list_response
 from replicad.wire.v1.log_pb2 import ListRequest
@@ -104,7 +105,7 @@ class Workload:
 
     async def _prove(self, client: AsyncClient) -> None:
         """Get receipts of new and old posts, and checkpoints that must continue each other. One policy verifies all."""
-        history, policy, since = self.history, "", None
+        history, policy, since, message_id = self.history, "", None, ""
         while not self._over.is_set():
             await asyncio.sleep(PROVE_S)
             try:
@@ -117,8 +118,12 @@ class Workload:
                 history.proved(parse_receipt(text).checkpoint, "receipts")
                 history.proved(found := await client.checkpoint(policy=policy, since=since), "checkpoints")
                 since = found.note
+            except OffsetExpired:
+                since = None
             except (VerificationError, NotFound) as error:
-                raise Violation(f"a receipt or a checkpoint was refused: {error}") from error
+                begin = re.search(r"from offset (\d+) on", str(error))
+                if not (begin and history.safe[message_id] < int(begin[1])):
+                    raise Violation(f"a receipt or a checkpoint was refused: {error}") from error
             except ServiceError:
                 pass  # there is no master or no majority
 

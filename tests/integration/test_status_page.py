@@ -29,6 +29,7 @@ from replicad.config.principals import Role
 from replicad.dev import DevCluster
 from replicad.gateway.sources.journal import parse_journal
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser
+from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.gateway import TOKEN, Gateway, add_token, running_gateway
 from tests.support.nodes import PATIENT
 from tests.support.rawlog import new_id
@@ -329,3 +330,24 @@ def test_the_page_reports_an_outage_and_recovers(page: Browser, site: Site) -> N
     page.wait_for(*WELL)
     with client_of(site) as client:
         page.wait_for(row(client.post("again").offset))
+
+
+@pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
+def test_the_page_says_where_the_log_begins(browser: Browser, tmp_path: Path) -> None:
+    with running_with_clocks(tmp_path, {**PATIENT, "retention": {"keep": "1d"}}, nodes=1) as clocks:
+        with clocks.client() as client:
+            client.post("an old order")
+            begin = clocks.advance(1)
+            kept = client.post("a new order").offset
+            clocks.advance(1.1)
+            clocks.wait_for_begin(begin)
+        with running_gateway(tmp_path, clocks.cluster.client_env()) as gateway:
+            browser.emulate(width=1200, height=900)
+            browser.driver.get(f"http://127.0.0.1:{gateway.port}/")
+            browser.enter(TOKEN)
+            browser.wait_for("#retention", f"the log begins at offset {begin}")
+            browser.wait_for(row(kept))
+            search(browser, q="order")
+            browser.wait_for("#search-state", f"Records below offset {begin} were dropped")
+            assert browser.errors() == []
+            browser.driver.get("about:blank")

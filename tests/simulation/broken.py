@@ -31,19 +31,24 @@ from replicad.core.settings import CoreSettings
 from replicad.core.switchover import OngoingSwitchover
 from replicad.core.worker import Worker
 from replicad.errors import OutcomeUnknown, ServiceError, Unavailable
+from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_records
 from replicad.log.check import check_records
 from replicad.log.keyring import Keyring, NodeKey, Verifier
 from replicad.log.record import Records
 from replicad.log.state import EpochRecord, StoreState
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import VoterList, lists_in_force
+from replicad.storage import retention
 from tests.simulation import disk
 from tests.simulation.cluster import Cluster
 from tests.simulation.disk import TurnWrite
 from tests.simulation.node import Node
 from tests.simulation.profile import MIXED
+from tests.simulation.retention import Retention
 from tests.simulation.run import Scenario
+from tests.support.memory_store import MemoryStore
 
 Replacement = tuple[object, str, object]
 
@@ -62,10 +67,11 @@ class Breakage:
     fault_mix: str
     nodes: int | None
     replacements: Callable[[], list[Replacement]]
+    retention: bool
 
     def scenarios(self) -> list[Scenario]:
         others = [seed for seed in range(1, self.within_seeds + 1) if seed != self.seed]
-        return [Scenario(seed, self.nodes, self.fault_mix) for seed in (self.seed, *others)]
+        return [Scenario(seed, self.nodes, self.fault_mix, self.retention) for seed in (self.seed, *others)]
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -81,13 +87,13 @@ BREAKAGES: dict[str, Breakage] = {}
 
 
 def breakage(
-    *, within_seeds: int, seed: int = 1, fault_mix: str = MIXED, nodes: int | None = None
+    *, within_seeds: int, seed: int = 1, fault_mix: str = MIXED, nodes: int | None = None, retention: bool = False
 ) -> Callable[[Callable[[], list[Replacement]]], Breakage]:
     """Add a planted bug to the list, under its function's name."""
 
     def enter(replacements: Callable[[], list[Replacement]]) -> Breakage:
         name = replacements.__name__
-        BREAKAGES[name] = Breakage(name, within_seeds, seed, fault_mix, nodes, replacements)
+        BREAKAGES[name] = Breakage(name, within_seeds, seed, fault_mix, nodes, replacements, retention)
         return BREAKAGES[name]
 
     return enter
@@ -669,3 +675,96 @@ def the_history_is_copied_before_the_fetch() -> list[Replacement]:
 @breakage(within_seeds=300, seed=42)
 def a_history_begins_before_all_nodes_are_upgraded() -> list[Replacement]:
     return [edited(Replication, "not_upgraded", "w.format for", "w.format if w.promise else FORMAT for")]
+
+
+# --- retention --------------------------------------------------------------------------------------------------
+
+
+@breakage(within_seeds=300, seed=9, retention=True)
+def a_node_drops_on_an_uncommitted_retain_record() -> list[Replacement]:
+    return [edited(retention, "base_to_drop", "size=size,", "size=MAX_INT64,")]
+
+
+@breakage(within_seeds=300, seed=7, retention=True)
+def a_node_drops_without_its_own_clock() -> list[Replacement]:
+    return [edited(retention, "base_to_drop", ", at_most=allowed", "")]
+
+
+@breakage(within_seeds=100, retention=True)
+def the_master_decides_alone() -> list[Replacement]:
+    return [(retention, "majority_size", lambda sizes, voters: max(sizes.values(), default=0))]
+
+
+@breakage(within_seeds=20, seed=6, fault_mix="clock-of-the-master-is-wrong")
+def the_times_of_batches_decide() -> list[Replacement]:
+    return [edited(retention, "expired_size", "in marks if begin <=", "in () if begin <=")]
+
+
+@breakage(within_seeds=300, retention=True)
+def records_count_as_old_before_they_are_committed() -> list[Replacement]:
+    return [
+        edited(Retention, "_expire", "node.commit_on_disk", "node.running.log.tip + 8"),
+        edited(retention, "expired_size", " <= now.size", ""),
+    ]
+
+
+@breakage(within_seeds=100, retention=True)
+def rows_are_deleted_before_the_base_is_written() -> list[Replacement]:
+    original = retention.base_to_drop
+
+    def base_to_drop(store: MemoryStore, allowed: int, *, size: int) -> Base | None:
+        if base := original(store, allowed, size=size):
+            store._delete_below(base.begin)
+        return base
+
+    return [(retention, "base_to_drop", base_to_drop)]
+
+
+@breakage(within_seeds=100, retention=True)
+def the_base_lacks_the_first_record_of_its_epoch() -> list[Replacement]:
+    return [edited(retention, "next_retain", "_payload(store, record_id, offset)", 'b""')]
+
+
+@breakage(within_seeds=300, seed=117, retention=True, fault_mix="lost-disks")
+def a_wrong_edge_is_accepted() -> list[Replacement]:
+    def check_base(base: Base, first: Batch, **_: object) -> tuple[Append, Tree]:
+        tree, records = base.tree(), decode_records(first.body)
+        return Append(first, check_records(first, records), tree.append(leaf_hashes(records.leaves))), tree
+
+    return [(worker, "check_base", check_base)]
+
+
+@breakage(within_seeds=10, fault_mix="base-arrives-late")
+def a_worker_takes_a_base_below_its_commit_size() -> list[Replacement]:
+    return [
+        edited(
+            Worker, "_install_base", " or log.commit_size >= base.begin or (self._agreed and log.tip >= base.begin)", ""
+        ),
+        edited(Worker, "_replace_log", "log.commit_size > (self._expired_size or 0)", "False"),
+    ]
+
+
+@breakage(within_seeds=300, retention=True)
+def a_worker_takes_a_base_without_quarantine() -> list[Replacement]:
+    return [edited(Worker, "_replace_log", "if log.commit_size < log.tip else", "if False else")]
+
+
+@breakage(within_seeds=10, fault_mix="worker-that-keeps-more-returns")
+def a_worker_gives_up_records_that_have_not_expired() -> list[Replacement]:
+    return [edited(Worker, "_replace_log", "log.commit_size > (self._expired_size or 0)", "False")]
+
+
+@breakage(within_seeds=300, seed=10, retention=True, fault_mix="lost-disks")
+def a_worker_becomes_whole_through_a_base() -> list[Replacement]:
+    return [edited(Progress, "base_read", "    text =", "    self.declared_whole = True\n    text =")]
+
+
+@breakage(within_seeds=100, seed=7, retention=True)
+def a_stale_row_of_the_index_is_returned() -> list[Replacement]:
+    """A retry then never gets an answer, because the record to compare with is dropped."""
+    return [edited(MemoryStore, "find_ids", ">= self.begin", ">= 0"), (MemoryStore, "sweep_ids", lambda *_: None)]
+
+
+@breakage(within_seeds=100, retention=True)
+def a_stale_row_of_the_index_blocks_a_reused_id() -> list[Replacement]:
+    return [(MemoryStore, "_id_bound", lambda *_: 0)]

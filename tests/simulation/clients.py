@@ -150,6 +150,8 @@ class Tail:
             node.show_commit(lambda size: self._read(node, size))
 
     def _read(self, node: Node, commit_size: int) -> None:
+        if node is self._node:
+            self._offset = max(self._offset, node.storage.store.begin)
         if node is not self._node or self._offset >= commit_size:
             return
         batches = node.storage.store.read(self._offset, max_bytes=200, until_offset=commit_size)

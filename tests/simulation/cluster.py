@@ -184,7 +184,9 @@ class Cluster:
 
     def tend(self) -> None:
         """Let the operator promote a node if none has been open for long, and the nodes elect none."""
-        if self.master is not None or (self.profile.automatic and self.checker.same_lists):
+        begin = max((node.storage.store.begin for node in self.running), default=0)
+        may_need_promotion = begin and 0 in self.priorities.values()  # only that node may have the log
+        if self.master is not None or (self.profile.automatic and self.checker.same_lists and not may_need_promotion):
             return
         self._tended += 1
         whole = [node.name for node in self.running if node.name in self._whole]
@@ -192,8 +194,15 @@ class Cluster:
             # None of the former voters is a voter now, and the new ones lack the log: it must reach them first.
             self.members.wanted = {name: name in whole for name in self.nodes}
             self.repair()
-        if whole:
+        if begin and whole:  # as the error of any other node advises
+            voters = [name for name in whole if name in self.members.voters] or whole
+            self.move_master(max(voters, key=self._log_position), by_the_old=False)
+        elif whole:
             self.move_master(self.appointed if self.appointed in whole else whole[0], by_the_old=False)
+
+    def _log_position(self, name: str) -> tuple[int, int]:
+        log = self.nodes[name].running.log
+        return log.last_epoch, log.tip
 
     def in_sync(self, *, but: frozenset[str] = frozenset()) -> bool:
         """Return whether the master is open, and all nodes except ``but`` have its whole log, known as committed."""

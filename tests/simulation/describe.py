@@ -4,7 +4,18 @@ from __future__ import annotations
 
 from dataclasses import fields, is_dataclass
 
-from replicad.core.effects import Note, Reconfigured, Send, StateChanged, StoreFailed, Submit, TailDropped, Tick
+from replicad.core.effects import (
+    BaseStored,
+    Note,
+    Reconfigured,
+    Send,
+    StateChanged,
+    StoreFailed,
+    Submit,
+    TailDropped,
+    Tick,
+)
+from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.record import Messages
 from replicad.log.results import FrameResult, Run
@@ -18,7 +29,7 @@ def describe(thing: object) -> str:
     match thing:
         case str():
             return thing
-        case list() | tuple():
+        case list() | tuple() if not isinstance(thing, Base):
             return "[" + ", ".join(describe(part) for part in thing if not isinstance(part, Tick)) + "]"
         case Batch():
             return f"{thing.signer} e{thing.epoch} {thing.first_offset}..{thing.end}"
@@ -47,6 +58,10 @@ def describe(thing: object) -> str:
             return f"StoreFailed({thing.reason} size={thing.size} e{thing.last_epoch})"
         case TailDropped():
             return f"Truncated(size={thing.tree.size} e{thing.last_epoch})"
+        case BaseStored():
+            return f"BaseStored({thing.state.begin}..{thing.state.size})"
+        case Base():
+            return f"base at {thing.begin} of e{thing.retain.epoch}"
         case Tree():
             return f"tree of {thing.size}"
         case bytes():

@@ -14,22 +14,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from replicad.core.effects import (
-    BatchesRead,
-    ContentRead,
+    BaseStored,
     DiskProbed,
+    Dropped,
     DropTail,
-    Effect,
     Event,
-    FindIds,
     Follow,
-    IdsFound,
     Lead,
     PromiseStored,
-    ReadBatches,
-    ReadContent,
+    Read,
     ReadRoot,
-    RootRead,
-    SaltedLeaf,
+    StoreBase,
     StoreBatch,
     Stored,
     StoreFailed,
@@ -37,9 +32,12 @@ from replicad.core.effects import (
     TailDropped,
 )
 from replicad.errors import DuplicateIdError
+from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
-from replicad.log.record import SALT_BYTES
+from replicad.node.reads import perform_read
+from replicad.storage.retention import Mark
+from tests.simulation import bases
 from tests.support.memory_store import MemoryStore
 
 if TYPE_CHECKING:
@@ -64,7 +62,14 @@ class TurnWrite:
     effect: Lead | Follow
 
 
-Write = StorePromise | StoreBatch | DropTail | CommitWrite | TurnWrite
+@dataclass(frozen=True, slots=True)
+class DropWrite:
+    """Retention drops the records below this base."""
+
+    base: Base
+
+
+Write = StorePromise | StoreBatch | DropTail | StoreBase | DropWrite | CommitWrite | TurnWrite
 
 
 class StableStorage:
@@ -77,6 +82,10 @@ class StableStorage:
         self.slow_s = 0.0  # added to each write
         self.slow_until = 0.0  # the end of the last slow write
         self.full_share = 1.0  # of the writes that fail while it is full
+        self.marks: list[Mark] = []
+        self.first_mark = float("inf")  # its size, since the disk was new or got a base
+        self.written_ms = 0  # by the node's clock
+        self.had_wrong_clock = False
 
 
 class Disk:
@@ -151,7 +160,7 @@ class Disk:
         return self._world.now < self._storage.full_until and self._world.chance(self._storage.full_share)
 
     def _apply(self) -> Event | CommitWrite | TurnWrite:
-        first = self._under_way[0]
+        first, self._storage.written_ms = self._under_way[0], self._node.wall_ms
         match first:
             case StorePromise():
                 self._store.set_promise(first.epoch, first.master, first.membership)
@@ -159,6 +168,8 @@ class Disk:
                 return PromiseStored(first.epoch, first.membership)
             case DropTail():
                 return self._drop_tail(first.size)
+            case StoreBase() | DropWrite():
+                return self._set_base(first)
             case CommitWrite():
                 self._store.set_commit_size(first.size)
                 self._checker.commit_on_disk(self._node, first.size)
@@ -190,6 +201,18 @@ class Disk:
         state = self._store.load()
         return TailDropped(state.tree, state.last_epoch, state.epoch_record)
 
+    def _set_base(self, write: StoreBase | DropWrite) -> BaseStored | Dropped:
+        if write.base.begin > self._store.begin:
+            bases.check_begin(self._node, write.base)
+        if isinstance(write, DropWrite):
+            self._store.drop(write.base)
+            return Dropped(write.base.begin)
+        bases.check_replaced(self._node)
+        self._store.install(write.base, write.append)
+        self._node.cutting = True
+        bases.installed(self._node, write.append)
+        return BaseStored(self._store.load())
+
     def _quarantine(self, size: int) -> None:
         self._storage.quarantine += self._store.read(size, max_bytes=1 << 62)
 
@@ -203,7 +226,7 @@ class Disk:
         if isinstance(result, TurnWrite):
             self._node.turn_written(result)
             return
-        if isinstance(result, Stored):
+        if isinstance(result, Stored | BaseStored):
             self._node.commit_on_disk = max(self._node.commit_on_disk, self._checker.log_of(self._node).commit_size)
         self._node.happen(result)
 
@@ -229,7 +252,7 @@ class Disk:
             write.done(None)
         elif isinstance(write, TurnWrite):
             self._node.turn_written(write)  # the promise is made when that master calls
-        else:
+        elif not isinstance(write, DropWrite):
             self._world.after(RETRY_S, self._try_again, life, self._node.turns, write)
 
     def _try_again(self, life: int, turns: int, write: Write) -> None:
@@ -247,35 +270,16 @@ class Disk:
 
     # --- reading -----------------------------------------------------------------------------------
 
-    def read(self, effect: ReadBatches | ReadRoot | FindIds | ReadContent) -> None:
+    def read(self, effect: Read) -> None:
         if isinstance(effect, ReadRoot) and effect.size > self._checker.log_of(self._node).size:
             self._world.fail(f"{self._node.name} reads the root at size {effect.size}, which is not on its disk")
         self._world.after(self._world.around(self._read_s), self._read, self._life, self._node.turns, effect)
 
-    def _read(self, life: int, turns: int, effect: Effect) -> None:
+    def _read(self, life: int, turns: int, effect: Read) -> None:
         if life == self._node.life and turns == self._node.turns:
-            event = self._look_up(effect)
+            event = perform_read(self._store, effect)
             self._world.after(self._world.around(self._read_s / 2), self._tell_read, life, turns, event)
 
     def _tell_read(self, life: int, turns: int, event: Event) -> None:
         if life == self._node.life and turns == self._node.turns:
             self._node.happen(event)
-
-    def _look_up(self, effect: Effect) -> Event:
-        store = self._store
-        match effect:
-            case ReadBatches():
-                batches = store.read(effect.from_offset, max_bytes=effect.max_bytes, until_offset=effect.until_offset)
-                return BatchesRead(effect.peer, effect.session, batches)
-            case ReadRoot():
-                return RootRead(effect.peer, effect.session, effect.size, store.root_at(effect.size))
-            case FindIds():
-                return IdsFound(effect.ticket, store.find_ids(effect.ids))
-            case ReadContent():
-                return ContentRead(effect.ticket, {offset: self._content(offset) for offset in effect.offsets})
-        raise TypeError(f"{type(effect).__name__} is no read")
-
-    def _content(self, offset: int) -> SaltedLeaf:
-        batch = self._store.read(offset, max_bytes=1)[0]
-        records, index = decode_records(batch.body), offset - batch.first_offset
-        return SaltedLeaf(records.leaves[index], records.salts[SALT_BYTES * index : SALT_BYTES * (index + 1)])

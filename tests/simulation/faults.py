@@ -103,6 +103,7 @@ class Storm:
     def _jump(self) -> None:
         node = self._cluster.nodes[self._any_name()]
         node.skew_ms = self._world.rng.randint(-10_000, 10_000)
+        node.storage.had_wrong_clock = True
 
     def _move(self) -> None:
         members = self._cluster.members

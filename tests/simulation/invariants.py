@@ -14,7 +14,18 @@ from bisect import bisect_right
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from replicad.core.effects import Event, FrameArrived, Note, State, Stop, Submit, SwitchoverEnded, TailDropped, Tick
+from replicad.core.effects import (
+    BaseStored,
+    Event,
+    FrameArrived,
+    Note,
+    State,
+    Stop,
+    Submit,
+    SwitchoverEnded,
+    TailDropped,
+    Tick,
+)
 from replicad.core.master import Master
 from replicad.core.messages import (
     Ack,
@@ -31,6 +42,7 @@ from replicad.core.messages import (
 )
 from replicad.core.progress import Phase
 from replicad.errors import Applied, IdConflict, ServiceError, WriteConcernTimeout
+from replicad.log.base import RETAIN_PREFIX, Retain, parse_retain
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
 from replicad.log.record import RESERVED_ID_PREFIX, parse_leaf
@@ -64,6 +76,14 @@ class DurableLog:
     ever: set[Key] = field(default_factory=set)  # while the node was whole, on lost disks too
     partial: bool = True
     owed: tuple[int, int] = (0, 0)  # the fenced epoch and the committed size when the former disk was lost
+    stored_at: dict[int, float] = field(default_factory=dict)  # by the first offset of a batch
+
+    def add(self, batch: Batch, *, stored_at: float) -> None:
+        self.batches.append(batch)
+        self.starts.append(batch.first_offset)
+        self.size, self.stored_at[batch.first_offset] = batch.end, stored_at
+        if not self.partial:
+            self.ever.add(_key(batch))
 
     def at(self, offset: int) -> Batch | None:
         """The batch that holds the offset."""
@@ -87,6 +107,7 @@ class Checker:
         self.committed = DurableLog()
         self.committed_in: list[int] = []  # the epoch of the master that committed it, by batch
         self.committed_ids: dict[str, int] = {}
+        self.retains: dict[int, Retain] = {}  # the committed ones, by their begins
         self.sealed: dict[Key, Batch] = {}
         self.contents: dict[Key, list[Content]] = {}
         self.epoch_masters: dict[int, str] = {}  # the master that began each epoch
@@ -101,6 +122,11 @@ class Checker:
     def fail(self, invariant: int, text: str) -> None:
         if not self.histories.data_loss_accepted:  # the operator has then given up all but invariant 29
             self.world.fail(f"invariant {invariant}: {text}")
+
+    @property
+    def begin(self) -> int:
+        """The greatest begin of a committed retain record: ids are remembered from here on."""
+        return max(self.retains, default=0)
 
     def log_of(self, node: Node) -> DurableLog:
         if node.is_copy:
@@ -141,11 +167,7 @@ class Checker:
             self.fail(13, f"{node.name} took in a batch that no master made: {key}, {sealed}, {batch}")
         if [content[0] for content in self.contents[key]] != list(append.ids):
             self.fail(13, f"{node.name}: ids of the index are not those of the batch at {batch.first_offset}")
-        log.batches.append(batch)
-        log.starts.append(batch.first_offset)
-        log.size = batch.end
-        if not log.partial:
-            log.ever.add(key)
+        log.add(batch, stored_at=self.world.now)
 
     def commit_on_disk(self, node: Node, size: int) -> None:
         log = self.log_of(node)
@@ -155,6 +177,8 @@ class Checker:
 
     def truncated(self, node: Node, size: int) -> None:
         log = self.log_of(node)
+        if log.checked_commit <= self.begin:  # before a base, a node gives up what only its former process knew
+            log.checked_commit = min(log.checked_commit, size)
         if size < max(log.commit_size, log.checked_commit):
             self.fail(11, f"{node.name} truncated to {size}, below its commit size {log.commit_size}")
         kept = [batch for batch in log.batches if batch.first_offset < size]
@@ -184,6 +208,11 @@ class Checker:
         said = (record.offset, parse_lists(record.payload)) if record else (-1, None)
         if (log.epoch_offset, log.lists) != said:
             self.fail(4, f"{node.name} knows of voters {log.epoch_offset, log.lists}, its disk says {said}")
+        if durable.batches:
+            first = next(each for each in durable.batches if each.epoch == log.last_epoch)
+            whole = first.first_offset, parse_lists(self.contents[_key(first)][0][1]), durable.batches[-1].root
+            if (*said, node.storage.store.load().tree.root()) != whole:
+                self.fail(32, f"{node.name} has the voters {said} and its root, and a whole log has {whole}")
 
     def stepped(self, node: Node) -> None:
         """After every step of a machine, before its effects."""
@@ -202,7 +231,7 @@ class Checker:
 
     def performed(self, node: Node, event: Event) -> None:
         """After the effects of a step."""
-        if isinstance(event, TailDropped):
+        if isinstance(event, TailDropped | BaseStored):
             self.knows_its_voters(node)
         if isinstance(node.machine, Master):
             self._bounded(node, node.machine)
@@ -240,7 +269,10 @@ class Checker:
         committed.size = batch.end
         for offset, content in enumerate(self.contents[key], batch.first_offset):
             message_id = content[0]
-            if message_id in self.committed_ids:
+            if message_id.startswith(RETAIN_PREFIX):
+                retain = parse_retain(content[1])
+                self.retains[retain.begin] = retain
+            if self.committed_ids.get(message_id, -1) >= self.begin:
                 earlier = self.committed_ids[message_id]
                 self.fail(10, f"id {message_id} is committed at {earlier} and at {offset}")
             self.committed_ids[message_id] = offset
@@ -473,7 +505,7 @@ class Checker:
     def _same_offset(self, node: Node, message_id: str, offset: int, epoch: int) -> None:
         """Every retry gets the same offset, unless another master never had the record (10)."""
         earlier = self.answered_offsets.get(message_id)
-        if earlier is not None and earlier[0] != offset:
+        if earlier is not None and earlier[0] != offset and min(earlier[0], offset) >= self.begin:
             batch = self.committed.at(earlier[0])
             kept = batch is not None and self._content(batch, earlier[0])[0] == message_id
             if kept and batch is not None and epoch < batch.epoch and self.moved:
@@ -494,7 +526,7 @@ class Checker:
         """Check at the end that acknowledged messages are at their offsets and refused ones are in no log."""
         for message_id, (offset, _) in self.answered_offsets.items():
             committed = self.committed_ids.get(message_id)
-            if committed != offset and not self.moved:
+            if committed != offset >= self.begin and not self.moved:
                 self.fail(10, f"{message_id} was answered with offset {offset}, and is at {committed}")
         for content, message in self.history.messages.items():
             if not message.may_be_applied and content in self._committed_contents(message.id):

@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from replicad.core.effects import FrameArrived, PeerDown, PeerUp
-from replicad.core.messages import AppendBatch, MasterFrame, Ping, Prepare, Supply, WorkerFrame
+from replicad.core.messages import AppendBatch, InstallBase, MasterFrame, Ping, Prepare, Supply, WorkerFrame
 from replicad.log.batch import Batch
 from tests.simulation.profile import Profile
 from tests.simulation.world import World
@@ -109,7 +109,11 @@ class Pipe:
         if self.closed:
             return
         network, world = self._network, self._network.world
-        if network.faults and isinstance(item, AppendBatch | Supply) and world.chance(network.profile.corrupt):
+        if (
+            network.faults
+            and isinstance(item, AppendBatch | Supply | InstallBase)
+            and world.chance(network.profile.corrupt)
+        ):
             item = corrupted(world, item)
         self._queue.append(item)
         crosses_sites = (self._source in network.far) != (self._target in network.far)
@@ -264,8 +268,10 @@ class Stream:
             self.master.happen(FrameArrived(self.worker.name, item))
 
 
-def corrupted(world: World, frame: AppendBatch | Supply) -> AppendBatch | Supply:
+def corrupted(world: World, frame: AppendBatch | Supply | InstallBase) -> AppendBatch | Supply | InstallBase:
     """The same frame with one of its batches changed in one place."""
+    if isinstance(frame, InstallBase):
+        return replace(frame, base=frame.base._replace(edge=tuple(tile[::-1] for tile in frame.base.edge)))
     if isinstance(frame, AppendBatch):
         return replace(frame, batch=_changed(world, frame.batch))
     if not frame.batches:

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING
 
 from replicad.core.effects import (
     Answer,
+    BaseRead,
+    BaseStored,
     BatchesRead,
     Confirm,
     Confirmed,
@@ -30,14 +32,17 @@ from replicad.core.effects import (
     PeerDown,
     PeerUp,
     ProbeDisk,
+    ReadBase,
     ReadBatches,
     ReadContent,
+    ReadFailed,
     ReadRoot,
     Reconfigured,
     RootRead,
     Send,
     StateChanged,
     Stop,
+    StoreBase,
     StoreBatch,
     StoreFailed,
     StorePromise,
@@ -91,7 +96,7 @@ class Node:
         self.inbound: dict[str, Stream] = {}  # a worker's streams, by id
         self.outbound: dict[str, Stream] = {}  # those that this node opened, by the other node
         self._dialling: set[str] = set()  # the nodes that it tries to reach
-        self.skew_ms = 0
+        self.skew_ms, self.keep_s = 0, float("inf")
         self.cutting = False  # records were dropped, and the machine has not heard of it
         self.still = False  # the process stands still (SIGSTOP)
         self._waiting: deque[Event | TurnWrite] = (
@@ -105,7 +110,7 @@ class Node:
         self._attempts: dict[int, tuple[Submit, Attempt, Callable[..., None]]] = {}
         self._read_index: dict[int, Callable[[bool], None]] = {}
         self._tickets = 0
-        self.commit_on_disk = 0  # as this process knows
+        self.commit_on_disk = self._commit_asked = 0  # as this process knows
         self._readers: list[tuple[int, Callable[[int], None]]] = []  # who want to see a larger one
         self._wake_at = float("inf")
         self._ticked = (0.0, 0)  # when, and how often then
@@ -137,13 +142,14 @@ class Node:
         """Start a new process from the disk."""
         self.life += 1
         self.was_removed = False
+        self.storage.had_wrong_clock |= bool(self.skew_ms)
         self._dialling.clear()
         state = self.cluster.loaded(self)
         settings, keyring = self.cluster.settings(self.name), self._keyring
         self.disk = Disk(self, write_s=self.cluster.disk_s[self.name], read_s=self.cluster.profile.read_s)
-        self.commit_on_disk = state.commit_size
+        self.commit_on_disk = self._commit_asked = state.commit_size
         settings = replace(settings, start_id=1 + self.world.rng.getrandbits(62), started_at=self.world.now)
-        self._monitor = Monitor(settings, now=self.world.now, wall_ms=self._wall_ms())
+        self._monitor = Monitor(settings, now=self.world.now, wall_ms=self.wall_ms)
         self._go(Worker(settings, state, keyring=keyring))
 
     def _go(self, machine: Machine) -> None:
@@ -157,7 +163,7 @@ class Node:
             if worker not in self.outbound and worker not in self._dialling:
                 self._dialling.add(worker)
                 self.world.after(self.world.between(0.0, self.network.dial_jitter_s), self._dial, self.life, worker)
-        self._perform(machine.start(now=self.world.now, wall_ms=self._wall_ms()))
+        self._perform(machine.start(now=self.world.now, wall_ms=self.wall_ms))
         if self.unfit:
             self._step(Unfit(self.unfit, no_space=True))
         if self.monitor.observed.reports:
@@ -183,6 +189,7 @@ class Node:
             return
         effect = write.effect
         state = self.cluster.loaded(self)
+        state = replace(state, commit_size=max(state.commit_size, self._commit_asked))
         settings, keyring = self._settings, self._keyring
         held, self._held = self._held or [], None
         if isinstance(effect, Follow):
@@ -267,7 +274,9 @@ class Node:
         turns = self.turns
         while self._waiting and not self.still and self.life == life:
             event = self._waiting.popleft()
-            if self.turns != turns and isinstance(event, BatchesRead | RootRead | IdsFound | ContentRead):
+            if self.turns != turns and isinstance(
+                event, BatchesRead | RootRead | BaseRead | IdsFound | ContentRead | ReadFailed
+            ):
                 continue  # the runtime gives a machine no answers that were meant for the former one
             if isinstance(event, TurnWrite):
                 self.turn_written(event)
@@ -289,7 +298,7 @@ class Node:
         elif isinstance(event, Unfit):
             self.unfit = event.reason
         effects, events = self.monitor.step(
-            event, machine.settings, machine.log, now=self.world.now, wall_ms=self._wall_ms()
+            event, machine.settings, machine.log, now=self.world.now, wall_ms=self.wall_ms
         )
         if effects or not events or self.is_changing_role:
             self.world.log(self.name, event, "-> first", effects)
@@ -310,9 +319,9 @@ class Node:
             elif waits_for_next_machine(event, machine):
                 self._held.append(event)
             return
-        self.cutting = self.cutting and not isinstance(event, TailDropped)
+        self.cutting = self.cutting and not isinstance(event, TailDropped | BaseStored)
         before = self.checker.before_step(self, event)
-        effects = machine.step(event, now=self.world.now, wall_ms=self._wall_ms())
+        effects = machine.step(event, now=self.world.now, wall_ms=self.wall_ms)
         self.world.log(self.name, event, "->", effects)
         if before is not None:
             self.checker.after_bad_batch(self, before)
@@ -331,9 +340,9 @@ class Node:
                     if self.is_master:
                         self.checker.sealed_by(self, effect.append.batch)
                     self._on_disk.write(effect)
-                case StorePromise() | DropTail():
+                case StorePromise() | DropTail() | StoreBase():
                     self._on_disk.write(effect)
-                case ReadBatches() | ReadRoot() | FindIds() | ReadContent():
+                case ReadBatches() | ReadRoot() | ReadBase() | FindIds() | ReadContent():
                     self._on_disk.read(effect)
                 case Answer():
                     self._answer(effect)
@@ -364,7 +373,8 @@ class Node:
             self.world.fail(f"{self.name} writes without a disk")
         return self.disk
 
-    def _wall_ms(self) -> int:
+    @property
+    def wall_ms(self) -> int:
         return WALL_MS + round(self.world.now * 1000) + self.skew_ms
 
     # --- time --------------------------------------------------------------------------------------
@@ -494,7 +504,8 @@ class Node:
             self._write_commit()
 
     def _write_commit(self) -> None:
-        self._on_disk.write(CommitWrite(self.running.log.commit_size, self._commit_written))
+        self._commit_asked = self.running.log.commit_size
+        self._on_disk.write(CommitWrite(self._commit_asked, self._commit_written))
 
     def _commit_written(self, size: int | None) -> None:
         if size is None:

@@ -54,6 +54,7 @@ class Profile:
     spare_nodes: int = 0  # machines that the first config does not have
     automatic: bool = False  # the nodes replace a failed master; otherwise an operator does
     announces: bool = False  # most posts say that another one follows, whether or not it does
+    keep_s: float = NEVER  # retention.keep of all nodes
 
     @property
     def changes_nodes(self) -> bool:

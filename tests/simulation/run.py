@@ -6,7 +6,7 @@ In the end all logs and all answers to clients must agree.
 from __future__ import annotations
 
 import traceback
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from random import Random
 
 from replicad.core.worker import Worker
@@ -19,11 +19,14 @@ from tests.simulation.describe import describe
 from tests.simulation.drills import DRILLS, Drill
 from tests.simulation.faults import Storm
 from tests.simulation.profile import ANY_DRILL, MIXED, NEVER, Profile, draw
+from tests.simulation.retention import Retention
+from tests.simulation.retention_drills import RETENTION_DRILLS
 from tests.simulation.world import World
 
 TEND_S = 2.0  # the operator looks after the master so often
 CALM_S = 60.0  # of simulated time; a cluster without faults needs a fraction of one second
 STEADY_S = 1.0  # four failover timeouts
+KEEP_S = (0.02, 0.05, 0.15, 0.4)
 CALM_POSTS = 3  # of each client
 CALM_ACTIONS = 60_000  # beyond that it does not come to rest
 
@@ -35,13 +38,14 @@ class Scenario:
     seed: int
     nodes: int | None = None
     fault_mix: str = MIXED
+    retention: bool = False
 
     @property
     def command(self) -> str:
         """The command that runs exactly this again."""
         nodes = f" --nodes {self.nodes}" if self.nodes else ""
         fault_mix = f" --fault-mix {self.fault_mix}" if self.fault_mix != MIXED else ""
-        return f"python -m tests.simulation --seed {self.seed}{nodes}{fault_mix}"
+        return f"python -m tests.simulation --seed {self.seed}{nodes}{fault_mix}{' --retention' * self.retention}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +66,8 @@ class Outcome:
 def simulate(scenario: Scenario) -> Outcome:
     """Run a scenario to its end, or to the first broken promise."""
     profile = draw(Random(f"profile {scenario.seed}"), nodes=scenario.nodes, fault_mix=scenario.fault_mix)
+    if scenario.retention or profile.drill in RETENTION_DRILLS:
+        profile = replace(profile, keep_s=Random(f"keep {scenario.seed}").choice(KEEP_S))
     world = World(scenario.seed)
     cluster = Cluster(world, profile)
     report = ""
@@ -84,11 +90,14 @@ def _run(cluster: Cluster) -> None:
     Tail(cluster)
     Tail(cluster)
     LinearizableReader(cluster)
+    if profile.keep_s != NEVER:
+        Retention(cluster)
     if profile.drill:
-        name = world.rng.choice(list(DRILLS)) if profile.drill == ANY_DRILL else profile.drill
+        drills = DRILLS if profile.keep_s == NEVER else RETENTION_DRILLS  # the others would miss their times
+        name = world.rng.choice(list(drills)) if profile.drill == ANY_DRILL else profile.drill
         world.run(world.now + world.between(0.05, 0.15))
         world.log("fault", "DRILL", name)
-        DRILLS[name](Drill(cluster))
+        (DRILLS | RETENTION_DRILLS)[name](Drill(cluster))
         if cluster.checker.histories.data_loss_accepted:  # the logs no longer agree with the answers to clients
             return
     else:
@@ -168,7 +177,8 @@ def _check_final_state(cluster: Cluster) -> None:
     for name, log in checker.logs.items():
         if log.batches != checker.committed.batches:
             world.fail(f"{name}'s log is not the committed one in the end")
-        if cluster.nodes[name].storage.store.read(0, max_bytes=1 << 62) != log.batches:
+        store = cluster.nodes[name].storage.store
+        if store.read(store.begin, max_bytes=1 << 62) != [b for b in log.batches if b.first_offset >= store.begin]:
             world.fail(f"{name}'s store is not what was stored in it")
     for node in cluster.running:
         checker.knows_its_voters(node)
@@ -190,7 +200,7 @@ def _audit(cluster: Cluster) -> None:
         )
         last_epoch = batch.epoch
         ids += append.ids
-    if len(set(ids)) != tree.size:
+    if len(set(ids[cluster.checker.begin :])) != tree.size - cluster.checker.begin:
         cluster.world.fail("an id stands twice in the log")
 
 

@@ -13,6 +13,7 @@ from tests.simulation.campaign import run_here
 from tests.simulation.drills import DRILLS
 from tests.simulation.node import Node
 from tests.simulation.profile import FAULT_MIXES
+from tests.simulation.retention_drills import RETENTION_DRILLS
 from tests.simulation.run import Scenario, simulate
 from tests.simulation.world import World
 
@@ -51,9 +52,15 @@ def test_a_single_node_keeps_all_guarantees(lot: int) -> None:
     assert_guarantees_hold([Scenario(first + n, nodes=1) for n in range(SEEDS_A_TEST)])
 
 
-@pytest.mark.parametrize("drill", DRILLS)
+@pytest.mark.parametrize("drill", DRILLS | RETENTION_DRILLS)
 def test_three_and_five_nodes_pass_each_drill(drill: str) -> None:
     assert_guarantees_hold([Scenario(1, nodes, drill) for nodes in (3, 5)])
+
+
+@pytest.mark.parametrize("lot", [0, *(pytest.param(lot, marks=slow) for lot in range(1, 10))])
+def test_clusters_with_retention_keep_all_guarantees(lot: int) -> None:
+    first = 300_000 + lot * SEEDS_A_TEST
+    assert_guarantees_hold([Scenario(first + n, retention=True) for n in range(SEEDS_A_TEST if lot else 25)])
 
 
 def test_an_epoch_opens_although_comparing_the_logs_takes_longer_than_the_timeout() -> None:
@@ -76,6 +83,14 @@ RARE_SEEDS = {
 @pytest.mark.parametrize("seed", RARE_SEEDS.values(), ids=list(RARE_SEEDS))
 def test_the_cluster_recovers_from_a_rare_order_of_events(seed: int) -> None:
     assert_guarantees_hold([Scenario(seed)])
+
+
+def test_a_base_truncates_no_record_that_was_committed_during_a_role_change() -> None:
+    assert_guarantees_hold([Scenario(10001191, retention=True)])
+
+
+def test_a_worker_does_not_campaign_at_the_moment_when_its_disk_fills() -> None:
+    assert_guarantees_hold([Scenario(50000664, retention=True)])
 
 
 def test_a_seed_gives_the_same_run_in_every_process() -> None:

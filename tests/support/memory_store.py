@@ -8,6 +8,7 @@ from copy import copy
 from typing import TypeVar
 
 from replicad.errors import DuplicateIdError, invariant
+from replicad.log.base import RETAIN_PREFIX, Base, begin_of, check_kept
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import RESERVED_ID_PREFIX, Records, epoch_record_id, parse_leaf
@@ -15,8 +16,8 @@ from replicad.log.state import NEW_MEMBER, EpochRecord, Membership, StoreState
 from replicad.log.tree import HASH_BYTES, Hashes, Tree, leaf_hashes, root_at
 from replicad.storage.reader import stored_tile
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import Store, check_appends, check_promise, check_truncate
-from replicad.storage.tiles import partial_tiles, restore_tree, stored_hashes
+from replicad.storage.store import Store, check_appends, check_drop, check_install, check_promise, check_truncate
+from replicad.storage.tiles import dropped_hashes, partial_tiles, restore_tree, stored_hashes
 
 T = TypeVar("T")
 
@@ -35,7 +36,7 @@ class MemoryStore:
     crash.
 
     1. ``_starts[i]`` is the first offset of ``_batches[i]``.
-    2. ``_ids`` has exactly the ids of all records.
+    2. ``_ids`` has the newest offset of each id. Like the other members, it has dropped records until a sweep.
     """
 
     def __init__(self, decode_records: Callable[[bytes], Records]) -> None:
@@ -48,6 +49,7 @@ class MemoryStore:
         self._promised_to = ""
         self._membership = NEW_MEMBER
         self._commit_size = 0
+        self._base: Base | None = None
         self._closed = False
 
     def copy(self) -> MemoryStore:
@@ -74,9 +76,43 @@ class MemoryStore:
             epoch_record=self._epoch_record(),
             tree=self._tree(),
             membership=self._membership,
+            begin=self.begin,
         )
 
+    @property
+    def begin(self) -> int:
+        return begin_of(self._base)
+
+    def base(self) -> Base | None:
+        return self._base
+
+    def drop(self, base: Base) -> None:
+        check_drop(base, commit_size=self._commit_size)
+        if base.begin > self.begin:
+            self._base = base
+
+    def install(self, base: Base, first: Append) -> None:
+        self._base, self._commit_size = base, check_install(base, first, size=self._size)
+        self._tiles |= {(tile.level, tile.index): tile.hashes for tile in base.tiles()}
+        self._ids |= {each: at for at, each in enumerate(first.ids, base.begin)}
+        self._add([first])
+
+    def sweep(self) -> bool:
+        self._delete_below(self.begin)
+        return False
+
+    def _delete_below(self, begin: int) -> None:
+        at, kept = bisect_left(self._starts, begin), {level: index for level, index, _ in partial_tiles(begin)}
+        del self._batches[:at], self._starts[:at]
+        self._tiles = {place: hashes for place, hashes in self._tiles.items() if place[1] >= kept.get(place[0], 0)}
+
+    def sweep_ids(self, after: str) -> str | None:
+        self._ids = {each: at for each, at in self._ids.items() if at >= self.begin or each <= after}
+        return None
+
     def _epoch_record(self) -> EpochRecord | None:
+        if self._base and self._base.retain.epoch == self._batches[-1].epoch:
+            return EpochRecord(self._base.retain.epoch_offset, self._base.retain.epoch_record)
         offset = self._ids.get(epoch_record_id(self._batches[-1].epoch)) if self._batches else None
         if offset is None:
             return None
@@ -89,15 +125,25 @@ class MemoryStore:
         added: dict[str, int] = {}
         for append in appends:
             for at, message_id in enumerate(append.ids, append.batch.first_offset):
-                if message_id in added or message_id in self._ids:
+                former = added.get(message_id, self._ids.get(message_id))
+                if former is not None and former >= self._id_bound(added, append.batch.first_offset):
                     raise DuplicateIdError(f"append: id {message_id!r} is in the log already")
                 added[message_id] = at
         self._ids |= added
+        self._add(appends)
+        self._commit_size = max(self._commit_size, commit_size)
+
+    def _id_bound(self, added: dict[str, int], size: int) -> int:
+        retains = [each for each, at in (self._ids | added).items() if each.startswith(RETAIN_PREFIX) and at < size]
+        return max([self.begin, *(int(each.removeprefix(RETAIN_PREFIX)) for each in retains)])
+
+    def _add(self, appends: Sequence[Append]) -> None:
         self._batches += [append.batch for append in appends]
         self._starts += [append.batch.first_offset for append in appends]
         for append in appends:
             self._tiles |= {(tile.level, tile.index): tile.hashes for tile in append.tiles}
-        self._commit_size = max(self._commit_size, commit_size)
+
+    reusable_bytes = 0
 
     def check_disk_space(self) -> None:
         pass
@@ -124,7 +170,7 @@ class MemoryStore:
         invariant(begins or size == self._size, f"truncate to {size}: no batch begins there")
         for batch in self._batches[at:]:
             for leaf in self._decode(batch.body).leaves:
-                del self._ids[parse_leaf(leaf).id]
+                self._ids.pop(parse_leaf(leaf).id, None)
         del self._batches[at:], self._starts[at:]
         self._tiles = {(t.level, t.index): t.hashes for t in self._tiles_left(size)}
         return self._tree()
@@ -144,9 +190,9 @@ class MemoryStore:
         return restore_tree(self._size, tile=self.tile, leaf_hashes=self._leaf_hashes)
 
     def _leaf_hashes(self, start: int, stop: int) -> list[bytes]:
-        if start >= stop:
-            return []
-        hashes: list[bytes] = []
+        hashes = dropped_hashes(self._base, start, stop)
+        if (start := start + len(hashes)) >= stop:
+            return hashes
         for batch in self._batches[self._index_of(start) : bisect_left(self._starts, stop)]:
             leaves = self._decode(batch.body).leaves
             hashes += leaf_hashes(leaves[max(start - batch.first_offset, 0) : stop - batch.first_offset])
@@ -171,6 +217,7 @@ class MemoryStore:
         until_ms: int = MAX_INT64,
     ) -> list[Batch]:
         self._check_open()
+        check_kept(from_offset, self.begin)
         found: list[Batch] = []
         room = max_bytes
         for at in range(self._index_of(from_offset), len(self._batches)):
@@ -186,23 +233,26 @@ class MemoryStore:
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
         self._check_open()
-        return {message_id: self._ids[message_id] for message_id in ids if message_id in self._ids}
+        return {each: self._ids[each] for each in ids if self._ids.get(each, -1) >= self.begin}
 
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         self._check_open()
-        return max((each for each in self._ids.items() if start <= each[0] < stop and each[1] < size), default=None)
+        found = [(each, at) for each, at in self._ids.items() if start <= each < stop and self.begin <= at < size]
+        return max(found, default=None)
 
     def tile(self, level: int, index: int) -> bytes | None:
         self._check_open()
         return self._tiles.get((level, index))
 
     def time_range(self) -> range:
-        times = [batch.time_ms for batch in self.read(0, max_bytes=MAX_INT64)]
+        times = [batch.time_ms for batch in self.read(self.begin, max_bytes=MAX_INT64)]
         return range(min(times), max(times) + 1) if times else range(0)
 
     def count_by_time(self, buckets: range, *, from_ms: int, size: int, max_batches: int) -> tuple[dict[int, int], int]:
         counts: dict[int, int] = {}
-        for batch in self.read(0, max_bytes=MAX_INT64, until_offset=size, since_ms=from_ms, until_ms=buckets.stop):
+        for batch in self.read(
+            self.begin, max_bytes=MAX_INT64, until_offset=size, since_ms=from_ms, until_ms=buckets.stop
+        ):
             index = (batch.time_ms - buckets.start) // buckets.step
             counts[index] = counts.get(index, 0) + min(batch.end, size) - batch.first_offset
         return counts, buckets.stop
@@ -213,6 +263,7 @@ class MemoryStore:
     def with_tree(self, size: int, use: Callable[[Hashes], T]) -> T:
         self._check_open()
         invariant(0 <= size <= self._size, f"no root at size {size}: the log has {self._size} records")
+        check_kept(size, self.begin)
         return use(stored_hashes(self._size, tile=self.tile, leaf_hashes=self._leaf_hashes))
 
     def close(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 from replicad.log.body import encode_records
@@ -22,6 +23,8 @@ from replicad.wire.public import Query
 from replicad.wire.records import Record
 
 T = TypeVar("T")
+
+_NO_RETENTION = SimpleNamespace(config=SimpleNamespace(retention=None))
 
 
 class SearchedLog:
@@ -82,7 +85,7 @@ class SearchedLog:
 
     @property
     def searching(self) -> Searching:
-        return Searching(cast(Any, self), ReadMethods(cast(Any, self), cast(Any, None)), self.index)
+        return Searching(cast(Any, self), ReadMethods(cast(Any, self), cast(Any, _NO_RETENTION)), self.index)
 
     async def read(self, function: Callable[[], T], principal: str = "") -> T:
         return function()

@@ -14,13 +14,17 @@ from pathlib import Path
 from replicad.admin.doctor.finding import Finding, Result, failed, from_error, ok, skipped, warning
 from replicad.config.file import load_config
 from replicad.config.model import Config, Tls
+from replicad.config.units import period_text
 from replicad.errors import ConfigError, DamagedError, DataDirectoryError, DiskFullError, KeyFileError, StorageError
 from replicad.files import has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
+from replicad.node.retention import preview_text
 from replicad.security import certificates, signing_key, tokens_file
 from replicad.security.certificates import Identity
 from replicad.storage import lock
 from replicad.storage.errors import check_inodes
+from replicad.storage.last_backup import last_backup_s
+from replicad.storage.retention import reusable_bytes
 from replicad.storage.verify import check_owner, log_files
 from replicad.transport import tls
 
@@ -89,6 +93,8 @@ def check_files(site: Site) -> Iterator[Finding]:
         yield data
         yield _disk(config)
         yield from _log(config) if data.result is Result.OK else [skipped("log", "needs the data directory")]
+        if config.retention and data.result is Result.OK:
+            yield _retention(config, config.retention.keep_s)
 
 
 def _load_config(path: Path, unit: str) -> Config:
@@ -204,6 +210,8 @@ def _disk(config: Config) -> Finding:
     except OSError as exc:
         return skipped("disk", f"{data_dir}: {exc.strerror}")
     used, free = (found.f_blocks - found.f_bfree) * found.f_frsize, found.f_bavail * found.f_frsize
+    reusable = reusable_bytes(data_dir)  # within the log's file
+    used, free = used - reusable, free + reusable
     share = used / max(1, used + free)  # as df(1): without the blocks that only root may use
     text = f"{_size_text(free)} free, {share:.0%} used"
     remedy = f"enlarge the file system, or delete other files from it: df -h {data_dir}"
@@ -234,3 +242,11 @@ def _log(config: Config) -> list[Finding]:
         return [failed("log", str(exc), "check the free space, and look for disk errors: journalctl -k")]
     missing = [failed("log", each.fault, each.remedy) for each in missing_keys(config)]
     return missing or [ok("log", f"{path.name} belongs to this node, and the config has the keys that signed it")]
+
+
+def _retention(config: Config, keep_s: float) -> Finding:
+    text, backup_s = preview_text(config) or "nothing to drop", last_backup_s(Path(config.data_dir))
+    if backup_s is not None and 2 * (age_s := time.time() - backup_s) > keep_s:
+        why = f"the last backup is {period_text(age_s)} old, so records can be dropped before a backup has them"
+        return warning("retention", f"{text}; {why}", "replicad-cli backup, and run it more often")
+    return ok("retention", text)

@@ -4,7 +4,7 @@ const RESPONSE_TIMEOUT_MS = 25_000; // the gateway gives up after 20 s
 const IDLE_TIMEOUT_MS = 15_000; // for a stream; the gateway sends a comment about once a second
 const TOKEN_KEY = `replicad token ${location.pathname}`;
 // In JSON text, a quote inside a string follows a backslash, so this matches only fields.
-const COUNTS = /([{,]"(?:offset|next_offset|size|commit_size|lag|epoch)":)(\d+)/g;
+const COUNTS = /([{,]"(?:offset|next_offset|begin|size|commit_size|lag|epoch)":)(\d+)/g;
 
 let token = stored((storage) => storage.getItem(TOKEN_KEY));
 

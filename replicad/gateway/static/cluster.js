@@ -11,6 +11,11 @@ export function committedOf(nodes) {
   return nodes.reduce((most, { commit_size: size }) => (size > most ? size : most), 0n);
 }
 
+/** Return the offset from which on all nodes have the records. */
+export function beginOf(nodes) {
+  return nodes.reduce((most, { begin }) => (begin > most ? begin : most), 0n);
+}
+
 export function showStatus(status) {
   const [headline, ...reason] = status.summary.split(": ");
   setText($("cluster"), visible(status.cluster));
@@ -19,6 +24,7 @@ export function showStatus(status) {
   $("facts").classList.remove("stale");
   setText($("as-of"), "");
   showFigures(status);
+  setText($("retention"), status.retention && `Retention: ${visible(status.retention)}.`);
   const list = $("nodes");
   while (list.children.length > status.nodes.length) list.lastElementChild.remove();
   while (list.children.length < status.nodes.length) list.append($("node").content.firstElementChild.cloneNode(true));

@@ -32,7 +32,7 @@ $("pause").addEventListener("click", () => {
 });
 
 /** Renew the budget, and open a stream if there is none. `committed` is the size of the log. */
-export function followLog(id, committed) {
+export function followLog(id, begin, committed) {
   // A hidden tab closes its stream: a browser has only six connections to one host.
   if (id !== logId || document.hidden || $("live").hidden) stopFollowing("Connecting…");
   if (id !== logId) {
@@ -42,6 +42,7 @@ export function followLog(id, committed) {
   spent = { records: 0, chars: 0 };
   if (following || isForbidden || document.hidden || $("live").hidden) return;
   if (committed - next > ROWS) next = committed - BigInt(ROWS);
+  if (next < begin) next = begin;
   follow((following = new AbortController()));
 }
 

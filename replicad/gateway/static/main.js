@@ -1,7 +1,7 @@
 // Sign in and out, and ask for the status once a second.
 
 import { get, hasToken, setToken } from "./api.js";
-import { committedOf, showNoStatus, showStatus } from "./cluster.js";
+import { beginOf, committedOf, showNoStatus, showStatus } from "./cluster.js";
 import { followLog, stopFollowing } from "./live.js";
 import { followUrl, noteSize } from "./search.js";
 import { $, setText } from "./text.js";
@@ -52,7 +52,7 @@ async function watch() {
       showProblem(answer);
     } else {
       showStatus(answer);
-      followLog(answer.log_id, committedOf(answer.nodes));
+      followLog(answer.log_id, beginOf(answer.nodes), committedOf(answer.nodes));
       noteSize(committedOf(answer.nodes));
     }
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));

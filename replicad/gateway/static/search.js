@@ -89,6 +89,7 @@ async function search() {
       times.push(...page.records.map((record) => Date.parse(record.time)));
       [before, hasMore, room] = [page.next_offset, page.has_more, room - page.records.length];
       if (page.stale) remark = " The node is not in sync, so newer records may be missing.";
+      if (page.begin && !hasMore) remark += ` Records below offset ${page.begin} were dropped, and are not searched.`;
       markMatches(times);
       if (before < size) setText($("search-progress"), `${((size - before) * 100n) / size} % of the log is searched.`);
     }

@@ -50,6 +50,14 @@ class AuditResponse(_message.Message):
     __slots__ = []
     def __init__(self) -> None: ...
 
+class Base(_message.Message):
+    __slots__ = ["edge", "retain"]
+    EDGE_FIELD_NUMBER: _ClassVar[int]
+    RETAIN_FIELD_NUMBER: _ClassVar[int]
+    edge: _containers.RepeatedScalarFieldContainer[bytes]
+    retain: bytes
+    def __init__(self, retain: _Optional[bytes] = ..., edge: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
 class Batch(_message.Message):
     __slots__ = ["body", "count", "epoch", "first_offset", "root", "signature", "signer", "time_ms"]
     BODY_FIELD_NUMBER: _ClassVar[int]
@@ -146,11 +154,20 @@ class Heartbeat(_message.Message):
     whole: bool
     def __init__(self, commit_size: _Optional[int] = ..., probe: _Optional[int] = ..., whole: bool = ..., cannot_commit: bool = ..., out_of_sync: bool = ...) -> None: ...
 
+class InstallBase(_message.Message):
+    __slots__ = ["base", "batch"]
+    BASE_FIELD_NUMBER: _ClassVar[int]
+    BATCH_FIELD_NUMBER: _ClassVar[int]
+    base: Base
+    batch: Batch
+    def __init__(self, base: _Optional[_Union[Base, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ...) -> None: ...
+
 class MasterFrame(_message.Message):
-    __slots__ = ["append", "fetch", "heartbeat", "ping", "pre_vote", "prepare", "refused", "root_query", "timeout_now", "truncate"]
+    __slots__ = ["append", "fetch", "heartbeat", "install_base", "ping", "pre_vote", "prepare", "refused", "root_query", "timeout_now", "truncate"]
     APPEND_FIELD_NUMBER: _ClassVar[int]
     FETCH_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
+    INSTALL_BASE_FIELD_NUMBER: _ClassVar[int]
     PING_FIELD_NUMBER: _ClassVar[int]
     PREPARE_FIELD_NUMBER: _ClassVar[int]
     PRE_VOTE_FIELD_NUMBER: _ClassVar[int]
@@ -161,6 +178,7 @@ class MasterFrame(_message.Message):
     append: Append
     fetch: Fetch
     heartbeat: Heartbeat
+    install_base: InstallBase
     ping: Ping
     pre_vote: PreVote
     prepare: Prepare
@@ -168,7 +186,7 @@ class MasterFrame(_message.Message):
     root_query: RootQuery
     timeout_now: TimeoutNow
     truncate: Truncate
-    def __init__(self, prepare: _Optional[_Union[Prepare, _Mapping]] = ..., root_query: _Optional[_Union[RootQuery, _Mapping]] = ..., truncate: _Optional[_Union[Truncate, _Mapping]] = ..., append: _Optional[_Union[Append, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., fetch: _Optional[_Union[Fetch, _Mapping]] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., ping: _Optional[_Union[Ping, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ...) -> None: ...
+    def __init__(self, prepare: _Optional[_Union[Prepare, _Mapping]] = ..., root_query: _Optional[_Union[RootQuery, _Mapping]] = ..., truncate: _Optional[_Union[Truncate, _Mapping]] = ..., append: _Optional[_Union[Append, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., fetch: _Optional[_Union[Fetch, _Mapping]] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., ping: _Optional[_Union[Ping, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., install_base: _Optional[_Union[InstallBase, _Mapping]] = ...) -> None: ...
 
 class Ping(_message.Message):
     __slots__ = ["asked_ms", "client_ports_closed", "digests", "disk", "expired", "is_answer", "links_down", "number", "padding", "size", "time_ms"]
@@ -213,8 +231,9 @@ class PreVote(_message.Message):
     def __init__(self, cluster: _Optional[str] = ..., node: _Optional[str] = ..., start_id: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., log_id: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
 
 class PreVoteReply(_message.Message):
-    __slots__ = ["asked_ms", "gave_up", "granted", "last_epoch", "leads", "log_id", "node", "partial", "priority", "promised_epoch", "promised_to", "size", "start_id", "uptime_ms"]
+    __slots__ = ["asked_ms", "begin", "gave_up", "granted", "last_epoch", "leads", "log_id", "node", "partial", "priority", "promised_epoch", "promised_to", "size", "start_id", "uptime_ms"]
     ASKED_MS_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
     GAVE_UP_FIELD_NUMBER: _ClassVar[int]
     GRANTED_FIELD_NUMBER: _ClassVar[int]
     LAST_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -229,6 +248,7 @@ class PreVoteReply(_message.Message):
     START_ID_FIELD_NUMBER: _ClassVar[int]
     UPTIME_MS_FIELD_NUMBER: _ClassVar[int]
     asked_ms: int
+    begin: int
     gave_up: bool
     granted: bool
     last_epoch: int
@@ -242,7 +262,7 @@ class PreVoteReply(_message.Message):
     size: int
     start_id: int
     uptime_ms: int
-    def __init__(self, node: _Optional[str] = ..., promised_epoch: _Optional[int] = ..., promised_to: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., leads: bool = ..., granted: bool = ..., partial: bool = ..., priority: _Optional[int] = ..., gave_up: bool = ..., log_id: _Optional[int] = ..., start_id: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., asked_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., promised_epoch: _Optional[int] = ..., promised_to: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., leads: bool = ..., granted: bool = ..., partial: bool = ..., priority: _Optional[int] = ..., gave_up: bool = ..., log_id: _Optional[int] = ..., start_id: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., asked_ms: _Optional[int] = ..., begin: _Optional[int] = ...) -> None: ...
 
 class Prepare(_message.Message):
     __slots__ = ["cluster", "epoch", "log_id", "master"]
@@ -257,7 +277,8 @@ class Prepare(_message.Message):
     def __init__(self, cluster: _Optional[str] = ..., master: _Optional[str] = ..., epoch: _Optional[int] = ..., log_id: _Optional[int] = ...) -> None: ...
 
 class Promise(_message.Message):
-    __slots__ = ["commit_size", "format", "last_epoch", "node", "partial", "root", "size"]
+    __slots__ = ["begin", "commit_size", "format", "last_epoch", "node", "partial", "root", "size"]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     LAST_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -265,6 +286,7 @@ class Promise(_message.Message):
     PARTIAL_FIELD_NUMBER: _ClassVar[int]
     ROOT_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
+    begin: int
     commit_size: int
     format: int
     last_epoch: int
@@ -272,7 +294,7 @@ class Promise(_message.Message):
     partial: bool
     root: bytes
     size: int
-    def __init__(self, node: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., root: _Optional[bytes] = ..., commit_size: _Optional[int] = ..., partial: bool = ..., format: _Optional[int] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., last_epoch: _Optional[int] = ..., size: _Optional[int] = ..., root: _Optional[bytes] = ..., commit_size: _Optional[int] = ..., partial: bool = ..., format: _Optional[int] = ..., begin: _Optional[int] = ...) -> None: ...
 
 class Refused(_message.Message):
     __slots__ = ["promised_epoch", "promised_to", "reason", "text"]

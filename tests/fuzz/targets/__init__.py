@@ -25,5 +25,7 @@ EXEMPT = {
     "daemon.startup.load_all": "reads files by load_config, load_signer, certificates.load and tokens_file.load",
     "daemon.startup.load_when_valid": "is daemon.startup.load_all, repeated",
     "transport.tls.load": "reads files by certificates.load",
-    "node.runtime.read_contents": "reads batches that the store has checked",
+    "node.reads.read_contents": "reads batches that the store has checked",
+    "node.reads.read_base": "reads the base and a batch that the store has checked",
+    "storage.retention.load_marks": "reads the node's own file with json, and ignores an invalid one",
 }

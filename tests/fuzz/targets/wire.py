@@ -14,6 +14,7 @@ from replicad.core.messages import (
     AppendBatch,
     Fetch,
     Heartbeat,
+    InstallBase,
     MasterFrame,
     Prepare,
     Promise,
@@ -26,6 +27,7 @@ from replicad.core.messages import (
     WorkerFrame,
 )
 from replicad.errors import BadRequest, NotFound, PeerError, RateLimited, ServiceError, TooLarge, WriteConcernTimeout
+from replicad.log.base import Base, Retain
 from replicad.log.body import decode_records, encode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import ParseError, parse, parse_request
@@ -269,6 +271,7 @@ def _master_frames() -> Iterable[bytes]:
         Prepare("c", "n", 3),
         RootQuery(0),
         Truncate(9),
+        InstallBase(Base(Retain(2, 1, 0, b""), (bytes(64),)), batch),
         AppendBatch(batch, 4),
         Heartbeat(5, 6),
         Fetch(7, 8),

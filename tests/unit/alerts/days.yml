@@ -74,3 +74,14 @@ tests:
       - {eval_time: 3h, expr: ALERTS}
       - {eval_time: 5h, expr: *firing, exp_samples: [{labels: '{alertname="ReplicadConsumerLate"}', value: 1}]}
       - {eval_time: 7h, expr: ALERTS}
+
+  - name: retention waits for three hours, and the free space is within the log's file
+    interval: 1h
+    input_series:
+      - {series: 'replicad_overdue_records{job="replicad",instance="a"}', values: 0 5x2 0x2}
+      - {series: 'replicad_disk_free_bytes{job="replicad",instance="a"}', values: 5x6}
+      - {series: 'replicad_disk_reusable_bytes{job="replicad",instance="a"}', values: 50x6}
+      - {series: 'replicad_disk_size_bytes{job="replicad",instance="a"}', values: 100x6}
+    promql_expr_test:
+      - {eval_time: 3h, expr: *firing, exp_samples: [{labels: '{alertname="ReplicadRetentionLate",instance="a"}', value: 1}]}
+      - {eval_time: 5h, expr: ALERTS}

@@ -218,7 +218,7 @@ def test_missing_files_are_reported(archive: Archive) -> None:
     archive.path(0).unlink()
     assert archive.problems() == [("gap", 1), ("path", 0)]
     assert archive.problems(from_offset=first) == []
-    with pytest.raises(VerificationError, match="must begin at offset 0"):
+    with pytest.raises(VerificationError, match="no retain record drops them"):
         archive.restored_size()
     archive.path(2).unlink()
     assert archive.problems(from_offset=first) == []

@@ -1,9 +1,10 @@
 """The output for resubmitted quarantine records."""
 
 from contextlib import AbstractAsyncContextManager
-from types import TracebackType
+from types import SimpleNamespace, TracebackType
 from typing import cast
 
+import click
 import pytest
 
 from replicad.cli import resubmit
@@ -32,7 +33,9 @@ def test_the_conflict_message_matches_the_number_of_conflicts(
     records = [Record(number, 1, 0, f"id-{number}", "a", {}, b"x", True) for number in range(count)]
     config = cast(Config, None)  # unused: the command line sets everything
     with pytest.raises(Failure, match=told):
-        resubmit.post_again(Session(addresses=["127.0.0.1:1"], ca="ca.crt"), config, records, write_concern="1")
+        resubmit.post_again(
+            Session(addresses=["127.0.0.1:1"], ca="ca.crt"), config, records, write_concern="1", is_confirmed=True
+        )
 
 
 def test_an_unknown_outcome_is_reported_by_the_exit_code(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,5 +53,19 @@ def test_an_unknown_outcome_is_reported_by_the_exit_code(monkeypatch: pytest.Mon
             cast(Config, None),
             [Record(0, 1, 0, "id", "a", {}, b"x", True)],
             write_concern="1",
+            is_confirmed=True,
         )
     assert failed.value.exit_code == ExitCode.UNKNOWN_OUTCOME
+
+
+def test_records_below_the_begin_need_a_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Later(Log):
+        async def status(self) -> SimpleNamespace:
+            return SimpleNamespace(begin=5)
+
+    monkeypatch.setattr(resubmit, "make_client", lambda *_, **__: Later())
+    session, config = Session(addresses=["127.0.0.1:1"], ca="ca.crt"), cast(Config, None)
+    for offset, error in ((4, click.UsageError), (5, Failure)):
+        records = [Record(offset, 1, 0, "id", "a", {}, b"x", True)]
+        with pytest.raises(error):
+            resubmit.post_again(session, config, records, write_concern="1", is_confirmed=False)

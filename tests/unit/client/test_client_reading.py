@@ -212,10 +212,10 @@ async def test_reads_stay_with_the_address_that_works(a: ScriptedServer, b: Scri
 async def test_a_permanent_error_is_raised_at_once(a: ScriptedServer, client: AsyncClient, error: ServiceError) -> None:
     a.scripts += [[error], [error]]
     with pytest.raises(type(error), match=error.message) as caught:
-        await offsets(client.list())
+        await offsets(client.list(0))
     assert caught.value.offset == error.offset
     with pytest.raises(type(error), match=error.message):
-        await offsets(client.tail())
+        await offsets(client.tail(0))
 
 
 @pytest.mark.parametrize("tails", [True, False])

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
+from itertools import pairwise
 from typing import Any
 
 import pytest
 
 from replicad.config.diff import plan
-from replicad.config.model import Config, parse
+from replicad.config.model import Config, Retention, parse
 from replicad.config.sections import Section, Sections, walk_keys
 from replicad.errors import ConfigError
 from tests.support.builders import vkey
@@ -69,7 +70,7 @@ def values() -> dict[str, Any]:
         ".".join(map(str, path)): key
         for path, key in walk_keys(Config)
         if not isinstance(key.kind, Section | Sections) and path[0] not in ("nodes", "former_nodes", "node", "tls")
-        if path[0] != "metrics"
+        if path[0] not in ("metrics", "retention")
     }
 
 
@@ -232,3 +233,21 @@ def test_a_reloaded_config_can_be_compared_again() -> None:
     again = plan(first, config(limits={"window": "256MiB"}))
     assert [change.runs_with for change in again.taken] == ["128MiB"]
     assert dataclasses.replace(again.config.limits, window_bytes=8 << 20) == config().limits
+
+
+def test_a_reload_turns_retention_on_changes_it_and_turns_it_off() -> None:
+    steps = [
+        config(),
+        config(retention={"keep": "7y"}),
+        config(retention={"keep": "1d", "wait_for": ["b", "a"]}),
+        config(),
+    ]
+    for running, wanted in pairwise(steps):
+        assert plan(running, wanted).config == wanted
+    assert steps[2].retention == Retention(86_400, ("a", "b"))
+
+
+@pytest.mark.parametrize("section", [{}, {"keep": 400}, {"keep": "23h"}, {"keep": "1d", "wait_for": "archive"}])
+def test_retention_needs_a_period_of_a_day_with_its_unit(section: dict[str, object]) -> None:
+    with pytest.raises(ConfigError, match=r"retention\.(keep|wait_for)"):
+        config(retention=section)

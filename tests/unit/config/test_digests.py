@@ -9,7 +9,7 @@ import pytest
 
 from replicad.config.digests import digests_of
 from replicad.config.file import load_config
-from replicad.config.model import Config
+from replicad.config.model import Config, Retention
 from replicad.config.principals import Principal, Role
 from replicad.dev import create
 
@@ -32,10 +32,11 @@ def test_a_difference_is_named_by_its_group(configs: list[Config]) -> None:
     config, (first, *others) = configs[0], configs[0].nodes
     principal = Principal("shop", frozenset({Role.WRITER}), hash=f"sha256:{'0' * 64}")
     changed = {
-        "nodes": replace(config, nodes=(replace(first, voter=False), *others)),
+        "nodes": replace(config, nodes=(replace(first, priority=7), *others)),
         "public keys": replace(config, nodes=(replace(first, public_key=others[0].public_key), *others)),
         "principals": replace(config, principals=(principal,)),
         "write_concern": replace(config, write_concern=replace(config.write_concern, default="1")),
+        "retention": replace(config, retention=Retention(86_400)),
         "failover": replace(config, failover="manual"),
         "limits.payload": replace(config, limits=replace(config.limits, payload_bytes=100)),
     }

@@ -12,6 +12,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from replicad.config.model import Config, parse
+from replicad.core.messages import InstallBase
 from replicad.errors import DamagedError, DiskFailedError, NotMaster, Unavailable
 from replicad.log.batch import Append, Batch
 from replicad.log.keyring import Keyring, NodeKey
@@ -51,7 +52,9 @@ class Old:
 
     async def rebuilt(self, others: Others) -> Rebuilt:
         keyring = Keyring({name: [NodeKey(self.log.key.key_id, self.log.key)] for name in (NODE, OTHER)})
-        return await rebuild(config(self.data_dir), keyring=keyring, fetch=others.batches, end=others.end)
+        return await rebuild(
+            config(self.data_dir), keyring=keyring, fetch=others.batches, end=others.end, base_of=others.base
+        )
 
 
 class Others:
@@ -67,6 +70,9 @@ class Others:
         assert log_id in (None, MEMBERSHIP.log_id)
         batches = [append.batch for append in self._appends]
         return [batch for batch in batches if batch.end > start and batch.end <= end]
+
+    async def base(self, name: str, log_id: int) -> InstallBase:
+        raise AssertionError("their logs begin at offset 0")
 
     async def end(self, name: str, log_id: int) -> int:
         assert log_id == MEMBERSHIP.log_id

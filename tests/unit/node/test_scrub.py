@@ -32,6 +32,9 @@ class Store:
     def __init__(self, looked: Callable[[], None] = lambda: None) -> None:
         self._looked = looked
 
+    def base(self) -> None:
+        return None
+
     def gap_at(self, offset: int) -> Gap:
         if offset == STRUCTURE:
             raise DamagedError("database disk image is malformed")

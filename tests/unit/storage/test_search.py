@@ -15,10 +15,12 @@ from pathlib import Path
 
 import pytest
 
-from replicad.errors import BadRequest
+from replicad.errors import BadRequest, OffsetExpired
+from replicad.log.base import Retain
 from replicad.log.words import words_in
 from replicad.net.quota import Quota
 from replicad.storage import search
+from replicad.storage.retention import base_for
 from replicad.storage.search import Wanted
 from replicad.transport import searching
 from replicad.v1 import log_pb2 as pb
@@ -230,3 +232,16 @@ def test_a_histogram_counts_in_bounded_steps(log: SearchedLog, monkeypatch: pyte
     assert len(parts) == 3
     assert list(map(sum, zip(*(each.counts for each in parts), strict=True))) == whole.counts
     assert call(since={"seconds": 1 << 62}).counts == call(until={"seconds": -5}).counts == []
+
+
+def test_the_index_forgets_dropped_records_and_no_search_skips_them(log: SearchedLog) -> None:
+    log.store.drop(base_for(log.store, Retain(500, 1, 0, b"")))
+    log.build()
+    assert (len(files_of(log)), log.search(RARE, range(500, 1000))) == (2, [607, 907])
+    log.index.forget(partly=True)
+    log.build()
+    assert log.index.find(Wanted(headers={"n": "450"}), range(384, 768))[0] == []
+    assert (log.index.records > 900, log.search(RARE, range(500, 1000)[::-1])) == (True, [907, 607])
+    for offsets in (range(499, 1000), range(499, 1000)[::-1]):
+        with pytest.raises(OffsetExpired):
+            log.search(RARE, offsets)

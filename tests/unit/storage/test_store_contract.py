@@ -17,7 +17,7 @@ from replicad.log.body import decode_records
 from replicad.log.state import NEW_MEMBER, EpochRecord, Membership
 from replicad.log.tree import EMPTY_ROOT, Tree, leaf_hashes
 from replicad.log.voters import EpochLists
-from replicad.node.runtime import read_contents
+from replicad.node.reads import read_contents
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store
 from tests.storage_log import CLUSTER, NODE, LogMaker

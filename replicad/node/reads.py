@@ -1,0 +1,86 @@
+"""Perform the reads that a state machine asks for. The runtime calls this in a thread, and the simulation directly."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from replicad.core.effects import (
+    BaseRead,
+    BatchesRead,
+    ContentRead,
+    Event,
+    FindIds,
+    IdsFound,
+    Read,
+    ReadBase,
+    ReadBatches,
+    ReadContent,
+    ReadFailed,
+    ReadRoot,
+    RootRead,
+    SaltedLeaf,
+)
+from replicad.core.messages import InstallBase
+from replicad.errors import DamagedError, OffsetExpired
+from replicad.log.batch import Batch
+from replicad.log.body import decode_records
+from replicad.log.record import SALT_BYTES, Records
+from replicad.storage.store import Store
+
+CONTENT_READ_BYTES = 1  # one batch at a time: duplicates are rare
+
+
+def perform_read(store: Store, effect: Read) -> Event:
+    """Return the event that answers a read. Raises DamagedError."""
+    try:
+        return _read(store, effect)
+    except OffsetExpired as exc:
+        if isinstance(effect, ReadBatches):
+            return BatchesRead(effect.peer, effect.session, [])
+        if isinstance(effect, ReadRoot):
+            return RootRead(effect.peer, effect.session, effect.size, b"")
+        if isinstance(effect, ReadBase):
+            return perform_read(store, effect)  # the newer base
+        return ReadFailed(effect.ticket, f"{exc}; a message with this id is new from now on")
+
+
+def _read(store: Store, effect: Read) -> Event:
+    match effect:
+        case ReadBatches():
+            batches = store.read(effect.from_offset, max_bytes=effect.max_bytes, until_offset=effect.until_offset)
+            return BatchesRead(effect.peer, effect.session, batches)
+        case ReadRoot():
+            return RootRead(effect.peer, effect.session, effect.size, store.root_at(effect.size))
+        case ReadBase():
+            return BaseRead(effect.peer, effect.session, read_base(store))
+        case FindIds():
+            return IdsFound(effect.ticket, store.find_ids(effect.ids))
+        case ReadContent():
+            return ContentRead(effect.ticket, read_contents(store, effect.offsets))
+
+
+def read_base(store: Store) -> InstallBase:
+    """Return the base and the first batch of a log that begins after 0. Raises DamagedError, OffsetExpired."""
+    if (base := store.base()) is None:
+        raise DamagedError("the base, which says where the log begins, is missing")
+    if not (batches := store.read(base.begin, max_bytes=1)):
+        raise DamagedError(f"no batch holds offset {base.begin}", offset=base.begin)
+    return InstallBase(base, batches[0])
+
+
+def read_contents(store: Store, offsets: Sequence[int]) -> dict[int, SaltedLeaf]:
+    """Return leaf and salt of each record at ``offsets`` (ascending). Each batch is read once."""
+    contents: dict[int, SaltedLeaf] = {}
+    batch: Batch | None = None
+    records = Records((), b"", (), ())
+    for offset in offsets:
+        if batch is None or offset >= batch.end:
+            found = store.read(offset, max_bytes=CONTENT_READ_BYTES)
+            if not found:
+                raise DamagedError(f"no batch holds offset {offset}", offset=offset)
+            batch = found[0]
+            records = decode_records(batch.body)
+        index = offset - batch.first_offset
+        salt = records.salts[SALT_BYTES * index : SALT_BYTES * (index + 1)]
+        contents[offset] = SaltedLeaf(records.leaves[index], salt)
+    return contents

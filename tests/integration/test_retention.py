@@ -1,0 +1,358 @@
+"""Retention on real nodes, whose clocks the tests move by days."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import sqlite3
+import subprocess
+import sys
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from replicad.client import Client, NewMessage, NotFound, OffsetExpired, StorageFull
+from replicad.dev.layout import CLUSTER
+from replicad.storage.bootstrap import mark_new_cluster
+from tests.support.clocks import DAY_S, LIBRARY, QUICK, Clocks, running_with_clocks
+from tests.support.commandline import CommandLine
+from tests.support.gateway import running_gateway
+from tests.support.nodes import PATIENT, edit, events, log_lines, raw_logs, reload, verified
+from tests.support.public_log import PublicLog, failure
+from tests.support.results import all_posted
+from tests.support.small_disk import small_disk
+from tests.support.waiting import PATIENCE_S, eventually_true
+
+pytestmark = pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
+
+KEEP = {**PATIENT, "failover": "manual", "retention": {"keep": "1d"}}
+TEN_YEARS = 3650.0
+
+
+def post(client: Client, word: str, count: int = 300, *, w: str = "majority") -> list[int]:
+    new = [NewMessage(f"{word} {n}", f"{word}-{n}") for n in range(count)]
+    return [each.offset for each in all_posted(client.post_many(new, write_concern=w))]
+
+
+class Story(NamedTuple):
+    """Records of two days, of which those of the first are dropped. node-3 was stopped during that day."""
+
+    clocks: Clocks
+    client: Client
+    cli: CommandLine
+    begin: int
+    idle_at: int
+    policy: str
+    receipt: str  # of a dropped record
+
+
+@pytest.fixture(scope="module")
+def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
+    directory = tmp_path_factory.mktemp("retention")
+    with running_with_clocks(directory / "cluster", KEEP) as clocks, clocks.client("node-1") as client:
+        cli = CommandLine(
+            clocks.cluster.client_env() | {"REPLICAD_ADDRESS": clocks.cluster.master.address}, cwd=directory
+        )
+        client.add_consumer("slow", "start")
+        client.add_consumer("gone", "start")
+        client.remove_consumer("gone")
+        post(client, "first", 10, w="all")
+        (directory / "policy").write_text(policy := client.policy())
+        (directory / "too-old").write_text(client.checkpoint().note)
+        clocks.cluster.kill("node-3")
+        post(client, "old")
+        receipt, _ = client.receipt("old-7", policy=policy)
+        idle_at = client.add_consumer("idle", "end").position  # only its own record follows, which an archive needs
+        begin = clocks.advance(0.5)
+        clocks.days += 0.7
+        clocks.write()
+        eventually_true(clocks.have_moved, what="the clocks have moved")
+        post(client, "new")
+        (directory / "state").write_text(client.checkpoint().note)
+        clocks.advance(0.4)
+        clocks.wait_for_begin(begin)
+        yield Story(clocks, client, cli, begin, idle_at, policy, receipt)
+
+
+def test_readers_without_an_offset_begin_at_the_begin_and_others_get_an_error(story: Story) -> None:
+    client, cli, begin = story.client, story.cli, story.begin
+    assert client.status().begin == next(client.list()).offset == next(client.tail()).offset == begin
+    assert [each.offset for each in client.list(newest_first=True)][-1] == next(client.list(last=10**6)).offset == begin
+    assert [each.text for each in client.list(text="7", include_system=False)] == ["new 7"]
+    for read in (client.list(0), client.tail(begin - 1), client.list(0, text="7"), client.list(0, newest_first=True)):
+        with pytest.raises(OffsetExpired, match=f"the log begins at offset {begin}") as caught:
+            next(read)
+        assert caught.value.offset == begin
+    with pytest.raises(NotFound, match=f"from offset {begin} on"):
+        client.outcome("old-7")
+    ran = cli.run("list", "--text", "old", "--no-include-system")
+    assert (ran.code, ran.out) == (0, "")
+    assert ran.err == f"note: older records were dropped: the log begins at offset {begin}\n"
+    cli.good("list", "--text", "new", "-n", "3")
+    assert cli.fails(5, "list", "--from", "0")["offset"] == begin
+
+
+async def test_grpc_and_http_name_the_begin(story: Story, tmp_path: Path) -> None:
+    cluster, begin = story.clocks.cluster, story.begin
+    async with raw_logs(cluster) as logs:
+        log = PublicLog(logs["node-2"])
+        for page in (await log.call("List", limit=1), await log.call("Tail").read()):
+            assert page.begin == page.records[0].offset == begin
+        for call in (
+            log.call("List", from_offset=0),
+            log.call("Receipt", offset=1),
+            log.call("Checkpoint", old_size=1),
+        ):
+            code, detail = await failure(call)
+            assert (code, detail.code, detail.offset) == ("OUT_OF_RANGE", 410, begin)
+    with running_gateway(tmp_path, story.cli.env) as gateway:
+        async with gateway.client() as http:
+            assert (await http.get("/v1/records?limit=1")).json["begin"] == begin
+            for path in ("/v1/records?from=0", "/v1/stream?from=0"):
+                answer = await http.get(path)
+                assert (answer.status, answer.json["offset"]) == (410, begin)
+            assert f"from offset {begin} on" in (await http.get("/v1/records/old-7")).json["detail"]
+            async with http.stream() as stream:
+                assert (await stream.record())["offset"] == begin
+            assert f"keep 24h; the log begins at offset {begin}" in (await http.get("/v1/status")).json["retention"]
+
+
+def test_receipts_stay_valid_and_a_saved_checkpoint_goes_on(story: Story, tmp_path: Path) -> None:
+    (receipt := tmp_path / "receipt").write_text(story.receipt)
+    story.cli.good("verify-receipt", str(receipt), "--policy", "policy")
+    assert story.cli.good("checkpoint", "--policy", "policy", "--state", "state").out.startswith("consistent")
+    assert "retention.keep" in story.cli.fails(5, "checkpoint", "--policy", "policy", "--state", "too-old")["message"]
+
+
+def test_a_consumer_outlasts_its_records_and_skips_none_silently(story: Story) -> None:
+    client, cli = story.client, story.cli
+    assert [(each.name, each.position) for each in client.list_consumers()] == [("idle", story.idle_at), ("slow", 0)]
+    assert "consumers reset slow --to start" in cli.fails(5, "consume", "slow", "--once", "--exec", "cat")["remedy"]
+    assert client.reset_consumer("slow", "start").position == story.begin
+    assert client.add_consumer("gone", "end").version.startswith("4-")
+
+
+def test_nodes_that_lack_dropped_records_join_lead_and_are_backed_up(story: Story) -> None:
+    clocks, cluster, begin = story.clocks, story.clocks.cluster, story.begin
+    again = story.client.post("another message", id="first-1")
+    assert not again.duplicate
+    cluster.start("node-3", timeout_s=PATIENCE_S)
+    story.client.post("node-3 is back", write_concern="all")
+    cluster.kill("node-2")
+    shutil.rmtree((replaced := cluster.node("node-2")).data_dir)
+    cluster.start("node-2", timeout_s=PATIENCE_S)
+    story.client.post("node-2 is new", write_concern="all")
+    assert [events(cluster.node(name)).count("base_stored") for name in ("node-2", "node-3")] == [1, 1]
+    eventually_true(lambda: all(node.ready for node in story.client.status().nodes), what="all are in sync")
+    story.client.switchover("node-2")
+    with clocks.client() as client:
+        assert (kept := client.receipt("new-0", policy=story.policy)[1].offset) >= begin
+        assert client.post("another message", id="first-1").offset == again.offset
+    [made] = story.cli.objects("backup", "--config", str(replaced.config_file), "--out", "log.backup")
+    [report] = story.cli.objects("verify", "log.backup", "--policy", "policy", "--checkpoint", "state")
+    assert (made["begin"], report["begin"], report["proved"]) == (begin, begin, True)
+    assert story.cli.run("verify", "log.backup", "--policy", "policy", "--checkpoint", "too-old").code == 10
+
+    cluster.kill()
+    log_id: list[str] = []
+    for node in cluster.nodes:
+        verified(cluster, node)
+        shutil.rmtree(node.data_dir)
+        ran = story.cli.run(
+            "restore", "log.backup", "--config", str(node.config_file), "--yes", "--output=json", *log_id
+        )
+        assert (ran.code, "will drop the expired records" in ran.err) == (0, True), ran
+        log_id = ["--log-id", ran.objects[0]["log_id"]]
+    cluster.start(timeout_s=PATIENCE_S)
+    with clocks.client() as client:
+        assert (client.post("new 0", id="new-0").offset, client.status().begin) == (kept, begin)
+
+
+@pytest.mark.slow
+def test_one_config_deletes_nothing_elsewhere_and_a_node_that_keeps_all_refuses_a_base(tmp_path: Path) -> None:
+    with running_with_clocks(tmp_path, {**PATIENT, "failover": "manual"}) as clocks, clocks.client() as client:
+        cluster, cli = clocks.cluster, CommandLine.of(clocks.cluster)
+        post(client, "old", w="all")
+        begin = clocks.advance(1)
+        post(client, "new", w="all")
+        clocks.advance(3)
+        edit(cluster.master, retention={"keep": "1d"})
+        check = ["faketime", "-f", "+4d", sys.executable, "-m", "replicad", "--check-config", "--config"]
+        said = subprocess.run([*check, cluster.master.config_file], capture_output=True, text=True, check=True).stderr
+        assert f"retention: keep 24h lets this node drop {begin} of its {begin + 300} records now" in said
+        asyncio.run(reload(cluster, "node-1"))
+        eventually_true(lambda: client.status().retention_waits == "the voters node-2, node-3", what="it says why")
+        assert not list(client.list(headers={"replicad:type": "retain"}))
+
+        edit(cluster.node("node-2"), retention={"keep": "1d"})
+        asyncio.run(reload(cluster, "node-2"))
+        clocks.wait_for_begin(begin, "node-1", "node-2")
+        post(client, "old", 5, w="all")  # node-3 still has these ids
+        with clocks.client("node-3") as whole:
+            assert (whole.status().begin, len(list(whole.list(id="old-1", scan=True)))) == (0, 2)
+        cluster.stop("node-3")
+        verified(cluster, keeper := cluster.node("node-3"))
+        post(client, "missed")
+        begin = clocks.advance(1)
+        client.post("later")
+        clocks.advance(2)
+        clocks.wait_for_begin(begin)
+        cluster.start("node-3")
+        eventually_true(lambda: "reset --follow node-1" in clocks.status("node-3").detail, what="node-3 refuses")
+        size = clocks.status("node-3").size
+        cluster.stop("node-3")
+        [reset] = cli.objects("reset", "--follow", "node-1", "--config", str(keeper.config_file))
+        assert (reset["quarantined"], reset["are_dropped"]) == (size, True)
+        cluster.start("node-3")
+        client.post("all are back", write_concern="all")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("damage", ["base", "first batches", "one batch that the others have dropped"])
+def test_a_damaged_log_is_rebuilt(tmp_path: Path, damage: str) -> None:
+    with running_with_clocks(tmp_path, KEEP) as clocks, clocks.client() as client:
+        cluster, node = clocks.cluster, clocks.cluster.node("node-3")
+        post(client, "old", w="all")
+        begin = first = clocks.advance(1)
+        post(client, "new", w="all")
+        client.post("in a batch of its own", write_concern="all")
+        later = clocks.advance(1.1)
+        clocks.wait_for_begin(begin)
+        client.post("last", write_concern="all")
+        eventually_true(lambda: f"below offset {first} is free" in "".join(log_lines(node)), what="the sweep")
+        cluster.stop("node-3")
+        if "others" in damage:
+            clocks.advance(1.1)
+            clocks.wait_for_begin(begin := later)
+        with closing(sqlite3.connect(node.data_dir / "log.db")) as database, database:
+            if damage == "base":
+                database.execute("UPDATE meta SET value = value || 'x' WHERE key = 'base'")
+            else:
+                end = first + 1 if "others" in damage else later
+                database.execute("UPDATE batches SET epoch = 0 WHERE first_offset < ?", (end,))
+        cli, command = CommandLine.of(cluster), ["rebuild", "--config", str(node.config_file)]
+        if "others" in damage:
+            assert "pass --drop-older" in cli.run(*command).err
+            command.append("--drop-older")
+        [rebuilt] = cli.objects(*command)
+        assert rebuilt["size"] - rebuilt["own"] - rebuilt["fetched"] == rebuilt["begin"] >= begin
+        cluster.start("node-3")
+        client.post("all are back", write_concern="all")
+        assert clocks.status("node-3").begin >= begin
+        cluster.stop("node-3")
+        verified(cluster, node)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_permanent", [False, True], ids=["for a moment", "permanently"])
+@pytest.mark.parametrize("clock", [TEN_YEARS, -TEN_YEARS, 0.5, "2001-01-01 00:00:00"])
+def test_a_wrong_clock_of_the_master_neither_hastens_nor_holds_the_others(
+    tmp_path: Path, clock: float | str, is_permanent: bool
+) -> None:
+    """apache/kafka#19137, redpanda-data/redpanda#9820."""
+    with running_with_clocks(tmp_path, KEEP) as clocks, clocks.client() as client:
+        first, right_ms = clocks.advance(0.1), clocks.status("node-1").time_ms
+        clocks.wrong["node-1"] = clock
+        clocks.write()
+        eventually_true(lambda: abs(clocks.status("node-1").time_ms - right_ms) > 10**7, what="the clock is wrong")
+        post(client, "wrong time", w="all")
+        clocks.wrong = clocks.wrong if is_permanent else {}
+        size = clocks.advance(0.1)
+        client.post("later", write_concern="all")
+        clocks.advance(0.8)
+        assert max(clocks.status(node.name).begin for node in clocks.cluster.nodes) <= first
+        client.post("even later", write_concern="all")
+        clocks.advance(0.3)
+        clocks.wait_for_begin(size, "node-2", "node-3")
+        assert {clocks.status(name).begin for name in ("node-2", "node-3")} == {size}
+
+
+@pytest.mark.slow
+def test_a_single_node_drops_nothing_while_its_clock_is_wrong_for_a_moment(tmp_path: Path) -> None:
+    with running_with_clocks(tmp_path, KEEP | {"constants": QUICK}, nodes=1) as clocks, clocks.client() as client:
+        post(client, "young")
+        clocks.advance(0.1)
+        clocks.advance(TEN_YEARS)
+        eventually_true(lambda: "ten minutes" in client.status().retention_waits, what="it waits")
+        assert client.status().expired_size == 0
+        clocks.cluster.stop("node-1")
+        for file in clocks.cluster.node("node-1").data_dir.glob("log.db*"):
+            os.utime(file, (time.time() + clocks.days * DAY_S,) * 2)  # as a real clock would have done
+        clocks.cluster.start("node-1")
+        eventually_true(lambda: "ten minutes" in client.status().retention_waits, what="it still waits")
+        clocks.advance(-TEN_YEARS)
+        eventually_true(lambda: not client.status().retention_waits, what="nothing has expired")
+        assert client.status().begin == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ids", ["ascending", "random"])
+def test_the_file_keeps_its_size_for_a_week(tmp_path: Path, ids: str) -> None:
+    with running_with_clocks(tmp_path, KEEP) as clocks, clocks.client() as client:
+        nodes, sizes, pages = clocks.cluster.nodes, [0, 0], []
+        for _ in range(14):
+            new = [NewMessage(bytes(200), str(uuid.uuid4()) if ids == "random" else None) for _ in range(5000)]
+            all_posted(client.post_many(new, write_concern="all"))
+            sizes.append(clocks.advance(0.51))
+            clocks.wait_for_begin(begin := sizes[-3])
+            swept = f"below offset {begin} is free" if begin else ""
+            for node in nodes:
+                eventually_true(lambda n=node, text=swept: text in "".join(log_lines(n)), what="the sweep")  # type: ignore[misc]
+            with closing(sqlite3.connect(f"file:{nodes[1].data_dir / 'log.db'}?mode=ro", uri=True)) as database:
+                pages.append(database.execute("PRAGMA page_count").fetchone()[0])
+        print(pages)
+        assert pages[-1] < 1.05 * pages[6] < 5 * pages[0]
+        assert not any("index_failed" in events(node) or "damaged" in events(node) for node in nodes)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
+def test_a_full_disk_becomes_writable_with_a_shorter_time_and_a_smaller_reserve(tmp_path: Path) -> None:
+    settings = {"retention": {"keep": "30d"}, "limits": {"disk_reserve": "16MiB"}}
+    with running_with_clocks(tmp_path, settings, nodes=1, start=False) as clocks:
+        cluster, node = clocks.cluster, clocks.cluster.master
+        shutil.rmtree(node.data_dir)
+        with (
+            small_disk(node.data_dir, 96 << 20),
+            Client(node.address, token=cluster.layout.token, timeout_s=3) as client,
+        ):
+            mark_new_cluster(node.data_dir, cluster=CLUSTER, node=node.name)
+            cluster.start()
+            with pytest.raises(StorageFull):  # noqa: PT012 - until it is full
+                while True:
+                    client.post(bytes(256 << 10))
+            size = clocks.advance(1)
+            clocks.days += 3
+            clocks.write()
+            edit(node, retention={"keep": "2d"}, limits={"disk_reserve": 0})
+            asyncio.run(reload(cluster, node.name))
+            clocks.wait_for_begin(size - 1)
+            eventually_true(lambda: "swept" in events(node), what="the sweep")
+            edit(node, limits={"disk_reserve": "16MiB"})
+            asyncio.run(reload(cluster, node.name))
+            with clocks.client() as patient:
+                for _ in range(100):
+                    patient.post(bytes(256 << 10))
+            cluster.stop()
+
+
+@pytest.mark.slow
+def test_an_old_time_of_the_log_file_does_not_expire_new_records(tmp_path: Path) -> None:
+    with running_with_clocks(tmp_path, KEEP, nodes=1) as clocks, clocks.client() as client:
+        begin = clocks.advance(0.1)
+        clocks.days += 3
+        clocks.write()
+        clocks.wait_for_begin(begin)
+        new = client.post("new").offset
+        clocks.cluster.stop("node-1")
+        for file in clocks.cluster.node("node-1").data_dir.glob("log.db*"):
+            os.utime(file, (1, 1))
+        clocks.cluster.start("node-1")
+        clocks.advance(0.1)
+        assert clocks.status("node-1").expired_size <= new
