@@ -48,6 +48,7 @@ replicad_limits: {}
 replicad_timeouts: {}
 replicad_tls_options: {}
 replicad_log: {}
+replicad_retention: {}
 replicad_search: {}
 replicad_reflection: false
 replicad_audit_events: []

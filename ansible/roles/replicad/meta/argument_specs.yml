@@ -229,6 +229,12 @@ argument_specs:
         description: Section log of the configuration file; see replicad.yaml(5).
         type: dict
         default: {}
+      replicad_retention:
+        description: >-
+          The section retention of replicad.yaml(5), such as {keep: 400d, wait_for: [archive]}. Without it, no record is
+          dropped.
+        type: dict
+        default: {}
       replicad_search:
         description: "The section search of replicad.yaml(5), such as {words: false}."
         type: dict

@@ -49,6 +49,7 @@ replicad_config_options:
   limits: "{{ replicad_limits }}"
   timeouts: "{{ replicad_timeouts }}"
   log: "{{ replicad_log }}"
+  retention: "{{ replicad_retention }}"
   search: "{{ replicad_search }}"
   reflection: "{{ replicad_reflection | bool }}"
   metrics: "{{ {'listen': replicad_metrics_listen} if replicad_metrics_listen_address else {} }}"
