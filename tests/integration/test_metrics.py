@@ -146,7 +146,10 @@ def test_a_backup_is_reported_and_promtool_accepts_all_metrics(cluster: DevClust
     backup_s = eventually_true(lambda: scrape(node).get("last_backup_timestamp_seconds"), what="the backup's time")
     assert began_s <= backup_s <= time.time()
     eventually_true(lambda: scrape(node).get("last_scrub_timestamp_seconds"), what="a scrub has ended")
+    cli.good("consumers", "add", "measured", "--from", "start")
+    eventually_true(lambda: "consumer_lag_records{" in get(node.metrics_address, "/metrics")[1], what="its metrics")
     _, text = get(node.metrics_address, "/metrics")
+    cli.good("consumers", "remove", "measured")
     absent = [each.name for each in METRICS if f"\nreplicad_{each.name}" not in text]
     assert absent == ["certificate_expiry_timestamp_seconds"]
     if not shutil.which("promtool"):
