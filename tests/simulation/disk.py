@@ -133,7 +133,11 @@ class Disk:
         return begins + self._storage.slow_s + self._world.around(self._write_s)
 
     def probe(self) -> None:
-        self._world.at(self._written_at(), self._probed, self._life)
+        done_at, now, storage = self._written_at(), self._world.now, self._storage
+        if self._node.cluster.calm and not storage.slow_s and storage.hangs_until <= now:
+            # Several long probes in a row, by chance, would be a fault.
+            done_at = min(done_at, now + 0.9 * self._node.running.settings.check_s)
+        self._world.at(done_at, self._probed, self._life)
 
     def _probed(self, life: int) -> None:
         if life == self._node.life:

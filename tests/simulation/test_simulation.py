@@ -89,6 +89,10 @@ def test_a_base_truncates_no_record_that_was_committed_during_a_role_change() ->
     assert_guarantees_hold([Scenario(10001191, retention=True)])
 
 
+def test_no_disk_is_slow_by_chance_after_the_faults_have_ended() -> None:
+    assert_guarantees_hold([Scenario(70006172, retention=True)])
+
+
 def test_a_worker_does_not_campaign_at_the_moment_when_its_disk_fills() -> None:
     assert_guarantees_hold([Scenario(50000664, retention=True)])
 
