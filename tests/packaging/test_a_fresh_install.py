@@ -12,11 +12,13 @@ from tests.packaging.lab import Host, properties
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 
 ROOT = Path(__file__).parents[2]
+#: These need the extra `archive`, which the archiver's role and image add.
+WITH_EXTRA = [f"replicad.archive.{name}" for name in ("archiver", "parquet", "restore", "s3", "service", "verify")]
 IMPORT_ALL = (
     "import importlib, pkgutil, replicad;"
     "names = [found.name for found in pkgutil.walk_packages(replicad.__path__, 'replicad.')];"
     "names = [name for name in names if not name.endswith('__main__')];"
-    "[importlib.import_module(name) for name in names];"
+    f"[importlib.import_module(name) for name in names if name not in {WITH_EXTRA}];"
     "print(*names)"
 )
 
