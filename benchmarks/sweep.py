@@ -43,10 +43,10 @@ async def rates(clocks: Clocks) -> list[float]:
         ]
 
 
-def ratios(clocks: Clocks, records: int) -> list[float]:
+async def ratios(clocks: Clocks, records: int) -> list[float]:
     """Return the rates during a sweep, as shares of those just before it."""
-    asyncio.run(fill(clocks, records))
-    before = asyncio.run(rates(clocks))
+    await fill(clocks, records)
+    before = await rates(clocks)
     begin = clocks.advance(0.1)
     clocks.advance(1.1)
     clocks.wait_for_begin(begin)
@@ -54,7 +54,7 @@ def ratios(clocks: Clocks, records: int) -> list[float]:
     def swept() -> list[bool]:
         return [f"below offset {begin} is free" in "".join(log_lines(node)) for node in clocks.cluster.nodes]
 
-    during = asyncio.run(rates(clocks))
+    during = await rates(clocks)
     if any(swept()):
         raise SystemExit("the sweep ended before the measurement; use more --records")
     eventually_true(lambda: all(swept()), what="the sweep")
@@ -70,8 +70,9 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory(dir=options.dir) as directory,
         running_with_clocks(Path(directory), {"retention": {"keep": "1d"}}) as clocks,
+        asyncio.Runner() as runner,
     ):
-        rounds = [ratios(clocks, options.records) for _ in range(options.rounds)]
+        rounds = [runner.run(ratios(clocks, options.records)) for _ in range(options.rounds)]
     for name, each in zip(("W1", "W2", "W3"), zip(*rounds, strict=True), strict=True):
         print(f"{name}: {statistics.median(each):.2f} of the rate ({min(each):.2f} to {max(each):.2f})")
 
