@@ -6,6 +6,7 @@ failure.
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 from pathlib import Path
@@ -63,7 +64,11 @@ class Disk:
         """Create empty files until the file system has no inode left."""
         self._empty_files.mkdir()
         for number in range(os.statvfs(self._directory).f_ffree):
-            (self._empty_files / str(number)).touch()
+            try:
+                (self._empty_files / str(number)).touch()
+            except OSError as exc:  # the node may have taken an inode meanwhile
+                if exc.errno != errno.ENOSPC:
+                    raise
 
     @property
     def _empty_files(self) -> Path:
