@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Create a root file system of Debian 13 if it is missing, and print its path: root.sh base|engine
+# Create a root file system if it is missing, and print its path: root.sh base|docker|podman
 #
 # base    a tar file with the contents of the image debian:13-slim, for machines that cannot pull it
-# engine  a directory with Docker, for tests on machines without it
+# docker  a directory with Debian 13's Docker, for tests on machines without it
+# podman  a directory with Debian 12's Podman, the oldest that is supported, for tests
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . packaging/debian-roots.sh
@@ -16,12 +17,16 @@ case $1 in
             --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-include=/usr/share/doc/*/copyright' \
             --customize-hook='rm "$1/etc/hostname" "$1/etc/resolv.conf"'
         ;;
-    engine)
+    docker)
         tar=$(packaging/container/root.sh base)
         keep_root directory trixie docker "$(cat "$0")" --variant=custom \
             --setup-hook="tar --extract --numeric-owner --file='$tar' --directory=\"\$1\"" \
             --customize-hook='chroot "$1" apt-get update --quiet' \
             --customize-hook='chroot "$1" apt-get install --yes --quiet --no-install-recommends \
                 docker.io docker-cli docker-compose docker-buildx ca-certificates iptables'
+        ;;
+    podman)
+        keep_root directory bookworm podman "$(cat "$0")" --variant=minbase \
+            --include=podman,podman-compose,catatonit,netavark,aardvark-dns,ca-certificates,iptables
         ;;
 esac

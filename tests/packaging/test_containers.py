@@ -13,7 +13,7 @@ from textwrap import dedent
 import pytest
 
 from replicad import __version__
-from tests.packaging.docker_engine import Machine, machine_with_docker
+from tests.packaging.container_engines import Machine, machine_with_docker, machine_with_podman
 from tests.support.waiting import eventually_true
 
 pytestmark = [pytest.mark.packaging, pytest.mark.timeout(1200)]
@@ -22,6 +22,7 @@ ROOT = Path(__file__).parents[2]
 NODES = ("master", "worker1", "worker2")
 TOKEN = "a-token-of-thirty-two-characters"
 PROJECT = "replicad-test"
+GATEWAY_IS_READY = "curl --fail --silent --retry 60 --retry-delay 1 --retry-all-errors http://127.0.0.1:8080/readyz"
 PAGE = (ROOT / "docs/operate/containers.md").read_text()
 BLOCKS = [dedent(block) for block in re.findall(r"^ *```sh\n(.*?)^ *```$", PAGE, re.DOTALL | re.MULTILINE)]
 
@@ -129,8 +130,7 @@ def test_clients_on_the_host_follow_the_master(cluster: Cluster) -> None:
 
 
 def test_curl_posts_through_the_gateway_which_has_no_secret(cluster: Cluster) -> None:
-    ready = "curl --fail --silent --retry 60 --retry-delay 1 --retry-all-errors http://127.0.0.1:8080/readyz"
-    cluster.sh(f"{ready}; {documented('REPLICAD_HTTP')}")
+    cluster.sh(f"{GATEWAY_IS_READY}; {documented('REPLICAD_HTTP')}")
     assert cluster.payloads()[-1] == "hello over HTTP"
     [_, check] = json.loads(cluster.inspect("gateway", ".Config.Healthcheck.Test"))
     cluster.sh(f"docker compose exec gateway sh -c {shlex.quote(check)}")
@@ -202,3 +202,19 @@ def test_down_and_up_keep_the_log_and_the_keys(cluster: Cluster) -> None:
     assert (cluster.payloads(), cluster.sh(config)) == before
     assert cluster.sh(certificate) != old_certificate
     cluster.sh(f". replicad-client/env; AUTH_TOKEN={TOKEN} replicad-cli post 'with the token of the environment'")
+
+
+def test_the_cluster_runs_with_the_podman_of_debian_12(tmp_path: Path) -> None:
+    with machine_with_podman(tmp_path) as machine:
+        machine.sh(f"git clone --quiet {ROOT} clone")
+
+        def sh(command: str) -> str:
+            return machine.sh(f"set -e; {command}", cwd=tmp_path / "clone")
+
+        sh(documented("podman-compose"))
+        sh(". replicad-client/env; replicad-cli post --write-concern all --timeout 60s 'on all nodes'")
+        sh(f"{GATEWAY_IS_READY}; {documented('REPLICAD_HTTP')}")
+        listed = sh("podman exec replicad_worker2_1 replicad-cli list --level linearizable")
+        assert all(text in listed for text in ("hello, Podman", "on all nodes", "hello over HTTP"))
+        # This podman-compose turns a variable without a value into the word None.
+        assert "TOKEN=None" not in sh("podman exec replicad_master_1 sh -c 'cat /proc/[0-9]*/environ'")

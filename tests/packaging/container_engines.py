@@ -1,13 +1,13 @@
-"""A machine with Docker: this one, or Debian 13's engine in namespaces of its own.
+"""A machine with Docker or Podman: this one, or Debian's engine in namespaces of its own.
 
-In the namespaces all ports of loopback addresses are free, and no firewall rule of Docker reaches the other tests. All
+In the namespaces all ports of loopback addresses are free, and no firewall rule of the engine reaches the other tests. All
 processes in them end with the test. packaging/container/root.sh creates the root file systems.
 """
 
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,9 +17,9 @@ from tests.support.programs import programs_env
 from tests.support.waiting import eventually_true
 
 ROOT_SH = Path(__file__).parents[2] / "packaging/container/root.sh"
-LAB_NUMBER = 14  # of the network, among those of all labs on this machine
+LAB_NUMBERS = {"docker": 14, "podman": 16}  # of the networks, among those of all labs on this machine
 
-#: Make $1 the root of this mount namespace, with the directory $2 at its usual path. Docker's data are in memory.
+#: Make $1 the root of this mount namespace, with the directory $2 at its usual path. The engine's data are in memory.
 #: A chroot would not do: `docker exec` then gets the root of the namespace.
 _ENTER_ROOT = """
 set -e
@@ -41,16 +41,28 @@ exec cat
 """
 
 #: In a directory of PATH, so that shell commands find it.
-_DOCKER = """#!/bin/sh
-exec nsenter --target={pid} --mount env --chdir="$PWD" /usr/bin/docker "$@"
+_PROGRAM = """#!/bin/sh
+exec nsenter --target={pid} --mount env --chdir="$PWD" {command} "$@"
+"""
+
+#: Podman without systemd, and without the right to raise limits.
+_PODMAN_CONFIG = """
+[containers]
+default_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]
+cgroups = "disabled"
+[engine]
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+[network]
+network_backend = "netavark"
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """Runs shell commands beside a Docker engine. ``enter`` is the command that enters its namespaces."""
+    """Runs shell commands beside a container engine. ``enter`` is the command that enters its namespaces."""
 
-    directory: Path  # for files that Docker can see
+    directory: Path  # for files that the engine can see
     enter: Sequence[str] = ()
 
     def sh(self, command: str, *, cwd: Path | None = None, check: bool = True) -> str:
@@ -79,12 +91,43 @@ def machine_with_docker(directory: Path) -> Iterator[Machine]:
     if here.sh("docker info >&2 && docker compose version", check=False):
         yield here
         return
-    base, engine = (run(str(ROOT_SH), name).stdout.strip() for name in ("base", "engine"))
-    lab = Lab(LAB_NUMBER, directory)
-    lab.connect()
+    with _in_namespaces("docker", directory, {"docker": "/usr/bin/docker"}) as (made, inside):
+        made.sh(f"{inside} sh -c 'dockerd --data-root /mnt/docker >{directory}/dockerd.log 2>&1 &'")
+        is_up = "docker info >&2 && echo yes"  # it prints the client's part even without an engine
+        eventually_true(lambda: made.sh(is_up, check=False), what=f"Docker to start, see {directory}/dockerd.log")
+        made.sh(f"docker import - debian:13-slim <{_root('base')}")
+        yield made
+
+
+@contextmanager
+def machine_with_podman(directory: Path) -> Iterator[Machine]:
+    """Return a machine with Debian 12's Podman and podman-compose."""
+    (directory / "containers.conf").write_text(_PODMAN_CONFIG)
+    settings = f"PATH=/usr/sbin:/usr/bin CONTAINERS_CONF={directory}/containers.conf BUILDAH_ISOLATION=chroot"
+    programs = {name: f"{settings} {name}" for name in ("podman", "podman-compose")}
+    with _in_namespaces("podman", directory, programs) as (made, inside):
+        # crun refuses a machine that has both versions of control groups.
+        made.sh(f"{inside} sh -ec 'umount --lazy /sys/fs/cgroup; mount -t cgroup2 none /sys/fs/cgroup'")
+        made.sh(f"{inside} sh -ec 'mount -t tmpfs tmpfs /var/lib; mount -t tmpfs tmpfs /dev/shm'")
+        made.sh(f"podman import - docker.io/library/debian:13-slim <{_root('base')}")
+        yield made
+
+
+def _root(name: str) -> str:
+    return run(str(ROOT_SH), name).stdout.strip()
+
+
+@contextmanager
+def _in_namespaces(engine: str, directory: Path, programs: Mapping[str, str]) -> Iterator[tuple[Machine, str]]:
+    """Return a machine with the engine's root file system, and the command that enters that.
+
+    ``programs`` maps the names that the machine's shell finds to commands in the root.
+    """
     # The first process of the namespaces ends with this one, because it then reads the end of its input.
     command = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child"]
-    command += ["sh", "-c", _ENTER_ROOT, "sh", engine, str(directory)]
+    command += ["sh", "-c", _ENTER_ROOT, "sh", _root(engine), str(directory)]
+    lab = Lab(LAB_NUMBERS[engine], directory)
+    lab.connect()
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as namespaces:
         try:
             assert namespaces.stdout is not None
@@ -92,14 +135,10 @@ def machine_with_docker(directory: Path) -> Iterator[Machine]:
             [pid] = Path(f"/proc/{namespaces.pid}/task/{namespaces.pid}/children").read_text().split()
             made = Machine(directory, ("nsenter", f"--target={pid}", "--net", "--pid", "--"))
             _connect(made, lab, pid)
-            (directory / "bin/docker").write_text(_DOCKER.format(pid=pid))
-            (directory / "bin/docker").chmod(0o755)
-            daemon = f"dockerd --data-root /mnt/docker >{directory}/dockerd.log 2>&1 &"
-            made.sh(f"nsenter --target={pid} --mount sh -c '{daemon}'")
-            is_up = "docker info >&2 && echo yes"  # it prints the client's part even without an engine
-            eventually_true(lambda: made.sh(is_up, check=False), what=f"Docker to start, see {directory}/dockerd.log")
-            made.sh(f"docker import - debian:13-slim <{base}")
-            yield made
+            for name, inner in programs.items():
+                (directory / "bin" / name).write_text(_PROGRAM.format(pid=pid, command=inner))
+                (directory / "bin" / name).chmod(0o755)
+            yield made, f"nsenter --target={pid} --mount"
         finally:
             namespaces.kill()
             lab.disconnect()
