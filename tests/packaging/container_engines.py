@@ -1,7 +1,7 @@
 """A machine with Docker or Podman: this one, or Debian's engine in namespaces of its own.
 
-In the namespaces all ports of loopback addresses are free, and no firewall rule of the engine reaches the other tests. All
-processes in them end with the test. packaging/container/root.sh creates the root file systems.
+In the namespaces all ports of loopback addresses are free, and no firewall rule of the engine reaches the other tests.
+All processes in them end with the test. packaging/container/root.sh creates the root file systems.
 """
 
 from __future__ import annotations
