@@ -22,11 +22,13 @@
     - name: Check that no node was missed
       ansible.builtin.assert:
         that: replicad_missed == []
-        success_msg: All nodes have the tokens
+        success_msg: "{{ 'No node was changed in check mode' if ansible_check_mode else 'All nodes have the tokens' }}"
         fail_msg: |
           These nodes were missed. They still accept revoked tokens, and refuse new ones:
-          {{ replicad_missed | join('\n') }}
-          All others have the tokens. Run replicad.cluster.tokens again before you rely on the change.
+          {% for line in replicad_missed %}
+          {{ line }}
+          {% endfor %}
+          Any other node has the tokens. Run replicad.cluster.tokens again before you rely on the change.
       run_once: true
       vars:
         replicad_results: "{{ ansible_play_hosts | map('extract', hostvars, 'replicad_tokens_result') }}"

@@ -21,7 +21,7 @@ from replicad.security.roles import hash_of, new_token
 
 MAX_DAYS = 36_500  # as for certificates; omit --expires for a token that does not expire
 _RELOAD = "to apply the change, run on each node that uses this file: systemctl reload replicad"
-_INVENTORY = "add this entry to the inventory, and run the playbook replicad.cluster.tokens:"
+_INVENTORY = "add this entry to the inventory's one list replicad_tokens, and run the playbook replicad.cluster.tokens:"
 
 
 def lifetime(text: str) -> int:

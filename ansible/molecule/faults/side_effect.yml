@@ -142,7 +142,7 @@
     - name: Check that only the failed host is named
       ansible.builtin.assert:
         that:
-          - "'refuse new ones: log-1: SSH does not reach it All others have the tokens' in played.words"
+          - "'refuse new ones: log-1: SSH does not reach it Any other node has the tokens' in played.words"
           - played.changes == [0, 1, 1]
         fail_msg: "{{ played.text }}"
         quiet: true

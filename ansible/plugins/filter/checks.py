@@ -7,6 +7,8 @@ from pathlib import PurePath
 
 from ..module_utils.cluster import Status
 
+TOKEN_KEYS = ("name", "roles", "token", "hash", "certificate", "expires", "rate", "rate_bytes")
+
 
 def inventory_problems(groups, peers, variables, worker=""):
     """Check the groups, and ``variables``: those of one host, without the prefix replicad_."""
@@ -53,13 +55,30 @@ def _variable_problems(given):
         yield f"replicad_port and replicad_mutual_port are both {given['port']}. Set two different ports"
     if given["firewall_has_metrics"] and not given["metrics_networks"]:
         yield "The firewall would block the metrics. Set replicad_metrics_networks to the addresses of Prometheus"
-    if any(entry.get("name") == "operator" for entry in given["tokens"]):
-        yield "The name operator in replicad_tokens is reserved for the cluster's own token. Choose another name"
-    if weak := [entry["name"] for entry in given["tokens"] if "token" in entry and len(str(entry["token"])) < 32]:
-        yield (
-            f"The token of {_listed(weak)} in replicad_tokens has fewer than 32 characters. Create a random one with"
-            " replicad-cli tokens create"
-        )
+    if not isinstance(given["tokens"], list) or not all(isinstance(entry, dict) for entry in given["tokens"]):
+        yield "replicad_tokens must be a list of entries. To revoke the last token, write replicad_tokens: []"
+        return
+    for number, entry in enumerate(given["tokens"], 1):
+        if problem := _entry_problem(entry):
+            yield f"The entry {entry.get('name', number)} in replicad_tokens {problem}"
+
+
+def _entry_problem(entry):
+    """Return what is wrong with an entry of replicad_tokens, without its token; "" if nothing is."""
+    roles, remedy = entry.get("roles"), "Create one with replicad-cli tokens create"
+    if unknown := {str(key) for key in entry} - set(TOKEN_KEYS):  # a mistyped `expires` would last for ever
+        return f"has the unknown key {_listed(key[:16] for key in unknown)}. Use {', '.join(TOKEN_KEYS)}"
+    if "name" not in entry or not isinstance(roles, list):
+        return "needs a name, and a list of roles such as roles: [writer]"
+    if entry["name"] == "operator":
+        return "has a name that is reserved for the cluster's own token. Choose another name"
+    if sum(key in entry for key in ("token", "hash", "certificate")) != 1:
+        return f"needs exactly one of token, hash and certificate. {remedy}"
+    if "token" in entry and len(str(entry["token"])) < 32:
+        return f"has a token with fewer than 32 characters. {remedy}"
+    if "hash" in entry and not re.fullmatch("sha256:[0-9a-f]{64}", str(entry["hash"])):
+        return f"has a hash that is not sha256: and 64 hex digits. {remedy}"
+    return ""
 
 
 def node_list_problems(peers, configured):

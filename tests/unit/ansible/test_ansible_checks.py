@@ -17,6 +17,7 @@ NAMES = ["n1", "n2", "n3"]
 GROUPS = {"master": ["n1"], "workers": ["n2", "n3"], "replicad": NAMES}
 PEERS = [{"host": name, "name": name, "role": "master" if name == "n1" else "worker", "stage": ""} for name in NAMES]
 WORKERS = [peer | {"role": "worker"} for peer in PEERS]
+SHOP = {"name": "shop", "roles": ["writer"]}
 VARIABLES = {
     **{"node": "n1", "failover": "automatic", "fleet_dir": "/srv/fleet", "port": 50052, "mutual_port": 50152},
     **{"tls_certificate": "", "tls_key": "", "tls_days": 365, "tls_renew_days": 30, "tokens": []},
@@ -52,8 +53,16 @@ def assert_problem(problems: list[str], expected: str) -> None:
         ({}, {"tls_days": "20"}, "(30) must be less than replicad_tls_days (20)"),
         ({}, {"port": "50152"}, "are both 50152"),
         ({}, {"firewall_has_metrics": True}, "Set replicad_metrics_networks"),
-        ({}, {"tokens": [{"name": "operator", "hash": "sha256:0"}]}, "is reserved"),
-        ({}, {"tokens": [{"name": "shop", "token": "short"}]}, "token of shop in replicad_tokens has fewer"),
+        ({}, {"tokens": [SHOP | {"token": 32 * "a"}, SHOP | {"hash": f"sha256:{64 * '0'}"}]}, ""),
+        ({}, {"tokens": None}, "write replicad_tokens: []"),
+        ({}, {"tokens": ["shop"]}, "must be a list of entries"),
+        ({}, {"tokens": [SHOP | {"name": "operator"}]}, "is reserved"),
+        ({}, {"tokens": [SHOP | {"token": "short"}]}, "shop in replicad_tokens has a token with fewer"),
+        ({}, {"tokens": [SHOP | {"hash": "sha256:abc"}]}, "is not sha256: and 64 hex digits"),
+        ({}, {"tokens": [SHOP | {"certificate": "shop", "expire": "2020-01-01"}]}, "has the unknown key expire"),
+        ({}, {"tokens": [SHOP | {"roles": "writer"}]}, "a list of roles"),
+        ({}, {"tokens": [{"roles": ["writer"]}]}, "The entry 1 in replicad_tokens needs a name"),
+        ({}, {"tokens": [SHOP]}, "exactly one of token, hash and certificate"),
     ],
 )
 def test_each_error_in_the_inventory_is_named(groups: dict[str, Any], variables: dict[str, Any], expected: str) -> None:
