@@ -139,7 +139,9 @@ def main() -> int:
             failed.append(error)
             print(f"tour: {error}", file=sys.stderr)
             return False
-        return sys.stdin.isatty()
+        if not (is_watched := sys.stdin.isatty()):
+            print("Standard input is no terminal, so the nodes stop now. To start them again: .venv/bin/replicad dev")
+        return is_watched
 
     try:
         status = run(options.dir, base_port=options.base_port, then=then)
