@@ -232,13 +232,15 @@ groups:
 
       # One alert for the cluster, because its certificates usually expire together.
       - alert: ReplicadCertificateExpires
-        expr: min by (job) (replicad_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        expr: |
+          min by (job) (replicad_certificate_expiry_timestamp_seconds or replicad_gateway_certificate_expiry_timestamp_seconds)
+          - time() < 14 * 86400
         for: 1h
         labels:
           severity: warning
         annotations:
           summary: A certificate of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
-          description: Run `replicad-cli pki renew` and copy the new files to the nodes, or run the Ansible playbook rotate_certs.
+          description: Run `replicad-cli pki renew` and copy the new files to nodes and gateways, or run the playbook rotate_certs.
 
       # The first line gives a new cluster two days. max_over_time remembers the backups of a node that is down.
       - alert: ReplicadBackupOverdue

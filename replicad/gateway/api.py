@@ -75,8 +75,8 @@ class Api:
     def __init__(self, cluster: Cluster, settings: Settings) -> None:
         self.stopping = False  # streams end
         self._cluster, self._logins, self._payload_bytes = cluster, Logins(cluster), settings.payload_bytes
-        self._limits, self._meter = TokenLimits(self._logins, settings.payload_bytes), Meter()
-        self._ingest = Ingest(cluster, self._logins, self._limits, self._meter, payload_bytes=settings.payload_bytes)
+        self._limits, self.meter = TokenLimits(self._logins, settings.payload_bytes), Meter()
+        self._ingest = Ingest(cluster, self._logins, self._limits, self.meter, payload_bytes=settings.payload_bytes)
         document = yaml.safe_load(files("replicad.gateway").joinpath("openapi.yaml").read_text())
         document["info"]["version"] = __version__
         self._document = to_json(document)
@@ -116,7 +116,7 @@ class Api:
         except Exception as exc:
             error = service_error(exc)
             if error.code in (404, 405) and request.method in ("POST", "PUT") and "Authorization" in request.headers:
-                self._meter.refused(OTHER, error, request, peer)  # a sender with a wrong URL
+                self.meter.refused(OTHER, error, request, peer)  # a sender with a wrong URL
             return await _send(request, problem(error, is_post=path == "/v1/messages"))
 
     async def _post(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
@@ -141,11 +141,11 @@ class Api:
             error = service_error(exc)
             error.id = post.id
             if is_webhook:
-                self._meter.refused(WEBHOOK, error, request, peer, name)
+                self.meter.refused(WEBHOOK, error, request, peer, name)
             return await _send(request, problem(error, is_post=True))
         if is_webhook:
-            self._meter.without_id[WEBHOOK] += key is None and "id" in request.query
-            self._meter.stored(WEBHOOK, name, records=1, duplicates=posted.duplicate)
+            self.meter.without_id[WEBHOOK] += key is None and "id" in request.query
+            self.meter.stored(WEBHOOK, name, records=1, duplicates=posted.duplicate)
         fields = {"id": post.id, "offset": posted.offset, "duplicate": posted.duplicate, "nodes": posted.nodes}
         return await _send(request, json_response(to_json(fields), status=200 if posted.duplicate else 201))
 
@@ -281,7 +281,7 @@ class Api:
             require_role(await self._logins.principal(token), Role.MONITOR)
             await (turn := self._limits.turn(token)).wait()
             with turn:
-                text = exposition.text_of(METRICS, self._meter.values())
+                text = exposition.text_of(METRICS, self.meter.values())
         return await _send(
             request, web.Response(body=text, headers={**HEADERS, "Content-Type": exposition.CONTENT_TYPE})
         )

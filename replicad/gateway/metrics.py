@@ -28,6 +28,7 @@ METRICS = (
         "gateway_refusals_total", "Requests of a source that were not stored completely.", "counter", "source,reason"
     ),
     Metric("gateway_last_entry_timestamp_seconds", "When an entry of this sender was last stored.", label="principal"),
+    Metric("gateway_certificate_expiry_timestamp_seconds", "When the gateway's certificate expires. Only with HTTPS."),
 )
 
 #: The reason of a refusal, by the error's own code. Any other is "cluster".
@@ -64,6 +65,7 @@ class Meter:
         )
         self._refusals[f"{OTHER},path"] = 0
         self._last_entry_s: dict[str, float] = {}  # by principal
+        self.certificate_expires_s: float | None = None
 
     def stored(self, source: str, principal: str, *, records: int, duplicates: int) -> None:
         """Count committed records, of which ``duplicates`` were in the log before. ``principal`` is "" if unknown."""
@@ -90,4 +92,5 @@ class Meter:
             "gateway_entries_without_id_total": self.without_id,
             "gateway_refusals_total": self._refusals,
             "gateway_last_entry_timestamp_seconds": self._last_entry_s,
+            "gateway_certificate_expiry_timestamp_seconds": self.certificate_expires_s,
         }

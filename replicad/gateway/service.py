@@ -7,12 +7,15 @@ import gc
 import signal
 import ssl
 import time
+from pathlib import Path
 
 from replicad.address import join_address
+from replicad.config.units import DAY_S
 from replicad.errors import OperatorError
 from replicad.gateway.api import Api
 from replicad.gateway.cluster import Cluster
 from replicad.gateway.connections import Listener
+from replicad.gateway.metrics import Meter
 from replicad.gateway.settings import Settings
 from replicad.net.listening import listening_socket, raise_file_limit
 from replicad.process.hangup import Hangup
@@ -21,6 +24,7 @@ from replicad.process.systemd import Notifier
 from replicad.security import certificates
 
 STOP_TIMEOUT_S = 8.0  # for open requests to end: long enough for a failover
+WARN_BEFORE_S, WARN_EVERY_S = 7 * DAY_S, 6 * 3600.0  # of the certificate's expiry, as a node does by default
 
 _log = get_logger("replicad.gateway")
 
@@ -31,7 +35,7 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
     raise_file_limit()
     cluster = Cluster(settings.addresses, ca_file=settings.ca)
     api = Api(cluster, settings)
-    listener = Listener(api.handle, tls=_server_tls(settings), proxies=settings.trusted_proxies)
+    listener = Listener(api.handle, tls=_server_tls(settings, api.meter), proxies=settings.trusted_proxies)
     url = f"{'https' if listener.tls else 'http'}://{join_address(*settings.listen)}"
     status = f"listening on {url}"
 
@@ -40,14 +44,19 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
         try:
             if settings.ca:  # only to report an error: the connections read a valid bundle as soon as it changes
                 certificates.load_client(settings.ca, "", "", now_s=time.time())
-            listener.tls = _server_tls(settings)
+            listener.tls = _server_tls(settings, api.meter)
         except OperatorError as exc:
             _log.error("reload_refused", f"the gateway keeps its certificate, key and CA bundle: {exc}")
             notifier.status(f"{status}; reload refused: {exc}")
         else:
             _log.info("reloaded", "the gateway has read its certificate, key and CA bundle again")
             notifier.status(status)
+        _warn_of_expiry(settings, api.meter)
         notifier.ready()
+
+    def warn_regularly() -> None:
+        _warn_of_expiry(settings, api.meter)
+        loop.call_later(WARN_EVERY_S, warn_regularly)
 
     for number, handler in ((signal.SIGTERM, stop.set), (signal.SIGINT, stop.set), (signal.SIGHUP, reload)):
         loop.add_signal_handler(number, handler)
@@ -59,6 +68,7 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
         _log.info("listening", f"the gateway listens on {url}", address=url)
         notifier.status(status)
         notifier.ready()
+        warn_regularly()
         if hangup.received:
             reload()
         await stop.wait()
@@ -70,15 +80,27 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
         connecting.cancel()
 
 
-def _server_tls(settings: Settings) -> ssl.SSLContext | None:
+def _warn_of_expiry(settings: Settings, meter: Meter) -> None:
+    if (expires_s := meter.certificate_expires_s) and expires_s - time.time() < WARN_BEFORE_S:
+        text = f"{settings.tls_cert} is valid only until {certificates.day(expires_s)}"
+        _log.warning("certificate_expiry", f"{text}; renew it, replace the file, and reload the gateway")
+
+
+def _server_tls(settings: Settings, meter: Meter) -> ssl.SSLContext | None:
+    """Return the context for HTTPS, and give ``meter`` the expiry of its certificate. Raises OperatorError."""
     if not settings.tls_cert:
         return None
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)  # TLS 1.2 or later
     try:
         context.load_cert_chain(settings.tls_cert, settings.tls_key, password="")  # never ask on the terminal
+        pem = Path(settings.tls_cert).read_bytes()
     except OSError as exc:
         raise OperatorError(
             f"cannot use {settings.tls_cert} and {settings.tls_key}: {exc.strerror}; give --tls-cert and --tls-key a"
             " certificate and its unencrypted key, as PEM files that the gateway can read"
         ) from exc
+    try:
+        meter.certificate_expires_s = certificates.not_after_s(certificates.parse_certificates(pem)[0])
+    except (ValueError, IndexError):  # OpenSSL accepts more forms
+        meter.certificate_expires_s = None
     return context

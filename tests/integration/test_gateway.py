@@ -15,6 +15,7 @@ import time
 from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
 from urllib.parse import quote
+from urllib.request import Request, urlopen
 
 import pytest
 from yarl import URL
@@ -28,6 +29,7 @@ from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, Gateway, Http, add_token, running_gateway
 from tests.support.nodes import PATIENT, reload
 from tests.support.rawlog import new_id
+from tests.support.scraping import samples_in
 from tests.support.shared_clusters import SharedClusters
 from tests.support.waiting import eventually, eventually_true
 
@@ -235,8 +237,8 @@ async def test_the_status_lists_all_nodes_and_does_not_wait_for_a_hanging_one(
 async def test_sighup_reloads_the_certificate_and_the_ca(cluster: DevCluster, tmp_path: Path) -> None:
     files = {name: tmp_path / name for name in ("tls-cert", "tls-key", "ca")}
 
-    def install(ca_name: str) -> ssl.SSLContext:
-        shown = node_of(new_ca(tmp_path / ca_name), "gateway")
+    def install(ca_name: str, *, days: int = 30) -> ssl.SSLContext:
+        shown = node_of(new_ca(tmp_path / ca_name), "gateway", days=days)
         for source, name in ((shown.certificate, "tls-cert"), (shown.key, "tls-key"), (shown.ca, "ca")):
             shutil.copy(str(source), files[name])
         return ssl.create_default_context(cafile=shown.ca)
@@ -262,12 +264,19 @@ async def test_sighup_reloads_the_certificate_and_the_ca(cluster: DevCluster, tm
         hang_up("reload_refused")
         assert b" 200 " in await status_line("/livez", first)
 
-        second = install("second")
+        assert "event=certificate_expiry" not in gateway.log_file.read_text()
+
+        second = install("second", days=3)
         shutil.copy(str(cluster.layout.ca_file), files["ca"])
         hang_up("reloaded")
         await eventually(is_ready, what="the gateway trusts the nodes")
         with pytest.raises(ssl.SSLCertVerificationError):
             await status_line("/livez", first)
+        assert "event=certificate_expiry" in gateway.log_file.read_text()
+        request = Request(f"https://127.0.0.1:{gateway.port}/metrics", headers={"Authorization": f"Bearer {TOKEN}"})
+        with await asyncio.to_thread(urlopen, request, context=second) as answer:
+            expires_s = samples_in(answer.read().decode())["gateway_certificate_expiry_timestamp_seconds"]
+        assert expires_s - time.time() == pytest.approx(3 * 86400, abs=600)
 
 
 @pytest.mark.parametrize(("options", "exit_code"), [((), 7), (("--tls-cert=none", "--tls-key=none"), 3)])

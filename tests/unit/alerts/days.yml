@@ -15,8 +15,18 @@ tests:
           - exp_labels: {job: replicad, severity: warning}
             exp_annotations:
               summary: A certificate of replicad expires in 12d 12h 0m 0s.
-              description: Run `replicad-cli pki renew` and copy the new files to the nodes, or run the Ansible playbook rotate_certs.
+              description: Run `replicad-cli pki renew` and copy the new files to nodes and gateways, or run the playbook rotate_certs.
       - {eval_time: 3d, alertname: ReplicadCertificateExpires}
+
+  - name: the node's certificate was renewed, but not the gateway's
+    interval: 1h
+    input_series:
+      - {series: 'replicad_certificate_expiry_timestamp_seconds{job="replicad",instance="a"}', values: 31536000x72}
+      - {series: 'replicad_gateway_certificate_expiry_timestamp_seconds{job="replicad",instance="g"}', values: 1296000x72}
+    promql_expr_test:
+      - eval_time: 60h
+        expr: count by (alertname) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="ReplicadCertificateExpires"}', value: 1}]
 
   - name: a new cluster has its first backup on day 3
     interval: 1h
