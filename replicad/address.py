@@ -26,6 +26,11 @@ def join_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def canonical_host(host: str) -> str:
+    """Return an IPv6 address as RFC 5952 writes it, and any other host unchanged."""
+    return str(ipaddress.ip_address(host)) if _is_ip(host, version=6) else host
+
+
 def is_loopback(host: str) -> bool:
     """Return whether only this machine can reach ``host``: 127.0.0.0/8, ::1 or localhost."""
     if host.lower() == "localhost":

@@ -47,9 +47,9 @@ def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = Non
 def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None, must_own: bool) -> Iterator[Path]:
     """Yield a synced temporary file beside ``path``, for the caller to rename or link. Then sync the directory."""
     draft = path.with_name(f".{path.name}.{os.getpid()}.new")
-    draft.unlink(missing_ok=True)  # left by a killed process with the same pid
-    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     try:
+        draft.unlink(missing_ok=True)  # left by a killed process with the same pid
+        descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         with os.fdopen(descriptor, "wb") as file:
             try:
                 if owner is not None:
@@ -62,8 +62,11 @@ def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | No
             file.flush()
             os.fsync(descriptor)
         yield draft
+    except OSError as exc:  # it names the temporary file, or none
+        raise OSError(exc.errno, exc.strerror, str(path)) from exc
     finally:
-        draft.unlink(missing_ok=True)
+        with contextlib.suppress(OSError):
+            draft.unlink()
     sync_directory(path.parent)
 
 
@@ -150,6 +153,12 @@ def unreadable(path: Path, exc: OSError, *, remedy: str) -> str:
         if not os.access(directory, os.X_OK, effective_ids=True):
             return f"{why}, which has no access to the directory {directory}; move the file to another directory"
     return f"{why}; {remedy.format(user=our_user(), path=path)}"
+
+
+def unwritable(path: Path, exc: OSError, *, remedy: str) -> str:
+    """Return the text of an error for a file that can't be written. ``remedy`` is used unless the disk is full."""
+    is_full = exc.errno in (errno.ENOSPC, errno.EDQUOT)
+    return f"{path}: cannot be written ({exc.strerror}); {'free some space on its disk' if is_full else remedy}"
 
 
 def our_user() -> str:

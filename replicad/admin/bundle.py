@@ -10,6 +10,7 @@ import hashlib
 import json
 import os
 import pwd
+import re
 import socket
 import tempfile
 from collections.abc import Mapping, Sequence
@@ -17,13 +18,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from replicad.address import join_address, split_address
+from replicad.address import canonical_host, join_address, split_address
 from replicad.admin.new_cluster import Member, create_configs, create_operator_token, issue_certificates, write_env
 from replicad.config import model
 from replicad.config.file import parse_yaml
 from replicad.errors import OperatorError
 from replicad.files import replace_atomically, sync_directory, write_new
-from replicad.security.pki import BadName
+from replicad.security.pki import SERVER, BadName
 from replicad.storage.bootstrap import mark_new_cluster
 
 MAGIC = b"replicad-bundle-1"
@@ -48,7 +49,8 @@ FILES = {
 }
 _EXAMPLE = "usr/share/replicad/replicad.yaml"  # the package copies it to CONFIG
 _CREDENTIAL_LINK = "usr/lib/credstore/replicad.key"  # of the package: systemd gives the daemon a copy of KEY
-_CREDENTIALS = ("etc/credstore/replicad.key", "etc/credstore/replicad.tls.key")  # they would replace the bundle's keys
+#: They would replace the bundle's keys or settings, or add a token.
+_OVERRIDES = ("etc/credstore/replicad.key", "etc/credstore/replicad.tls.key", "etc/replicad/node.env")
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,13 +107,17 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
             f"{directory} exists, and new bundles would not fit the hosts that have the old ones; use another --dir,"
             " or delete it if no host has its bundles; to add a node to a cluster, see docs/operate/nodes.md"
         )
-    nodes = {f"node-{number}": [each.strip("[]").lower() for each in names] for number, names in enumerate(hosts, 1)}
+    nodes = {
+        f"node-{number}": [canonical_host(each.strip("[]").lower()) for each in names]
+        for number, names in enumerate(hosts, 1)
+    }
     _check_hosts(nodes, gateway=gateway)
     directory.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=f".{directory.name}.", dir=directory.parent) as temporary:
         (draft := Path(temporary, "cluster")).mkdir(mode=0o700)
-        gateways = {f"gateway-{name}": names for name, names in nodes.items() if gateway}
-        issue_certificates(draft / "pki", nodes | gateways)
+        issue_certificates(draft / "pki", nodes)
+        if gateway:
+            issue_certificates(draft / "pki", {f"gateway-{name}": names for name, names in nodes.items()}, kind=SERVER)
         token = create_operator_token(draft / "tokens.yaml")
         any_host = "::" if any(":" in each for names in nodes.values() for each in names) else "0.0.0.0"  # noqa: S104
         settings = host_settings(any_host=any_host)
@@ -126,7 +132,7 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
             files[CONFIG] = f"# replicad.yaml(5) describes all keys.\n{config}".encode()
             if gateway:
                 files |= tls_files(draft / "pki", f"gateway-{name}", user=GATEWAY)
-                files[GATEWAY_CONFIG] = _gateway_config(addresses, any_host)
+                files[GATEWAY_CONFIG] = _gateway_config(addresses)
             content, path = encode_bundle(files), directory / f"{name}.bundle"
             made[path] = parse_bundle(content)
             write_new(draft / path.name, content)
@@ -143,21 +149,25 @@ def _check_hosts(nodes: Mapping[str, Sequence[str]], *, gateway: bool) -> None:
     hosts = [host for names in nodes.values() for host in names]
     for name, names in nodes.items():
         for host in names:
+            if not host:
+                raise BadName(
+                    "a host has an empty name; separate hosts by spaces, and only the names of one host by commas"
+                )
             if hosts.count(host) > 1:
                 raise BadName(f"{host!a} is given twice; each node needs a host of its own")
-            if host in nodes and (gateway or host != name):
+            if re.fullmatch(r"node-[0-9]+", host) and (gateway or host != name):  # also a node that is added later
                 raise BadName(
                     f"the host {host} has the name of a node, so {'its gateway' if gateway else name} could act as"
                     " that node; give the host's full name or its IP address"
                 )
 
 
-def _gateway_config(addresses: str, any_host: str) -> bytes:
+def _gateway_config(addresses: str) -> bytes:
     return f"""\
 # Settings of replicad-gateway.service; see replicad-gateway(8). After a change, run systemctl restart replicad-gateway.
 REPLICAD_ADDRESS={addresses}
 REPLICAD_CA=/etc/replicad-gateway/ca.crt
-REPLICAD_GATEWAY_LISTEN={join_address(any_host, GATEWAY_PORT)}
+REPLICAD_GATEWAY_LISTEN=[::]:{GATEWAY_PORT}
 REPLICAD_GATEWAY_TLS_CERT=/etc/replicad-gateway/tls.crt
 REPLICAD_GATEWAY_TLS_KEY=/etc/replicad-gateway/tls.key
 """.encode()
@@ -212,21 +222,26 @@ def install(bundle: Bundle, root: Path) -> None:
     if (root / _CREDENTIAL_LINK).is_symlink():
         owners[KEY] = (-1, -1)
     _check_unused(bundle, root)
-    for name, content in bundle.files.items():
-        path = root / name
-        if name == CONFIG:
-            create_data_dir(root / DATA)
-            if config.role == "master":
-                mark_new_cluster(root / DATA, cluster=config.cluster, node=config.node)
-        if not path.parent.exists():
-            path.parent.mkdir(parents=True)
-            path.parent.chmod(0o755)  # whatever the umask is
-        for draft in path.parent.glob(f".{path.name}.*.new"):  # of an interrupted installation
-            draft.unlink()
-        if path.exists():
-            replace_atomically(path, content, mode=FILES[name][1], owner=owners[name], follow_link=False)
-        else:
-            write_new(path, content, mode=FILES[name][1], owner=owners[name])
+    umask = os.umask(0o022)  # the daemons must reach their files through each new directory
+    try:
+        for name, content in bundle.files.items():
+            if name == CONFIG:
+                create_data_dir(root / DATA)
+                if config.role == "master":
+                    mark_new_cluster(root / DATA, cluster=config.cluster, node=config.node)
+            _write(root / name, content, mode=FILES[name][1], owner=owners[name])
+    finally:
+        os.umask(umask)
+
+
+def _write(path: Path, content: bytes, *, mode: int, owner: tuple[int, int]) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    for draft in path.parent.glob(f".{path.name}.*.new"):  # of an interrupted installation
+        draft.unlink()
+    if path.exists():
+        replace_atomically(path, content, mode=mode, owner=owner, follow_link=False)
+    else:
+        write_new(path, content, mode=mode, owner=owner)
 
 
 def owner_of(name: str) -> tuple[int, int]:
@@ -248,7 +263,7 @@ def create_data_dir(path: Path) -> None:
 
 def _check_unused(bundle: Bundle, root: Path) -> None:
     """Raise OperatorError if the host has a key, data or a config, other than from a part of this bundle."""
-    there = [name for name in (*bundle.files, *_CREDENTIALS) if os.path.lexists(root / name)]
+    there = [name for name in (*bundle.files, *_OVERRIDES) if os.path.lexists(root / name)]
     contents = {name: (root / name).read_bytes() for name in there if (root / name).is_file()}
     same = {name for name in contents if contents[name] == bundle.files.get(name)}
     if same == bundle.files.keys():
@@ -261,7 +276,8 @@ def _check_unused(bundle: Bundle, root: Path) -> None:
     if all(line.startswith(b"#") for line in contents.get(GATEWAY_CONFIG, b"?").splitlines() if line.strip()):
         unused.add(GATEWAY_CONFIG)
     used = [name for name in there if name not in unused]
-    may_be_marked = KEY in same and bundle.config.role == "master"  # marking it again fails if it has records
+    # The mark is written after all other files. Marking the directory again fails if it has records.
+    may_be_marked = same == bundle.files.keys() - {CONFIG} and bundle.config.role == "master"
     data = {each.name for each in (root / DATA).iterdir()} if (root / DATA).exists() else set()
     if data - {"lost+found"} and not may_be_marked:
         used.append(DATA)

@@ -52,17 +52,17 @@ def create_configs(cluster: str, members: Sequence[Member]) -> dict[str, str]:
     return configs
 
 
-def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]]) -> None:
+def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]], *, kind: str = pki.NODE) -> None:
     """Create the CA in ``directory`` and a certificate for each name in ``hosts``; renew those that expire soon.
 
-    A name without hosts is a client. Raises OperatorError.
+    Each is of ``kind``, but a name without hosts is a client. Raises OperatorError.
     """
     now = datetime.now(UTC)
     authority, _ = pki.Authority.create(directory, name="replicad CA", days=pki.CA_DAYS, now=now)
     for name, its_hosts in hosts.items():
         if (there := authority.find(name)) is None:
-            kind = pki.NODE if its_hosts else pki.CLIENT
-            authority.issue(name, kind=kind, hosts=its_hosts, days=pki.LEAF_DAYS, now=now, force=False)
+            its_kind = kind if its_hosts else pki.CLIENT
+            authority.issue(name, kind=its_kind, hosts=its_hosts, days=pki.LEAF_DAYS, now=now, force=False)
         elif there.expires_s < (now + RENEW_BEFORE).timestamp():
             authority.renew(there, days=pki.LEAF_DAYS, now=now)
 

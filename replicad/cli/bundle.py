@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 import click
@@ -65,10 +66,14 @@ def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: b
     made = bundle.create(directory, cluster=cluster, hosts=[host.split(",") for host in hosts], gateway=gateway)
     rows = [{"node": each.config.node, "host": each.host, "file": str(path)} for path, each in made.items()]
     output.table(("NODE", "HOST", "FILE"), [(tuple(row.values()), dict(row)) for row in rows])
+    if len(made) < 3:
+        output.hint(
+            "with fewer than three nodes, posts stop when a node fails; to give more hosts, separate them by spaces"
+        )
     output.hint("install each bundle on its host, as root: replicad-cli bundle install FILE")
     output.hint("the bundles hold private keys: copy them only over a secure channel, and delete them after use")
     output.hint(f"keep {directory}/pki and keep it secret: the CA's key is in no bundle, and renewals need it")
-    output.hint(f"to use the cluster: . {directory / 'env'}")
+    output.hint(f"to use the cluster: . {shlex.quote(str(directory / 'env'))}")
 
 
 @command.command(

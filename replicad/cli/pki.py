@@ -47,6 +47,14 @@ def _days_option(default: int) -> Callable[[_Function], _Function]:
 
 
 _force_option = click.option("--force", is_flag=True, help="Replace an existing certificate.")
+_hosts_option = click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    required=True,
+    metavar="HOST|IP",
+    help="Host name or IP address at which it is reached; can be repeated.",
+)
 
 
 @click.group("pki", cls=Group, no_args_is_help=False)
@@ -91,7 +99,7 @@ def init(session: Session, directory: Path, name: str, days: int) -> None:
 @command.group("issue", cls=Group, no_args_is_help=False)
 @output_option
 def issue() -> None:
-    """Issue a certificate for a node or a client."""
+    """Issue a certificate for a node, a gateway or a client."""
 
 
 @issue.command(
@@ -106,14 +114,7 @@ Examples:
     ),
 )
 @click.argument("name")
-@click.option(
-    "--host",
-    "hosts",
-    multiple=True,
-    required=True,
-    metavar="HOST|IP",
-    help="Host name or IP address of the node; can be repeated.",
-)
+@_hosts_option
 @_days_option(pki.LEAF_DAYS)
 @_force_option
 @_dir_option
@@ -125,6 +126,34 @@ def issue_node(session: Session, *, directory: Path, name: str, hosts: tuple[str
     existing certificate with the same names is not changed.
     """
     _issue(session, directory, name, kind=pki.NODE, hosts=hosts, days=days, force=force)
+
+
+@issue.command(
+    "server",
+    epilog=epilog(
+        """\
+JSON fields: those of `pki show`, and made (false if it already existed).""",
+        """\
+Examples:
+  # An HTTP gateway
+  replicad-cli pki issue server gateway --host gateway.example.org""",
+    ),
+)
+@click.argument("name")
+@_hosts_option
+@_days_option(pki.LEAF_DAYS)
+@_force_option
+@_dir_option
+@click.pass_obj
+def issue_server(
+    session: Session, *, directory: Path, name: str, hosts: tuple[str, ...], days: int, force: bool
+) -> None:
+    """Issue a certificate for an HTTP gateway.
+
+    Nodes do not accept it from a caller. NAME must not be that of a node. The certificate is written to DIR/NAME.crt,
+    its key to DIR/NAME.key. An existing certificate with the same names is not changed.
+    """
+    _issue(session, directory, name, kind=pki.SERVER, hosts=hosts, days=days, force=force)
 
 
 @issue.command(
@@ -177,7 +206,7 @@ Replace the CA without downtime:
   # 1. Create a new CA; copy ca.crt (old and new CA) to all nodes and clients
   replicad-cli pki renew ca
 
-  # 2. Renew all certificates; copy them to their nodes and clients
+  # 2. Renew all certificates; copy them to their hosts
   replicad-cli pki renew
 
   # 3. Remove the old CA; copy ca.crt to all nodes and clients
@@ -215,8 +244,8 @@ def renew(
 ) -> None:
     """Renew certificates.
 
-    Each certificate keeps its names, and gets a new lifetime and a new key. Without NAME, all certificates of nodes and
-    clients are renewed. The name ca creates a new CA, which issues all further certificates.
+    Each certificate keeps its names, and gets a new lifetime and a new key. Without NAME, all certificates but the CA's
+    are renewed. The name ca creates a new CA, which issues all further certificates.
     """
     if pki.CA in names:
         if len(names) > 1 or within is not None:
@@ -254,9 +283,9 @@ def _renew_entries(
     "show",
     epilog=epilog(
         """\
-JSON fields, one object per certificate: name, kind (ca, node or client),
-  subject, names (SAN), usages, expires_ms, issuer, file, current (whether it
-  is the CA that issues new certificates, or was issued by this CA).""",
+JSON fields, one object per certificate: name, kind (ca, node, server or
+  client), subject, names (SAN), usages, expires_ms, issuer, file, current
+  (whether it is the CA that issues new certificates, or was issued by it).""",
         """\
 Examples:
   # List all certificates with their expiry dates

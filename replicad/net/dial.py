@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 import grpc
 from grpc import aio
 
-from replicad.address import join_address, split_address
+from replicad.address import canonical_host, join_address, split_address
 from replicad.net.forking import never_free
 from replicad.net.tls_errors import explain
 from replicad.wire.health import CHECK
@@ -73,6 +73,8 @@ class Dial:
         """
         self._address = address
         self._credentials, self._shows_certificate = credentials, shows_certificate
+        if not name and (split := split_address(address)):  # gRPC compares IP addresses in certificates as text
+            name = join_address(canonical_host(split[0]), split[1])
         self._options = (*_OPTIONS, *options, ("grpc.default_authority", name or address))
         self.obstacle = unresolved(address, "no answer")
 

@@ -42,7 +42,12 @@ def max_connections(sockets: int) -> int:
 
 
 def listening_socket(host: str, port: int, *, key: str) -> socket.socket:
-    """Return a socket that listens at the host's first address. Raises BusyError, which names the setting ``key``."""
+    """Return a socket that listens at the host's first address. Raises BusyError, which names the setting ``key``.
+
+    The host "::" means all addresses of both IP versions, also on a machine without IPv6.
+    """
+    if host == "::" and not socket.has_dualstack_ipv6():
+        host = "0.0.0.0"  # noqa: S104 - as asked
     try:
         family, _, _, _, address = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)[0]
         server = socket.create_server(address, family=family, backlog=BACKLOG, dualstack_ipv6=host == "::")

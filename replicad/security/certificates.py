@@ -186,14 +186,19 @@ def names_in(pem: bytes, *, of_server: bool = False) -> frozenset[str]:
 
 
 def may_serve(certificate: x509.Certificate) -> bool:
-    """Return whether the certificate's extendedKeyUsage allows a TLS server (RFC 5280, section 4.2.1.12)."""
+    """Return whether the certificate may be that of a TLS server."""
+    return allows(certificate, ExtendedKeyUsageOID.SERVER_AUTH)
+
+
+def allows(certificate: x509.Certificate, usage: x509.ObjectIdentifier) -> bool:
+    """Return whether the certificate's extendedKeyUsage allows ``usage`` (RFC 5280, section 4.2.1.12)."""
     try:
         usages = _extension(certificate, x509.ExtendedKeyUsage)
     except ValueError:
         return False
     if usages is None:
         return True
-    return ExtendedKeyUsageOID.SERVER_AUTH in usages or ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE in usages
+    return usage in usages or ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE in usages
 
 
 def dns_names(certificate: x509.Certificate) -> frozenset[str]:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from replicad.errors import KeyFileError
-from replicad.files import access_of_others, read_with_stat, unreadable, write_new
+from replicad.files import access_of_others, read_with_stat, unreadable, unwritable, write_new
 
 FILE_BYTES = 16 << 10  # a key file has less than 700; a larger file is not one
 CERTIFICATES_BYTES = 1 << 20  # a bundle of all public CAs has 220 KiB
@@ -26,7 +26,7 @@ def write_private(
         raise KeyFileError(f"{path}: its directory does not exist; create it: mkdir -p {path.parent}") from exc
     except OSError as exc:
         remedy = "use another path, or run this as the owner of the directory"
-        raise KeyFileError(f"{path}: cannot be written ({exc.strerror}); {remedy}") from exc
+        raise KeyFileError(unwritable(path, exc, remedy=remedy)) from exc
 
 
 def read_private(

@@ -2,7 +2,7 @@
 
 DIR/ca.key      the CA's private key and certificate, mode 0600: it can issue certificates for nodes and clients
 DIR/ca.crt      the CA bundle, newest first: the file `ca` of every node and client
-DIR/NAME.crt    the certificate of a node or client
+DIR/NAME.crt    the certificate of a node, server or client
 DIR/NAME.key    its private key, mode 0600
 DIR/.lock       empty; locked during a change
 """
@@ -31,7 +31,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from replicad.config.values import is_name
 from replicad.errors import ExitCode, OperatorError
-from replicad.files import replace_atomically, take_lock
+from replicad.files import replace_atomically, take_lock, unwritable
 from replicad.security import certificates
 
 CA_DAYS = 3650  # a new CA needs changes on every node
@@ -41,9 +41,10 @@ BACKDATED = timedelta(hours=1)  # the clocks of other machines may be behind
 CA_NAME_CHARS = 48  # with a space and 8 hex digits, a common name has at most 64 (RFC 5280, appendix A)
 
 CA = "ca"
-NODE, CLIENT = "node", "client"
+NODE, SERVER, CLIENT = "node", "server", "client"
 _USAGES = {
     NODE: (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),  # a node also connects to others
+    SERVER: (ExtendedKeyUsageOID.SERVER_AUTH,),  # a gateway: no node accepts it from a caller
     CLIENT: (ExtendedKeyUsageOID.CLIENT_AUTH,),
 }
 _HOST = re.compile(
@@ -55,8 +56,8 @@ _HOST = re.compile(
 class Entry:
     """A certificate in the directory."""
 
-    name: str  # of the node or client, or the common name of a CA
-    kind: str  # node | client | ca
+    name: str  # of the node, server or client, or the common name of a CA
+    kind: str  # node | server | client | ca
     certificate: x509.Certificate
     file: Path
     current: bool  # the newest CA, or a certificate that it has issued
@@ -308,14 +309,17 @@ def _key_usage(*granted: str) -> x509.KeyUsage:
 
 
 def _kind(certificate: x509.Certificate) -> str:
-    return NODE if certificates.may_serve(certificate) else CLIENT
+    if not certificates.may_serve(certificate):
+        return CLIENT
+    return NODE if certificates.allows(certificate, ExtendedKeyUsageOID.CLIENT_AUTH) else SERVER
 
 
 def usages(certificate: x509.Certificate) -> list[str]:
     """Return the uses of a certificate for a table."""
     if certificates.is_ca(certificate):
         return ["issue"]
-    return ["server", "client"] if _kind(certificate) == NODE else ["client"]
+    kind = _kind(certificate)
+    return [SERVER, CLIENT] if kind == NODE else [kind]
 
 
 def _common_name(certificate: x509.Certificate) -> str:
@@ -337,12 +341,16 @@ def _check_leaf_name(name: str) -> None:
 
 def _general_name(host: str) -> x509.GeneralName:
     bare = host[1:-1] if host.startswith("[") and host.endswith("]") else host
-    try:
-        return x509.IPAddress(ipaddress.ip_address(bare))
-    except ValueError:
-        if _HOST.fullmatch(host) is None:
-            raise BadName(f"{host!a} is neither a host name nor an IP address; remove the port and path") from None
-        return x509.DNSName(host.lower())
+    with contextlib.suppress(ValueError):
+        if not ((address := ipaddress.ip_address(bare)).is_unspecified or "%" in bare):
+            return x509.IPAddress(address)
+    # The last label of a name is not a number (RFC 1123, section 2.1): 10.0.0.256 is a typing error.
+    if _HOST.fullmatch(host) is None or host.rpartition(".")[2].isdigit():
+        raise BadName(
+            f"{host!a} is neither a host name nor an IP address of a host; write it like log.example.org or 192.0.2.1,"
+            " without a user, port or final dot"
+        )
+    return x509.DNSName(host.lower())
 
 
 def _leftover_key(path: Path) -> ec.EllipticCurvePrivateKey:
@@ -387,4 +395,4 @@ def _replace(path: Path, content: bytes, mode: int) -> None:
 
 
 def _not_written(path: Path, exc: OSError) -> OperatorError:
-    return OperatorError(f"{path}: cannot be written ({exc.strerror}); use a --dir where you have write permission")
+    return OperatorError(unwritable(path, exc, remedy="use a --dir where you have write permission"))

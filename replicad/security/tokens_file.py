@@ -19,7 +19,7 @@ from replicad.config.file import FILE_BYTES, parse_yaml, text_of
 from replicad.config.model import Config
 from replicad.config.principals import Principal, Role, parse_tokens, time_text
 from replicad.errors import ConfigError, KeyFileError, OperatorError
-from replicad.files import access_of_others, replace_atomically, take_lock
+from replicad.files import access_of_others, replace_atomically, take_lock, unwritable
 from replicad.security.key_files import read_file
 
 MODE = 0o640  # root writes it, the daemon's group reads it
@@ -197,4 +197,4 @@ def _replace(path: Path, text: str) -> None:
             mode, owner = MODE, (-1, path.parent.stat().st_gid)
         replace_atomically(path, text.encode(), mode=mode, owner=owner)
     except OSError as exc:
-        raise OperatorError(f"{path}: cannot be written ({exc.strerror}); run this as the file's owner") from exc
+        raise OperatorError(unwritable(path, exc, remedy="run this as the file's owner")) from exc

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import pwd
 import shutil
@@ -22,7 +23,7 @@ from replicad.security.roles import hash_of
 from replicad.storage.bootstrap import mark_new_cluster
 from tests.support.programs import ROOT
 
-HOSTS = ("127.0.0.1,Log-1.example.org", "192.0.2.2", "[2001:db8::3]")
+HOSTS = ("127.0.0.1,Log-1.example.org", "192.0.2.2", "[2001:DB8:0::3]")
 Run = Callable[..., str]
 
 
@@ -93,9 +94,10 @@ def test_a_bundle_has_only_the_keys_of_its_host_and_no_signing_key_is_left_besid
     assert not any((made / "pki/ca.key").read_bytes().splitlines()[2] in key for key in keys)
     assert not {each.files[bundle.KEY] for each in bundles} & set(files(made.parent).values())
     assert {path.stat().st_mode & 0o077 for path in (made, made / "env", *made.glob("*.bundle"))} == {0}
-    names = {entry.name: entry.names for entry in Authority.open(made / "pki").entries()}
-    assert names["node-1"] == ["node-1", "127.0.0.1", "log-1.example.org"]
-    assert "node-1" not in names["gateway-node-1"]
+    entries = {entry.name: entry for entry in Authority.open(made / "pki").entries()}
+    assert entries["node-1"].names == ["node-1", "127.0.0.1", "log-1.example.org"]
+    assert "node-1" not in entries["gateway-node-1"].names
+    assert entries["gateway-node-1"].kind == "server"
 
 
 def test_create_warns_about_the_keys_and_never_writes_a_directory_twice(tmp_path: Path, run: Run) -> None:
@@ -103,6 +105,7 @@ def test_create_warns_about_the_keys_and_never_writes_a_directory_twice(tmp_path
     said = run(*create)
     assert "the bundles hold private keys" in said
     assert "the CA's key is in no bundle" in said
+    assert "with fewer than three nodes" in said
     before = files(tmp_path)
     assert "use another --dir" in run(*create, code=ExitCode.CONFIG)
     assert files(tmp_path) == before
@@ -112,9 +115,12 @@ def test_create_warns_about_the_keys_and_never_writes_a_directory_twice(tmp_path
     ("arguments", "complaint"),
     [
         ("a b A", "'a' is given twice"),
-        ("a b:50052", "remove the port"),
+        ("a b:50052", "without a user, port or final dot"),
         ("a ../b", "neither a host name nor an IP address"),
-        ("a,", "neither a host name nor an IP address"),
+        ("a, b, c", "separate hosts by spaces"),
+        ("fd00::1 fd00:0::1", "'fd00::1' is given twice"),
+        *((host, "neither a host name nor an IP address") for host in ("10.0.0.256", "10.1", "::", "fe80::1%eth0")),
+        ("node-7", "node-1 could act as that node"),
         ("node-2 b", "node-1 could act as that node"),
         ("--gateway node-1", "its gateway could act as that node"),
         ("--cluster ../up a", "is not a valid name"),
@@ -134,7 +140,15 @@ def test_the_bundle_of_another_host_is_refused(made: Path, root: Path, run: Run)
 
 
 @pytest.mark.parametrize(
-    "name", [bundle.KEY, bundle.CONFIG, bundle.GATEWAY_CONFIG, f"{bundle.DATA}/log.db", "etc/credstore/replicad.key"]
+    "name",
+    [
+        bundle.KEY,
+        bundle.CONFIG,
+        bundle.GATEWAY_CONFIG,
+        f"{bundle.DATA}/log.db",
+        "etc/credstore/replicad.key",
+        "etc/replicad/node.env",
+    ],
 )
 def test_a_host_in_use_is_refused(made: Path, root: Path, run: Run, name: str) -> None:
     write(root / name, b"mine\n")
@@ -142,6 +156,35 @@ def test_a_host_in_use_is_refused(made: Path, root: Path, run: Run, name: str) -
     said = run("install", made / "node-1.bundle", "--root", root, code=ExitCode.CONFIG)
     assert f"this host is in use: it has {root / name.removesuffix('/log.db')};" in said
     assert files(root) == before
+
+
+def test_the_first_master_is_in_use_after_its_config_was_purged(made: Path, root: Path, run: Run) -> None:
+    install = ("install", made / "node-1.bundle", "--root", root)
+    run(*install)
+    for name in (bundle.CONFIG, "etc/replicad/tokens.yaml"):
+        (root / name).unlink()
+    before = files(root)
+    assert f"it has {root / bundle.DATA};" in run(*install, code=ExitCode.CONFIG)
+    assert files(root) == before
+
+
+def test_new_directories_are_open_to_the_daemons_with_any_umask(made: Path, root: Path, run: Run) -> None:
+    umask = os.umask(0o077)
+    try:
+        run("install", made / "node-1.bundle", "--root", root / "new")
+    finally:
+        assert os.umask(umask) == 0o077
+    assert {(root / "new" / name).stat().st_mode & 0o777 for name in ("etc", "etc/replicad", "var/lib")} == {0o755}
+
+
+def test_a_full_disk_is_named(made: Path, root: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    def no_space(_: int) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(os, "fsync", no_space)
+    said = run("install", made / "node-1.bundle", "--root", root, code=ExitCode.STORAGE)
+    assert f"{root / bundle.KEY}: No space left on device" in said
+    assert "free some space" in run("create", "--cluster", "c", "--dir", root / "c", "a", code=ExitCode.CONFIG)
 
 
 def test_a_link_is_not_followed_and_an_empty_disk_is_no_data(made: Path, root: Path, run: Run) -> None:

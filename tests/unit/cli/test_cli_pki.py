@@ -36,11 +36,13 @@ def test_the_commands_go_from_init_to_a_renewed_ca(capsys: pytest.CaptureFixture
     assert (node["names"], node["usages"]) == (["node-1", "192.0.2.1", "log.example.org"], ["server", "client"])
     (client,) = objects(capsys, "issue", "client", "billing", "--days", "90")
     assert (client["names"], client["usages"], client["issuer"]) == (["billing"], ["client"], ca["subject"])
+    objects(capsys, "issue", "server", "web", "--host", "log.example.org")
     assert client["expires_ms"] < node["expires_ms"] < ca["expires_ms"]
 
     objects(capsys, "renew", "ca")
     assert "an old CA has issued billing, node-1" in run(capsys, "renew", "ca", "--drop-old", code=3)[1]
-    assert {each["name"] for each in objects(capsys, "renew")} == {"billing", "node-1"}
+    renewed = {each["name"]: each["usages"] for each in objects(capsys, "renew")}
+    assert renewed == {"billing": ["client"], "node-1": ["server", "client"], "web": ["server"]}
     (new,) = objects(capsys, "renew", "ca", "--drop-old")
     assert new["subject"] != ca["subject"]
     assert {each["current"] for each in objects(capsys, "show")} == {True}
