@@ -319,7 +319,10 @@ class Monitor:
             )
             yield Problem(Reason.LINK_DOWN.value, f"no connection to {', '.join(cut)}", remedy)
         if text := self._settings_problem():
-            remedy = "copy the current config and tokens file to all nodes, then reload or restart them"
+            remedy = (
+                "copy the current config and tokens file to all nodes, then reload or restart them;"
+                " with Ansible, run the playbook deploy"
+            )
             yield Problem(Reason.SETTINGS_DIFFER.value, text, remedy)
         if text := self._clock_problem():
             yield Problem(Reason.CLOCK_DIFFERS.value, text, f"on the host with the wrong time: {SYNCHRONIZE}")

@@ -51,6 +51,21 @@
         fail_msg: "{{ played.text }}"
         quiet: true
 
+    - name: Deploy without the fleet directory
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: deploy
+        playbook_arguments: ["--extra-vars=replicad_fleet_dir={{ lab_dir }}/another-fleet"]
+        playbook_fails: true
+
+    - name: Check that no new CA was created
+      ansible.builtin.assert:
+        that:
+          - "'the nodes have a CA that is not in' in played.words"
+          - played.changes | max == 0
+        fail_msg: "{{ played.text }}"
+        quiet: true
+
 - name: Start a client
   hosts: master
   gather_facts: false

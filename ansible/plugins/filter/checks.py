@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from pathlib import PurePath
+from pathlib import Path, PurePath
 
 from ..module_utils.cluster import Status
+from .nodes import node_names
 
 TOKEN_KEYS = ("name", "roles", "token", "hash", "certificate", "expires", "rate", "rate_bytes")
 
@@ -58,6 +59,8 @@ def _variable_problems(given):
     if not isinstance(given["tokens"], list) or not all(isinstance(entry, dict) for entry in given["tokens"]):
         yield "replicad_tokens must be a list of entries. To revoke the last token, write replicad_tokens: []"
         return
+    if any(each != given["tokens_by_host"][0] for each in given["tokens_by_host"]):
+        yield "replicad_tokens differs between the nodes. Set it only in the vars of the group replicad"
     for number, entry in enumerate(given["tokens"], 1):
         if problem := _entry_problem(entry):
             yield f"The entry {entry.get('name', number)} in replicad_tokens {problem}"
@@ -98,6 +101,23 @@ def node_list_problems(peers, configured):
     if not configured and not any(peer["role"] == "master" for peer in peers):
         return ["A new cluster needs one host in the inventory's group master: its node begins the log"]
     return []
+
+
+def fleet_problems(hosts, fleet_dir):
+    """Check that the fleet directory is that of the nodes. ``hosts`` has results of the module host_info."""
+    trusted = _certificates("".join(each.get("ca", "") for each in hosts if node_names(each.get("config", ""))))
+    file = Path(fleet_dir) / "ca.crt"
+    if not trusted or (file.exists() and trusted & _certificates(file.read_text(encoding="utf-8"))):
+        return []
+    return [
+        f"Nothing was changed: the nodes have a CA that is not in {file}. Restore this directory, or set"
+        " replicad_fleet_dir to it. If it is lost, run deploy with -e replicad_new_fleet=true: all clients then need"
+        " the new ca.crt, and the operator's token changes"
+    ]
+
+
+def _certificates(pem):
+    return {"".join(each.split()) for each in re.findall("-----BEGIN CERTIFICATE-----([^-]+)", pem)}
 
 
 def worker_problems(groups, worker, *, change, reachable, failover):
@@ -163,5 +183,12 @@ class FilterModule:
     """Loaded by Ansible."""
 
     def filters(self):
-        checks = (inventory_problems, node_list_problems, worker_problems, membership_problems, token_problems)
+        checks = (
+            inventory_problems,
+            node_list_problems,
+            fleet_problems,
+            worker_problems,
+            membership_problems,
+            token_problems,
+        )
         return {check.__name__: check for check in checks}

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import shutil
 
-from ..module_utils.host import CONFIG, run_module
+from ..module_utils.host import CA, CONFIG, run_module
 
 DOCUMENTATION = r"""
 module: host_info
@@ -24,6 +24,7 @@ EXAMPLES = r"""
 RETURN = r"""
 versions: {description: The version of each installed package of replicad., type: dict}
 config: {description: The text of the node's configuration; empty without one., type: str}
+ca: {description: The text of the node's CA bundle; empty without one., type: str}
 unit: {description: The ActiveState of the node's unit., type: str}
 has_unit: {description: Whether that unit is installed., type: bool}
 status_text: {description: The unit's status line., type: str}
@@ -38,6 +39,7 @@ def host_info(host, *, data_dir):
     info = {
         "versions": {name: version for name, (status, version) in host.packages().items() if status == "installed"},
         "config": host.text(CONFIG),
+        "ca": host.text(CA),
         "unit": unit["ActiveState"],
         "has_unit": unit["LoadState"] == "loaded",
         "status_text": unit["StatusText"],

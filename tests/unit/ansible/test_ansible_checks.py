@@ -21,6 +21,7 @@ SHOP = {"name": "shop", "roles": ["writer"]}
 VARIABLES = {
     **{"node": "n1", "failover": "automatic", "fleet_dir": "/srv/fleet", "port": 50052, "mutual_port": 50152},
     **{"tls_certificate": "", "tls_key": "", "tls_days": 365, "tls_renew_days": 30, "tokens": []},
+    "tokens_by_host": [[], [], []],
     **{"firewall_has_metrics": False, "metrics_networks": [], "sources": ["/srv/hosts.yml"], "ignored": []},
 }
 
@@ -54,6 +55,7 @@ def assert_problem(problems: list[str], expected: str) -> None:
         ({}, {"port": "50152"}, "are both 50152"),
         ({}, {"firewall_has_metrics": True}, "Set replicad_metrics_networks"),
         ({}, {"tokens": [SHOP | {"token": 32 * "a"}, SHOP | {"hash": f"sha256:{64 * '0'}"}]}, ""),
+        ({}, {"tokens_by_host": [[], [SHOP], [SHOP]]}, "differs between the nodes"),
         ({}, {"tokens": None}, "write replicad_tokens: []"),
         ({}, {"tokens": ["shop"]}, "must be a list of entries"),
         ({}, {"tokens": [SHOP | {"name": "operator"}]}, "is reserved"),
@@ -82,6 +84,30 @@ def test_each_error_in_the_inventory_is_named(groups: dict[str, Any], variables:
 )
 def test_deploy_does_not_change_the_list_of_nodes(peers: list[Any], configured: list[str], expected: str) -> None:
     assert_problem(checks.node_list_problems(peers, configured), expected)
+
+
+@pytest.mark.parametrize(
+    ("in_fleet", "on_hosts", "expected"),
+    [
+        ("", ["", ""], ""),  # a new cluster
+        ("a", ["", "a"], ""),
+        ("ba", ["a", "a"], ""),  # the CA is being replaced
+        ("b", ["b", "a"], ""),  # a run with replicad_new_fleet was interrupted
+        ("", ["", "a"], "the nodes have a CA that is not in"),
+        ("b", ["a", "a"], "replicad_new_fleet=true"),
+    ],
+)
+def test_deploy_needs_the_fleet_directory_of_the_cluster(
+    tmp_path: Path, in_fleet: str, on_hosts: list[str], expected: str
+) -> None:
+    def pem(names: str) -> str:
+        return "".join(f"-----BEGIN CERTIFICATE-----\n{name}\n-----END CERTIFICATE-----\n" for name in names)
+
+    if in_fleet:
+        (tmp_path / "ca.crt").write_text(pem(in_fleet))
+    hosts = [{"ca": pem(names), "config": "cluster: c\nnodes: [{name: n1}]"} for names in on_hosts]
+    purged, skipped = {"ca": pem("z"), "config": ""}, {"skipped": True}
+    assert_problem(checks.fleet_problems([*hosts, purged, skipped], str(tmp_path)), expected)
 
 
 @pytest.mark.parametrize(

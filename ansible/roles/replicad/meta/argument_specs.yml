@@ -304,6 +304,12 @@ argument_specs:
         description: Whether to restart a node even if that leaves no majority. Posts then wait for the restart.
         type: bool
         default: false
+      replicad_new_fleet:
+        description: >-
+          Whether deploy may give a running cluster the CA and the tokens of a new fleet directory, because the old one
+          is lost. All clients then need the new CA.
+        type: bool
+        default: false
       replicad_majority_timeout:
         description: Seconds to wait for a majority of the other nodes before a restart.
         type: int

@@ -26,7 +26,7 @@
       register: replicad_other_host
       when: replicad_other_connection.msg is not defined
 
-- name: Check that the inventory lists the nodes of the cluster
+- name: Check that the inventory and the fleet directory are those of the cluster
   ansible.builtin.assert:
     that: replicad_problems == []
     quiet: true
@@ -34,4 +34,6 @@
   vars:
     replicad_problems: >-
       {{ replicad_peers | replicad.cluster.node_list_problems(replicad_configured_nodes
-           or replicad_other_host.config | default('') | replicad.cluster.node_names) }}
+           or replicad_other_host.config | default('') | replicad.cluster.node_names)
+         + ([] if replicad_new_fleet | bool else replicad_hosts | replicad.cluster.fleet_problems(replicad_fleet_dir)) }}
+    replicad_hosts: "{{ ansible_play_hosts | map('extract', hostvars, 'replicad_host') + [replicad_other_host] }}"

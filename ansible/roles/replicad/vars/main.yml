@@ -25,6 +25,7 @@ replicad_checked:
   tls_days: "{{ replicad_tls_days }}"
   tls_renew_days: "{{ replicad_tls_renew_days }}"
   tokens: "{{ replicad_tokens }}"
+  tokens_by_host: "{{ groups['replicad'] | map('extract', hostvars) | map(attribute='replicad_tokens', default=[]) }}"
   firewall_has_metrics: "{{ replicad_firewall | bool and replicad_metrics_on_network }}"
   metrics_networks: "{{ replicad_metrics_networks }}"
   sources: "{{ ansible_inventory_sources }}"
