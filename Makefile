@@ -7,7 +7,7 @@ ANSIBLE_VENV ?= .venv-ansible
 RELEASE_VENV ?= .venv-release
 # The Debian releases that packages are tested on.
 RELEASES ?= bookworm trixie
-# Arguments for pytest: make test ARGS="tests/unit -k tree"
+# Arguments for the target's program: make test ARGS="tests/unit -k tree", make run ARGS="--base-port 51052"
 ARGS ?=
 TARGET ?= *
 SEED ?=
@@ -70,7 +70,7 @@ $(RELEASE_READY): requirements/release.txt scripts/make_venv.sh
 	@touch $@
 
 run: $(RUN_READY)  ## start three nodes, and send, find, prove and archive sample events; Ctrl-C stops them
-	@$(PY) scripts/tour.py
+	@$(PY) scripts/tour.py $(ARGS)
 
 test: $(READY)  ## run the quick tests, under three minutes (ARGS="..." for pytest)
 	$(PY) $(PYTEST) $(ARGS)
