@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from subprocess import PIPE
 
+import grpc
 import pytest
 from grpc import aio
 
@@ -129,6 +130,13 @@ class Stage:
             calling.cancel()
         print(f"{len(epochs)} honest rounds, the slowest in {max(durations_s):.2f} s")
         assert len(set(epochs)) == 1
+
+
+@pytest.fixture(autouse=True)
+async def keep_grpc_running() -> None:
+    """gRPC 1.51 can wait for ever if it shuts down, with its last channel, while hundreds of calls are cancelled."""
+    if grpc.__version__.startswith("1.51."):
+        aio.init_grpc_aio()
 
 
 @pytest.fixture(scope="module", params=[SMALL, pytest.param(DEFAULT, marks=pytest.mark.slow)], ids=["small", "default"])

@@ -385,7 +385,7 @@ def test_a_master_that_is_killed_for_a_huge_request_restarts_and_posts_go_on(thr
     host = three.by_name[name]
     restarts, start = int(properties(host, "replicad")["NRestarts"]), len(three.client.listed(name))
     with little_memory(host), posts_going_on(three, w="majority", prefix="huge-") as go_on:
-        three.desk.ssh(f"python3 - {HOST_ADDRESSES[name]}", stdin=HUGE_REQUEST, check=False)
+        print(three.desk.ssh(f"python3 - {HOST_ADDRESSES[name]}", stdin=HUGE_REQUEST, check=False).stderr)
         go_on()
         eventually_true(
             lambda: (
