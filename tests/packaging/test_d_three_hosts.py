@@ -372,7 +372,7 @@ def little_memory(host: Host) -> Iterator[None]:
     with ExitStack() as stack:
         stack.callback(host.ssh, "systemctl set-property --runtime replicad MemoryMax=50%")
         for parent in (each for each in control_groups() if (each / "memory.limit_in_bytes").exists()):
-            (group := parent / f"{host.machine}-node").mkdir()
+            (group := parent / f"{host.machine}-node").mkdir(exist_ok=True)  # a failed run leaves it
             stack.callback(lambda group=group: (group / "cgroup.procs").read_text() or group.rmdir())  # type: ignore[misc]
             (group / "memory.limit_in_bytes").write_text(str(MEMORY_BYTES))
             for unit in (each for each in own_control_groups(host.machine) if each.name == "replicad.service"):
