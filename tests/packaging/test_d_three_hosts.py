@@ -362,6 +362,7 @@ channel = grpc.secure_channel(sys.argv[1], credentials, [("grpc.max_send_message
 channel.unary_unary("/grpc.health.v1.Health/Check")(bytes(600 << 20), timeout=60)
 """
 MEMORY_BYTES = 200 << 20
+MORE_MEMORY_BYTES = 64 << 20  # a group of cgroup v1 counts only what a process gets after it has entered
 FAILOVER_S = 5.0  # between two posts of the command line, on a busy machine
 
 
@@ -374,7 +375,7 @@ def little_memory(host: Host) -> Iterator[None]:
         for parent in (each for each in control_groups() if (each / "memory.limit_in_bytes").exists()):
             (group := parent / f"{host.machine}-node").mkdir(exist_ok=True)  # a failed run leaves it
             stack.callback(lambda group=group: (group / "cgroup.procs").read_text() or group.rmdir())  # type: ignore[misc]
-            (group / "memory.limit_in_bytes").write_text(str(MEMORY_BYTES))
+            (group / "memory.limit_in_bytes").write_text(str(MORE_MEMORY_BYTES))
             for unit in (each for each in own_control_groups(host.machine) if each.name == "replicad.service"):
                 (group / "cgroup.procs").write_text((unit / "cgroup.procs").read_text())
         yield
@@ -384,8 +385,14 @@ def test_a_master_that_is_killed_for_a_huge_request_restarts_and_posts_go_on(thr
     name = three.client.wait_for_master()
     host = three.by_name[name]
     restarts, start = int(properties(host, "replicad")["NRestarts"]), len(three.client.listed(name))
+
+    def arrives_in_time() -> bool:
+        """Send the request. On a busy machine, the node may end it before it has filled the memory."""
+        done = three.desk.ssh(f"python3 - {HOST_ADDRESSES[name]}", stdin=HUGE_REQUEST, check=False)
+        return "no request arrived within" not in done.stderr
+
     with little_memory(host), posts_going_on(three, w="majority", prefix="huge-") as go_on:
-        print(three.desk.ssh(f"python3 - {HOST_ADDRESSES[name]}", stdin=HUGE_REQUEST, check=False).stderr)
+        eventually_true(arrives_in_time, within_s=BACK_S, what="the request fills the memory")
         go_on()
         eventually_true(
             lambda: (
