@@ -82,7 +82,12 @@ def refusals(cluster: DevCluster) -> int:
 
 async def test_a_healthy_cluster_passes_without_a_token_and_nothing_changes(cluster: DevCluster) -> None:
     node = cluster.node("node-2")
-    files, refused = set(node.data_dir.iterdir()), refusals(cluster)
+
+    def files() -> set[str]:
+        """A new node writes its file of marks a second after it is in sync."""
+        return {each.name for each in node.data_dir.iterdir() if "marks" not in each.name}
+
+    before = files(), refusals(cluster)
     await expect(node.config_file)
     ran = await asyncio.to_thread(CommandLine({}).good, "doctor", "--config", str(node.config_file), *TIMEOUT)
     pytest.LineMatcher(ran.out.splitlines()).fnmatch_lines(
@@ -96,7 +101,7 @@ async def test_a_healthy_cluster_passes_without_a_token_and_nothing_changes(clus
             "* 0 failed, *",
         ]
     )
-    assert (set(node.data_dir.iterdir()), refusals(cluster)) == (files, refused)
+    assert (files(), refusals(cluster)) == before
 
 
 def cli_on(config_file: Path, *arguments: str, **env: str) -> tuple[int, str]:
