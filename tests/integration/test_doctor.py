@@ -82,12 +82,8 @@ def refusals(cluster: DevCluster) -> int:
 
 async def test_a_healthy_cluster_passes_without_a_token_and_nothing_changes(cluster: DevCluster) -> None:
     node = cluster.node("node-2")
-
-    def files() -> set[str]:
-        """A new node writes its file of marks a second after it is in sync."""
-        return {each.name for each in node.data_dir.iterdir() if "marks" not in each.name}
-
-    before = files(), refusals(cluster)
+    eventually_true((node.data_dir / "marks").exists, what="the last file that a new node writes")
+    files, refused = set(node.data_dir.iterdir()), refusals(cluster)
     await expect(node.config_file)
     ran = await asyncio.to_thread(CommandLine({}).good, "doctor", "--config", str(node.config_file), *TIMEOUT)
     pytest.LineMatcher(ran.out.splitlines()).fnmatch_lines(
@@ -101,7 +97,7 @@ async def test_a_healthy_cluster_passes_without_a_token_and_nothing_changes(clus
             "* 0 failed, *",
         ]
     )
-    assert (files(), refusals(cluster)) == before
+    assert (set(node.data_dir.iterdir()), refusals(cluster)) == (files, refused)
 
 
 def cli_on(config_file: Path, *arguments: str, **env: str) -> tuple[int, str]:
