@@ -22,8 +22,9 @@ from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import headers_bytes
 from replicad.client.sync import post_within
 from replicad.config.units import DAY_S
-from replicad.errors import SpoolError
+from replicad.errors import SpoolError, TooLarge
 from replicad.files import sync_directory
+from replicad.logging.extras import deliver, with_extras
 from replicad.logging.jobs import Jobs
 from replicad.logging.sender import Sender
 from replicad.logging.spool import Spool
@@ -48,8 +49,9 @@ class AuditHandler(logging.Handler):
 
     >>> logging.getLogger("audit").addHandler(AuditHandler(spool="/var/lib/shop/audit"))
 
-    The payload is the formatted record. The headers ``logger``, ``level`` and ``time`` (of the logging call, in RFC
-    3339) are added. Records of the client library itself are not posted.
+    The payload is the formatted record; with ``extra``, a JSON object with it as ``message``, and with the extras. The
+    headers ``logger``, ``level`` and ``time`` (of the logging call, in RFC 3339) are added.
+    Records of the client library itself are not posted.
 
     **Parameters:**
 
@@ -148,7 +150,7 @@ class AuditHandler(logging.Handler):
             self._post(self._message(record))
 
     def _post(self, message: NewMessage) -> None:
-        post_within(self._open_client(), message, self._strict_wait_s)
+        deliver(message, partial(post_within, self._open_client(), wait_s=self._strict_wait_s), too_large=TooLarge)
 
     def _spool(self, directory: Path, entry: _Entry) -> None:
         message = self._message(entry.record)
@@ -156,7 +158,7 @@ class AuditHandler(logging.Handler):
             if self._disk_hangs:
                 raise SpoolError(f"a log record was dropped: the disk of {directory} hangs")
             with closing(Spool(directory, self._max_bytes)) as spool:
-                spool.append(message)
+                deliver(message, spool.append, too_large=SpoolError)
             self._warn_of_records_left()
             return
         if len(self._jobs.waiting) >= MAX_WAITING:
@@ -178,7 +180,7 @@ class AuditHandler(logging.Handler):
     def _write(self, directory: Path, message: NewMessage) -> None:
         current = self._open_sender(directory)
         try:
-            current.spool.append(message)
+            deliver(message, current.spool.append, too_large=SpoolError)
         finally:
             self._disk_hangs = False
             current.wake()
@@ -249,9 +251,10 @@ class AuditHandler(logging.Handler):
     def _message(self, record: logging.LogRecord) -> NewMessage:
         called = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="microseconds")
         headers = {**self._headers, "logger": record.name, "level": record.levelname, "time": called}
-        headers_bytes(headers)  # an entry that no client can post would block the spool
         payload = self.format(record).encode(errors="backslashreplace").decode()  # file names can have surrogates
-        return NewMessage(payload, PROCESS_IDS.one(), headers)
+        message = with_extras(NewMessage(payload, PROCESS_IDS.one(), headers), record)
+        headers_bytes(message.headers)  # an entry that no client can post would block the spool
+        return message
 
     def _open_client(self) -> Client:
         if not (clients := self._clients):

@@ -11,6 +11,7 @@ from replicad.client import Client, NewMessage
 from replicad.client.retry import may_retry
 from replicad.client.substitutes import substitute_id
 from replicad.errors import IdConflict, ServiceError, SpoolError, TooLarge
+from replicad.logging.extras import with_fewer_extras
 from replicad.logging.spool import SUFFIX, Spool, SpoolFile, decode_entry
 from replicad.net import threads
 
@@ -124,7 +125,10 @@ class Sender:
                 if isinstance(result, ServiceError):
                     raise result
             except TooLarge:
-                self._lost(str(message.payload))
+                if smaller := with_fewer_extras(message):
+                    self._post([smaller], are_substitutes=are_substitutes)
+                else:
+                    self._lost(str(message.payload))
             except IdConflict:
                 if are_substitutes:
                     self._lost(str(message.payload))

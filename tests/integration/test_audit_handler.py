@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 import signal
@@ -306,3 +307,16 @@ def test_a_strict_call_ends_although_the_clients_thread_is_blocked(
 def test_a_handler_needs_a_spool_or_strict() -> None:
     with pytest.raises(ValueError, match="give spool=DIRECTORY or strict=True"):
         AuditHandler(NOBODY, token="")
+
+
+@pytest.mark.parametrize("options", [{}, {"strict": True}, {"max_bytes": 1 << 20}])
+def test_extras_never_make_a_record_too_large(
+    host: Host, new_handler: NewHandler, spool: Path, options: dict[str, object]
+) -> None:
+    handler = new_handler(**options)
+    text = "x" * 1_000_000
+    handler.logger.info(text, extra={"body": "y" * 100_000, "actor": "anna"})
+    wait_until_sent(spool)
+    [record] = host.records()
+    assert json.loads(record.payload) == {"message": text, "actor": "anna"}
+    assert (record.headers["extras_omitted"], handler.errors) == ("1", [])
