@@ -19,7 +19,7 @@ from replicad.client.encryption import Encryption
 from replicad.client.fork.relay import RelayedConnections
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.nodes import Nodes, OnOutage
-from replicad.client.post.bulk import post_async_iterable, post_iterable
+from replicad.client.post.bulk import UnreadWarning, post_async_iterable, post_iterable
 from replicad.client.post.encrypted import EncryptedPosts, Send, decrypt_batches
 from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import (
@@ -256,7 +256,8 @@ class AsyncClient:
     ) -> AsyncGenerator[Results, None]:
         """Post many messages fast. Yields lists with a result for each message, in the order of the messages.
 
-        A result is :class:`Posted`, or the error that :meth:`post` would raise. **Check each result.**
+        A result is :class:`Posted`, or the error that :meth:`post` would raise. **Check each result.** The messages are
+        posted while you read the results; dropping them unread posts nothing, and gives a RuntimeWarning.
 
         >>> async for results in client.post_many(messages):
         ...     refused += [each for each in results if isinstance(each, ServiceError)]
@@ -276,8 +277,8 @@ class AsyncClient:
         reject_single_message(messages)
         submit = partial(self._submit, self.lane_key(write_concern, timeout_s))
         if isinstance(messages, Iterable):
-            return post_iterable(messages, submit)
-        return post_async_iterable(messages, submit)
+            return post_iterable(messages, submit, UnreadWarning())
+        return post_async_iterable(messages, submit, UnreadWarning())
 
     async def delay_reason(self) -> ServiceError | None:
         """Return why the oldest waiting post is delayed, or None if no attempt has failed.

@@ -15,7 +15,7 @@ from replicad.client.aio import AsyncClient
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.encryption import Encryption
 from replicad.client.loop_thread import Call, LoopThread
-from replicad.client.post.bulk import check_results, submitted
+from replicad.client.post.bulk import UnreadWarning, check_results, submitted
 from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import BulkMessage, reject_single_message
 from replicad.client.types import NewMessage, PostResult, Record, RecordBatches
@@ -146,9 +146,10 @@ class Client:
         ``messages`` is read in the thread of the caller. If it blocks, messages read before can wait, too.
         """
         reject_single_message(messages)
-        return self._post_many(messages, self._client.lane_key(write_concern, timeout_s))
+        return self._post_many(messages, self._client.lane_key(write_concern, timeout_s), UnreadWarning())
 
-    def _post_many(self, messages: Iterable[BulkMessage], key: LaneKey) -> ResultLists:
+    def _post_many(self, messages: Iterable[BulkMessage], key: LaneKey, unread: UnreadWarning) -> ResultLists:
+        unread.dismiss()
         process = os.getpid()
         with closing(submitted(messages, lambda each: self._start(self._client.post_part(each, key)))) as waiters:
             for waiter in waiters:

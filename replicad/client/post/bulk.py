@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import sys
+import warnings
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterable, Callable, Generator, Iterable, Sized
 from contextlib import closing
@@ -35,6 +38,27 @@ class Waiter(Protocol):
 W = TypeVar("W", bound=Waiter)
 
 
+class UnreadWarning:
+    """Warns if the generator that holds it is dropped before it has started, as Python does for a coroutine.
+
+    Create it in ``post_many`` itself: the warning names the line that has called that method.
+    """
+
+    def __init__(self) -> None:
+        caller = sys._getframe(2)
+        self._file = caller.f_code.co_filename
+        self._line = caller.f_lineno
+        self._process: int | None = os.getpid()  # a forked child drops its copy
+
+    def dismiss(self) -> None:
+        self._process = None
+
+    def __del__(self) -> None:
+        if self._process == os.getpid():
+            text = "post_many() has posted NOTHING: its results were never read; loop over them, and check each one"
+            warnings.warn_explicit(text, RuntimeWarning, self._file, self._line)
+
+
 def submitted(messages: Iterable[BulkMessage], submit: Callable[[Part], W]) -> Generator[W, None, None]:
     """Submit the messages in frames and yield the futures in the order of the input.
 
@@ -60,8 +84,11 @@ def submitted(messages: Iterable[BulkMessage], submit: Callable[[Part], W]) -> G
             waiter.cancel()
 
 
-async def post_iterable(messages: Iterable[BulkMessage], submit: Submit) -> AsyncGenerator[list[PostResult], None]:
+async def post_iterable(
+    messages: Iterable[BulkMessage], submit: Submit, unread: UnreadWarning
+) -> AsyncGenerator[list[PostResult], None]:
     """Post the messages of an iterable, which is read only as fast as frames are answered."""
+    unread.dismiss()
     with closing(submitted(messages, submit)) as waiters:
         for waiter in waiters:
             results = await waiter
@@ -70,12 +97,13 @@ async def post_iterable(messages: Iterable[BulkMessage], submit: Submit) -> Asyn
 
 
 async def post_async_iterable(
-    messages: AsyncIterable[BulkMessage], submit: Submit
+    messages: AsyncIterable[BulkMessage], submit: Submit, unread: UnreadWarning
 ) -> AsyncGenerator[list[PostResult], None]:
     """Post the messages of an async iterable.
 
     A full frame is sent at once. A smaller one is sent when no other is in flight, so a slow input has no extra delay.
     """
+    unread.dismiss()
     ahead: list[BulkMessage] = []  # read and not submitted yet
     ahead_bytes = 0
     in_flight: deque[asyncio.Future[list[PostResult]]] = deque()

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from replicad.client import AsyncClient, NewMessage, Posted
+from replicad.client import AsyncClient, Client, NewMessage, Posted
 from replicad.client.post.bulk import MAX_FRAMES_IN_FLIGHT
 from replicad.client.post.messages import FRAME_BYTES, FRAME_MESSAGES
 from replicad.errors import BadRequest, IdConflict, OutcomeUnknown, StorageFull, TooLarge, Unavailable
@@ -302,3 +302,18 @@ async def test_an_id_of_another_type_fails_only_its_message(log: Log, client: As
     messages = [b"before", NewMessage(b"", id=7), b"after"]  # type: ignore[arg-type]
     results = [each async for some in client.post_many(messages) for each in some]  # type: ignore[arg-type]
     assert ([type(each) for each in results], log.payloads) == ([Posted, BadRequest, Posted], [b"before", b"after"])
+
+
+async def test_results_that_are_dropped_unread_warn_at_the_line_of_the_call(
+    client: AsyncClient, recwarn: pytest.WarningsRecorder
+) -> None:
+    async def stream() -> AsyncIterator[str]:
+        yield "one"
+
+    with Client("127.0.0.1:1", token="") as blocking:
+        assert list(blocking.post_many([])) == []
+        assert await all_posted_async(client.post_many([])) == []
+        blocking.post_many(["one"])
+        client.post_many(["one"])
+        client.post_many(stream())
+    assert [each.filename for each in recwarn if "has posted NOTHING" in str(each.message)] == [__file__] * 3
