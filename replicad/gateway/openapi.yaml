@@ -257,11 +257,12 @@ paths:
   /v1/receipts:
     get:
       operationId: receiptAtOffset
-      summary: Get the receipt of the record at an offset
+      summary: Get the receipt of the record with an id, or at an offset
       description: >-
-        As for an id.
+        As with the id in the path, which a proxy may change. Give either `id` or `offset`.
       parameters:
-        - {name: offset, in: query, required: true, schema: {$ref: "#/components/schemas/Offset"}, example: 0}
+        - {name: id, in: query, schema: {type: string, minLength: 1}}
+        - {name: offset, in: query, schema: {$ref: "#/components/schemas/Offset"}, example: 0}
         - {$ref: "#/components/parameters/cosigners"}
         - {$ref: "#/components/parameters/timeout_ms"}
         - {$ref: "#/components/parameters/bare"}

@@ -175,11 +175,14 @@ def histogram_request(request: web.BaseRequest) -> pb.HistogramRequest:
 
 
 def receipt_request(request: web.BaseRequest, wanted_id: str | None) -> pb.ReceiptRequest:
-    """Return the request for the receipt of the record with this id; without one, of that at ``offset``."""
-    known = ("cosigners", "timeout_ms", "bare", *(["offset"] if wanted_id is None else []))
+    """Return the request for a receipt. Without an id from the path, ``id`` or ``offset`` names the record."""
+    known = ("cosigners", "timeout_ms", "bare", *(["id", "offset"] if wanted_id is None else []))
     options, _ = _options(request.query.items(), known)
+    wanted_id = options.get("id", wanted_id)
+    if wanted_id is not None and "offset" in options:
+        raise BadRequest("the request has both id and offset; give one of them")
     if not wanted_id and "offset" not in options:
-        raise BadRequest("the request names no record; use /v1/receipts/ID or /v1/receipts?offset=N")
+        raise BadRequest("the request names no record; use /v1/receipts?id=ID or /v1/receipts?offset=N")
     return pb.ReceiptRequest(
         id=wanted_id,
         offset=_number(options, "offset"),

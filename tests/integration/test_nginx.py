@@ -1,7 +1,8 @@
-"""Clients behind nginx, with the configuration in docs/operate/monitoring.md."""
+"""Clients behind nginx, with the configurations in docs/operate/monitoring.md and gateway.md."""
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import socket
@@ -9,15 +10,19 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.parse import quote
+from urllib.request import Request, urlopen
 
 import pytest
 
 from replicad.client import Client, Unavailable
 from replicad.dev import DevCluster
 from tests.support.commandline import ROOT, CommandLine
+from tests.support.gateway import running_gateway
 from tests.support.nodes import TOKEN
 from tests.support.ports import free_ports
-from tests.support.waiting import eventually_true
+from tests.support.rawlog import new_id
+from tests.support.waiting import PATIENCE_S, eventually_true
 
 NGINX = shutil.which("nginx") or shutil.which("/usr/sbin/nginx") or ""
 
@@ -43,6 +48,13 @@ def nginx(directory: Path, cluster: DevCluster, upstreams: Sequence[str]) -> Ite
     }.items():
         assert documented in recipe
         recipe = recipe.replace(documented, ours)
+    with running_nginx(directory, recipe, port) as address:
+        yield address
+
+
+@contextmanager
+def running_nginx(directory: Path, recipe: str, port: int) -> Iterator[str]:
+    """Run nginx with this content of its block ``http``, and yield its address."""
     paths = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     (directory / "nginx.conf").write_text(
         f"daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {paths} {recipe} }}"
@@ -78,3 +90,25 @@ def test_calls_are_unavailable_if_nginx_reaches_no_node(cluster: DevCluster, tmp
             for call in client.status, lambda: list(client.list()):
                 with pytest.raises(Unavailable):
                     call()
+
+
+def test_each_id_reaches_the_gateway_unchanged_below_a_path(cluster: DevCluster, tmp_path: Path) -> None:
+    [recipe] = re.findall(r"```nginx\n(.*?)```", (ROOT / "docs/operate/gateway.md").read_text(), re.DOTALL)
+    [port] = free_ports(1)
+    prefix = new_id()
+    with Client(cluster.master.address, token=TOKEN, ca=cluster.layout.ca_file, timeout_s=PATIENCE_S) as client:
+        posts = [client.post("x", id=prefix + end) for end in ("/b", "//b", "/./b", "/c/../b", "%2Fb", "/b?c+d")]
+
+    def get(path: str) -> str:
+        request = Request(f"http://127.0.0.1:{port}/audit/v1/{path}", headers={"Authorization": f"Bearer {TOKEN}"})
+        with urlopen(request, timeout=PATIENCE_S) as response:  # noqa: S310
+            return str(response.read().decode())
+
+    with running_gateway(tmp_path, cluster.client_env()) as gateway:
+        location = recipe.replace("http://127.0.0.1:8080", gateway.url)
+        with running_nginx(tmp_path, f"server {{ listen 127.0.0.1:{port}; {location} }}", port):
+            for posted in posts:
+                encoded = quote(posted.id, safe="")
+                assert json.loads(get(f"records/{encoded}"))["offset"] == posted.offset
+                assert f"\nindex {posted.offset}\n" in get(f"receipts/{encoded}")
+                assert f"\nindex {posted.offset}\n" in get(f"receipts?id={encoded}")
