@@ -112,11 +112,11 @@ limits:
   # Messages a second that a principal may post if its entry in the tokens file has no rate. Further posts fail with 429
   # and the time to wait. 0: no limit. Default: 0.
   principal_rate: 0
-  # The same for bytes of payloads and headers. 0: no limit. Default: 0.
+  # The same for bytes of stored records, with their ids and hashes. 0: no limit. Default: 0.
   principal_bytes: 0
   # Messages a second that all principals together may post. 0: no limit. Default: 0.
   total_rate: 0
-  # The same for bytes of payloads and headers. 0: no limit. Default: 0.
+  # The same for bytes of stored records, with their ids and hashes. 0: no limit. Default: 0.
   total_bytes: 0
   # Free disk space that is reserved for the node's own state, which it must always be able to write. With less free
   # space, posts fail with 507. 0: no reserve. Default: 64MiB.

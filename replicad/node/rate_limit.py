@@ -8,8 +8,19 @@ from __future__ import annotations
 from collections import OrderedDict
 from dataclasses import dataclass
 
+from replicad.log.record import Messages
+
 BURST_S = 2.0  # the burst size, in seconds of the rate: a client that posts every second may be a second late
 MAX_BUCKETS = 16_384  # four times the largest number of principals; the least recently used are dropped
+RECORD_OVERHEAD_BYTES = 200  # on disk: a record's offset, time, salt and hashes, and its place in the tree
+BATCH_OVERHEAD_BYTES = 200  # on disk: the root and the signature; each frame can become a batch of its own
+
+
+def stored_bytes(messages: Messages, author: str) -> int:
+    """Return about how many bytes a node stores for a frame."""
+    id_bytes = 2 * sum(map(len, messages.ids))  # in the record, and in the index of ids
+    fixed_bytes = len(messages) * (len(author) + RECORD_OVERHEAD_BYTES) + BATCH_OVERHEAD_BYTES
+    return messages.size_bytes + id_bytes + fixed_bytes
 
 
 @dataclass(frozen=True, slots=True)

@@ -76,8 +76,10 @@ def hash_of(token: str) -> str:
 
 # --- principals ----------------------------------------------------------------------------------------------------
 
-#: The same text for every invalid token, so that a caller learns nothing from it.
-REFUSAL = "missing or invalid token: set AUTH_TOKEN, or send `authorization: Bearer TOKEN`"
+#: The same text for every invalid credential, so that a caller learns nothing from it.
+REFUSAL = "invalid token or certificate: it is wrong, revoked or expired, or belongs to another cluster"
+#: For a call without any, which its caller knows already.
+NO_CREDENTIAL = "missing token: set AUTH_TOKEN, or send `authorization: Bearer TOKEN`"
 #: The same text for every caller that is not a node, over TLS.
 NODE_REFUSAL = "this call requires the certificate of a node; use tls.mutual_listen"
 #: Why a call is refused. A revoked token is "wrong": the node no longer knows it.
@@ -111,7 +113,12 @@ class Principals:
         self._by_certificate = {each.certificate: each for each in principals if each.certificate}
         self._by_certificate |= {node: Principal(node, frozenset({Role.NODE}), certificate=node) for node in nodes}
         self.is_open = is_open and not shared_token
-        self.names = {each.name: each for each in principals}
+        self._entries = principals
+        self.names = {each.name: each for each in principals}  # for rates only: entries of a name can differ in roles
+
+    def names_with(self, role: Role) -> set[str]:
+        """Return the names for which some token or certificate has the role."""
+        return {principal.name for principal in self._entries if role in principal.roles}
 
     def _blind(self, token_hash: str) -> bytes:
         return hashlib.blake2s(token_hash.encode(), key=self._key).digest()  # a MAC (RFC 7693), faster than HMAC

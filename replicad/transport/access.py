@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
+from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal, Role
+from replicad.errors import Forbidden
 from replicad.log.parsing import parse_request
 from replicad.node.rate_limit import Rate
 from replicad.security.certificates import names_in
-from replicad.security.roles import ANONYMOUS, NODE_REFUSAL, NODES, Principals, Refused, authorize
+from replicad.security.roles import ANONYMOUS, NO_CREDENTIAL, NODE_REFUSAL, NODES, Principals, Refused, authorize
 from replicad.wire.v1 import log_pb2 as pb
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
@@ -29,11 +31,16 @@ class Caller(NamedTuple):
     certificate: bytes
 
 
+#: The caller of the call that this task handles.
+current_caller: ContextVar[Caller] = ContextVar("current_caller")
+
+
 class Access:
     """Identifies callers and checks their roles.
 
     1. A token takes precedence over a certificate, and a certificate does not make up for a wrong token.
     2. Over TLS a node is identified by its certificate alone, and no caller is anonymous.
+    3. Roles belong to a token or certificate, never to a name: several entries can have the same name.
     """
 
     def __init__(self, live: LiveConfig) -> None:
@@ -45,7 +52,7 @@ class Access:
         config = self._live.config
         nodes, is_open = [node.name for node in config.nodes], not config.tokens_file
         self.principals = Principals(config.principals, nodes=nodes, shared_token=config.auth_token, is_open=is_open)
-        self.writers = max(1, sum(Role.WRITER in each.roles for each in self.principals.names.values()))
+        self.writers = max(1, len(self.principals.names_with(Role.WRITER)))
 
     def caller(self, context: Context, roles: tuple[Role, ...]) -> Caller:
         """Return the caller if it has one of ``roles``. Raises Refused (401) or Forbidden (403)."""
@@ -54,7 +61,7 @@ class Access:
         principal = self._node(auth) if secure and roles == NODES else self._client(context, auth)
         if principal is None:
             if secure or not self.principals.is_open:
-                raise Refused("missing")
+                raise Refused("missing", text=NO_CREDENTIAL)
             principal = ANONYMOUS
         authorize(principal, roles, now_s=time.time(), secure=secure)
         return Caller(principal, secure, peer_pem(auth))
@@ -87,15 +94,22 @@ class Access:
         """Check that the caller would still be accepted. Raises Unauthorized or Forbidden."""
         self.principals.recheck(caller.principal, roles, now_s=time.time(), secure=caller.secure)
 
-    def has_role(self, name: str, role: Role) -> bool:
-        """Return whether the principal of that name, whose call was accepted, has the role."""
-        found = self.principals.names.get(name, ANONYMOUS if self.principals.is_open else None)
-        return found is not None and role in found.roles
+    def caller_has(self, role: Role) -> bool:
+        """Return whether the credential of the current call has the role. Raises Unauthorized if it was revoked."""
+        try:
+            self.recheck(current_caller.get(), (role,))
+        except Forbidden:
+            return False
+        return True
+
+    def can_read(self, name: str) -> bool:
+        """Return whether some credential of that name has the role reader. This grants nothing to a call."""
+        return self.principals.is_open or name in self.principals.names_with(Role.READER)
 
     async def describe(self, request: bytes, author: str) -> bytes:
         """Handle Principal."""
         parse_request(pb.PrincipalRequest, request)
-        roles = [role.value for role in Role if self.has_role(author, role)]
+        roles = [role.value for role in Role if self.caller_has(role)]
         return pb.PrincipalResponse(name=author, roles=roles).SerializeToString()
 
     def rate_of(self, name: str) -> Rate:

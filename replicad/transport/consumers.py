@@ -143,7 +143,7 @@ class ConsumerMethods:
 
     async def _committed(self, request: pb.CommitConsumerRequest, state: Position, size: int, author: str) -> Position:
         name, position, origin = state.name, request.position, self._origin
-        if author != state.owner and not self._access.has_role(author, Role.ADMIN):
+        if author != state.owner and not self._access.caller_has(Role.ADMIN):
             raise Forbidden(
                 f"{author} is not the owner of the consumer {name}; an admin can change that: "
                 f"replicad-cli consumers reset {name} --owner {author}"
@@ -167,8 +167,10 @@ class ConsumerMethods:
         return wanted._replace(number=state.number + 1)
 
     async def _append(self, state: Position, author: str) -> None:
+        message = state.message()
+        self._posting.charge(author, message)
         try:
-            await append_committed(self._runtime, state.message(), author)
+            await append_committed(self._runtime, message, author)
         except IdConflict as exc:
             raise _conflict(state.name) from exc
         except WriteConcernTimeout as exc:
@@ -179,7 +181,7 @@ class ConsumerMethods:
         return origin_at(self._runtime.machine)
 
     def _checked_owner(self, owner: str) -> str:
-        if owner and not self._access.has_role(owner, Role.READER):
+        if owner and not self._access.can_read(owner):
             raise BadRequest(f"owner {owner[:70]!r} is no principal with the role reader; create its token first")
         return owner
 

@@ -27,7 +27,7 @@ from replicad.net.listening import max_connections
 from replicad.net.turns import Turns
 from replicad.process.logger import Logger
 from replicad.security.roles import ANONYMOUS, NODES, OPEN, WRITERS, Refused, Rule
-from replicad.transport.access import Access, Caller, peer_pem
+from replicad.transport.access import Access, Caller, current_caller, peer_pem
 from replicad.transport.limit_log import Limit, LimitLog
 from replicad.transport.open_streams import OpenStream, OpenStreams
 from replicad.transport.sockets import Callers
@@ -118,7 +118,7 @@ class Gate:
     async def authenticate(self, context: Context, rule: tuple[Role, ...]) -> Caller:
         """Return the caller if it has one of the roles in ``rule``. Raises ServiceError.
 
-        A 401 is the same whatever is wrong, and is delayed after repeated failures.
+        A 401 is the same whatever is wrong with a credential, and is delayed after repeated failures.
         """
         peer = context.peer()
         # A certificate cannot be guessed: failures of other callers at a node's address must not lock out the node.
@@ -133,6 +133,7 @@ class Gate:
             await self._guard.failed(peer, exc)
             raise
         self._guard.succeeded(peer, caller.principal.name)
+        current_caller.set(caller)
         call_metadata.set(context.invocation_metadata() or ())
         return caller
 

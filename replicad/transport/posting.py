@@ -29,7 +29,7 @@ from replicad.core.write_concern import resolve
 from replicad.errors import IdConflict, ServiceError, TooLarge, Unavailable
 from replicad.log.record import Messages
 from replicad.log.results import FrameResult
-from replicad.node.rate_limit import BURST_S, Rate, Rates
+from replicad.node.rate_limit import BURST_S, Rate, Rates, stored_bytes
 from replicad.node.runtime import Runtime
 from replicad.transport.addresses import redirect
 from replicad.transport.gate import Context, Gate
@@ -83,7 +83,7 @@ class PostMethods:
         messages = len(frame.messages)
         try:
             self.check_master()
-            self._check_rate(author, messages, frame.messages.size_bytes, take=True)
+            self.charge(author, frame.messages)
             concern = self._live.config.write_concern
             wanted = frame.write_concern or concern.default
             # The master keeps the former voters while new ones are partial. A larger number is valid, and is retried.
@@ -140,6 +140,10 @@ class PostMethods:
             self._check_rate(author, messages, 0, take=False)
             return
         raise self._limit_log.refusal("waiting_posts", text, principal=author, retry_after_s=0.1)
+
+    def charge(self, author: str, messages: Messages) -> None:
+        """Count messages that a caller makes the nodes store against the rate limits. Raises RateLimited."""
+        self._check_rate(author, len(messages), stored_bytes(messages, author), take=True)
 
     def _check_rate(self, author: str, messages: int, size_bytes: int, *, take: bool) -> None:
         limits = self._live.config.limits

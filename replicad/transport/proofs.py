@@ -93,7 +93,7 @@ class ProofMethods:
         proof, record = await runtime.read(lambda: _prove_record(runtime.store, offset, checkpoint), author)
         if query.HasField("id") and record.id != query.id:
             raise Unavailable("the master has just changed; try again", retry_after_s=RETRY_S)
-        if record.author != author and not self._access.has_role(author, Role.READER):
+        if record.author != author and not self._access.caller_has(Role.READER):
             raise Forbidden(f"{author} lacks the role reader, which the receipt of another author's record requires")
         response = pb.ReceiptResponse(receipt=proof.encode(bare=query.bare))
         set_record(response.record, record)

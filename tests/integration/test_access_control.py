@@ -404,6 +404,18 @@ async def test_the_total_rate_and_the_byte_rate_are_limited(one_node: Make) -> N
             await log.post(bytes(9 << 10))
 
 
+async def test_ids_and_changes_of_consumers_count_for_the_byte_rate(one_node: Make) -> None:
+    node = one_node(limits={"principal_bytes": 1}, constants={"transport.posting.BURST_S": 1000.0})
+    async with RawLog(node.address, token=TOKENS["writer"]) as log:
+        await log.post(b"", id="a" * 128)
+        with pytest.raises(RateLimited, match="bytes per second of"):
+            await log.post(b"", id="b" * 128)
+    async with AsyncClient(node.address, token=TOKENS["admin"], timeout_s=PATIENCE_S) as admin:
+        await admin.add_consumer("first", "start")
+        with pytest.raises(RateLimited, match="bytes per second of"):
+            await admin.add_consumer("second", "start")
+
+
 async def test_calls_of_one_principal_are_counted_over_all_its_connections(one_node: Make) -> None:
     address = one_node(limits={"principal_calls": 2}).address
     logs = [RawLog(address, token=TOKENS["writer"]) for _ in range(3)]

@@ -34,7 +34,11 @@ def tokens_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def tokens(tokens_file: Path) -> dict[str, str]:
-    return {name: add_token(tokens_file, name, role) for name, role in ROLES.items()}
+    tokens = {name: add_token(tokens_file, name, role) for name, role in ROLES.items()}
+    # A second token of a name neither adds to the roles of the first, nor takes any away.
+    add_token(tokens_file, "reader", Role.ADMIN)
+    add_token(tokens_file, "owner", Role.MONITOR)
+    return tokens
 
 
 @pytest.fixture(scope="module")

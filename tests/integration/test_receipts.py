@@ -34,7 +34,9 @@ from tests.support.waiting import PATIENCE_S, eventually
 @pytest.fixture(scope="module")
 def tokens(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     file = tmp_path_factory.mktemp("tokens") / "tokens.yaml"
-    return {"file": str(file)} | {role.value: add_token(file, role.value, role) for role in (Role.WRITER, Role.MONITOR)}
+    tokens = {role.value: add_token(file, role.value, role) for role in (Role.WRITER, Role.MONITOR)}
+    add_token(file, "writer", Role.READER)  # its roles must not pass to the other token of that name
+    return {"file": str(file)} | tokens
 
 
 @pytest.fixture(scope="module")

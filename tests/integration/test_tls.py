@@ -152,7 +152,7 @@ async def test_a_tls_error_names_its_cause(cluster: DevCluster, ca: Authority, o
 
 async def test_without_a_token_the_first_port_answers_nothing(cluster: DevCluster) -> None:
     shown = Shown(Path(str(cluster.layout.ca_file)))
-    assert (await refusal(cluster.nodes[0].address, shown)).startswith("UNAUTHENTICATED: missing or invalid token")
+    assert (await refusal(cluster.nodes[0].address, shown)).startswith("UNAUTHENTICATED: missing token")
     assert await refusal(cluster.nodes[0].address, shown, "/grpc.health.v1.Health/Check") == "OK"
 
 

@@ -168,7 +168,7 @@ def test_the_unit_serves_metrics_with_the_time_of_a_backup_by_root(three: ThreeH
 
     assert "\nprocess_resident_memory_bytes " in eventually_true(metrics, what="the time of the backup")
     assert get("/livez") == "ok"
-    assert "missing or invalid token" in get("/metrics")
+    assert "missing token" in get("/metrics")
 
 
 def test_the_gateway_is_set_up_as_documented_and_reloads_its_certificate(three: ThreeHosts) -> None:
