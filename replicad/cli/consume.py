@@ -17,7 +17,7 @@ import click
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run_posts
 from replicad.cli.consumers import without_remedy
 from replicad.cli.errors import TERMINATED, Failure, Interrupted
-from replicad.cli.listing import KEY_FILE_HELP, filter_options
+from replicad.cli.listing import KEY_FILE_HELP, filter_options, note_operators
 from replicad.cli.options import Session, common_options, epilog, key_file_option, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.tail import outage_notes
@@ -78,6 +78,7 @@ def command(
     if not shell_command.strip():
         raise click.UsageError("--exec is empty, so all records would be skipped; give a command.")
     output, encryption = Output(session), find_encryption(key_file)
+    note_operators(output, wanted)
 
     async def work() -> None:
         async with (

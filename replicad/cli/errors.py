@@ -6,6 +6,7 @@ A message has up to three parts: what happened, whether the posted message was a
 from __future__ import annotations
 
 import errno
+import os
 import re
 import shlex
 from dataclasses import KW_ONLY, dataclass, field
@@ -284,6 +285,8 @@ def unexpected_failure(exc: BaseException) -> Failure:
 
 
 def _remedy(error: ReplicadError) -> str:
+    if isinstance(error, Unauthorized) and os.environ.get("AUTH_TOKEN"):
+        return "ask the operator for a new token in place of that in AUTH_TOKEN; a new one works after the nodes reload"
     if isinstance(error, NotMaster) and error.master_address:
         return f"the master is {error.master}: use --address {error.master_address}"
     if isinstance(error, NotFound) and error.offset:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Mapping
 from contextlib import aclosing, closing
 from functools import partial
 from pathlib import Path
@@ -80,6 +81,25 @@ def filter_options(command: Callable[..., None]) -> Callable[..., None]:
     return command
 
 
+#: What other search tools take as an operator. gateway/static/query.js has the same pattern.
+OPERATOR = re.compile(
+    r"^(?:AND|OR|NOT|TO|&&|\|\|?)$|^[-+!(=~]|[*?<>]|!=|[!)]$|~\d*$|(?:\d\.\d+|:[\da-fA-F]*)\/\d{1,3}$"
+)
+
+
+def note_operators(output: Output, filters: Mapping[str, Any]) -> None:
+    """Print a note if a filter of :func:`filter_options` seems to use an operator, which the search does not have."""
+    headers = filters["headers"] or {}
+    values = [*filters["text"], *headers, *headers.values(), filters["author"] or "", filters["id"] or ""]
+    for term in " ".join(values).split():
+        if OPERATOR.search(term):
+            output.note(
+                f"{term!r} is not an operator here: the search has no AND, OR, NOT, wildcards, comparisons or address "
+                "ranges; it finds whole words and exact values"
+            )
+            return
+
+
 @click.command(
     "list",
     epilog=epilog(
@@ -155,6 +175,7 @@ def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **w
     if wanted["last"] is not None and wanted["from_offset"]:
         raise click.UsageError(FROM_AND_LAST_ERROR)
     output = Output(session)
+    note_operators(output, wanted)
     encryption = find_encryption(key_file)
 
     async def work() -> None:

@@ -12,6 +12,7 @@ import os
 import sys
 import traceback
 from collections.abc import Sequence
+from difflib import get_close_matches
 
 import click
 from click.shell_completion import CompletionItem
@@ -78,6 +79,17 @@ SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
     },
 }
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
+#: What people type who know other tools, and the command that does it here.
+_MEANT = {
+    **dict.fromkeys(("search", "find", "grep", "query"), "replicad-cli list --text WORDS"),
+    **dict.fromkeys(("get", "show"), "replicad-cli list --id ID"),
+    **dict.fromkeys(("ls", "read", "log", "logs"), "replicad-cli list"),
+    **dict.fromkeys(("send", "put", "append", "publish", "write"), "replicad-cli post"),
+    **dict.fromkeys(("follow", "watch"), "replicad-cli tail"),
+    **{verb: f"systemctl {verb} replicad" for verb in ("start", "stop", "restart", "reload")},
+    "dev": "replicad dev",
+    "archive": "replicad-archive",
+}
 
 _EXIT_CODES = "\n".join(f"  {code:>3}  {meaning}" for code, meaning in EXIT_CODES.items())
 _EPILOG = epilog(
@@ -125,6 +137,16 @@ class Commands(click.Group):
             gc.freeze()
             gc.enable()
         return command
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name = args[0]
+        if name not in COMMANDS and not ctx.resilient_parsing:
+            similar = [f"{PROGRAM} {command}" for command in get_close_matches(name, COMMANDS, n=1, cutoff=0.7)]
+            if remedy := _MEANT.get(name) or "".join(similar):
+                raise Failure(f"No such command {name!r}", exit_code=ExitCode.USAGE, remedy=remedy)
+        return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, COMMANDS))

@@ -16,7 +16,14 @@ import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run, stoppable
 from replicad.cli.errors import service_failure
-from replicad.cli.listing import FIELDS_HELP, FROM_AND_LAST_ERROR, KEY_FILE_HELP, dropped_notes, filter_options
+from replicad.cli.listing import (
+    FIELDS_HELP,
+    FROM_AND_LAST_ERROR,
+    KEY_FILE_HELP,
+    dropped_notes,
+    filter_options,
+    note_operators,
+)
 from replicad.cli.options import Session, common_options, count, epilog, key_file_option, offset, timeout_option
 from replicad.cli.output import Output, OutputClosed
 from replicad.client.nodes import OnOutage
@@ -85,6 +92,7 @@ def command(
     if from_offset == -1:
         from_offset, last = None, 0
     output = Output(session)
+    note_operators(output, wanted)
     encryption = find_encryption(key_file)
 
     async def work() -> None:

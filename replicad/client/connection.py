@@ -27,11 +27,14 @@ from replicad.errors import (
 from replicad.net.calls import Readable, is_cancelled, next_message
 from replicad.net.dial import Dial, first_success, plain
 from replicad.net.forking import never_free
+from replicad.net.tls_errors import is_wrong_port
 from replicad.wire.errors import error_of_call
 
 T = TypeVar("T")
 
 Options = Sequence[tuple[str, int]]  # of a gRPC channel
+
+WRONG_PORT_S = 10.0  # between attempts at a port with another protocol: gRPC prints an error for each
 
 _OPTIONS: Options = [
     ("grpc.enable_retries", 0),  # the client retries itself, with the same ids
@@ -89,6 +92,7 @@ class Connection:
         self.address, self._options = address, [*_OPTIONS, *options]
         self._dial: Dial | None = None  # the latest connection attempt
         self._last_obstacle = ""  # the error of the latest attempt that has ended
+        self._next_attempt_at = 0.0  # by the loop's clock
         self._channel: grpc.aio.Channel | None = None
         self._connecting: asyncio.Task[str] | None = None
         self._token = token
@@ -122,6 +126,9 @@ class Connection:
 
     async def _connect(self) -> str:
         """Connect. Return why there is no connection, or "" if there is one."""
+        loop = asyncio.get_running_loop()
+        if loop.time() < self._next_attempt_at:
+            return self._last_obstacle
         tls = self._tls
         self._dial = dial = Dial(
             self.address,
@@ -132,6 +139,8 @@ class Connection:
         with suppress(ConnectionError):
             self._channel = await dial.connect()  # calls on the old channel continue
         self._last_obstacle = dial.obstacle
+        if is_wrong_port(dial.obstacle):
+            self._next_attempt_at = loop.time() + WRONG_PORT_S
         return dial.obstacle
 
     @property

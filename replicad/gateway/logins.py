@@ -29,6 +29,7 @@ MAX_CHECKS = AUTH_WAITING // 4  # at a time for addresses with recent failures, 
 MAX_VERIFIED = 16_384  # pairs of token and address that are remembered: about 300 bytes each
 PRINCIPAL_S = 10.0  # after this time, the name and the roles of a token are read again
 
+WRONG_TOKEN = "invalid token: it is wrong, revoked or expired, or belongs to another cluster"  # noqa: S105
 REFUSAL = "missing or invalid token: send `Authorization: Bearer TOKEN`, or the token as the password of Basic"
 
 K = TypeVar("K")
@@ -77,7 +78,7 @@ class Logins:
             self._verified.pop(key, None)
             self._principals.pop(key[0], None)
             await self._guard.failed(peer, Refused("wrong"))
-            raise Unauthorized(REFUSAL) from exc
+            raise Unauthorized(WRONG_TOKEN) from exc
 
     async def principal(self, token: str) -> PrincipalResponse:
         """Return the name and the roles of a token, inside :meth:`verified`. Raises ServiceError.

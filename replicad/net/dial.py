@@ -22,7 +22,7 @@ from grpc import aio
 
 from replicad.address import canonical_host, join_address, split_address
 from replicad.net.forking import never_free
-from replicad.net.tls_errors import explain
+from replicad.net.tls_errors import explain, is_wrong_port
 from replicad.wire.health import CHECK
 
 STAGGER_S = 0.25  # RFC 8305, section 5: then the next address is tried as well
@@ -117,6 +117,8 @@ class Dial:
                 return
             details = exc.details() or exc.code().name
             meaning = explain(details, secure=self._credentials is not None, certificate=self._shows_certificate)
+            if is_wrong_port(meaning):
+                raise ConnectionError(f"{self._address}: {meaning}") from exc  # gRPC's text points at certificates
             reason = f"{meaning} ({details})" if meaning else plain(details)
             raise ConnectionError(f"{self._address}: {reason}") from exc
 

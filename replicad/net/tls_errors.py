@@ -5,7 +5,8 @@ from __future__ import annotations
 _WRONG_NAME = "its certificate is not valid for the name that was dialled"
 _EXPIRED = "its certificate has expired"
 _UNTRUSTED = "its certificate is not from a CA in the bundle, or has expired"
-_NO_TLS = "the port does not use TLS"
+_NO_TLS = "the port does not use TLS; if it is the HTTP gateway's, use the address of a node"
+_NO_GRPC = "the port does not serve gRPC; if it is the HTTP gateway's, use the address of a node"
 _OR_PROXY = ", or it is a proxy without a ready node"
 _REFUSED = f"it ended the TLS handshake: it refuses our certificate (expired, or from an unknown CA){_OR_PROXY}"
 _ASKED = f"it ended the TLS handshake: it requires a client certificate{_OR_PROXY}"
@@ -17,6 +18,7 @@ _MEANINGS = (
     (("certificate has expired",), _EXPIRED),
     (("CERTIFICATE_VERIFY_FAILED", "certificate verify failed"), _UNTRUSTED),
     (("WRONG_VERSION_NUMBER", "wrong version number"), _NO_TLS),
+    (("missing selected ALPN", "invalid ALPN", "NO_APPLICATION_PROTOCOL", "connect an http1.x server"), _NO_GRPC),
 )
 #: The remedy on a client's side, by meaning.
 _REMEDIES = {
@@ -24,6 +26,7 @@ _REMEDIES = {
     _EXPIRED: "renew the node's certificate: replicad-cli pki renew, or with your own CA",
     _UNTRUSTED: "pass the CA bundle of these nodes: --ca FILE or REPLICAD_CA",
     _NO_TLS: "correct --address, or omit --ca and unset REPLICAD_CA",
+    _NO_GRPC: "correct --address or REPLICAD_ADDRESS; the usual port of a node is 50052",
     _REFUSED: "renew the client's certificate, and check that the nodes' `tls.ca` contains its CA",
     _ASKED: "pass --certificate and --key, or use the nodes' addresses for callers with a token; behind a proxy,"
     " check that the nodes run",
@@ -46,6 +49,11 @@ def explain(details: str, *, secure: bool, certificate: bool) -> str:
             return _REFUSED
         return _ASKED if secure else _PLAIN
     return ""
+
+
+def is_wrong_port(text: str) -> bool:
+    """Return whether the text of an error says that the port serves another protocol."""
+    return _NO_TLS in text or _NO_GRPC in text
 
 
 def remedy(text: str) -> str:

@@ -258,6 +258,17 @@ def test_a_search_loads_more_on_scrolling_and_saves_all_matches(page: Browser, s
     page.wait_for("#live-state", "newest first")
 
 
+def test_operators_of_other_search_tools_are_refused_outside_quotes(page: Browser, site: Site) -> None:
+    mark = new_id()
+    post_and_wait(site, [NewMessage("Failed from 10.0.0.0/8", headers={"mark": mark, "path": "/*"})])
+    for term in ("-Failed", "OR", "Delete*", "user!=anna", "10.0.0.0/8", "user=ann*", "ip=2001:db8::/32"):
+        search(page, q=f"mark={mark} {term}")
+        page.wait_for("#search-state", f"Cannot search for {term} as written")
+        assert not page.texts("#found-rows .offset")
+    search(page, q=f'mark={mark} "-Failed" "10.0.0.0/8" path="/*"')
+    page.wait_for("#search-state", "Found 1 record")
+
+
 def test_journal_entries_are_found_marked_and_narrowed(page: Browser, site: Site) -> None:
     mark = 'a "b" ' + new_id()
     entries = entries_of(parse_journal, (VECTORS / "journal-upload.export").read_bytes())

@@ -6,6 +6,9 @@ const QUOTED = String.raw`"(?:[^"\\]|\\.)*"`;
 const TERM = new RegExp(String.raw`(${QUOTED}|[^\s=]+)(?:=(${QUOTED}|\S*))?`, "g");
 const FIELDS = ["author", "id"]; // in quotes, these are the keys of headers
 const WORD = /[\p{L}\p{N}][\p{L}\p{M}\p{N}]*/gu;
+// What other search tools take as an operator. cli/listing.py has the same pattern.
+const OPERATOR = /^(?:AND|OR|NOT|TO|&&|\|\|?)$|^[-+!(=~]|[*?<>]|!=|[!)]$|~\d*$|(?:\d\.\d+|:[\da-fA-F]*)\/\d{1,3}$/;
+const IN_QUOTES = new RegExp(`^${QUOTED}$`);
 
 function unquoted(text) {
   try {
@@ -15,7 +18,7 @@ function unquoted(text) {
   }
 }
 
-const quoted = (text) => (/^[^\s"=]+$/.test(text) ? text : JSON.stringify(text));
+const quoted = (text) => (/^[^\s"=]+$/.test(text) && !OPERATOR.test(text) ? text : JSON.stringify(text));
 
 /** Return the search in the URL: q, since and until; "" for a missing one. */
 export function currentSearch() {
@@ -38,6 +41,15 @@ export function narrow(term) {
   const [[, key]] = term.matchAll(TERM);
   const others = [...currentSearch().q.matchAll(TERM)].filter((each) => each[1] !== key || each[2] === undefined);
   goTo({ q: [...others.map(([text]) => text), term].join(" ") });
+}
+
+/** Return why the search would not do what it appears to ask; "" if it would. */
+export function refusalOf(search) {
+  const isOperator = (part) => part && !IN_QUOTES.test(part) && OPERATOR.test(part);
+  const [term] = [...search.q.matchAll(TERM)].find(([, key, value]) => isOperator(key) || isOperator(value)) ?? [];
+  if (!term) return "";
+  const limits = "The search has no AND, OR, NOT, wildcards, comparisons or address ranges; a record must match all terms.";
+  return `Cannot search for ${term} as written. ${limits} To find these words or this value, use quotes.`;
 }
 
 /** Return the times of a search as parameters of the gateway. */

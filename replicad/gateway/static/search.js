@@ -2,7 +2,7 @@
 
 import { get, getCsv } from "./api.js";
 import { loadChart, markMatches } from "./chart.js";
-import { currentSearch, filtersOf, goTo, marksOf } from "./query.js";
+import { currentSearch, filtersOf, goTo, marksOf, refusalOf } from "./query.js";
 import { rowOf, setMarks, setUpTable } from "./record.js";
 import { $, countText, numberText, save, setText, visible } from "./text.js";
 
@@ -67,7 +67,9 @@ function begin() {
   setMarks(marksOf(filters));
   markMatches(times);
   loadChart(wanted);
-  if (isSearching()) search();
+  const refusal = refusalOf(wanted);
+  if (refusal) showState(visible(refusal), "");
+  else if (isSearching()) search();
 }
 
 function loadIfInSight() {

@@ -15,7 +15,11 @@ import click
 import pytest
 
 import replicad
+from replicad.cli.errors import service_failure
+from replicad.cli.listing import OPERATOR
 from replicad.cli.main import COMMANDS, cli, main
+from replicad.daemon import command as daemon_command
+from replicad.errors import Unauthorized
 from tests.support.commandline import ROOT
 from tests.support.scripted_server import ScriptedServer, forever
 
@@ -269,3 +273,34 @@ def test_completion_knows_commands_options_and_values() -> None:
     assert completed("replicad-cli list --level ") == ["committed", "local", "linearizable"]
     assert completed("replicad-cli post -w m") == ["majority"]
     assert completed("replicad-cli keys g") == ["generate", "generate-fernet"]
+
+
+def test_an_unknown_command_names_the_right_one(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["search", "x"]) == main(["stauts"]) == 2
+    assert re.findall("try: (.*)", capsys.readouterr().err) == ["replicad-cli list --text WORDS", "replicad-cli status"]
+    assert daemon_command.main(["status"]) == daemon_command.main(["start"]) == 2
+    assert re.findall("try: (.*)", capsys.readouterr().err) == ["replicad-cli status", "systemctl start replicad"]
+
+
+@pytest.mark.parametrize(("token", "remedy"), [("", "set AUTH_TOKEN"), ("revoked", "ask the operator for a new token")])
+def test_only_a_missing_token_must_be_set(token: str, remedy: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AUTH_TOKEN", token)
+    assert service_failure(Unauthorized("refused")).remedy.startswith(remedy)
+
+
+@pytest.mark.parametrize(
+    ("text", "has_note"),
+    [
+        *((text, True) for text in ("203.0.113.66 -Failed", "a OR b", "Delete*", "user!=anna", "10.0.0.0/8")),
+        *((text, False) for text in ("order/47", "e-mail or 10.0.0.1", "user=li@example.org")),
+    ],
+)
+def test_a_text_that_looks_like_a_query_gets_a_note(
+    text: str, has_note: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    main(["list", "--address", "127.0.0.1:1", "--timeout", "1ms", "--text", text])
+    assert ("is not an operator here" in capsys.readouterr().err) is has_note
+
+
+def test_the_page_knows_the_same_operators() -> None:
+    assert f"/{OPERATOR.pattern}/;" in (ROOT / "replicad/gateway/static/query.js").read_text()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import pytest
 from replicad.client import AsyncClient, tls
 from replicad.client.connection import Connection, Connections
 from replicad.client.tls import ClientTls, TlsFiles
-from replicad.errors import ConfigError
+from replicad.errors import ConfigError, Unavailable
 from tests.support.certificates import Shown, client_of, new_ca
 
 
@@ -88,3 +89,20 @@ async def test_a_redirect_address_gets_no_token_in_plaintext(files: TlsFiles) ->
         connection = Connection(address, "t", tls_of_it)
         assert list(connection._auth(None)) == expected
         await connection.close()
+
+
+async def test_an_http_port_is_named_and_not_dialled_for_each_retry(shown: Shown) -> None:
+    handshakes = []
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        handshakes.append(await reader.read(1 << 16))
+        writer.write(b"HTTP/1.0 400 Bad Request\r\n\r\n")
+        writer.close()
+
+    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+        address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        connection = Connection(address, "", ClientTls(TlsFiles(str(shown.ca), "", "")))
+        for _ in range(5):
+            with pytest.raises(Unavailable, match=r"if it is the HTTP gateway's, use the address of a node$"):
+                await connection.ready()
+    assert len(handshakes) == 1
