@@ -261,7 +261,7 @@ def rows_of(by_address: Mapping[str, Answer]) -> list[Row]:
                 error=failed.message if answer is None and isinstance(failed, ServiceError) else "",
                 seen=node,
                 seen_by_master=seen_by_master,
-                lag=node.lag if seen_by_master else None,
+                lag=_lag_of(node, answer) if seen_by_master else None,
                 links_down=tuple(each.name for each in answer.nodes if each.link_down and each.name in own)
                 if answer
                 else (),
@@ -277,6 +277,12 @@ def rows_of(by_address: Mapping[str, Answer]) -> list[Row]:
         if isinstance(answer, ServiceError) and address not in known
     ]
     return rows
+
+
+def _lag_of(seen: NodeStatus, own: Status | None) -> int | None:
+    """Return the lag that the master reports, if it knows one: it has size 0 for a node that it has never reached."""
+    is_empty = own is not None and own.size == 0
+    return seen.lag if seen.size or is_empty else None
 
 
 def _newest_master(answers: Iterable[Status]) -> Status | None:

@@ -32,6 +32,9 @@ class Reason(StrEnum):
     NOT_CALLABLE = "not_callable"
     CLIENT_PORT_CLOSED = "client_port_closed"
     LINK_DOWN = "link_down"
+    RELOAD_REFUSED = "reload_refused"
+    KEY_REFUSED = "key_refused"
+    CERTIFICATE_REFUSED = "certificate_refused"
     SETTINGS_DIFFER = "settings_differ"
     CLOCK_DIFFERS = "clock_differs"
 
@@ -42,6 +45,15 @@ class Problem(NamedTuple):
     reason: str  # a stable name, such as disk_slow; later releases may add more
     text: str
     remedy: str
+
+
+def refused_files(reason: Reason, text: str, *, node: str) -> Problem:
+    """Return the problem of a node that does not use the files that the operator has given it.
+
+    The errors stay in the node's log: they can quote the files, and every reader can see a problem.
+    """
+    remedy = f"on {node}, correct the errors that its log has as {reason}; then run: systemctl reload replicad"
+    return Problem(reason.value, text, remedy)
 
 
 class Report(NamedTuple):

@@ -133,6 +133,11 @@ class Progress:
         """The health in a status."""
         return Health.DEGRADED if self.health is Health.HEALTHY and self.is_degraded else self.health
 
+    def lag_records(self, size: int) -> int | None:
+        """Return how many of ``size`` records the worker lacks; None until this master has compared their logs."""
+        is_known = self.acked_size or self.phase is Phase.REPLICATING
+        return max(0, size - self.acked_size) if is_known else None
+
     # --- the session -------------------------------------------------------------------------------
 
     def up(self, now: float) -> None:

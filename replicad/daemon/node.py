@@ -244,6 +244,10 @@ class Node:
             supervision=self._supervision,
             log=_log,
         )
+        self._runtime.problem_sources += [
+            lambda: self._reloader.problem,
+            lambda: self._tls.problem if self._tls else None,
+        ]
         self._tasks: list[asyncio.Task[None]] = []
 
     async def run(self) -> int:
@@ -501,9 +505,9 @@ class Node:
         line = f"{role_of(machine)} {machine.state.value}, {sizes}"
         if isinstance(machine, Master):
             workers = machine.workers.values()
-            lag = max((machine.log.stored_size - w.acked_size for w in workers), default=0)
+            lag = max((w.lag_records(machine.log.stored_size) or 0 for w in workers), default=0)
             in_sync = sum(w.acked_size >= machine.log.commit_size and w.phase is Phase.REPLICATING for w in workers)
-            line += f", {in_sync} of {len(workers)} workers in sync, lag {max(0, lag)}"
+            line += f", {in_sync} of {len(workers)} workers in sync, lag {lag}"
         certificate = self._tls.status_note if self._tls else ""
         notes = (
             *(problem.text for problem in self._runtime.problems),

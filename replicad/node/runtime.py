@@ -166,6 +166,7 @@ class Runtime:
         self._expired: tuple[Expired, ...] = ()  # the latest, once it is known
         self.no_space = ""  # why the disk accepts no records, from the latest check
         self._no_files: Problem | None = None
+        self.problem_sources: list[Callable[[], Problem | None]] = []  # other parts of the node
         self.quarantined = 0  # records in this node's quarantine, as last counted
         self._state_changed, self._fatal = state_changed, fatal
         self._loop = asyncio.get_running_loop()
@@ -346,7 +347,11 @@ class Runtime:
         """The problems that this node has found, causes first."""
         remedy = f"free disk space on {self.machine.settings.node}; delete nothing in its data directory"
         full = Problem(Reason.DISK_FULL.value, self.no_space, remedy) if self.no_space else None
-        return [*filter(None, [self._fork.problem, full, self._no_files]), *self.monitor.problems.values()]
+        of_other_parts = [source() for source in self.problem_sources]
+        return [
+            *filter(None, [self._fork.problem, full, self._no_files, *of_other_parts]),
+            *self.monitor.problems.values(),
+        ]
 
     def set_no_files(self, error: str) -> None:
         """Set why the process has no free file descriptor; "" if it has. Clients can cause that, so a master stays."""

@@ -19,6 +19,7 @@ from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.model import Tls as TlsConfig
 from replicad.config.units import DAY_S
+from replicad.core.health import Problem, Reason, refused_files
 from replicad.errors import CertificateDateError, ConfigError, Unauthorized
 from replicad.process.logger import Logger
 from replicad.security import certificates
@@ -48,6 +49,7 @@ class NodeTls:
         """``identity`` is the content of the files at the start; ``clock`` returns seconds since 1970 UTC."""
         self._live, self._log, self._clock = live, log, clock
         self.identity = identity
+        self.problem: Problem | None = None  # while the files are refused
         self._faults: list[str] = []  # why the current files are not used
         self._trusted_until_s: dict[bytes, float] = {}  # by certificate: until when it is trusted
         self._warned_s = float("-inf")  # when the expiry was last logged
@@ -130,13 +132,17 @@ class NodeTls:
             except ConfigError as exc:
                 if isinstance(exc, CertificateDateError) and await asyncio.to_thread(self._is_unchanged):
                     self._faults = []  # the certificate in use has expired, which _log_expiry() reports
+                    self.problem = None
                     return
                 if requested or exc.faults == self._faults:
                     for fault in exc.faults:
                         self._log.error("certificate_refused", f"{fault}; the node keeps its former certificate")
+                    text = "its new TLS files were refused, so the former certificate and CAs still apply"
+                    self.problem = refused_files(Reason.CERTIFICATE_REFUSED, text, node=self._live.config.node)
                 self._faults = exc.faults
                 return
             self._faults = []
+            self.problem = None
             if read != self.identity:
                 self._use(read)
 

@@ -350,6 +350,7 @@ async def test_a_key_file_that_the_config_does_not_trust_is_refused(cluster: Dev
             await reload(cluster, "node-1")
             assert (await logs["node-1"].status()).key_id == signer.key_id
             assert (await logs["node-1"].post(b"goes on", w="all", timeout_s=PATIENCE_S)).nodes == 3
+        assert "key_refused" in [each.reason for each in (await logs["node-1"].status()).problems]
         lines = [line for line in log_lines(master) if " event=key_refused " in line]
         assert ["no such key file" in lines[0], "but the config has" in lines[1], "chmod 600" in lines[2]] == [True] * 3
         assert all(f" key_id={signer.key_id}" in line for line in lines)

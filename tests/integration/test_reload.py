@@ -141,6 +141,8 @@ async def test_an_invalid_config_changes_nothing_and_each_error_is_logged(idle: 
         statuses = [value for name, value in daemon.told if name == "STATUS"]
         assert "; reload refused, nothing changed: 2 errors, first: " in statuses[-1]
         assert "colour: no such key" in statuses[-1]
+        problems = {each.reason: each.text for each in (await log.status()).problems}
+        assert "tokens still apply, also revoked ones" in problems["reload_refused"]
         assert (await log.post(b"min_nodes is as it was")).nodes == 2
 
         for content in (b"", b"\xff\x00", b"cluster: [", b"- 1"):
@@ -154,6 +156,7 @@ async def test_an_invalid_config_changes_nothing_and_each_error_is_logged(idle: 
         idle.master.config_file.write_text(good)
         await asyncio.to_thread(daemon.reload)
         assert len(logged(daemon, "reloaded")) == 1
+        assert "reload_refused" not in [each.reason for each in (await log.status()).problems]
 
 
 async def test_a_master_that_waits_for_its_workers_reloads_but_does_not_report_ready(idle: DevCluster) -> None:

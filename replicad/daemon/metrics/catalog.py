@@ -29,7 +29,11 @@ METRICS = (
     Metric("voters", "Nodes with a vote."),
     Metric("spare_voters", "Voters that may still fail before posts stop; negative if they have. Only on the master."),
     Metric("worker_up", "1 if the worker answers and gets the log. Only on the master.", label="worker"),
-    Metric("worker_lag_records", "Records that the worker has not acknowledged. Only on the master.", label="worker"),
+    Metric(
+        "worker_lag_records",
+        "Records that the worker has not acknowledged. Only on a master that has reached it.",
+        label="worker",
+    ),
     Metric(
         "worker_lag_seconds",
         "How long the master has had the oldest record that the worker has not acknowledged. Only on the master.",

@@ -134,7 +134,7 @@ class Meter:
             "spare_voters": master.spare,
             "queue_bytes": master.posts.queue_bytes,
             "worker_up": {w.name: w.phase is Phase.REPLICATING and w.health is Health.HEALTHY for w in workers},
-            "worker_lag_records": {w.name: max(0, size - w.acked_size) for w in workers},
+            "worker_lag_records": {w.name: lag for w in workers if (lag := w.lag_records(size)) is not None},
             "worker_lag_seconds": {w.name: master.lag_s(w) for w in workers},
             "worker_window_bytes": {w.name: w.in_flight_bytes for w in workers},
         }

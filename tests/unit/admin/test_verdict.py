@@ -81,3 +81,13 @@ def test_only_a_node_that_nobody_hears_must_be_started() -> None:
     assert judged(calling).endswith(
         "other nodes hear n3: check the address in `nodes`, the firewalls and the certificate"
     )
+
+
+def test_the_lag_of_a_node_that_the_master_has_never_reached_is_unknown() -> None:
+    def lag(seen_size: int, own: Answer) -> int | None:
+        return rows_of(whole(n1=seeing(master(), "n3", size=seen_size, lag=90 - seen_size), n3=own))[2].lag
+
+    assert lag(0, Unavailable("stopped")) is None
+    assert lag(0, node_status("n3")._replace(size=89)) is None
+    assert lag(0, node_status("n3")._replace(size=0)) == 90
+    assert lag(80, Unavailable("stopped")) == 10

@@ -159,10 +159,12 @@ async def test_mismatched_files_are_logged_only_if_they_persist_and_are_not_load
         await stage.told("error certificate_refused")
         assert stage.tls.identity.key_pem == before
         assert stage.tls.status_note.startswith("certificate refused: tls.key: ")
+        assert stage.tls.problem is not None
+        assert stage.tls.problem.reason == "certificate_refused"
         stage.shown.key.write_bytes(key)
 
         async def well() -> bool:
-            return stage.tls.status_note == ""
+            return stage.tls.status_note == "" and stage.tls.problem is None
 
         await eventually(well, within_s=10, what="the remark goes")
     assert stage.tls.identity.key_pem == key
