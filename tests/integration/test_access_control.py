@@ -176,10 +176,13 @@ async def is_let_in_by_the_rule(address: str, path: str, who: str) -> None:
 async def test_the_answer_does_not_reveal_why_a_token_is_invalid(table: DevCluster) -> None:
     for path in sorted(path for path, rule in RULES.items() if rule):
         answers = set()
-        for token in ("", "wrong", TOKENS["expired"], TOKENS["revoked"], TOKENS["reader"][:-1]):
+        for token in ("wrong", TOKENS["expired"], TOKENS["revoked"], TOKENS["reader"][:-1]):
             code, error = await outcome(table.master.address, path, token)
             answers.add((code, error.details(), tuple(sorted(error.trailing_metadata()))))
         assert len(answers) == 1, path
+        assert "wrong, revoked or expired" in answers.pop()[1]
+        _, without_token = await outcome(table.master.address, path, "")
+        assert "set AUTH_TOKEN" in without_token.details()
 
 
 async def test_an_unauthenticated_request_is_refused_unread(table: DevCluster) -> None:
