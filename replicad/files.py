@@ -19,6 +19,36 @@ CREDENTIAL = "node.key"  # as in LoadCredential= of the unit
 TLS_CREDENTIAL = "tls.key"
 
 
+def exists(path: Path) -> bool:
+    """Return whether the path leads to a file of any type. Raises OSError if that is unknown.
+
+    From Python 3.14 on, ``Path.exists``, ``is_dir`` and ``is_file`` return False after any error. A log or a key that
+    cannot be reached, for lack of permission or on a failing disk, would count as missing.
+    """
+    return _file_type(path) is not None
+
+
+def is_dir(path: Path) -> bool:
+    """Return whether the path leads to a directory. Raises OSError as :func:`exists` does."""
+    return _file_type(path) == stat.S_IFDIR
+
+
+def is_file(path: Path) -> bool:
+    """Return whether the path leads to a regular file. Raises OSError as :func:`exists` does."""
+    return _file_type(path) == stat.S_IFREG
+
+
+def _file_type(path: Path) -> int | None:
+    try:
+        return stat.S_IFMT(path.stat().st_mode)
+    except ValueError:  # no file has such a name, for example one with a NUL
+        return None
+    except OSError as exc:
+        if exc.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            return None
+        raise
+
+
 def replace_atomically(
     path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None = None, follow_link: bool = True
 ) -> None:
@@ -188,14 +218,14 @@ def unit_of(config_file: Path) -> str:
 
 def has_dev_cluster(directory: Path) -> bool:
     """Return whether ``replicad dev`` has created a cluster there. It writes the first node's configuration last."""
-    return (directory / "node-1" / "replicad.yaml").exists()
+    return exists(directory / "node-1" / "replicad.yaml")
 
 
 def credential_file(env: Mapping[str, str] = os.environ, name: str = CREDENTIAL) -> str:
     """Return the path of a systemd credential (``LoadCredential=node.key:...``), or "" if there is none."""
     directory = env.get("CREDENTIALS_DIRECTORY", "")
     path = Path(directory) / name
-    return str(path) if directory and path.exists() else ""
+    return str(path) if directory and exists(path) else ""
 
 
 def fill_standard_streams() -> None:

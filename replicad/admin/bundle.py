@@ -23,7 +23,7 @@ from replicad.admin.new_cluster import Member, create_configs, create_operator_t
 from replicad.config import model
 from replicad.config.file import parse_yaml
 from replicad.errors import OperatorError
-from replicad.files import replace_atomically, sync_directory, write_new
+from replicad.files import exists, is_file, replace_atomically, sync_directory, write_new
 from replicad.security.pki import SERVER, BadName
 from replicad.storage.bootstrap import mark_new_cluster
 
@@ -238,7 +238,7 @@ def _write(path: Path, content: bytes, *, mode: int, owner: tuple[int, int]) -> 
     path.parent.mkdir(parents=True, exist_ok=True)
     for draft in path.parent.glob(f".{path.name}.*.new"):  # of an interrupted installation
         draft.unlink()
-    if path.exists():
+    if exists(path):
         replace_atomically(path, content, mode=mode, owner=owner, follow_link=False)
     else:
         write_new(path, content, mode=mode, owner=owner)
@@ -264,21 +264,21 @@ def create_data_dir(path: Path) -> None:
 def _check_unused(bundle: Bundle, root: Path) -> None:
     """Raise OperatorError if the host has a key, data or a config, other than from a part of this bundle."""
     there = [name for name in (*bundle.files, *_OVERRIDES) if os.path.lexists(root / name)]
-    contents = {name: (root / name).read_bytes() for name in there if (root / name).is_file()}
+    contents = {name: (root / name).read_bytes() for name in there if is_file(root / name)}
     same = {name for name in contents if contents[name] == bundle.files.get(name)}
     if same == bundle.files.keys():
         raise OperatorError(
             f"this bundle is already installed; to start it: systemctl enable --now {' '.join(bundle.services)}"
         )
     unused = same - {CONFIG}
-    if (root / _EXAMPLE).exists() and contents.get(CONFIG) == (root / _EXAMPLE).read_bytes():
+    if exists(root / _EXAMPLE) and contents.get(CONFIG) == (root / _EXAMPLE).read_bytes():
         unused.add(CONFIG)
     if all(line.startswith(b"#") for line in contents.get(GATEWAY_CONFIG, b"?").splitlines() if line.strip()):
         unused.add(GATEWAY_CONFIG)
     used = [name for name in there if name not in unused]
     # The mark is written after all other files. Marking the directory again fails if it has records.
     may_be_marked = same == bundle.files.keys() - {CONFIG} and bundle.config.role == "master"
-    data = {each.name for each in (root / DATA).iterdir()} if (root / DATA).exists() else set()
+    data = {each.name for each in (root / DATA).iterdir()} if exists(root / DATA) else set()
     if data - {"lost+found"} and not may_be_marked:
         used.append(DATA)
     if used:

@@ -12,7 +12,7 @@ from pathlib import Path
 import yaml
 
 from replicad.config.principals import Principal, Role
-from replicad.files import replace_atomically
+from replicad.files import exists, replace_atomically
 from replicad.security import pki, signing_key, tokens_file
 from replicad.security.roles import hash_of, new_token
 
@@ -39,7 +39,7 @@ def create_configs(cluster: str, members: Sequence[Member]) -> dict[str, str]:
     """
     nodes = []
     for member in members:
-        if not member.key_file.exists():
+        if not exists(member.key_file):
             signing_key.generate(member.name, member.key_file)
         mutual = {"mutual_address": member.mutual_address} if member.mutual_address else {}
         public_key = signing_key.load_signer(member.key_file, member.name).verifier.line

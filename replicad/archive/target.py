@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple, Protocol
 
 from replicad.errors import TargetError
-from replicad.files import sync_directory
+from replicad.files import is_dir, sync_directory
 
 DRAFT = ".draft"  # ends the hidden name of a file that is being written
 MAX_DEPTH = 4  # of a listing, which follows links as the engines do
@@ -92,7 +92,7 @@ class Directory:
     def list(self, prefix: str) -> list[Stored]:
         with _translated(self):
             directory, _, begun = prefix.rpartition("/")
-            found = (self._root / directory).iterdir() if not directory or (self._root / directory).is_dir() else ()
+            found = (self._root / directory).iterdir() if not directory or is_dir(self._root / directory) else ()
             tops = [each for each in found if each.name.startswith(begun) and each.name != "lost+found"]
             return [Stored(str(file.relative_to(self._root))) for top in tops for file in _files(top)]
 
@@ -128,14 +128,14 @@ class Directory:
 
 
 def _make_directory(directory: Path) -> None:
-    if not directory.is_dir():
+    if not is_dir(directory):
         _make_directory(directory.parent)
         directory.mkdir(exist_ok=True)
         sync_directory(directory.parent)
 
 
 def _files(path: Path, depth: int = 1) -> Iterator[Path]:
-    if depth < MAX_DEPTH and path.is_dir():
+    if depth < MAX_DEPTH and is_dir(path):
         for each in path.iterdir():
             yield from _files(each, depth + 1)
     else:

@@ -18,6 +18,7 @@ from replicad.cli.proofs import write_file
 from replicad.cli.rebuild import repair_client
 from replicad.config.file import load_config
 from replicad.errors import OffsetExpired, ReplicadError, Unavailable
+from replicad.files import is_dir
 from replicad.log.checkpoint import Checkpoint
 from replicad.node.missing_keys import require_keys
 from replicad.security.keyring import keyring_of, policy_of
@@ -75,7 +76,7 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
     output = Output(session)
     config = load_config(config_file, signs=False, dials=False)
     require_keys(config, config_file)
-    if out.is_dir():
+    if is_dir(out):
         out /= f"{config.cluster}-{config.node}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.backup"
     began, began_s, attempts = time.monotonic(), time.time(), 2
     with output.busy(f"backing up {config.data_dir} ..."):

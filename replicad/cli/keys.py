@@ -11,6 +11,7 @@ from replicad.cli import rotate
 from replicad.cli.options import FilePath, Group, Session, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.values import is_name
+from replicad.files import is_file
 from replicad.security import fernet_keys, signing_key
 
 SUFFIX = ".key"
@@ -94,7 +95,7 @@ def show(session: Session, file_or_node: str, node: str | None) -> None:
     The public key contains the node's name. Add it to the config of every node.
     """
     key_file = Path(file_or_node)
-    if not (os.sep in file_or_node or file_or_node.endswith(SUFFIX) or key_file.is_file()):
+    if not (os.sep in file_or_node or file_or_node.endswith(SUFFIX) or is_file(key_file)):
         key_file, node = Path(f"{file_or_node}{SUFFIX}"), node or file_or_node
     if node is not None and not is_name(node):
         raise click.UsageError(f"{node!r} is not a valid node name; use --node NAME.")

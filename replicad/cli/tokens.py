@@ -16,6 +16,7 @@ from replicad.config.principals import RESERVED_NAMES, Principal, Role, Roles, t
 from replicad.config.units import DAY_S
 from replicad.config.values import is_name
 from replicad.errors import ExitCode
+from replicad.files import exists
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
 
@@ -120,7 +121,7 @@ def create(
         raise click.UsageError(
             f"{name!r} is not a valid name: use 1 to 64 of a-z 0-9 . _ -; reserved: {', '.join(RESERVED_NAMES)}."
         )
-    entries = tokens_file.load(path) if path and path.exists() else ()
+    entries = tokens_file.load(path) if path and exists(path) else ()
     first = next((each for each in entries if each.name == name), None)
     token = new_token()
     principal = Principal(

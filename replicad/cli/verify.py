@@ -16,6 +16,7 @@ from replicad.cli.proofs import read_policy
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode, KeyFileError
+from replicad.files import is_file
 from replicad.log.checkpoint import cluster_of
 from replicad.log.keyring import Keyring, NodeKey, NoKeyring
 from replicad.log.public_key import parse_vkey
@@ -111,7 +112,7 @@ def command(
             raise Failure(
                 f"Verification failed: {directory} is damaged or incomplete: {exc}",
                 exit_code=ExitCode.VERIFY_FAILED,
-                remedy=_ANOTHER_COPY if directory.is_file() else _REBUILD,
+                remedy=_ANOTHER_COPY if is_file(directory) else _REBUILD,
             ) from exc
     missing = missing_keys(config, directory) if config and report.fault and report.fault.unknown_key else []
     text = _text(report, time.monotonic() - began, key_is_missing=bool(missing), checks_signatures=checks_signatures)
@@ -123,7 +124,7 @@ def command(
             remedy="; ".join(each.remedy for each in missing),
         )
     if report.fault is not None:
-        remedy = _ANOTHER_COPY if directory.is_file() else _COMPARE
+        remedy = _ANOTHER_COPY if is_file(directory) else _COMPARE
         where = "" if report.fault.offset is None else f"first bad offset {report.fault.offset}: "
         raise Failure(
             f"Verification failed: {directory}: {where}{report.fault.reason}",

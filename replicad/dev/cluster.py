@@ -13,6 +13,7 @@ from typing import Self
 from replicad.dev import layout, process
 from replicad.dev.layout import DevNode
 from replicad.errors import OperatorError
+from replicad.files import exists
 from replicad.net import grpc_tuning
 
 READY_TIMEOUT_S = 60.0
@@ -89,7 +90,7 @@ class DevCluster:
         OperatorError if a node already runs, ends, or is not ready in time; the other nodes keep running.
         """
         starting: list[process.Starting] = []
-        is_new = not self.master.log_file.exists()
+        is_new = not exists(self.master.log_file)
         try:
             for node in self._named(names):
                 starting.append(process.spawn(node, command=self._command, token=self.layout.token))

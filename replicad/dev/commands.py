@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shlex
 import signal
@@ -68,9 +69,11 @@ def _directory(text: str | Path) -> Path:
     if not text:  # probably an unset shell variable
         raise click.BadParameter("the path is empty")
     try:
-        return Path(text).resolve()
-    except RuntimeError as exc:
-        raise click.BadParameter(f"{text}: {exc}") from exc
+        Path(text).stat()
+    except OSError as exc:
+        if exc.errno == errno.ELOOP:  # resolve() reports a loop of links only before Python 3.13
+            raise click.BadParameter(f"{text}: {exc.strerror}") from exc
+    return Path(os.path.realpath(text))
 
 
 _dir_option = click.option(

@@ -25,7 +25,7 @@ from pathlib import Path
 from replicad.admin.new_cluster import LOOPBACK, Member, create_configs, issue_certificates, write_env
 from replicad.config.file import load_config
 from replicad.errors import OperatorError
-from replicad.files import has_dev_cluster, replace_atomically
+from replicad.files import exists, has_dev_cluster, replace_atomically
 from replicad.storage.bootstrap import mark_new_cluster
 
 CLUSTER = "dev"
@@ -105,7 +105,7 @@ class Layout:
         # The shell that sources the file decides: its PATH may differ from that of this process.
         is_found = f'[ "$(command -v {cli.name})" = {shlex.quote(str(cli))} ]'
         path = f'{is_found} || export PATH={shlex.quote(str(scripts))}:"$PATH"'
-        write_env(self.env_file, self.client_env(), *([path] if cli.exists() else []))
+        write_env(self.env_file, self.client_env(), *([path] if exists(cli) else []))
 
 
 def create(
@@ -146,7 +146,7 @@ def create(
         }
         members.append(Member(name, directory / name / "key", address, mutual, config))
     configs = create_configs(CLUSTER, members)
-    if mark and not any((directory / name / "data").exists() for name in names):
+    if mark and not any(exists(directory / name / "data") for name in names):
         mark_new_cluster(directory / FIRST_NODE / "data", cluster=CLUSTER, node=FIRST_NODE)
     for name in reversed(names):
         text = "# Created by `replicad dev`. You may change it while the cluster is stopped.\n"

@@ -23,7 +23,7 @@ from replicad.client.post.messages import headers_bytes
 from replicad.client.sync import post_within
 from replicad.config.units import DAY_S
 from replicad.errors import SpoolError, TooLarge
-from replicad.files import sync_directory
+from replicad.files import is_dir, sync_directory
 from replicad.logging.extras import deliver, with_extras
 from replicad.logging.jobs import Jobs
 from replicad.logging.sender import Sender
@@ -346,7 +346,7 @@ def _excerpt(text: str) -> logging.LogRecord:
 
 def _make_directory(directory: Path) -> Path:
     """Create the directory and its parents if they are missing, and return it. Raises OSError."""
-    if not directory.is_dir():
+    if not is_dir(directory):
         _make_directory(directory.parent)
         directory.mkdir(mode=0o700, exist_ok=True)
         sync_directory(directory.parent)

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from replicad.errors import KeyFileError
-from replicad.files import sync_directory
+from replicad.files import exists, sync_directory
 from replicad.security.signing_key import Signer, generate, load_signer
 
 _NEXT, _OLD = ".next", ".old-"
@@ -38,7 +38,7 @@ class KeyFiles:
 
     def following(self) -> Signer | None:
         """Return the next key, or None if it is not prepared."""
-        return load_signer(self.next_path, self.name) if self.next_path.exists() else None
+        return load_signer(self.next_path, self.name) if exists(self.next_path) else None
 
     def old(self) -> dict[str, Path]:
         """Return the files of earlier keys by the key id in their names, without the current key."""
@@ -58,12 +58,12 @@ class KeyFiles:
     def prepare(self) -> Signer:
         """Create the next key with the owner and mode of the current one, unless it exists, and return it."""
         self.current()  # raises if the key file is not valid
-        if not self.next_path.exists():
+        if not exists(self.next_path):
             status = self.path.stat()
             try:
                 generate(self.name, self.next_path, owner=(status.st_uid, status.st_gid), mode=status.st_mode & 0o660)
             except KeyFileError:
-                if not self.next_path.exists():
+                if not exists(self.next_path):
                     raise  # otherwise another process has created it at the same time
         return load_signer(self.next_path, self.name)
 
@@ -72,7 +72,7 @@ class KeyFiles:
         current = self.current()
         old = self.path.with_name(f"{self.path.name}{_OLD}{current.key_id}")
         try:
-            if not old.exists():
+            if not exists(old):
                 os.link(self.path, old, follow_symlinks=True)
                 sync_directory(self.path.parent)
             elif self.old_signer(old).verifier != current.verifier:

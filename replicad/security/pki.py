@@ -31,7 +31,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from replicad.config.values import is_name
 from replicad.errors import ExitCode, OperatorError
-from replicad.files import replace_atomically, take_lock, unwritable
+from replicad.files import exists, replace_atomically, take_lock, unwritable
 from replicad.security import certificates
 
 CA_DAYS = 3650  # a new CA needs changes on every node
@@ -92,16 +92,16 @@ class Authority:
     @classmethod
     def create(cls, directory: Path, *, name: str, days: int, now: datetime) -> tuple[Authority, bool]:
         """Create a CA in ``directory`` unless it has one. Returns the CA, and whether it is new."""
-        if not (directory / "ca.key").exists():
+        if not exists(directory / "ca.key"):
             _check_ca_name(name)
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as exc:
             raise _not_written(directory, exc) from exc
         with _locked(directory):
-            if (directory / "ca.key").exists():
+            if exists(directory / "ca.key"):
                 return cls.open(directory), False
-            if (directory / "ca.crt").exists():
+            if exists(directory / "ca.crt"):
                 raise OperatorError(
                     f"{directory}/ca.crt exists, but not its ca.key; restore that file, or use another --dir"
                 )
@@ -113,7 +113,7 @@ class Authority:
     @contextlib.contextmanager
     def changing(cls, directory: Path) -> Iterator[Authority]:
         """Return the CA in ``directory`` like :meth:`open`, and lock the directory against other changes."""
-        if not (directory / "ca.key").exists():  # no lock file in a directory without a CA
+        if not exists(directory / "ca.key"):  # no lock file in a directory without a CA
             raise _no_ca(directory)
         with _locked(directory):
             yield cls.open(directory)
@@ -124,7 +124,7 @@ class Authority:
         key_file, bundle_file = directory / "ca.key", directory / "ca.crt"
         try:
             pem = key_file.read_bytes()
-            bundle_pem = bundle_file.read_bytes() if bundle_file.exists() else b""
+            bundle_pem = bundle_file.read_bytes() if exists(bundle_file) else b""
         except FileNotFoundError as exc:
             raise _no_ca(directory) from exc
         except OSError as exc:
@@ -215,7 +215,7 @@ class Authority:
     def find(self, name: str) -> Entry | None:
         """Return the certificate of ``name``, or None. Raises OperatorError if its file is not valid."""
         file = self.directory / f"{name}.crt"
-        if not file.exists():
+        if not exists(file):
             return None
         try:
             certificate = certificates.parse_certificates(file.read_bytes())[0]
@@ -237,7 +237,7 @@ class Authority:
         self, name: str, kind: str, names: list[x509.GeneralName], *, days: int, now: datetime, keep_key: bool
     ) -> Entry:
         key_file, file = self.directory / f"{name}.key", self.directory / f"{name}.crt"
-        key = _leftover_key(key_file) if keep_key and key_file.exists() else ec.generate_private_key(ec.SECP256R1())
+        key = _leftover_key(key_file) if keep_key and exists(key_file) else ec.generate_private_key(ec.SECP256R1())
         certificate = self._sign(name, kind, names, key, days=days, now=now)
         key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         _replace(key_file, key_pem, 0o600)

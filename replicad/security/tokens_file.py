@@ -19,7 +19,7 @@ from replicad.config.file import FILE_BYTES, parse_yaml, text_of
 from replicad.config.model import Config
 from replicad.config.principals import Principal, Role, parse_tokens, time_text
 from replicad.errors import ConfigError, KeyFileError, OperatorError
-from replicad.files import access_of_others, replace_atomically, take_lock, unwritable
+from replicad.files import access_of_others, exists, replace_atomically, take_lock, unwritable
 from replicad.security.key_files import read_file
 
 MODE = 0o640  # root writes it, the daemon's group reads it
@@ -80,7 +80,7 @@ def _check_rights(path: Path, found: os.stat_result) -> None:
 def add(path: Path, principal: Principal) -> None:
     """Add an entry, and create the file if it does not exist. Raises ConfigError if the result is not valid."""
     with _locked(path):
-        text = _read(path) if path.exists() else f"{_HEAD}  []\n"
+        text = _read(path) if exists(path) else f"{_HEAD}  []\n"
         _replace(path, _added(path, text, principal))
 
 
@@ -190,7 +190,7 @@ def _locked(path: Path) -> Iterator[None]:
 def _replace(path: Path, text: str) -> None:
     """Replace the file's text, and keep its owner, group and mode. A new file gets the group of its directory."""
     try:
-        if path.exists():
+        if exists(path):
             found = path.stat()
             mode, owner = stat.S_IMODE(found.st_mode), (found.st_uid, found.st_gid)
         else:

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from replicad.errors import DamagedError, DataDirectoryError, DiskFullError, OffsetExpired, PeerError, Unavailable
-from replicad.files import sync_directory
+from replicad.files import exists, sync_directory
 from replicad.log.base import check_base, retain_id
 from replicad.log.check import check_batch
 from replicad.log.checkpoint import Checkpoint, cluster_of, origin_of
@@ -139,7 +139,7 @@ def sync_closed(database: Path) -> None:
     """Check that a database is complete after it was closed, and sync it. Raises DiskFullError, DiskFailedError."""
     with translated(f"write {database}"):
         wal = database.with_name(database.name + "-wal")
-        if wal.exists() and wal.stat().st_size:  # SQLite does not report errors of close
+        if exists(wal) and wal.stat().st_size:  # SQLite does not report errors of close
             raise DiskFullError(f"{database} could not be completed: free some disk space")
         schema.sync_file(database)
 

@@ -18,6 +18,7 @@ from replicad.errors import (
     InvariantError,
     ReplicadError,
 )
+from replicad.files import exists
 
 MIN_INODES = 8  # a start and an entry of the quarantine each create up to five files
 
@@ -74,7 +75,7 @@ def from_os(exc: OSError, action: str) -> ReplicadError:
 def check_inodes(directory: Path) -> None:
     """Raise DiskFullError if the file system of the directory, or of its parent, has too few inodes for new files."""
     with suppress(OSError):
-        found = os.statvfs(directory if directory.exists() else directory.parent)
+        found = os.statvfs(directory if exists(directory) else directory.parent)
         if found.f_files and found.f_favail < MIN_INODES:  # btrfs has no limit, and reports 0
             raise DiskFullError(
                 f"the disk of {directory} has no inodes for new files ({found.f_favail} of {found.f_files} are free); "

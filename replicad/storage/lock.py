@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from replicad.errors import DataDirectoryError, DirectoryInUseError
-from replicad.files import access_of_others, our_user, sync_directory
+from replicad.files import access_of_others, exists, our_user, sync_directory
 
 LOCK_NAME = "lock"
 ANOTHER_INSTANCE_NAME = "another-instance"  # created by a node that stops because it is a second instance
@@ -46,7 +46,7 @@ def check_directory(directory: Path) -> None:
     try:
         found = directory.stat()
     except FileNotFoundError:
-        if not directory.parent.exists():
+        if not exists(directory.parent):
             raise DataDirectoryError(
                 f"{directory.parent} does not exist: create it (mkdir -p), or correct data_dir"
             ) from None

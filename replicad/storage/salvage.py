@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from replicad.errors import DamagedError, PromiseLostError
-from replicad.files import sync_directory
+from replicad.files import exists, sync_directory
 from replicad.log.base import Base
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
@@ -125,13 +125,13 @@ def _finish(old: Salvaged, store: SqliteStore) -> None:
 def _apply_wal(path: Path) -> None:
     """Checkpoint the WAL. SQLite copies pages without parsing them, so this also works on a damaged file."""
     wal = schema.wal_path(path)
-    if not wal.exists() or not wal.stat().st_size:
+    if not exists(wal) or not wal.stat().st_size:
         return
     schema.check_wal(path)
     with translated(f"apply {wal}"), closing(schema.connect(path, mode="rw")) as connection:
         schema.allow_missing_pages(connection)
         busy, frames, done = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
-    if busy or frames != done or (wal.exists() and wal.stat().st_size):
+    if busy or frames != done or (exists(wal) and wal.stat().st_size):
         raise DamagedError(f"{wal}, which has the newest records, cannot be applied to {path.name}")
 
 

@@ -27,6 +27,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from replicad.errors import DamagedError
+from replicad.files import exists
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import LEAF_HEAD, NO_HEADERS, decode_headers, is_marked_encrypted
@@ -171,7 +172,7 @@ class SearchIndex:
     def unchecked(self) -> list[Path]:
         """Discard the open file, and return all files for :meth:`check`, the newest first."""
         self.discard_open_file()
-        found = sorted(self._directory.iterdir(), reverse=True) if self._directory.exists() else []
+        found = sorted(self._directory.iterdir(), reverse=True) if exists(self._directory) else []
         for file in list(self._files.values()):
             if file.path not in found:
                 self._files.pop(file.number, None)

@@ -23,6 +23,7 @@ from replicad.errors import (
     StorageError,
     VerificationError,
 )
+from replicad.files import exists
 from replicad.log.base import Base, begin_of, parse_retain, retain_id, tree_of
 from replicad.log.batch import Batch, Tile
 from replicad.log.body import decode_records
@@ -156,7 +157,7 @@ def check_owner(path: Path, *, cluster: str, node: str) -> None:
 def open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
     """Open a read-only connection. If there is a WAL, SQLite must be able to write its shared index beside it."""
     wal = schema.wal_path(path)
-    no_wal = not wal.exists() or wal.stat().st_size == 0
+    no_wal = not exists(wal) or wal.stat().st_size == 0
     with opening(path):
         connection = schema.connect(path, mode="ro&immutable=1" if no_wal else "ro")
     with closing(connection):

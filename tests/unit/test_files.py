@@ -1,14 +1,17 @@
-"""The error for an unreadable file names the user and the command that fixes it."""
+"""Whether a file exists, who has access to it, and the error if it is unreadable."""
 
 import errno
 import os
+import re
 import struct
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from replicad.files import access_of_others, our_user, unreadable
+from replicad.files import access_of_others, exists, is_dir, is_file, our_user, unreadable
+from tests.support.programs import ROOT
 
 DENIED = PermissionError(errno.EACCES, os.strerror(errno.EACCES))
 DAEMON, NOGROUP = 1, 65534  # groups of Debian with one user, and with several
@@ -72,3 +75,21 @@ def test_an_access_control_list_is_not_taken_for_the_own_group(tmp_path: Path) -
     except OSError:
         pytest.skip("the file system has no access control lists")
     assert access_of_others(file, file.stat()) == 0o040
+
+
+@pytest.mark.parametrize("check", [exists, is_dir, is_file])
+def test_a_file_that_cannot_be_reached_does_not_count_as_missing(check: Callable[[Path], bool], tmp_path: Path) -> None:
+    file = tmp_path / "file"
+    file.touch()
+    assert check(file) == (check is not is_dir)
+    assert check(tmp_path) == (check is not is_file)
+    assert not check(tmp_path / "missing")
+    assert not check(file / "below")
+    with pytest.raises(OSError, match="File name too long"):
+        check(tmp_path / ("a" * 300))
+
+
+def test_no_module_uses_the_methods_of_path_that_hide_errors() -> None:
+    call = re.compile(r"\.(exists|is_dir|is_file)\(\)")
+    modules = [path for path in ROOT.glob("replicad/**/*.py") if call.search(path.read_text())]
+    assert modules == [], "use exists, is_dir and is_file of replicad.files"

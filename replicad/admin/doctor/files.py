@@ -16,7 +16,7 @@ from replicad.config.file import load_as_unit
 from replicad.config.model import Config, Tls
 from replicad.config.units import period_text
 from replicad.errors import ConfigError, DamagedError, DataDirectoryError, DiskFullError, KeyFileError, StorageError
-from replicad.files import has_dev_cluster, our_user, unit_of
+from replicad.files import exists, has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
 from replicad.node.retention import preview_text
 from replicad.security import certificates, signing_key, tokens_file
@@ -64,7 +64,7 @@ class Site:
 def check_files(site: Site) -> Iterator[Finding]:
     """Check the config and the files that it names, and put their content into ``site``."""
     path = site.config_file
-    site.unit = unit_of(path) if SYSTEMD.exists() else ""
+    site.unit = unit_of(path) if exists(SYSTEMD) else ""
     with suppress(OSError):
         site.is_dev = has_dev_cluster(path.parent.parent)
     if _is_denied(path):
@@ -170,10 +170,10 @@ def _data(config: Config) -> Finding:
         lock.check_one_instance(data_dir, config.node)
     except DataDirectoryError as exc:
         return from_error("data", str(exc))
-    if not data_dir.exists():
+    if not exists(data_dir):
         return ok("data", f"{data_dir} does not exist yet; the node creates it")
     for path in (*log_files(data_dir), data_dir / lock.LOCK_NAME):
-        if path.exists() and not os.access(path, os.R_OK | os.W_OK, effective_ids=True):
+        if exists(path) and not os.access(path, os.R_OK | os.W_OK, effective_ids=True):
             remedy = f"chown -R {our_user()}: {data_dir} && chmod -R u+rw {data_dir}"
             return failed("data", f"user {our_user()} may not write to {path}", remedy)
     return ok("data", f"{data_dir} is writable for user {our_user()}")
@@ -183,7 +183,7 @@ def _disk(config: Config) -> Finding:
     data_dir, reserve = Path(config.data_dir), config.limits.disk_reserve
     try:
         check_inodes(data_dir)
-        found = os.statvfs(data_dir if data_dir.exists() else data_dir.parent)
+        found = os.statvfs(data_dir if exists(data_dir) else data_dir.parent)
     except DiskFullError as exc:
         return from_error("disk", str(exc))
     except OSError as exc:
@@ -209,7 +209,7 @@ def _size_text(size_bytes: int) -> str:
 def _log(config: Config) -> list[Finding]:
     """Check whose log it is, and that the config has its keys. The records are left to the scrub and to `verify`."""
     path, *_ = log_files(Path(config.data_dir))
-    if not path.exists():
+    if not exists(path):
         return [ok("log", "the node has no log yet")]
     try:
         check_owner(path, cluster=config.cluster, node=config.node)
