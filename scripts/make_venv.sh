@@ -52,4 +52,11 @@ elif ! venv_with_debians_pip; then
 fi
 
 # --no-compile saves time: most of Ansible's 16,000 files are never used.
-"$venv/bin/python" -m pip install -qq --no-compile "$@"
+# Of pip's output, show a line for each package. Its errors go to standard error.
+"$venv/bin/python" -m pip install --no-compile --disable-pip-version-check "$@" |
+    while read -r action package _; do
+        case "$action $package" in
+        Collecting*) echo "  fetching ${package%%[<>=!~]*}" ;;
+        "Installing collected") echo "  installing the packages ..." ;;
+        esac
+    done
