@@ -7,6 +7,8 @@ ANSIBLE_VENV ?= .venv-ansible
 RELEASE_VENV ?= .venv-release
 # The Debian releases that packages are tested on.
 RELEASES ?= bookworm trixie
+# The Python of `make test-portability`: the newest release.
+TEST_PYTHON ?= 3.14
 # Arguments for the target's program: make test ARGS="tests/unit -k tree", make run ARGS="--base-port 51052"
 ARGS ?=
 TARGET ?= *
@@ -41,10 +43,10 @@ ONE_HOST_TESTS := tests/packaging/test_[abcg]_*.py
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .PHONY: help run check format format-check lint lint-ansible types proto check-proto man deb dist release molecule
-.PHONY: test test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
+.PHONY: test test-portability test-cluster test-deb test-programs test-release $(RELEASE_TESTS) bench sim faults fuzz audit lock clean
 
 help:  ## show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # The stamp is written last, so that an interrupted setup is repeated.
 $(READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
@@ -74,6 +76,9 @@ run: $(RUN_READY)  ## start three nodes, and send, find, prove and archive sampl
 
 test: $(READY)  ## run the quick tests, under three minutes (ARGS="..." for pytest)
 	$(PY) $(PYTEST) $(ARGS)
+
+test-portability:  ## run `make run` and `make test` with the newest Python, without root and .git; needs micromamba
+	ARGS="$(ARGS)" scripts/test_portability.sh $(TEST_PYTHON)
 
 test-cluster: $(READY)  ## run the integration tests with real clusters
 	$(PY) $(PYTEST) tests/integration $(ARGS)

@@ -1,4 +1,4 @@
-"""Settings for all tests: their order, their distribution over processes, and the Hypothesis profiles."""
+"""Settings for all tests: their order, time limit and distribution over processes, and the Hypothesis profiles."""
 
 import os
 import signal
@@ -33,6 +33,9 @@ EARLY = ("simulation", "property", "unit")
 CLUSTERS = ("smoke", "integration", "faults", "sources", "archive")
 PACKAGING, RELEASES = "packaging", ("bookworm", "trixie")
 
+#: Ends a quick test that hangs. A test that needs more than a tenth of this on an idle machine has a `timeout` mark.
+QUICK_TIMEOUT_S = 60
+
 
 def _rank(item: pytest.Item) -> int:
     directory = item.path.relative_to(HERE).parts[0]
@@ -43,8 +46,19 @@ def _rank(item: pytest.Item) -> int:
     return EARLY.index(directory) if directory in EARLY else len(EARLY)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def _is_quick(item: pytest.Item) -> bool:
+    """Return whether the test runs as it does in `make test`."""
+    if item.get_closest_marker("slow") or item.config.getoption("hypothesis_profile", None) == "thorough":
+        return False
+    return any(item.path.is_relative_to(HERE.parent / path) for path in item.config.getini("testpaths"))
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     items.sort(key=_rank)  # a stable sort: within a directory the order stays
+    if config.getoption("timeout") is None:
+        for item in items:
+            if _is_quick(item) and not item.get_closest_marker("timeout"):
+                item.add_marker(pytest.mark.timeout(QUICK_TIMEOUT_S))
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -12,7 +12,7 @@ T = TypeVar("T")
 LOOK_AGAIN_S = 0.02  # between two looks: what is waited for takes many of these, and a look may be a call
 
 #: The deadline of every wait. It matters only when a test fails, so it leaves room for a machine that is busy. Shorter
-#: than the time limit of a test (``timeout`` in pyproject.toml), because its message says more.
+#: than the time limit of a cluster test (``timeout`` in pyproject.toml), because its message says more.
 PATIENCE_S = 120.0
 
 #: The pause between two calls of a background client; more calls would prove no more.

@@ -501,11 +501,12 @@ async def test_the_client_moves_on_from_a_server_that_only_accepts_connections(b
     connections: list[asyncio.StreamWriter] = []
     silent = await asyncio.start_server(lambda reader, writer: connections.append(writer), "127.0.0.1", 0)
     host, port = silent.sockets[0].getsockname()
-    async with silent, AsyncClient([f"{host}:{port}", b.address], token="") as client:
+    async with AsyncClient([f"{host}:{port}", b.address], token="") as client:
         [post] = posting(client, "x")
         call = await b.call()
         call.accept(await call.frame(), first_offset=1)
         assert (await soon(post)).offset == 1
+    silent.close()  # from Python 3.12 on, `async with` would wait for the connections to close
     for writer in connections:
         writer.close()
     assert connections
