@@ -25,7 +25,7 @@ from replicad.core.worker import Worker
 from replicad.core.write_concern import resolve
 from replicad.daemon.metrics.service import Monitoring
 from replicad.daemon.reload import Reloader
-from replicad.daemon.startup import NodeSetup
+from replicad.daemon.startup import NodeSetup, wait_for_ports
 from replicad.errors import (
     BusyError,
     DamagedError,
@@ -108,6 +108,7 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: Hangup) -> int:
             fetch=_same_log_fetcher(repair_client, store),
             journal=_log,
         )
+        await wait_for_ports(config, notifier=notifier, journal=_log)
         start_id = 1 + secrets.randbits(62)
         settings = machine_settings(config, start_id=start_id, started_at=asyncio.get_running_loop().time())
         machine = Worker(settings, start, keyring=keyring)

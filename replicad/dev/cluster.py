@@ -15,8 +15,9 @@ from replicad.dev.layout import DevNode
 from replicad.errors import OperatorError
 from replicad.files import exists
 from replicad.net import grpc_tuning
+from replicad.net.listening import HELD_PORT_S
 
-READY_TIMEOUT_S = 60.0
+READY_TIMEOUT_S = 30.0 + HELD_PORT_S
 POLL_S = 0.05  # between two requests for the status
 STOP_TIMEOUT_S = 10.0  # a node stops within 10 s of SIGTERM unless it hangs
 

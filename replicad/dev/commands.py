@@ -13,6 +13,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,7 @@ from replicad.dev.cluster import DevCluster
 from replicad.dev.gateway import running_gateway
 from replicad.errors import ExitCode, OperatorError, ReplicadError
 from replicad.files import has_dev_cluster
+from replicad.net.listening import bind_error
 from replicad.process.command import invoke
 
 DEFAULT_DIR = Path("replicad-dev")
@@ -97,7 +99,7 @@ _dir_option = click.option(
     type=click.IntRange(1, MAX_PORT),
     metavar="PORT",
     help=f"Port of node-1; the other ports follow, up to three for each node. By default {DEFAULT_BASE_PORT}, and "
-    f"metrics from {DEFAULT_METRICS_PORT} on.",
+    f"metrics from {DEFAULT_METRICS_PORT} on; free ports if one of these is in use.",
 )
 @click.option(
     "--tls/--no-tls",
@@ -191,17 +193,7 @@ def _open_or_create(
     directory: Path, *, nodes: int | None, base_port: int | None, tls: bool | None, command: Sequence[str] | None
 ) -> DevCluster:
     if not has_dev_cluster(directory):
-        first, count = base_port or DEFAULT_BASE_PORT, nodes or DEFAULT_NODES
-        ports = range(first, first + count)
-        mutual_ports = range(ports.stop, ports.stop + (0 if tls is False else count))
-        # A second cluster on this machine has another base port, and needs other metrics ports, too.
-        first_metrics = DEFAULT_METRICS_PORT if first == DEFAULT_BASE_PORT else mutual_ports.stop
-        metrics_ports = range(first_metrics, first_metrics + count)
-        needed = len(ports) + len(mutual_ports) + len(metrics_ports)
-        if first + needed - 1 > MAX_PORT:
-            raise OperatorError(
-                f"{needed} ports from {first} on exceed the highest port, {MAX_PORT}; choose a lower --base-port"
-            )
+        ports, mutual_ports, metrics_ports = _choose_ports(base_port, nodes or DEFAULT_NODES, tls=tls is not False)
         made = layout.create(directory, ports=ports, mutual_ports=mutual_ports, metrics_ports=metrics_ports)
         return DevCluster(made, command=command)
     cluster = DevCluster(layout.load(directory), command=command)
@@ -219,6 +211,31 @@ def _open_or_create(
                 " new cluster in another --dir"
             )
     return cluster
+
+
+def _choose_ports(base_port: int | None, nodes: int, *, tls: bool) -> tuple[range, range, range]:
+    """Return the ports of a new cluster: for clients, for the other nodes, and for metrics. Raises OperatorError."""
+    ports = _ports_from(base_port or DEFAULT_BASE_PORT, nodes, tls=tls)
+    taken = [port for port in chain(*ports) if bind_error("127.0.0.1", port)]
+    if base_port or not taken:
+        return ports
+    first = layout.free_base_port(sum(map(len, ports)))
+    _say(f"port {taken[0]} is in use, so the nodes have the ports from {first} on")
+    return _ports_from(first, nodes, tls=tls)
+
+
+def _ports_from(first: int, nodes: int, *, tls: bool) -> tuple[range, range, range]:
+    ports = range(first, first + nodes)
+    mutual_ports = range(ports.stop, ports.stop + (nodes if tls else 0))
+    # A second cluster on this machine has another base port, and needs other metrics ports, too.
+    first_metrics = DEFAULT_METRICS_PORT if first == DEFAULT_BASE_PORT else mutual_ports.stop
+    metrics_ports = range(first_metrics, first_metrics + nodes)
+    needed = len(ports) + len(mutual_ports) + len(metrics_ports)
+    if first + needed - 1 > MAX_PORT:
+        raise OperatorError(
+            f"{needed} ports from {first} on exceed the highest port, {MAX_PORT}; choose a lower --base-port"
+        )
+    return ports, mutual_ports, metrics_ports
 
 
 def _welcome(cluster: DevCluster, running: dict[str, int]) -> str:

@@ -26,6 +26,7 @@ from replicad.admin.new_cluster import LOOPBACK, Member, create_configs, issue_c
 from replicad.config.file import load_config
 from replicad.errors import OperatorError
 from replicad.files import exists, has_dev_cluster, replace_atomically
+from replicad.net.listening import bind_error
 from replicad.storage.bootstrap import mark_new_cluster
 
 CLUSTER = "dev"
@@ -186,7 +187,7 @@ def load(directory: Path) -> Layout:
 
 
 def free_ports(count: int, *, among: range = TEST_PORTS) -> list[int]:
-    """Return unused ports of 127.0.0.1, for tests.
+    """Return unused ports of 127.0.0.1.
 
     They are below Linux's range for outgoing connections, which could otherwise take the port of a stopped node.
     """
@@ -199,6 +200,14 @@ def free_ports(count: int, *, among: range = TEST_PORTS) -> list[int]:
                 each.bind(("127.0.0.1", port))
                 ports.append(port)
         return ports
+
+
+def free_base_port(count: int, *, among: range = TEST_PORTS) -> int:
+    """Return the first of ``count`` consecutive unused ports of 127.0.0.1; see :func:`free_ports`."""
+    while True:
+        [first] = free_ports(1, among=among)
+        if not any(bind_error("127.0.0.1", port) for port in range(first, first + count)):
+            return first
 
 
 def _write(path: Path, text: str) -> None:

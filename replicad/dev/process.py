@@ -26,6 +26,7 @@ from typing import NamedTuple
 import replicad
 from replicad.dev.layout import DevNode
 from replicad.errors import OperatorError
+from replicad.net.listening import bind_error, is_held
 
 DATAGRAM_BYTES = 4096
 EXIT_TIMEOUT_S = 5.0
@@ -254,15 +255,13 @@ def _check_ports(node: DevNode) -> None:
     """Raise OperatorError if a port is in use, with the options of this command as the remedy."""
     for address in filter(None, (node.address, node.mutual_address, node.metrics_address)):
         host, _, port = address.rpartition(":")
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind((host, int(port)))
-            except OSError as exc:
-                raise OperatorError(
-                    f"{node.name} cannot listen on {address}: {exc.strerror}; stop the program that uses the port, or"
-                    " create a cluster in another --dir with another --base-port"
-                ) from exc
+        if is_held(host, int(port)):
+            continue  # the node waits for it
+        if error := bind_error(host, int(port)):
+            raise OperatorError(
+                f"{node.name} cannot listen on {address}: {os.strerror(error)}; stop the program that uses the port, or"
+                " create a cluster in another --dir with another --base-port"
+            )
 
 
 @contextlib.contextmanager

@@ -7,6 +7,7 @@ connections wait in the kernel forever. Later releases try again after a second.
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import resource
 import socket
@@ -19,6 +20,8 @@ from replicad.errors import BusyError, PortError
 
 OWN_FILES = 512  # for the log, links to other nodes, and gRPC itself
 BACKLOG = 1000  # connections that wait for accept() at an HTTP port
+
+HELD_PORT_S = 70.0  # longest wait for a held port: Linux keeps that of a closed connection for 60 s (TIME_WAIT)
 
 CHECK_INTERVAL_S = 1.0
 # Checks in a row without an accept until a port counts as stuck. gRPC accepts within milliseconds, in its own threads.
@@ -55,6 +58,26 @@ def listening_socket(host: str, port: int, *, key: str) -> socket.socket:
         raise BusyError(f"cannot listen on {join_address(host, port)}: {exc.strerror}; change {key}") from exc
     server.setblocking(False)
     return server
+
+
+def bind_error(host: str, port: int) -> int:
+    """Return the errno of a server's bind, 0 for success. The socket never listens, so it blocks no server."""
+    try:
+        [(family, kind, _, _, address), *_] = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        with socket.socket(family, kind) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind(address)
+    except OSError as exc:
+        return exc.errno or errno.EINVAL
+    return 0
+
+
+def is_held(host: str, port: int) -> bool:
+    """Return whether a port is in use although nobody listens on it.
+
+    Linux gives the ports from 32768 to 60999 to outgoing connections. Such a port usually becomes free again soon.
+    """
+    return bind_error(host, port) == errno.EADDRINUSE and all(port != listening for _, listening, _ in _queues())
 
 
 async def watch(no_files: Callable[[str], None], *, besides: socket.socket | None = None) -> None:

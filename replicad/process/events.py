@@ -314,6 +314,9 @@ EVENTS: dict[str, EventKind] = {
     "certificate_expiry": EventKind(
         "cd9235aa774c421082f917ddb26304cc", "The certificate, or a CA that issued it, expires soon or has expired."
     ),
+    "waiting_for_port": EventKind(
+        "647f1dfaf6e14aa7873447c2f1893226", "The node waits to start: an outgoing connection holds one of its ports."
+    ),
     "waiting_for_certificate": EventKind(
         "eab29fe0f160464fa513207e24f2ed80",
         "The node waits to start: by this host's clock its certificate is not valid yet, or has expired.",

@@ -36,6 +36,11 @@ def cluster_ports(config: Config) -> dict[str, str]:
     return {"listen": config.listen, **({"tls.mutual_listen": config.tls.mutual_listen} if config.tls else {})}
 
 
+def listen_addresses(config: Config) -> dict[str, str]:
+    """Return the addresses that the node listens on, by config key."""
+    return cluster_ports(config) | ({"metrics.listen": config.metrics.listen} if config.metrics else {})
+
+
 async def resolve_each(addresses: Iterable[str]) -> dict[str, list[str] | ConnectionError]:
     """Resolve the addresses, all at once."""
 

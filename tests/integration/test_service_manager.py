@@ -13,7 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -35,7 +35,7 @@ from replicad.storage.schema import DATABASE_NAME
 from replicad.storage.sqlite import SqliteStore
 from tests.support.daemon import Daemon
 from tests.support.nodes import TOKEN, running_cluster
-from tests.support.ports import free_ports
+from tests.support.ports import free_ports, held_by_a_connection
 from tests.support.rawlog import RawLog, new_id
 from tests.support.tuned_node import READY_AT_ONCE, set_constants
 from tests.support.waiting import PATIENCE_S
@@ -233,6 +233,16 @@ def test_each_config_error_is_a_separate_journal_event(idle: DevCluster) -> None
     lines = ran.stderr.splitlines()
     assert len(lines) == 2
     assert all(f' level=error event=not_started msg="{config}:' in line for line in lines)
+
+
+def test_a_node_waits_for_a_port_that_a_connection_holds(idle: DevCluster) -> None:
+    address = idle.node("node-2").address
+    with ExitStack() as stack:
+        with held_by_a_connection(address):
+            daemon = stack.enter_context(started(idle, "node-2"))
+            daemon.wait_status(f"waiting to start: a connection holds the port of {address}")
+        daemon.wait_ready()
+        assert daemon.log.count("ip_local_reserved_ports") == 1
 
 
 def test_a_busy_port_is_the_status_of_the_failed_start(idle: DevCluster) -> None:

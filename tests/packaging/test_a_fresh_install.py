@@ -84,6 +84,12 @@ def test_a_start_with_the_example_config_fails_at_once_and_one_line_says_why(fre
     assert lines[0] in fresh.output("systemctl status --full --lines=20 replicad; true")
 
 
+def test_a_start_adds_the_ports_of_the_node_to_the_reserved_ones(fresh: Host) -> None:
+    reserved = "/proc/sys/net/ipv4/ip_local_reserved_ports"
+    for before, after in (("", "50052,50152"), ("40000-40009,50052", "40000-40009,50052,50152")):
+        assert fresh.output(f"echo {before} >{reserved}; systemctl start replicad; cat {reserved}") == after
+
+
 def test_the_units_are_valid_and_their_exposure_is_low(fresh: Host) -> None:
     units = ("replicad.service", "replicad@x.service", "replicad-gateway.service")
     verified = fresh.ssh(f"systemd-analyze verify {' '.join(units)}", check=False)

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import os
 import socket
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from replicad import dev
 from replicad.dev.layout import TEST_PORTS
@@ -23,9 +24,14 @@ def free_ports(count: int) -> list[int]:
 
 def free_base_port(count: int) -> int:
     """Return the first of ``count`` consecutive ports that are free now, for ``replicad dev --base-port``."""
-    while True:
-        [first] = free_ports(1)
-        with suppress(OSError), ExitStack() as stack:
-            for port in range(first, first + count):
-                stack.enter_context(socket.socket()).bind(("127.0.0.1", port))
-            return first
+    return dev.layout.free_base_port(count, among=TEST_PORTS[_SHARE::_SHARES])
+
+
+@contextmanager
+def held_by_a_connection(address: str) -> Iterator[None]:
+    """Use HOST:PORT for an outgoing connection. Its server resets it at the end, so the port is free at once."""
+    host, _, port = address.rpartition(":")
+    with socket.socket() as client, socket.create_server((host, 0)) as server:
+        client.bind((host, int(port)))
+        client.connect(server.getsockname())
+        yield

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import errno
-import socket
 import struct
 import subprocess
 import sys
@@ -19,8 +18,9 @@ from replicad.admin.doctor.finding import Finding, failed, from_error, ok, skipp
 from replicad.config.model import Config
 from replicad.core.health import SYNCHRONIZE
 from replicad.errors import DataDirectoryError, DirectoryInUseError
+from replicad.net.listening import bind_error
 from replicad.storage.lock import DirectoryLock
-from replicad.transport.listeners import Targets, cluster_ports, host_and_port, loopback_ports, resolve_each
+from replicad.transport.listeners import Targets, host_and_port, listen_addresses, loopback_ports, resolve_each
 
 SERVICE_TIMEOUT_S = 30.0  # the minimum: two programs start, one after the other
 SLOW_NAMES_S = 4.0  # the resolver waits 5 s for a dead nameserver
@@ -28,11 +28,6 @@ UNSYNCHRONIZED_US = 16_000_000  # the kernel's maximum error without synchroniza
 
 _TIMEX = struct.Struct("@Illl")  # the first fields of struct timex: modes, offset, freq, maxerror
 _TIMEX_BYTES = 256  # more than the whole struct
-
-
-def listen_addresses(config: Config) -> dict[str, str]:
-    """Return the addresses that the node listens on, by config key."""
-    return cluster_ports(config) | ({"metrics.listen": config.metrics.listen} if config.metrics else {})
 
 
 async def check_names(config: Config) -> tuple[Targets, list[Finding]]:
@@ -61,18 +56,10 @@ def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Fin
 
 
 def _bind_errors(targets: list[str] | ConnectionError) -> set[int]:
-    """Return the errno of a bind to each target, 0 for success. The socket never listens, so it blocks no server."""
-    errors = set()
-    for host, port in map(host_and_port, [] if isinstance(targets, ConnectionError) else targets):
-        try:
-            [(family, kind, _, _, address), *_] = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-            with socket.socket(family, kind) as probe:
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                probe.bind(address)
-            errors.add(0)
-        except OSError as exc:
-            errors.add(exc.errno or errno.EINVAL)
-    return errors
+    """Return the errno of a bind to each target, 0 for success."""
+    if isinstance(targets, ConnectionError):
+        return set()
+    return {bind_error(*host_and_port(target)) for target in targets}
 
 
 def _is_locked(data_dir: Path) -> bool | None:
@@ -91,7 +78,7 @@ def _port(key: str, address: str, errors: set[int], *, runs: bool | None) -> Fin
         return skipped("listen", f"{what}: {'only root may use the port' if errors else 'the name does not resolve'}")
     if errno.EADDRINUSE in errors:
         if runs is False:
-            remedy = f"find it: ss -ltnp 'sport = :{port}'; stop it, or change `{key}`"
+            remedy = f"find it: ss -atnp 'sport = :{port}'; stop it, or change `{key}`"
             return failed("listen", f"another program uses {what}", remedy)
         return ok("listen", f"{what} is in use{' while the node runs' if runs else ''}")
     if 0 not in errors:

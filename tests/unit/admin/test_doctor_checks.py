@@ -184,7 +184,7 @@ async def test_a_busy_port_and_a_foreign_address_of_a_stopped_node_are_reported(
         findings = await diagnose(node.config_file, timeout_s=PATIENCE_S)
     pytest.LineMatcher(lines(findings)).fnmatch_lines(
         [
-            f"failed listen: another program uses 127.0.0.1:{port} (listen) -> find it: ss -ltnp *",
+            f"failed listen: another program uses 127.0.0.1:{port} (listen) -> find it: ss -atnp *",
             "failed listen: this host does not have the address 203.0.113.77:50152 * -> set `tls.mutual_listen` to *",
             "failed node: node-1 is not running* -> start it: replicad dev start node-1 --dir *",
             "failed outbound: this host cannot reach node-2 at *: connection refused -> start node-2; *",

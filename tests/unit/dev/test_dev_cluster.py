@@ -13,7 +13,7 @@ import pytest
 from replicad.dev import DevCluster, create
 from replicad.dev.layout import DevNode
 from replicad.errors import OperatorError
-from tests.support.ports import free_ports
+from tests.support.ports import free_ports, held_by_a_connection
 
 STAND_IN = [sys.executable, str(Path(__file__).with_name("stand_in_node.py"))]
 
@@ -170,6 +170,11 @@ def test_a_paused_node_is_stopped_too(cluster: DevCluster) -> None:
 
     assert said == []
     assert cluster.running() == {}
+
+
+def test_a_port_that_a_connection_holds_is_left_for_the_node_to_wait_for(cluster: DevCluster) -> None:
+    with held_by_a_connection(cluster.node("node-2").address):
+        assert cluster.start("node-2", wait=False)
 
 
 def test_a_port_in_use_is_reported_with_a_remedy(cluster: DevCluster) -> None:

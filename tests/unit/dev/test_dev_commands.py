@@ -11,8 +11,8 @@ from typing import IO
 
 import pytest
 
-from replicad.dev import DevCluster, create, load, main
-from tests.support.ports import free_base_port, free_ports
+from replicad.dev import DevCluster, commands, create, load, main
+from tests.support.ports import free_base_port, free_ports, held_by_a_connection
 
 STAND_IN = [sys.executable, str(Path(__file__).with_name("stand_in_node.py"))]
 RUN_DEV = (
@@ -90,6 +90,24 @@ def test_the_first_run_creates_the_requested_nodes_from_the_base_port(dev: Calla
     assert f"node-1  127.0.0.1:{base_port}" in output
     assert f"REPLICAD_ADDRESS=127.0.0.1:{base_port}\n" in (tmp_path / "env").read_text()
     assert f"REPLICAD_METRICS=127.0.0.1:{base_port + 2}\n" in (tmp_path / "env").read_text()
+
+
+@pytest.mark.parametrize("held", [0, 1, 2, 3], ids=["clients", "nodes", "metrics", "unrelated"])
+def test_a_new_cluster_takes_free_ports_if_a_default_one_is_in_use(
+    held: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    default = free_base_port(4)
+    monkeypatch.setattr(commands, "DEFAULT_BASE_PORT", default)
+    monkeypatch.setattr(commands, "DEFAULT_METRICS_PORT", default + 2)
+
+    with held_by_a_connection(f"127.0.0.1:{default + held}"):
+        assert commands.run(tmp_path, nodes=1, gateway=False, command=STAND_IN, then=lambda _: False) == 0
+
+    first = int(load(tmp_path).nodes[0].address.rpartition(":")[2])
+    note = f"port {default + held} is in use, so the nodes have the ports from {first} on"
+    must_move = held < 3
+    assert (first != default) == must_move
+    assert (note in capsys.readouterr().out) == must_move
 
 
 @pytest.mark.parametrize(("option", "with_tls"), [([], True), (["--tls"], True), (["--no-tls"], False)])
