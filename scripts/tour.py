@@ -1,4 +1,4 @@
-"""``make run``: start a cluster of three nodes and take the README's five steps, with the commands to type.
+"""``make run``: start a cluster of three nodes and take the README's steps, with the commands to type.
 
 On a terminal the cluster runs until Ctrl-C, otherwise it stops after the tour. Exits with 0 if all commands succeed.
 """
@@ -88,14 +88,16 @@ def tour(cluster: DevCluster) -> None:
     shell.show(send)
 
     _explain("2. Find one: who refunded order 4711?")
-    offset = shell.show("replicad-cli list --text refund --text order/4711 --level linearizable -n 1").split()[0]
+    record = shell.show("replicad-cli list --text refund --text order/4711 --level linearizable -n 1")
+    offset = record.split()[0]
+    header = " --header actor=anna" if "actor=anna" in record else ""  # only events sent with curl have it
 
     _explain("3. Prove it. With the nodes' public keys, anyone can check its receipt offline.")
     shell.show(f"replicad-cli policy >{shown}/policy")
     shell.show(f"replicad-cli receipt --offset {offset} --payload-out {shown}/event >{shown}/receipt")
-    verify = f"replicad-cli verify-receipt {shown}/receipt --policy {shown}/policy --payload"
+    verify = f"replicad-cli verify-receipt {shown}/receipt --policy {shown}/policy{header} --payload"
     shell.show(f"{verify} {shown}/event")
-    _explain("   Change the amount, and the check fails.")
+    _explain("   Change the amount, and the check must fail.")
     shell.show(f"sed s/900/100/ {shown}/event | {verify} /dev/stdin", exit_code=ExitCode.VERIFY_FAILED)
 
     master, *_ = sorted(cluster.nodes, key=lambda node: status_of(cluster.layout, node).role != "master")

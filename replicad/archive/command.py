@@ -377,7 +377,7 @@ def _log_text(files: Sequence[Checked], wanted: Wanted, *, is_faulty: bool) -> s
     else:
         lines.append("not proved" + ": without --policy, it may have been rewritten" * (not wanted.policies))
     if count := sum(not each.has_hash for each in files):
-        lines.append(f"the archive has no SHA-256 yet for {count_text(count, 'file')}; later files will have it")
+        lines.append(f"later files will also record the SHA-256 of {count_text(count, 'file')}")
     if not wanted.kept:
         lines.append("only the cluster's size or a kept --checkpoint shows that the newest files are there")
     return "\n  ".join(lines)
