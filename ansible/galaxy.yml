@@ -3,7 +3,7 @@
 namespace: replicad
 name: cluster
 version: 0.4.0
-description: Deploy and operate a cluster of replicad, a durable, replicated and signed message log
+description: Deploy and operate replicad, a signed audit log, replicated from a master to its workers over gRPC
 authors:
   - replicad maintainers
 license:

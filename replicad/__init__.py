@@ -1,3 +1,3 @@
-"""replicad: a durable, ordered, signed message log, replicated from one master to its workers."""
+"""replicad: a signed audit log, replicated from a master to its workers over gRPC."""
 
 __version__ = "0.4.0"

@@ -76,7 +76,7 @@ def begin(name: str, section: int, summary: str) -> Page:
 
 
 def daemon_page() -> str:
-    page = begin("replicad", 8, "a durable, ordered, signed message log: the node's daemon")
+    page = begin("replicad", 8, "a replicated, signed audit log: the node's daemon")
     page.section("SYNOPSIS")
     page.synopsis("replicad", "[--config FILE] [--check-config]")
     page.synopsis("replicad dev", "[OPTION]...")

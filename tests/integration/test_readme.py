@@ -1,4 +1,4 @@
-"""The commands and examples in README.md and docs/ work as they are written there.
+"""The commands and examples in docs/ work as they are written there. test_tour.py runs those of README.md.
 
 The blocks of ``sh`` and ``python`` on a page are run in their order, on one cluster for all pages. An HTML comment
 above a block, which readers do not see, changes that: a block under "not run: REASON" is left out, and the commands
@@ -50,7 +50,7 @@ def blocks(page: Path) -> list[Block]:
     return [Block(each["note"] or "", each["language"], dedent(each["text"])) for each in found]
 
 
-PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/use/*.md")), *sorted(ROOT.glob("docs/operate/*.md"))]
+PAGES = [*sorted(ROOT.glob("docs/use/*.md")), *sorted(ROOT.glob("docs/operate/*.md"))]
 
 
 class Terminal:

@@ -1,4 +1,4 @@
-"""`make run` with and without a terminal."""
+"""`make run` with and without a terminal, and the steps of the README after it."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ import pytest
 
 from replicad.dev import DevCluster
 from replicad.dev.layout import create
+from tests.integration.test_readme import blocks
 from tests.support.ports import free_ports
 from tests.support.programs import ROOT, programs_env
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -49,9 +50,33 @@ def check_the_story(said: str) -> None:
     assert '"duplicates":2000' in sent or "curl" not in sent, sent
     assert '"actor": "anna", "action": "refund", "object": "order/4711"' in found
     assert re.search(r"\npayload: proved\n.*failed at the check payload", proved, re.DOTALL), proved
+    assert "NOT CHECKED" not in proved
+    assert "no SHA-256" not in archived
     assert "is ready on" in lost
     assert "proved up to offset" in archived
     assert sum("not ready yet" not in line for line in said.splitlines()) <= 70, said
+
+
+def take_the_steps_of_the_readme(directory: Path) -> None:
+    """Run the README's commands in one shell, and check that each step shows what it claims."""
+    script = "".join(block.text for block in blocks(ROOT / "README.md") if block.is_run)
+    ran = subprocess.run(
+        ["bash", "-eo", "pipefail", "-c", f'{script}echo "killed $master"'],
+        cwd=directory,
+        env=programs_env(directory / "bin"),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=2 * PATIENCE_S,
+        check=False,
+    )
+    print(ran.stdout)
+    assert ran.returncode == 0, ran.stderr
+    for shown in ("hello, log", "on 3 nodes", "anna grants", "payload: proved\nheaders: none", "proved up to offset"):
+        assert shown in ran.stdout
+    [killed] = re.findall(r"^killed (node-\d)$", ran.stdout, re.MULTILINE)
+    [elected] = re.findall(r"^(node-\d) +\S+ +master +open", ran.stdout, re.MULTILINE)
+    assert elected != killed
 
 
 @pytest.mark.slow
@@ -70,7 +95,7 @@ def test_the_tour_runs_again_on_the_same_cluster_and_without_curl(cluster: DevCl
         assert cluster.running() == {}
 
 
-def test_on_a_terminal_the_cluster_stays_up_after_the_tour_until_ctrl_c(cluster: DevCluster, tmp_path: Path) -> None:
+def test_on_a_terminal_the_cluster_stays_up_for_the_readme_until_ctrl_c(cluster: DevCluster, tmp_path: Path) -> None:
     ours, theirs = pty.openpty()
     output = tmp_path / "output"
     with output.open("wb") as file:
@@ -91,6 +116,8 @@ def test_on_a_terminal_the_cluster_stays_up_after_the_tour_until_ctrl_c(cluster:
         [(url, token_file)] = re.findall(r"HTTP gateway: (\S+)/\n.* token: +cat (\S+)", output.read_text())
         assert Path(token_file).read_text().strip() == cluster.layout.token
         assert f"export REPLICAD_HTTP={url}\n" in cluster.layout.env_file.read_text()
+        for _ in range(2):
+            take_the_steps_of_the_readme(tmp_path)
         os.killpg(tour.pid, signal.SIGINT)
         assert tour.wait(timeout=PATIENCE_S) == 0
         assert "event=stopping" in (cluster.layout.directory / "gateway" / "log").read_text()

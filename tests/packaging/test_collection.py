@@ -94,6 +94,18 @@ def test_the_tutorial_leads_from_a_clone_and_bare_hosts_to_a_proved_entry(lab: L
     check_that_all_hosts_store_a_post(lab, clone)
 
 
+def test_the_commands_of_the_readme_deploy_a_cluster_from_a_clone(lab: Lab, tmp_path: Path) -> None:
+    clone = clone_in(tmp_path)
+    shutil.copytree(ROOT / "build/deb", clone / "build/deb")
+    prepare(lab, clone, readme_block("ansible_host", page="README.md"), releases=["bookworm"] * 3)
+    ssh = " ".join(ssh_options(lab.directory / "id"))
+    environment = f"export ANSIBLE_HOME={tmp_path}/home ANSIBLE_SSH_ARGS='{ssh}'"
+
+    run(f"{environment}; cd clone\n{readme_block('ansible-playbook', page='README.md')}", tmp_path)
+
+    check_that_all_hosts_store_a_post(lab, clone)
+
+
 def test_the_collection_deploys_a_cluster_without_the_checkout(lab: Lab, tmp_path: Path) -> None:
     shutil.copy(DIST / f"replicad-cluster-{__version__}.tar.gz", tmp_path)
     run("python3 -m venv venv", tmp_path)

@@ -30,6 +30,7 @@ DEBIAN_12 = {
     "prometheus-client": "0.16.0",
 }
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benchmarks/*.md")])
+README = (ROOT / "README.md").read_text()
 TROUBLESHOOTING = "docs/operate/troubleshooting.md"
 
 
@@ -169,4 +170,40 @@ def _name(requirement: str) -> str:
 
 
 def test_the_readme_is_short() -> None:
-    assert len((ROOT / "README.md").read_text().splitlines()) <= 150
+    assert len(README.splitlines()) <= 175
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "/etc/replicad.yaml",
+        "systemctl start replicad",
+        "sd_notify",
+        "ansible-playbook deploy.yml",
+        "molecule test",
+        "docker compose up",
+        "replicad-cli post",
+        "replicad-cli list",
+    ],
+)
+def test_the_readme_shows_how_to_use_and_deploy_replicad(text: str) -> None:
+    assert text in README
+
+
+@pytest.mark.parametrize("command", ["make run", "make test"])
+def test_the_first_screen_of_the_readme_shows_how_to_run_and_test(command: str) -> None:
+    assert any(line.startswith(f"{command} ") for line in README.splitlines()[:24])
+
+
+def test_the_readme_has_the_tested_commands_for_containers_and_molecule() -> None:
+    for command in re.findall(r"^docker .*\n", README, re.MULTILINE):
+        assert command in (ROOT / "docs/operate/containers.md").read_text()
+    [hint] = re.findall(r'"ready: +(.*molecule test)"', (ROOT / "Makefile").read_text())
+    assert f"make molecule && {hint.replace('$(ANSIBLE_VENV)', '.venv-ansible')}\n" in README
+
+
+@pytest.mark.parametrize("file", ["pyproject.toml", "packaging/debian/control", "ansible/galaxy.yml"])
+def test_all_packages_have_the_same_description(file: str) -> None:
+    descriptions = re.findall(r"^[Dd]escription\b.*", (ROOT / file).read_text(), re.MULTILINE)
+    assert descriptions
+    assert all("signed audit log, replicated from a master to its workers" in line for line in descriptions)
