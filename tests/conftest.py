@@ -33,8 +33,11 @@ EARLY = ("simulation", "property", "unit")
 CLUSTERS = ("smoke", "integration", "faults", "sources", "archive")
 PACKAGING, RELEASES = "packaging", ("bookworm", "trixie")
 
-#: Ends a quick test that hangs. A test that needs more than a tenth of this on an idle machine has a `timeout` mark.
+#: Ends a quick test that hangs. A test that needs more than 4 s on an idle machine has a `timeout` mark.
 QUICK_TIMEOUT_S = 60
+#: These tests wait for nothing, and compute for up to 15 s: a slow or busy machine needs more than a minute for that.
+COMPUTING = ("simulation", "property")
+COMPUTING_TIMEOUT_S = 240
 
 
 def _rank(item: pytest.Item) -> int:
@@ -58,7 +61,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.getoption("timeout") is None:
         for item in items:
             if _is_quick(item) and not item.get_closest_marker("timeout"):
-                item.add_marker(pytest.mark.timeout(QUICK_TIMEOUT_S))
+                computes = item.path.relative_to(HERE).parts[0] in COMPUTING
+                item.add_marker(pytest.mark.timeout(COMPUTING_TIMEOUT_S if computes else QUICK_TIMEOUT_S))
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -21,6 +21,7 @@ ALERTS = {rule["alert"]: rule for group in yaml.safe_load(RULES.read_text())["gr
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="prometheus is not installed")
 @pytest.mark.parametrize("file", ["days.yml", "minutes.yml"])
+@pytest.mark.timeout(240)
 def test_the_rules_pass_the_promtool_tests(file: str) -> None:
     ran = subprocess.run(["promtool", "test", "rules", file], cwd=HERE, capture_output=True, text=True, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr

@@ -263,6 +263,7 @@ def test_a_damaged_end_of_the_log_is_found_at_the_start(data_dir: Path, statemen
 # --- kill -9 ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.timeout(240)
 def test_acknowledged_writes_survive_a_kill_and_the_log_continues(data_dir: Path) -> None:
     answered = 0
     for seed in range(5):
