@@ -54,9 +54,10 @@ fi
 # --no-compile saves time: most of Ansible's 16,000 files are never used.
 # Of pip's output, show a line for each package. Its errors go to standard error.
 "$venv/bin/python" -m pip install --no-compile --disable-pip-version-check "$@" |
-    while read -r action package _; do
-        case "$action $package" in
+    while read -r action package rest; do
+        case "$action $package $rest" in
         Collecting*) echo "  fetching ${package%%[<>=!~]*}" ;;
-        "Installing collected") echo "  installing the packages ..." ;;
+        *" grpcio-"*.tar.gz*) echo "  grpcio has no wheel for this Python, and takes long to compile; try make PYTHON=..." ;;
+        "Installing collected"*) echo "  installing the packages ..." ;;
         esac
     done
