@@ -71,7 +71,11 @@ services:
 
   gateway:
     <<: *node
-    command: [replicad-gateway]
+    command:                                    # a cluster from an earlier release has no id key
+      - sh
+      - -c
+      - test -e /etc/replicad-gateway/id.key && export REPLICAD_GATEWAY_ID_KEY=/etc/replicad-gateway/id.key;
+        exec replicad-gateway
     environment:
       REPLICAD_ADDRESS: master:50052,worker1:50053,worker2:50054
       REPLICAD_CA: /etc/replicad-gateway/ca.crt
@@ -84,11 +88,11 @@ services:
     volumes: ["gateway-config:/etc/replicad-gateway:ro"]
 
 volumes:
-  admin:                                        # the CA's key and the token: no node mounts it
+  admin:                                        # the CA's key, the id key and the token: no node mounts it
   master-config:
   master-data:
   worker1-config:
   worker1-data:
   worker2-config:
   worker2-data:
-  gateway-config:                               # only the CA's certificate
+  gateway-config:                               # the CA's certificate and the id key

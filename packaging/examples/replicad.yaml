@@ -9,7 +9,7 @@
 # need a restart, as do the required keys: limits.payload, limits.sockets, timeouts.idle_connection, reflection, search.words,
 # nodes[].mutual_address, nodes[].voter. A reload also applies changes of the nodes' public keys, and of retention.
 #
-# Lines with a # and no space after it are for TLS, tokens or retention. Remove the # to use them.
+# Lines with a # and no space after it are for TLS, tokens, the id key or retention. Remove the # to use them.
 
 # The cluster's name: 1-64 of a-z 0-9 . _ -, with a letter or digit first. Every signature covers it, so it cannot change
 # later. Must be the same on all nodes.
@@ -90,6 +90,11 @@ failover: automatic
 # replicad-cli tokens create NAME --role ROLE --file FILE. A reload reads it again. Without it and without AUTH_TOKEN, a
 # node on loopback accepts all calls. Default: none.
 #tokens_file: /etc/replicad/tokens.yaml
+
+# The fingerprint of the gateways' id key, from `replicad-cli keys generate-id`. Must be the same on all nodes. A gateway
+# whose key does not match answers 503 to sources. After a change, events that are sent again are stored twice.
+# Default: none.
+#id_key_fingerprint: sha256:0123456789abcdef
 
 # Whether the node supports gRPC server reflection, which shows its services to all callers without a token: true or
 # false. Default: false.

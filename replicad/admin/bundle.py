@@ -19,11 +19,19 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from replicad.address import canonical_host, join_address, split_address
-from replicad.admin.new_cluster import Member, create_configs, create_operator_token, issue_certificates, write_env
+from replicad.admin.new_cluster import (
+    Member,
+    create_configs,
+    create_operator_token,
+    id_key_settings,
+    issue_certificates,
+    write_env,
+)
 from replicad.config import model
 from replicad.config.file import parse_yaml
 from replicad.errors import OperatorError
 from replicad.files import exists, is_file, replace_atomically, sync_directory, write_new
+from replicad.security import id_key
 from replicad.security.pki import SERVER, BadName
 from replicad.storage.bootstrap import mark_new_cluster
 
@@ -33,6 +41,7 @@ PORT, MUTUAL_PORT, GATEWAY_PORT = 50052, 50152, 8443
 
 CONFIG, KEY, DATA = "etc/replicad.yaml", "etc/replicad/node.key", "var/lib/replicad"
 GATEWAY_CONFIG = "etc/default/replicad-gateway"
+ID_KEY = "etc/replicad-gateway/id.key"
 DAEMON, GATEWAY = "replicad", "replicad-gateway"
 #: The user that must read each file, and its mode. With 0600 the user owns it, with 0640 the user's group.
 FILES = {
@@ -44,6 +53,7 @@ FILES = {
     "etc/replicad-gateway/tls.key": (GATEWAY, 0o600),
     "etc/replicad-gateway/tls.crt": (GATEWAY, 0o644),
     "etc/replicad-gateway/ca.crt": (GATEWAY, 0o644),
+    ID_KEY: (GATEWAY, 0o600),
     GATEWAY_CONFIG: (GATEWAY, 0o644),
     CONFIG: (DAEMON, 0o644),  # last: it marks a complete installation
 }
@@ -97,7 +107,7 @@ def tls_files(directory: Path, name: str, *, user: str = DAEMON) -> dict[str, by
 
 
 def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gateway: bool) -> dict[Path, Bundle]:
-    """Create ``directory`` with a CA, a tokens file, the client's environment, and the bundles, which are returned.
+    """Create ``directory`` with a CA, an id key, a tokens file, the client's environment, and the returned bundles.
 
     ``hosts`` has the names and addresses of each host; its node is called at the first one. The directory appears
     complete or not at all. Raises OperatorError and OSError.
@@ -120,7 +130,7 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
             issue_certificates(draft / "pki", {f"gateway-{name}": names for name, names in nodes.items()}, kind=SERVER)
         token = create_operator_token(draft / "tokens.yaml")
         any_host = "::" if any(":" in each for names in nodes.values() for each in names) else "0.0.0.0"  # noqa: S104
-        settings = host_settings(any_host=any_host)
+        settings = host_settings(any_host=any_host) | id_key_settings(draft / id_key.FILE_NAME, is_new_cluster=True)
         members = [  # the signing keys stay only in the bundles
             Member(name, Path(temporary, name), join_address(host, PORT), join_address(host, MUTUAL_PORT), settings)
             for name, [host, *_] in nodes.items()
@@ -132,6 +142,7 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
             files[CONFIG] = f"# replicad.yaml(5) describes all keys.\n{config}".encode()
             if gateway:
                 files |= tls_files(draft / "pki", f"gateway-{name}", user=GATEWAY)
+                files[ID_KEY] = (draft / id_key.FILE_NAME).read_bytes()
                 files[GATEWAY_CONFIG] = _gateway_config(addresses)
             content, path = encode_bundle(files), directory / f"{name}.bundle"
             made[path] = parse_bundle(content)
@@ -170,6 +181,7 @@ REPLICAD_CA=/etc/replicad-gateway/ca.crt
 REPLICAD_GATEWAY_LISTEN=[::]:{GATEWAY_PORT}
 REPLICAD_GATEWAY_TLS_CERT=/etc/replicad-gateway/tls.crt
 REPLICAD_GATEWAY_TLS_KEY=/etc/replicad-gateway/tls.key
+REPLICAD_GATEWAY_ID_KEY=/{ID_KEY}
 """.encode()
 
 

@@ -14,6 +14,7 @@ import yaml
 from replicad.config.principals import Principal, Role
 from replicad.files import exists, replace_atomically
 from replicad.security import pki, signing_key, tokens_file
+from replicad.security.id_key import generate_id_key, load_id_key
 from replicad.security.roles import hash_of, new_token
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
@@ -50,6 +51,24 @@ def create_configs(cluster: str, members: Sequence[Member]) -> dict[str, str]:
         config = {"cluster": cluster, "node": member.name, "role": "master" if member is members[0] else "worker"}
         configs[member.name] = yaml.safe_dump({**config, **member.settings}, sort_keys=False) + listed
     return configs
+
+
+def id_key_settings(key_file: Path, *, is_new_cluster: bool) -> dict[str, object]:
+    """Return the keys of a node's config that name the id key; none if the cluster has no id key.
+
+    Args:
+        key_file: The id key. An existing file is never replaced.
+        is_new_cluster: Whether to create a missing key. In a cluster that has events, a new key would store those
+            that are sent again twice.
+
+    Raises:
+        KeyFileError: The file cannot be read or written.
+    """
+    if exists(key_file):
+        return {"id_key_fingerprint": load_id_key(key_file).fingerprint}
+    if is_new_cluster:
+        return {"id_key_fingerprint": generate_id_key(key_file).fingerprint}
+    return {}
 
 
 def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]], *, kind: str = pki.NODE) -> None:

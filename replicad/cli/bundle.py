@@ -32,6 +32,7 @@ def command() -> None:
 Files in DIR:
   NODE.bundle  for one host; it has private keys: delete it after use
   pki/         the CA; its key is in no bundle: keep it, and keep it secret
+  id.key       the id key of all gateways: keep it, and keep it secret
   tokens.yaml  the tokens file, as the nodes get it
   env          the client's environment, with the token of `operator`
 JSON fields, one object per bundle: node, host, file.""",
@@ -73,6 +74,7 @@ def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: b
     output.hint("install each bundle on its host, as root: replicad-cli bundle install FILE")
     output.hint("the bundles hold private keys: copy them only over a secure channel, and delete them after use")
     output.hint(f"keep {directory}/pki and keep it secret: the CA's key is in no bundle, and renewals need it")
+    output.hint(f"keep {directory}/id.key and keep it secret: every gateway needs it, also after a restore")
     output.hint(f"to use the cluster: . {shlex.quote(str(directory / 'env'))}")
 
 

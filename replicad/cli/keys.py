@@ -1,4 +1,4 @@
-"""``replicad-cli keys``: signing keys of nodes, and keys that encrypt payloads."""
+"""``replicad-cli keys``: signing keys of nodes, keys that encrypt payloads, and the id key of gateways."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from replicad.cli.options import FilePath, Group, Session, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.values import is_name
 from replicad.files import is_file
-from replicad.security import fernet_keys, signing_key
+from replicad.security import fernet_keys, id_key, signing_key
 
 SUFFIX = ".key"
 
@@ -22,7 +22,8 @@ SUFFIX = ".key"
 def command() -> None:
     """Create, show and rotate keys.
 
-    Nodes sign the log with a private key each. Clients can encrypt payloads with Fernet keys.
+    Nodes sign the log with a private key each. Clients can encrypt payloads with Fernet keys. Gateways share an
+    id key.
     """
 
 
@@ -141,3 +142,43 @@ def generate_fernet(session: Session, path: Path | None) -> None:
         return
     fernet_keys.write_new_file(path, key)
     Output(session).show(f"key file: {path}", {"key_file": str(path)})
+
+
+@command.command(
+    "generate-id",
+    epilog=epilog(
+        """\
+JSON fields: key_file, fingerprint.""",
+        """\
+Examples:
+  # Once for a cluster that has no id key
+  replicad-cli keys generate-id --out id.key""",
+    ),
+)
+@click.option(
+    "--out",
+    "path",
+    type=FilePath(),
+    default=id_key.FILE_NAME,
+    metavar="FILE",
+    help=f"New key file; an existing one is never overwritten.  [default: ./{id_key.FILE_NAME}]",
+)
+@output_option
+@click.pass_obj
+def generate_id(session: Session, path: Path) -> None:
+    """Create the gateways' id key and print its fingerprint.
+
+    With this key, the id of an event from a source does not confirm a guess of its content. Give the file to every
+    gateway with --id-key, and set id_key_fingerprint in the config of every node.
+
+    With a new key, an event that is sent again is stored twice. Let all senders finish, and stop them, before you
+    install it.
+    """
+    fingerprint = id_key.generate_id_key(path).fingerprint
+    output = Output(session)
+    output.show_completed(
+        fingerprint,
+        {"key_file": str(path), "fingerprint": fingerprint},
+        completed=f"the key was created; its fingerprint is {fingerprint}",
+    )
+    output.hint(f"id key: {path} (keep it secret, with a backup); the line above is the nodes' id_key_fingerprint")

@@ -123,7 +123,7 @@ Examples:
     "--unique",
     is_flag=True,
     help="With --lines: skip lines that are already in the log. Use it only if every line is different, for example "
-    "because it has a timestamp.",
+    "because it has a timestamp. Each id is a hash of its line, and confirms a guess of it.",
 )
 @click.argument("text", required=False)
 @common_options

@@ -30,7 +30,10 @@ Examples:
 @click.option("--offset", "at", type=offset, metavar="N", help="Offset of the record, instead of its ID.")
 @cosigners_option("How many nodes must cosign.  [default: as many as --policy requires, else a majority]")
 @click.option(
-    "--bare", is_flag=True, help="Leave out the salt: the receipt then neither proves nor reveals payload and headers."
+    "--bare",
+    is_flag=True,
+    help="Leave out the salt: the receipt then proves neither payload nor headers. It still shows the id, which "
+    "confirms a guess of them if it is from post --unique, or from a gateway without an id key.",
 )
 @policy_option("Verify the signatures with this policy.  [default: trust the node that answers]")
 @click.option(

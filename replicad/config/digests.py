@@ -27,6 +27,7 @@ def digests_of(config: Config) -> tuple[str, ...]:
         "failover": config.failover,
         "timeouts": [timeouts.heartbeat_s, timeouts.failover_s],
         "limits.payload": config.limits.payload_bytes,
+        "id_key_fingerprint": config.id_key_fingerprint,
     }
     if config.this_node.voter:  # a node without a vote may keep the whole log
         groups["retention"] = config.retention and [config.retention.keep_s, config.retention.wait_for]

@@ -105,6 +105,18 @@ class Names(Key):
         return "a list of names"
 
 
+class Fingerprint(Text):
+    """The fingerprint of an id key. An invalid value is not shown: it may be the key itself."""
+
+    def read(self, value: object) -> str:
+        if not isinstance(value, str) or not re.fullmatch("sha256:[0-9a-f]{16}", value):
+            raise BadValue(f"is not {self.form()}", "use the line that `replicad-cli keys generate-id` printed")
+        return value
+
+    def form(self) -> str:
+        return "sha256: and 16 hex digits"
+
+
 class FilePath(Text):
     """The path of a file or directory, relative to the directory of the config file."""
 

@@ -30,9 +30,12 @@ def running_gateway(
         return
     (directory := layout.directory / "gateway").mkdir(exist_ok=True)
     nodes = ("--address", layout.client_env()["REPLICAD_ADDRESS"], "--ca", layout.ca_file or "")
+    id_key = ("--id-key", layout.id_key_file or "")
+    if not layout.id_key_file:
+        say('this cluster has no id key; see "The id key" in docs/operate/gateway.md')
     for tried in (port, *free_ports(1)):
         gateway = DevNode("the gateway", "", f"127.0.0.1:{tried}", directory)
-        command = [*process.node_command("replicad.gateway"), "--listen", gateway.address, *nodes]
+        command = [*process.node_command("replicad.gateway"), "--listen", gateway.address, *nodes, *id_key]
         starting = process.launch(gateway, command, ends_with_parent=ends_with_parent)
         try:
             if _is_listening(starting, may_be_taken=tried == port, say=say):

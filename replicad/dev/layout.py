@@ -3,6 +3,7 @@
 DIR/token                 the token that nodes and clients share
 DIR/env                   environment variables for clients; exists while the cluster runs
 DIR/pki/                  with TLS: the CA and the nodes' certificates, see replicad/security/pki.py
+DIR/id.key                the id key of the HTTP gateway
 DIR/gateway/log           output of the HTTP gateway
 DIR/NODE/replicad.yaml    the node's configuration with relative paths, so that DIR can be moved
 DIR/NODE/key              the node's signing key
@@ -22,11 +23,12 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from replicad.admin.new_cluster import LOOPBACK, Member, create_configs, issue_certificates, write_env
+from replicad.admin.new_cluster import LOOPBACK, Member, create_configs, id_key_settings, issue_certificates, write_env
 from replicad.config.file import load_config
 from replicad.errors import OperatorError
 from replicad.files import exists, has_dev_cluster, replace_atomically
 from replicad.net.listening import bind_error
+from replicad.security import id_key
 from replicad.storage.bootstrap import mark_new_cluster
 
 CLUSTER = "dev"
@@ -85,6 +87,12 @@ class Layout:
         return str(self.pki / "ca.crt") if self.tls else None
 
     @property
+    def id_key_file(self) -> str | None:
+        """The gateway's id key, None if the cluster has none."""
+        path = self.directory / id_key.FILE_NAME
+        return str(path) if exists(path) else None
+
+    @property
     def env_file(self) -> Path:
         return self.directory / "env"
 
@@ -118,12 +126,14 @@ def create(
     token: str | None = None,
     settings: Mapping[str, object] | None = None,
     mark: bool = True,
+    with_id_key: bool = True,
 ) -> Layout:
     """Create a cluster of ``len(ports)`` nodes on 127.0.0.1, the first one the master. Keeps existing keys.
 
     ``mutual_ports``: one port for each node to enable TLS. ``metrics_ports``: one for each node to enable metrics.
     ``token``: "" for none, None for a random one. ``settings``: additional keys for every node's configuration.
-    ``mark``: do what ``replicad-cli init`` does, unless a node has a data directory. Raises OSError and ReplicadError.
+    ``mark``: do what ``replicad-cli init`` does, unless a node has a data directory. ``with_id_key``: create an id
+    key, with the same exception. Raises OSError and ReplicadError.
     """
     directory = directory.resolve()
     names = [f"node-{number}" for number in range(1, len(ports) + 1)]
@@ -133,6 +143,8 @@ def create(
         _write(directory / "token", f"{token or secrets.token_hex(TOKEN_BYTES)}\n")
     if mutual_ports:
         renew_certificates(directory, names)
+    is_new = not any(exists(directory / name / "data") for name in names)
+    id_settings = id_key_settings(directory / id_key.FILE_NAME, is_new_cluster=is_new) if with_id_key else {}
     members = []
     for index, name in enumerate(names):
         address, mutual = f"127.0.0.1:{ports[index]}", f"127.0.0.1:{mutual_ports[index]}" if mutual_ports else ""
@@ -142,12 +154,13 @@ def create(
             "key": "key",
             "reflection": True,
             **({"metrics": {"listen": f"127.0.0.1:{metrics_ports[index]}"}} if metrics_ports else {}),
+            **id_settings,
             **(settings or {}),
             **(_tls_section(name, mutual, (settings or {}).get("tls")) if mutual else {}),
         }
         members.append(Member(name, directory / name / "key", address, mutual, config))
     configs = create_configs(CLUSTER, members)
-    if mark and not any(exists(directory / name / "data") for name in names):
+    if mark and is_new:
         mark_new_cluster(directory / FIRST_NODE / "data", cluster=CLUSTER, node=FIRST_NODE)
     for name in reversed(names):
         text = "# Created by `replicad dev`. You may change it while the cluster is stopped.\n"

@@ -24,6 +24,7 @@ from replicad.errors import (
 from replicad.gateway import requests
 from replicad.gateway.body import Body
 from replicad.gateway.cluster import TIMEOUT_S, Cluster
+from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.ingest import Ingest
 from replicad.gateway.limits import TokenLimits
 from replicad.gateway.logins import Logins, require_role
@@ -76,7 +77,10 @@ class Api:
         self.stopping = False  # streams end
         self._cluster, self._logins, self._payload_bytes = cluster, Logins(cluster), settings.payload_bytes
         self._limits, self.meter = TokenLimits(self._logins, settings.payload_bytes), Meter()
-        self._ingest = Ingest(cluster, self._logins, self._limits, self.meter, payload_bytes=settings.payload_bytes)
+        self.id_key = IdKeyFile(settings.id_key)
+        self._ingest = Ingest(
+            cluster, self._logins, self._limits, self.meter, self.id_key, payload_bytes=settings.payload_bytes
+        )
         document = yaml.safe_load(files("replicad.gateway").joinpath("openapi.yaml").read_text())
         document["info"]["version"] = __version__
         self._document = to_json(document)
@@ -135,7 +139,8 @@ class Api:
                 if key is None:
                     posted = await self._cluster.post(token, post)
                 else:
-                    post.id = id_of(Entry(key, post.payload, post.headers), name)
+                    sender = self.id_key.sender(await self._logins.principal(token))
+                    post.id = id_of(Entry(key, post.payload, post.headers), sender)
                     posted = await self._post_under_a_free_id(token, post)
         except Exception as exc:
             error = service_error(exc)

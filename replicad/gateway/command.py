@@ -58,7 +58,7 @@ def _option(name: str, variable: str, metavar: str, text: str, default: str = ""
 
 @click.command(
     "replicad-gateway",
-    epilog="SIGHUP reloads the certificate, its key and the CA bundle. GET /openapi.json describes the API.",
+    epilog="SIGHUP reloads the certificate, the keys and the CA bundle. GET /openapi.json describes the API.",
 )
 @_option("--address", "REPLICAD_ADDRESS", "HOST:PORT,...", "Addresses of the nodes.", DEFAULT_ADDRESS)
 @_option("--ca", "REPLICAD_CA", "FILE", "CA bundle for the nodes' certificates; required unless all are on loopback.")
@@ -67,6 +67,12 @@ def _option(name: str, variable: str, metavar: str, text: str, default: str = ""
 @_option("--tls-key", "REPLICAD_GATEWAY_TLS_KEY", "FILE", "Private key of that certificate.")
 @_option("--trusted-proxy", "REPLICAD_GATEWAY_TRUSTED_PROXY", "NETWORK,...", "Proxies that may set X-Forwarded-For.")
 @_option("--max-payload", "REPLICAD_GATEWAY_MAX_PAYLOAD", "SIZE", "Largest body, as limits.payload.", "1MiB")
+@_option(
+    "--id-key",
+    "REPLICAD_GATEWAY_ID_KEY",
+    "FILE",
+    "The cluster's secret for the ids of events from sources; it must match the nodes' id_key_fingerprint.",
+)
 @click.option(
     "--plain-http",
     is_flag=True,
@@ -112,7 +118,9 @@ def _checked(options: SimpleNamespace) -> Settings:
         raise ValueError(f"--max-payload {options.max_payload!r} is not a size; {exc}") from exc
     if not 1 <= payload_bytes <= MAX_PAYLOAD_BYTES:
         raise ValueError(f"--max-payload {options.max_payload} is out of range; give 1B to 64MiB")
-    return Settings(addresses, options.ca, listen, options.tls_cert, options.tls_key, proxies, payload_bytes)
+    return Settings(
+        addresses, options.ca, listen, options.tls_cert, options.tls_key, proxies, payload_bytes, options.id_key
+    )
 
 
 def _items(text: str) -> list[str]:

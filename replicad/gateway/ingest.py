@@ -30,6 +30,7 @@ from replicad.errors import (
 from replicad.gateway import requests
 from replicad.gateway.body import Body
 from replicad.gateway.cluster import Cluster
+from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.limits import Reservation, TokenLimits
 from replicad.gateway.logins import Logins, require_role
 from replicad.gateway.metrics import Meter
@@ -44,7 +45,7 @@ from replicad.gateway.problems import (
 )
 from replicad.gateway.sources import BATCH, JOURNAL, KUBERNETES, OTLP, Source
 from replicad.gateway.sources.batch import parse_batch
-from replicad.gateway.sources.entry import Entry, Message, id_after_conflict, messages_of
+from replicad.gateway.sources.entry import Entry, Message, Sender, id_after_conflict, messages_of
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.kubernetes import parse_events
 from replicad.gateway.sources.otlp import FORMATS, parse_logs
@@ -66,9 +67,17 @@ class Ingest:
     """Receives the requests of all sources."""
 
     def __init__(
-        self, cluster: Cluster, logins: Logins, limits: TokenLimits, meter: Meter, *, payload_bytes: int
+        self,
+        cluster: Cluster,
+        logins: Logins,
+        limits: TokenLimits,
+        meter: Meter,
+        id_key: IdKeyFile,
+        *,
+        payload_bytes: int,
     ) -> None:
         self._cluster, self._logins, self._limits, self._meter = cluster, logins, limits, meter
+        self._id_key = id_key
         self._payload_bytes = payload_bytes
 
     async def receive(self, source: Source, request: web.BaseRequest, peer: str) -> web.Response:
@@ -80,10 +89,11 @@ class Ingest:
                 found = await self._logins.principal(token)
                 principal = found.name
                 require_role(found, Role.WRITER)  # also for a request without entries, which checks a sender's settings
+                sender = self._id_key.sender(found)
                 parse, max_bytes = _parser(source, request), math.inf if source.is_streamed else source.max_bytes
                 body = Body(request, max_bytes=max_bytes, remedy="send smaller batches")
                 delivery = _Delivery(
-                    self._cluster, self._meter, source, token, principal=principal, payload_bytes=self._payload_bytes
+                    self._cluster, self._meter, source, token, sender=sender, payload_bytes=self._payload_bytes
                 )
                 with closing(delivery):
                     await self._limits.turn(token).run(_transfer(source, body, parse, delivery, memory))
@@ -152,10 +162,12 @@ class _Delivery:
     """Posts the entries of one request in order, in batches. One batch fills while the one before is posted."""
 
     def __init__(
-        self, cluster: Cluster, meter: Meter, source: Source, token: str, *, principal: str, payload_bytes: int
+        self, cluster: Cluster, meter: Meter, source: Source, token: str, *, sender: Sender, payload_bytes: int
     ) -> None:
         self._cluster, self._meter, self._source = cluster, meter, source
-        self._token, self._principal, self._payload_bytes = token, principal, payload_bytes
+        self._token = token
+        self._sender = sender
+        self._payload_bytes = payload_bytes
         self._batch: list[Message] = []
         self._batch_bytes = 0
         self._posting: asyncio.Task[None] | None = None
@@ -166,7 +178,7 @@ class _Delivery:
         if entry.key is None:
             self._meter.without_id[self._source.name] += 1
         headers_bytes = sum(map(len, entry.headers)) + sum(map(len, entry.headers.values()))
-        for message in messages_of(entry, self._principal, payload_bytes=self._payload_bytes):
+        for message in messages_of(entry, self._sender, payload_bytes=self._payload_bytes):
             self._batch.append(message)
             self._batch_bytes += len(message.id) + len(message.payload) + headers_bytes
             if len(self._batch) >= BATCH_MESSAGES or self._batch_bytes >= BATCH_BYTES:
@@ -223,5 +235,5 @@ class _Delivery:
                 duplicates += result.duplicate
         self.records += len(batch) - len(taken)
         self.duplicates += duplicates
-        self._meter.stored(self._source.name, self._principal, records=len(batch) - len(taken), duplicates=duplicates)
+        self._meter.stored(self._source.name, self._sender.name, records=len(batch) - len(taken), duplicates=duplicates)
         return taken

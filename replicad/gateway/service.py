@@ -44,12 +44,13 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
         try:
             if settings.ca:  # only to report an error: the connections read a valid bundle as soon as it changes
                 certificates.load_client(settings.ca, "", "", now_s=time.time())
+            api.id_key.reload()
             listener.tls = _server_tls(settings, api.meter)
         except OperatorError as exc:
             _log.error("reload_refused", f"the gateway keeps its certificate, key and CA bundle: {exc}")
             notifier.status(f"{status}; reload refused: {exc}")
         else:
-            _log.info("reloaded", "the gateway has read its certificate, key and CA bundle again")
+            _log.info("reloaded", "the gateway has read its certificate, keys and CA bundle again")
             notifier.status(status)
         _warn_of_expiry(settings, api.meter)
         notifier.ready()
@@ -66,6 +67,12 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
     async with asyncio.TaskGroup() as tasks:
         connecting, accepting = tasks.create_task(cluster.run()), tasks.create_task(listener.run(server))
         _log.info("listening", f"the gateway listens on {url}", address=url)
+        if not settings.id_key:
+            _log.warning(
+                "no_id_key",
+                "the gateway has no --id-key, so the id of an event from a source lets anybody test guesses of its"
+                ' content; see "The id key" in docs/operate/gateway.md',
+            )
         notifier.status(status)
         notifier.ready()
         warn_regularly()

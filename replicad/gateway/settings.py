@@ -19,3 +19,4 @@ class Settings:
     tls_key: str
     trusted_proxies: tuple[Network, ...]
     payload_bytes: int
+    id_key: str = ""  # its file

@@ -356,6 +356,10 @@ EVENTS: dict[str, EventKind] = {
         "The gateway has no connection to the node at PEER, and keeps trying. It uses the other nodes.",
         repeats=True,
     ),
+    "no_id_key": EventKind(
+        "92fe60a04f4344c9ae8e6e229a5a4de5",
+        "The gateway has no id key, so the id of an event from a source confirms a guess of its content.",
+    ),
     "gateway_full": EventKind(
         "5f25f5034554497d8533848e90cd0d4a",
         "The gateway closed a new connection from PEER: that address, or all together, have too many.",

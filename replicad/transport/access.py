@@ -110,7 +110,8 @@ class Access:
         """Handle Principal."""
         parse_request(pb.PrincipalRequest, request)
         roles = [role.value for role in Role if self.caller_has(role)]
-        return pb.PrincipalResponse(name=author, roles=roles).SerializeToString()
+        fingerprint = self._live.config.id_key_fingerprint
+        return pb.PrincipalResponse(name=author, roles=roles, id_key_fingerprint=fingerprint).SerializeToString()
 
     def rate_of(self, name: str) -> Rate:
         """Return how much the principal of that name may post per second."""

@@ -94,7 +94,13 @@ class FaultCluster:
         mutual_ports = range(21_001, 21_001 + len(self.names))
         settings = SETTINGS | ({"retention": {"keep": "1d"}} if self.has_retention else {})
         layout.create(
-            self.directory, ports=ports, mutual_ports=mutual_ports, token=TOKEN, settings=settings, mark=False
+            self.directory,
+            ports=ports,
+            mutual_ports=mutual_ports,
+            token=TOKEN,
+            settings=settings,
+            mark=False,
+            with_id_key=False,  # the previous release must accept the configs
         )
         now = datetime.now(UTC)
         authority, _ = pki.Authority.create(self.directory / layout.PKI, name="", days=1, now=now)

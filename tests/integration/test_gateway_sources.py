@@ -17,10 +17,11 @@ from yarl import URL
 from replicad.client import Client, Record
 from replicad.config.principals import Role
 from replicad.dev import DevCluster
-from replicad.gateway.sources.entry import Entry, id_of
+from replicad.gateway.sources.entry import Entry, Sender, id_of
 from replicad.security import tokens_file
+from replicad.security.id_key import generate_id_key
 from tests.support.gateway import TOKEN, Gateway, Http, add_token, running_gateway
-from tests.support.nodes import PATIENT, reload, running_cluster
+from tests.support.nodes import PATIENT, edit, reload, running_cluster
 from tests.support.scraping import get, samples_in
 from tests.support.sources import RECORDED, VECTORS, journal_entry
 from tests.support.waiting import PATIENCE_S, eventually
@@ -107,6 +108,57 @@ async def test_recorded_requests_are_stored_once_for_each_sender(stage: Stage, g
     assert found['gateway_last_entry_timestamp_seconds{principal="other"}'] > 0
 
 
+async def test_without_an_id_key_an_event_that_an_older_gateway_stored_is_a_duplicate(
+    stage: Stage, gateway: Gateway, http: Http
+) -> None:
+    token = await stage.token("upgraded")
+    event = b'{"id": "ev-1", "host": "web-1"}'
+    stage.client.post(event, id="ev-1~4112731e648c367041506b2a", headers={"host": "web-1"})
+    answer = await http.call("POST", URL("/v1/batch?id=/id&header=host:/host"), token=token, data=event)
+    assert answer.json == {"records": 1, "duplicates": 1}
+    assert "event=no_id_key" in gateway.log_file.read_text()
+
+
+async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path: Path) -> None:
+    first_key = generate_id_key(tmp_path / "id.key")
+    second_key = generate_id_key(tmp_path / "second.key")
+    event = b'{"id": "pin", "pin": 123456}'
+    webhook = URL("/v1/messages?id=body")
+
+    async def assert_refuses(http: Http, reason: str) -> None:
+        for target in (BATCH, webhook, "/upload", "/v1/logs", "/v1/kubernetes"):
+            answer = await http.call("POST", target, data=event)
+            assert answer.status == 503
+            assert reason in answer.json["detail"]
+        assert (await http.post(b"needs no key")).status == 201
+
+    async def accepts(http: Http) -> bool:
+        return (await http.call("POST", BATCH, data=event)).status == 200
+
+    with (
+        running_cluster(tmp_path / "dev", nodes=1) as cluster,
+        running_gateway(tmp_path, cluster.client_env(), "--id-key=id.key", logins__PRINCIPAL_S=0) as gateway,
+        running_gateway(tmp_path / "dev", cluster.client_env(), logins__PRINCIPAL_S=0) as gateway_without_key,
+    ):
+        async with gateway.client() as http, gateway_without_key.client() as http_without_key:
+            await assert_refuses(http, "but a node names none")
+
+            edit(cluster.nodes[0], id_key_fingerprint=second_key.fingerprint)
+            await reload(cluster, "node-1")
+            await assert_refuses(http, f"but this gateway has {first_key.fingerprint}")
+            await assert_refuses(http_without_key, "but this gateway has none")
+
+            (tmp_path / "second.key").replace(tmp_path / "id.key")
+            gateway.process.send_signal(signal.SIGHUP)
+            await eventually(lambda: accepts(http), what="the gateway has read the new key")
+            assert await accepts(http)
+            assert [(await http.call("POST", webhook, data=event)).status for _ in range(2)] == [201, 200]
+            stored = (await http.get(URL("/v1/records?text=123456"))).json["records"]
+    sender = Sender(stored[0]["author"], second_key.secret)
+    assert [record["id"] for record in stored] == [id_of(Entry(key, event, {}), sender) for key in ("pin", "body")]
+    assert "event=no_id_key" not in gateway.log_file.read_text()
+
+
 async def test_a_large_entry_is_stored_once_in_parts(stage: Stage, http: Http) -> None:
     token, large = await stage.token("large"), json.dumps({"id": 1, "text": "word " * 500_000}).encode()
     for duplicates in (0, 4):
@@ -117,7 +169,10 @@ async def test_a_large_entry_is_stored_once_in_parts(stage: Stage, http: Http) -
 
 async def test_an_event_whose_id_another_writer_took_is_stored_once(stage: Stage, http: Http) -> None:
     token, event, ping = await stage.token("victim"), b'{"id": "predictable"}', b"ping"
-    ids = [id_of(Entry(key, payload, {}), "victim") for key, payload in (("predictable", event), ("body", ping))]
+    ids = [
+        id_of(Entry(key, payload, {}), Sender("victim", None))
+        for key, payload in (("predictable", event), ("body", ping))
+    ]
     for taken in (*ids, f"{ids[0]}~2"):
         stage.client.post("forged", id=taken)
     for _ in range(2):

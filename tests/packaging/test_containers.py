@@ -23,6 +23,10 @@ NODES = ("master", "worker1", "worker2")
 TOKEN = "a-token-of-thirty-two-characters"
 PROJECT = "replicad-test"
 GATEWAY_IS_READY = "curl --fail --silent --retry 60 --retry-delay 1 --retry-all-errors http://127.0.0.1:8080/readyz"
+SEND_EVENT = (
+    f"{GATEWAY_IS_READY} >/dev/null; . replicad-client/env;"
+    ' curl --fail -sS -H "Authorization: Bearer $AUTH_TOKEN" --data event "$REPLICAD_HTTP/v1/messages?id=body"'
+)
 PAGE = (ROOT / "docs/operate/containers.md").read_text()
 BLOCKS = [dedent(block) for block in re.findall(r"^ *```sh\n(.*?)^ *```$", PAGE, re.DOTALL | re.MULTILINE)]
 
@@ -129,7 +133,7 @@ def test_clients_on_the_host_follow_the_master(cluster: Cluster) -> None:
     cluster.sh("docker compose exec worker2 replicad-cli switchover --to master")
 
 
-def test_curl_posts_through_the_gateway_which_has_no_secret(cluster: Cluster) -> None:
+def test_curl_posts_through_the_gateway_whose_only_secret_is_the_id_key(cluster: Cluster) -> None:
     cluster.sh(f"{GATEWAY_IS_READY}; {documented('REPLICAD_HTTP')}")
     assert cluster.payloads()[-1] == "hello over HTTP"
     [_, check] = json.loads(cluster.inspect("gateway", ".Config.Healthcheck.Test"))
@@ -137,7 +141,7 @@ def test_curl_posts_through_the_gateway_which_has_no_secret(cluster: Cluster) ->
     assert [mount["Name"] for mount in json.loads(cluster.inspect("gateway", ".Mounts"))] == [
         f"{PROJECT}_gateway-config"
     ]
-    assert cluster.sh("docker compose exec gateway ls /etc/replicad-gateway") == "ca.crt"
+    assert cluster.sh("docker compose exec gateway ls /etc/replicad-gateway").split() == ["ca.crt", "id.key"]
     assert cluster.sh("docker compose port gateway 8080") == "127.0.0.1:8080"
 
 
@@ -190,6 +194,7 @@ def test_down_and_up_keep_the_log_and_the_keys(cluster: Cluster) -> None:
     config, certificate = (
         f"docker compose exec master cat /etc/replicad/{name}" for name in ("replicad.yaml", "tls.crt")
     )
+    cluster.sh(SEND_EVENT)
     before = cluster.payloads(), cluster.sh(config)
     old_certificate = cluster.sh(certificate)
     cluster.sh("docker compose run --rm setup replicad-cli pki renew --days 29 master")  # as if a year had passed
@@ -200,8 +205,18 @@ def test_down_and_up_keep_the_log_and_the_keys(cluster: Cluster) -> None:
     assert cluster.inspect("worker1", ".State.ExitCode") in ("0", "143")  # also while it starts
     cluster.sh(f"docker compose down; AUTH_TOKEN={TOKEN} docker compose up --detach")
     assert (cluster.payloads(), cluster.sh(config)) == before
+    assert json.loads(cluster.sh(SEND_EVENT))["duplicate"]
     assert cluster.sh(certificate) != old_certificate
     cluster.sh(f". replicad-client/env; AUTH_TOKEN={TOKEN} replicad-cli post 'with the token of the environment'")
+
+
+def test_an_existing_cluster_gets_an_id_key_only_on_request(cluster: Cluster) -> None:
+    remove_key = "rm /admin/id.key /gateway/id.key; sed -i /id_key_fingerprint/d /nodes/*/replicad.yaml"
+    cluster.sh(f"docker compose down; docker compose run --rm setup sh -c '{remove_key}'; docker compose up --detach")
+    id_without_key = json.loads(cluster.sh(SEND_EVENT))["id"]
+    assert "event=no_id_key" in cluster.sh("docker compose logs gateway 2>&1")
+    cluster.sh(documented("keys generate-id"))
+    assert json.loads(cluster.sh(SEND_EVENT))["id"] != id_without_key
 
 
 def test_the_cluster_runs_with_the_podman_of_debian_12(tmp_path: Path) -> None:

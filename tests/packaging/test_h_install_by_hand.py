@@ -88,6 +88,7 @@ def test_the_files_have_the_right_owners_and_doctor_finds_no_fault(installed: Si
         "/etc/replicad/tls.key": "replicad:replicad 600",
         "/etc/replicad/tokens.yaml": "root:replicad 640",
         "/etc/replicad-gateway/tls.key": "replicad-gateway:replicad-gateway 600",
+        "/etc/replicad-gateway/id.key": "replicad-gateway:replicad-gateway 600",
         "/var/lib/replicad": "replicad:replicad 700",
     }
     for host in installed.hosts:

@@ -74,6 +74,7 @@ def running_cluster(
         token=TOKEN,
         settings=keys,
         mark=mark,
+        with_id_key=False,  # so a gateway needs no --id-key, and the previous release accepts the configs
     )
     cluster = DevCluster(made, command=command)
     for node in cluster.nodes:

@@ -20,15 +20,19 @@
   tasks:
     - name: Post through the gateway from the controller
       ansible.builtin.uri:
-        url: https://{{ ansible_host }}:8443/v1/messages
+        url: https://{{ ansible_host }}:8443/v1/messages?id=body # needs the id key that the nodes name
         method: POST
         body: through the gateway
         headers:
           Authorization: Bearer {{ lookup('ansible.builtin.file', replicad_fleet_dir ~ '/operator.token') }}
         ca_path: "{{ replicad_fleet_dir }}/ca.crt"
         use_proxy: false
-        status_code: 201
+        status_code: [200, 201] # 200 for a duplicate
       delegate_to: localhost
+
+    - name: Check that the gateway has an id key
+      ansible.builtin.command: grep ^REPLICAD_GATEWAY_ID_KEY= /etc/default/replicad-gateway
+      changed_when: false
 
     - name: Check that the gateway's certificate is not for clients or nodes
       community.crypto.x509_certificate_info:

@@ -5,7 +5,10 @@ from __future__ import annotations
 import re
 from pathlib import Path, PurePath
 
+import yaml
+
 from ..module_utils.cluster import Status
+from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 from .nodes import node_names
 
 TOKEN_KEYS = ("name", "roles", "token", "hash", "certificate", "expires", "rate", "rate_bytes")
@@ -120,6 +123,34 @@ def _certificates(pem):
     return {"".join(each.split()) for each in re.findall("-----BEGIN CERTIFICATE-----([^-]+)", pem)}
 
 
+def id_key_problems(hosts, key, *, file, may_change):
+    """Check that a run does not add, replace or remove the id key by accident.
+
+    Args:
+        hosts: Results of the module host_info.
+        key: The text of the key on the controller; "" without one.
+        file: The file of that key.
+        may_change: Whether the operator has asked to install this key.
+    """
+    remedy = f"Restore the file from your backup, or from {GATEWAY_ID_KEY} of a gateway"
+    if key and not re.fullmatch("[0-9a-f]{64}", key):
+        return [f"{file} is not an id key. {remedy}"]
+    in_use = {host["gateway_id_key"] for host in hosts if host.get("gateway_id_key")}
+    for host in hosts:
+        if node_names(host.get("config", "")):
+            in_use.add(yaml.safe_load(host["config"]).get("id_key_fingerprint", ""))
+    others = in_use - {id_key_fingerprint(key)}
+    if not others or (key and may_change):
+        return []
+    if not key:
+        return [f"The cluster has the id key {_listed(others)}, but {file} is missing or empty. {remedy}"]
+    return [
+        f"{file} is not the id key that the cluster has now ({_listed(other or 'none' for other in others)}). With a"
+        " new key, events that are sent again are stored twice. To install it, let the senders finish and stop them,"
+        " and run replicad.cluster.deploy with -e replicad_new_id_key=true"
+    ]
+
+
 def worker_problems(groups, worker, *, change, reachable, failover):
     """Check the host that is added or removed (``change``), and the hosts that need a new configuration for it."""
     masters, hosts = groups.get("master", []), [*groups.get("master", []), *groups.get("workers", [])]
@@ -187,6 +218,7 @@ class FilterModule:
             inventory_problems,
             node_list_problems,
             fleet_problems,
+            id_key_problems,
             worker_problems,
             membership_problems,
             token_problems,

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import yaml
 
+from ..module_utils.id_key import id_key_fingerprint
 from ..plugin_utils.fleet import fleet_node
 
 # As in the role's defaults, which hostvars do not contain.
@@ -105,6 +106,16 @@ def node_names(text):
     return [] if EXAMPLE in text else [node["name"] for node in nodes if isinstance(node, dict) and "name" in node]
 
 
+def is_new_cluster(hosts, fleet_nodes):
+    """Return whether no node has existed yet.
+
+    Args:
+        hosts: Results of the module host_info.
+        fleet_nodes: The nodes that the fleet directory records.
+    """
+    return not fleet_nodes and not any(host.get("has_log") or node_names(host.get("config", "")) for host in hosts)
+
+
 def config_entries(peers_list):
     """Return the peers for the section ``nodes`` of the configuration, without default values."""
     made = []
@@ -191,6 +202,8 @@ class FilterModule:
             "gateways": gateways,
             "config_entries": config_entries,
             "node_names": node_names,
+            "is_new_cluster": is_new_cluster,
+            "id_key_fingerprint": id_key_fingerprint,
             "fleet_node": fleet_node,
             "removed_nodes": removed_nodes,
             "bracketed": bracketed,

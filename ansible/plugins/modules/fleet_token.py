@@ -3,10 +3,11 @@
 
 DOCUMENTATION = r"""
 module: fleet_token
-short_description: Create a file with a random token on the controller
+short_description: Create a file with a random token or id key on the controller
 description: An existing file is never replaced. The token is not returned.
 options:
   path: {description: The file., type: path, required: true}
+  kind: {description: What to create., type: str, choices: [token, id_key], default: token}
 author: replicad maintainers
 """
 EXAMPLES = r"""

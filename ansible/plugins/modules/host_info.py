@@ -6,6 +6,7 @@ from __future__ import annotations
 import shutil
 
 from ..module_utils.host import CA, CONFIG, run_module
+from ..module_utils.id_key import GATEWAY_ID_KEY, id_key_fingerprint
 
 DOCUMENTATION = r"""
 module: host_info
@@ -25,6 +26,7 @@ RETURN = r"""
 versions: {description: The version of each installed package of replicad., type: dict}
 config: {description: The text of the node's configuration; empty without one., type: str}
 ca: {description: The text of the node's CA bundle; empty without one., type: str}
+gateway_id_key: {description: The fingerprint of the gateway's id key; empty without one., type: str}
 unit: {description: The ActiveState of the node's unit., type: str}
 has_unit: {description: Whether that unit is installed., type: bool}
 status_text: {description: The unit's status line., type: str}
@@ -40,6 +42,7 @@ def host_info(host, *, data_dir):
         "versions": {name: version for name, (status, version) in host.packages().items() if status == "installed"},
         "config": host.text(CONFIG),
         "ca": host.text(CA),
+        "gateway_id_key": id_key_fingerprint(host.text(GATEWAY_ID_KEY)),
         "unit": unit["ActiveState"],
         "has_unit": unit["LoadState"] == "loaded",
         "status_text": unit["StatusText"],

@@ -1,4 +1,4 @@
-"""The fleet directory on the controller: tokens, and a record of each current and former node."""
+"""The fleet directory on the controller: tokens, the id key, and a record of each current and former node."""
 
 from __future__ import annotations
 
@@ -35,6 +35,13 @@ def create_token(path, *, check_mode=False):
         token = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(43))
         return _write(Path(path), f"rpcd_{token}\n", 0o600, replace=False)
     return is_missing
+
+
+def create_id_key(path, *, check_mode=False):
+    """Create a file with a new id key unless it exists, and return whether it was missing."""
+    if Path(path).exists():
+        return False
+    return check_mode or _write(Path(path), f"{secrets.token_hex(32)}\n", 0o600, replace=False)
 
 
 def _node_file(fleet_dir, name):

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import hmac
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from hashlib import sha256
 from itertools import pairwise
 from typing import NamedTuple
@@ -31,11 +33,21 @@ class Entry(NamedTuple):
 
     1. ``key`` is its identity in the source; None if it has none.
     2. ``key`` and the values of ``headers`` have passed :func:`short_text`.
+    3. If a part of ``key`` is a hash of content, ``hash_in_key`` is that part. :func:`id_of` hides it.
     """
 
     key: str | None
     payload: bytes
     headers: Mapping[str, str]
+    hash_in_key: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Sender:
+    """The inputs of an id other than the entry: the principal's name, and the cluster's id key if it has one."""
+
+    name: str
+    id_key: bytes | None = field(repr=False)
 
 
 class Message(NamedTuple):
@@ -68,21 +80,31 @@ def without_tokens(content: bytes) -> bytes:
     return _TOKEN.sub(b"[token]", content)
 
 
-def id_of(entry: Entry, principal: str) -> str:
+def id_of(entry: Entry, sender: Sender) -> str:
     """Return the id of an entry of this sender; without a key, a new one each time.
 
     The key keeps equal events apart, and the ids of a source close to each other in the index. The hash turns a key
-    that is used again for other content into a second record, not a conflict.
+    that is used again for other content into a second record, not a conflict. Every receipt shows the id, so
+    only the id key keeps its holder from testing guesses of the content.
     """
-    key, payload, headers = entry
+    key, payload, headers, hash_in_key = entry
     if key is None:
         return PROCESS_IDS.one()
-    texts = [principal, key]
+    if hash_in_key and sender.id_key:
+        # With the name, or another writer could send guesses and compare the ids of its own records.
+        hidden = _hash(sender.name.encode() + b"\xfd" + hash_in_key.encode(), sender.id_key)
+        key = key.replace(hash_in_key, hidden)
+    texts = [sender.name, key]
     for pair in sorted(headers.items()):
         texts += pair
-    digest = sha256(b"\xff".join(map(str.encode, texts)) + b"\xfe" + payload)  # UTF-8 has neither byte
+    digest = _hash(b"\xff".join(map(str.encode, texts)) + b"\xfe" + payload, sender.id_key)  # UTF-8 has neither byte
     name = key if _IS_PLAIN(key) else quote(key[:KEY_CHARS], safe="/=@")  # without ":", which reserved ids have
-    return f"{name[:KEY_CHARS]}~{digest.hexdigest()[:HASH_CHARS]}"
+    return f"{name[:KEY_CHARS]}~{digest}"
+
+
+def _hash(content: bytes, id_key: bytes | None) -> str:
+    digest = hmac.new(id_key, content, sha256) if id_key else sha256(content)
+    return digest.hexdigest()[:HASH_CHARS]
 
 
 def id_after_conflict(taken: str) -> str:
@@ -91,9 +113,9 @@ def id_after_conflict(taken: str) -> str:
     return f"{first}~{number + 1}" if number < LAST_SUBSTITUTE else PROCESS_IDS.one()
 
 
-def messages_of(entry: Entry, principal: str, *, payload_bytes: int) -> Iterator[Message]:
+def messages_of(entry: Entry, sender: Sender, *, payload_bytes: int) -> Iterator[Message]:
     """Yield the entry as one message; if it has more than ``payload_bytes``, as parts with the ids ID.1, ID.2, ..."""
-    whole = Message(id_of(entry, principal), entry.payload, entry.headers)
+    whole = Message(id_of(entry, sender), entry.payload, entry.headers)
     if len(whole.payload) <= payload_bytes:
         yield whole
         return

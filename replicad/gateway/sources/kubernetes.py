@@ -26,5 +26,6 @@ def parse_events(stream: Stream, *, max_bytes: int = KUBERNETES.max_bytes) -> It
         entry = yield from _SELECTION.entry(event.content)
         if event.cut_bytes:  # its time is near its end
             headers = {**entry.headers, TRUNCATED: str(event.cut_bytes)}
-            entry = Entry(f"{TRUNCATED}/{event.cut_hash[:HASH_CHARS]}", entry.payload, headers)
+            cut_hash = event.cut_hash[:HASH_CHARS]
+            entry = Entry(f"{TRUNCATED}/{cut_hash}", entry.payload, headers, hash_in_key=cut_hash)
         yield entry

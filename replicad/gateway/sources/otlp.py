@@ -50,7 +50,7 @@ def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
         if resource_logs is None:
             continue
         for record in _records(resource_logs, encoding):
-            yield None if record is None else _entry(record, f"{request_hash}/{index:06x}")
+            yield None if record is None else _entry(record, request_hash, index)
             index += record is not None
     if not index and b"".join(content[:64].split()) not in (b"", b"{}", b'{"resourceLogs":[]}'):
         raise ValueError("it has no logRecords in resourceLogs and scopeLogs")  # a success would hide that
@@ -75,17 +75,20 @@ def _decoded(content: bytes, kind: str, encoding: Encoding) -> Fields:
         return {"undecoded": encoding.as_text(content)}
 
 
-def _entry(record: Fields, place: str) -> Entry:
-    """Return the entry of a record. ``place`` names the request, and the record's position in it."""
-    uid, key = record.get("attributes", {}).get(UID), None
+def _entry(record: Fields, request_hash: str, index: int) -> Entry:
+    """Return the entry of a record. ``index`` is its position in the request with that hash."""
+    uid = record.get("attributes", {}).get(UID)
+    key = None
+    hash_in_key = ""
     if uid != "" and type(uid) in (str, int):
         key = short_text(str(uid))
         record.pop("observed_time", None)  # a sender that reads its file again has another one
     elif any(not record.get(name, "000000Z").endswith("000000Z") for name in ("time", "observed_time")):
-        key = place  # with whole milliseconds, two equal events could be two equal requests
+        key = f"{request_hash}/{index:06x}"  # with whole milliseconds, two equal events could be two equal requests
+        hash_in_key = request_hash
     resource = record.get("resource", {})
     headers = {name: short_text(resource[name]) for name in HEADERS if isinstance(resource.get(name), str)}
-    return Entry(key, canonical_json(record), headers)
+    return Entry(key, canonical_json(record), headers, hash_in_key)
 
 
 def _record(*, body: object, time: int, observed_time: int, **others: object) -> Fields:

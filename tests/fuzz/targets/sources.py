@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 
-from replicad.gateway.sources.entry import Entry, messages_of
+from replicad.gateway.sources.entry import Entry, Sender, messages_of
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.json_stream import parse_pointer
 from replicad.gateway.sources.kubernetes import parse_events
@@ -21,7 +21,10 @@ PAYLOAD_BYTES = 200  # so that most entries have parts
 def check_accepted(entries: Iterable[Entry]) -> None:
     """Check that a node accepts the messages of each entry, and that they have its whole payload."""
     for entry in entries:
-        messages = [pb.Message(**each._asdict()) for each in messages_of(entry, "sender", payload_bytes=PAYLOAD_BYTES)]
+        messages = [
+            pb.Message(**each._asdict())
+            for each in messages_of(entry, Sender("sender", None), payload_bytes=PAYLOAD_BYTES)
+        ]
         checked = checked_messages(messages, payload_bytes=PAYLOAD_BYTES, frame_bytes=4 << 20)
         assert b"".join(checked.payloads) == entry.payload
         assert len(set(checked.ids)) == len(messages)

@@ -18,6 +18,7 @@ from replicad.cli.main import main
 from replicad.config.file import load_config
 from replicad.errors import ExitCode
 from replicad.security import certificates, signing_key, tokens_file
+from replicad.security.id_key import load_id_key
 from replicad.security.pki import Authority
 from replicad.security.roles import hash_of
 from replicad.storage.bootstrap import mark_new_cluster
@@ -79,6 +80,9 @@ def test_an_installed_node_has_files_that_fit(made: Path, root: Path, run: Run, 
     assert signing_key.load_signer(etc / "node.key", node).verifier.line == config.this_node.public_key
     tls = certificates.Files(*(str(etc / name) for name in ("tls.crt", "tls.key", "ca.crt")))
     certificates.load(tls, name=node, now_s=time.time())
+    assert load_id_key(root / bundle.ID_KEY) == load_id_key(made / "id.key")
+    assert config.id_key_fingerprint == load_id_key(made / "id.key").fingerprint
+    assert f"REPLICAD_GATEWAY_ID_KEY=/{bundle.ID_KEY}\n" in (root / bundle.GATEWAY_CONFIG).read_text()
     [operator] = tokens_file.load(etc / "tokens.yaml")
     assert operator.hash == hash_of((made / "env").read_text().split("AUTH_TOKEN=")[1].strip())
     assert {name: (root / name).stat().st_mode & 0o777 for name in bundle.FILES} == {

@@ -9,6 +9,7 @@ import pytest
 from replicad.cli.main import main
 from replicad.client import Encryption
 from replicad.log.public_key import parse_vkey
+from replicad.security.id_key import load_id_key
 from replicad.security.signing_key import load_signer
 
 
@@ -119,3 +120,13 @@ def test_generate_fernet_writes_a_private_file_and_does_not_print_the_key(
 def test_a_key_never_replaces_a_directory(kind: list[str], out: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["keys", *kind, "--out", out]) == 3
     assert f"{out} exists and is not overwritten; use another path" in capsys.readouterr().err
+
+
+def test_generate_id_prints_only_the_fingerprint_and_replaces_no_key(
+    here: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    out, err = run(capsys, "generate-id")
+    assert "is not overwritten" in run(capsys, "generate-id", code=3)[1]
+    key = load_id_key(here / "id.key")
+    assert out == f"{key.fingerprint}\n"
+    assert key.secret.hex() not in err

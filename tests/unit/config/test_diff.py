@@ -29,6 +29,7 @@ OTHER_VALUES: dict[str, Any] = {
     "key": "/srv/node.key",
     "min_nodes": "majority",
     "failover": "manual",
+    "id_key_fingerprint": "sha256:0123456789abcdef",
     "reflection": True,
     "search.words": False,
     "tokens_file": "/srv/tokens.yaml",

@@ -37,6 +37,7 @@ def test_a_difference_is_named_by_its_group(configs: list[Config]) -> None:
         "principals": replace(config, principals=(principal,)),
         "write_concern": replace(config, write_concern=replace(config.write_concern, default="1")),
         "retention": replace(config, retention=Retention(86_400)),
+        "id_key_fingerprint": replace(config, id_key_fingerprint=""),
         "failover": replace(config, failover="manual"),
         "limits.payload": replace(config, limits=replace(config.limits, payload_bytes=100)),
     }

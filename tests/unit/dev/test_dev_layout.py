@@ -12,6 +12,7 @@ from replicad.config.file import load_config
 from replicad.dev import layout
 from replicad.errors import ConfigError, OperatorError
 from replicad.files import has_dev_cluster
+from replicad.security.id_key import load_id_key
 from replicad.security.pki import Authority
 from replicad.transport.tls import load as load_identity
 from tests.support.certificates import node_of
@@ -56,6 +57,16 @@ def test_every_cluster_has_its_own_token_by_default(tmp_path: Path) -> None:
     assert first.token != second.token
     assert layout.create(tmp_path / "c", ports=[6001], token="chosen").token == "chosen"
     assert layout.create(tmp_path / "d", ports=[6001], token="").token == ""
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+def test_only_a_new_cluster_gets_an_id_key_and_keeps_it(tmp_path: Path, is_new: bool) -> None:
+    first = layout.create(tmp_path, ports=[6001, 6002], with_id_key=is_new)
+    fingerprint = load_id_key(Path(first.id_key_file)).fingerprint if first.id_key_file else ""
+    again = layout.create(tmp_path, ports=[6001, 6002])
+
+    assert bool(again.id_key_file) == is_new
+    assert {load_config(node.config_file, env={}).id_key_fingerprint for node in again.nodes} == {fingerprint}
 
 
 def test_secrets_are_readable_only_by_their_owner(tmp_path: Path) -> None:

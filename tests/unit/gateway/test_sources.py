@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hmac
 import json
 import re
 import time
@@ -16,7 +17,7 @@ import pytest
 
 from replicad.gateway.sources import stream
 from replicad.gateway.sources.batch import Selection, parse_batch
-from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of, messages_of
+from replicad.gateway.sources.entry import Entry, Sender, id_after_conflict, id_of, messages_of
 from replicad.gateway.sources.journal import MAX_FIELDS, SHORT_BYTES, parse_journal
 from replicad.gateway.sources.json_stream import parse_pointer
 from replicad.gateway.sources.kubernetes import parse_events
@@ -35,11 +36,16 @@ from tests.support.sources import (
     journal_entry,
 )
 
+ID_KEY = bytes(range(32))
 DEEP = b"[" * 100_000 + b"]" * 100_000
 
 
 def fixed_form(entry: Entry) -> dict[str, object]:
-    return {"id": entry.key and id_of(entry, "sender"), "headers": entry.headers, "payload": entry.payload.decode()}
+    return {
+        "id": entry.key and id_of(entry, Sender("sender", None)),
+        "headers": entry.headers,
+        "payload": entry.payload.decode(),
+    }
 
 
 @pytest.mark.parametrize("name", RECORDED)
@@ -57,15 +63,47 @@ def test_a_request_gives_the_same_entries_wherever_it_is_divided(name: str) -> N
     assert all(entries_of(parser, [body[:at], body[at:]]) == whole for at in range(0, len(body), 7))
 
 
+def test_an_id_with_an_id_key_is_made_as_the_formats_page_says() -> None:
+    hidden = hmac.digest(ID_KEY, b"shop\xfdc0ffee", "sha256").hex()[:24]
+    digest = hmac.digest(ID_KEY, b"shop\xff%b/1\xffa\xff1\xfehello" % hidden.encode(), "sha256").hex()[:24]
+    entry = Entry("c0ffee/1", b"hello", {"a": "1"}, hash_in_key="c0ffee")
+    assert id_of(entry, Sender("shop", ID_KEY)) == f"{hidden}/1~{digest}"
+
+
+@pytest.mark.parametrize(
+    ("parser", "body", "hashes_in_id"),
+    [
+        (BATCH, b'{"id": 1, "pin": 123456}', 1),
+        (parse_journal, journal_entry(1, b"PIN 123456"), 1),
+        (partial(parse_events, max_bytes=5), b'{"items": [{"pin": 123456}]}', 2),
+        (OTLP_JSON, b'{"resourceLogs": [{"scopeLogs": [{"logRecords": [{"timeUnixNano": 123456}]}]}]}', 2),
+    ],
+    ids=["batch", "journal", "kubernetes", "otlp"],
+)
+def test_no_hash_in_an_id_confirms_a_guess_without_the_id_key(
+    parser: stream.Parser, body: bytes, hashes_in_id: int
+) -> None:
+    [entry] = entries_of(parser, body)
+
+    def hashes(sender: Sender) -> set[str]:
+        return set(re.findall(r"\b[0-9a-f]{24}\b", id_of(entry, sender)))
+
+    stored = hashes(Sender("shop", ID_KEY))
+    assert len(stored) == hashes_in_id
+    for guesser in Sender("shop", None), Sender("shop", bytes(32)), Sender("another-writer", ID_KEY):
+        assert stored.isdisjoint(hashes(guesser))
+
+
 def test_an_id_is_made_as_the_formats_page_says() -> None:
     digest = sha256(b"shop\xffreplicad:7 \xc3\xbc\xffa\xff1\xffb\xff2\xfehello").hexdigest()
     assert (
-        id_of(Entry("replicad:7 ü", b"hello", {"b": "2", "a": "1"}), "shop") == f"replicad%3A7%20%C3%BC~{digest[:24]}"
+        id_of(Entry("replicad:7 ü", b"hello", {"b": "2", "a": "1"}), Sender("shop", None))
+        == f"replicad%3A7%20%C3%BC~{digest[:24]}"
     )
 
 
 def test_ids_after_conflicts_are_predictable_three_times() -> None:
-    ids = [id_of(Entry("k" * 500, b"", {}), "shop")]
+    ids = [id_of(Entry("k" * 500, b"", {}), Sender("shop", None))]
     while len(ids) < 5:
         ids.append(id_after_conflict(ids[-1]))
     assert ids[1:4] == [f"{ids[0]}~{number}" for number in (2, 3, 4)]
@@ -76,10 +114,10 @@ def test_ids_after_conflicts_are_predictable_three_times() -> None:
 @pytest.mark.parametrize("text", ["one two three four five", "ü" * 20, "€" * 13 + "x"])
 def test_a_large_entry_is_cut_between_words_or_characters(text: str) -> None:
     entry = Entry("7", text.encode(), {"host": "a"})
-    parts = list(messages_of(entry, "shop", payload_bytes=11))
+    parts = list(messages_of(entry, Sender("shop", None), payload_bytes=11))
     assert "".join(part.payload.decode() for part in parts) == text
     assert " " not in text or all(part.payload.endswith(b" ") for part in parts[:-1])
-    assert parts[1][::2] == (f"{id_of(entry, 'shop')}.2", {"host": "a", "part": f"2/{len(parts)}"})
+    assert parts[1][::2] == (f"{id_of(entry, Sender('shop', None))}.2", {"host": "a", "part": f"2/{len(parts)}"})
 
 
 @pytest.mark.parametrize(
@@ -143,7 +181,7 @@ def test_a_caller_of_kubernetes_cannot_hide_an_event() -> None:
     body = b'{"kind": "EventList", "items": [%b]}' % b",".join(events)
     found = entries_of(partial(parse_events, max_bytes=250_000), body)
     assert [entry.payload for entry in found] == [each[:250_000] for each in events]
-    assert len({id_of(entry, "api") for entry in found}) == len(events)
+    assert len({id_of(entry, Sender("api", None)) for entry in found}) == len(events)
     assert [entry.key for entry in found[:3]] == ["1/a"] * 3
     assert found[-1].headers == {"user": "eve", "verb": "get", "truncated": str(len(events[-1]) - 250_000)}
 

@@ -67,6 +67,7 @@ replicad_sync_timeout: 600
 replicad_downgrade: false
 replicad_roll_anyway: false
 replicad_new_fleet: false
+replicad_new_id_key: false
 replicad_majority_timeout: 60
 
 # Monitoring.

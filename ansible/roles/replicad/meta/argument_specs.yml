@@ -304,6 +304,12 @@ argument_specs:
         description: Whether to restart a node even if that leaves no majority. Posts then wait for the restart.
         type: bool
         default: false
+      replicad_new_id_key:
+        description: >-
+          Whether deploy may give an existing cluster the id.key of the fleet directory, although it has another key or
+          none. Events that are sent again are then stored twice, so stop the senders first.
+        type: bool
+        default: false
       replicad_new_fleet:
         description: >-
           Whether deploy may give a running cluster the CA and the tokens of a new fleet directory, because the old one

@@ -42,3 +42,6 @@
     replicad_roll_anyway: true
   run_once: true
   when: replicad_status.nodes | selectattr('voter') | rejectattr('node', 'eq', replicad_change_node) | length <= 2
+
+- name: Check the id key
+  ansible.builtin.import_tasks: check_id_key.yml

@@ -37,3 +37,6 @@
            or replicad_other_host.config | default('') | replicad.cluster.node_names)
          + ([] if replicad_new_fleet | bool else replicad_hosts | replicad.cluster.fleet_problems(replicad_fleet_dir)) }}
     replicad_hosts: "{{ ansible_play_hosts | map('extract', hostvars, 'replicad_host') + [replicad_other_host] }}"
+
+- name: Check the id key
+  ansible.builtin.import_tasks: check_id_key.yml

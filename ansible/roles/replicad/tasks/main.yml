@@ -1,8 +1,8 @@
 ---
-# deploy.yml runs the first two steps on all hosts before the first node is started.
+# deploy.yml runs these three steps on all hosts before the first node is started.
 - name: Check and prepare the host
   ansible.builtin.include_tasks: "{{ replicad_step }}.yml"
-  loop: [check, prepare]
+  loop: [check, check_id_key, prepare]
   loop_control:
     loop_var: replicad_step
   when: replicad_key is not defined

@@ -4,6 +4,14 @@
 - name: Install the packages
   ansible.builtin.import_tasks: install.yml
 
+# Before the first public key is recorded: from then on, the cluster is not new.
+- name: Create the id key of a new cluster
+  ansible.builtin.include_tasks: create_id_key.yml
+  when:
+    - inventory_hostname == ansible_play_batch | first
+    - replicad_key_event is not defined # neither a restore nor an added node
+    - replicad_is_new_cluster
+
 - name: Create the signing key
   replicad.cluster.signing_key:
     node: "{{ replicad_node }}"

@@ -67,6 +67,16 @@ replicad_archiver_token: >-
           else lookup('ansible.builtin.password', replicad_archiver_secret, length=43, chars=['ascii_letters', 'digits']) }}
 replicad_archiver_secret: "{{ replicad_fleet_dir }}/archiver.secret"
 
+# The gateways' id key; empty if the cluster has none.
+replicad_id_key_file: "{{ replicad_fleet_dir }}/id.key"
+replicad_id_key: "{{ lookup('ansible.builtin.file', replicad_id_key_file) | trim if replicad_id_key_file is exists else '' }}"
+replicad_id_key_problems: >-
+  {{ [replicad_host, replicad_other_host | default({})]
+     | replicad.cluster.id_key_problems(replicad_id_key, file=replicad_id_key_file, may_change=replicad_new_id_key | bool) }}
+replicad_is_new_cluster: >-
+  {{ (ansible_play_batch | map('extract', hostvars, 'replicad_host') + [replicad_other_host | default({})])
+     | replicad.cluster.is_new_cluster(replicad_fleet_nodes) }}
+
 replicad_config:
   cluster: "{{ replicad_cluster }}"
   node: "{{ replicad_node }}"
@@ -91,6 +101,7 @@ replicad_config_options:
   log: "{{ replicad_log }}"
   retention: "{{ replicad_retention }}"
   search: "{{ replicad_search }}"
+  id_key_fingerprint: "{{ replicad_id_key | replicad.cluster.id_key_fingerprint }}"
   reflection: "{{ replicad_reflection | bool }}"
   metrics: "{{ {'listen': replicad_metrics_listen} if replicad_metrics_listen_address else {} }}"
   audit: "{{ {'events': replicad_audit_events} if replicad_audit_events else {} }}"

@@ -17,6 +17,11 @@
     tasks_from: inspect
     public: true
 
+- name: Check the id key
+  ansible.builtin.include_role:
+    name: replicad.cluster.replicad
+    tasks_from: check_id_key
+
 # Another version would upgrade the node too, without the checks of upgrade.yml.
 - name: Choose the version of the node on this host
   ansible.builtin.set_fact:

@@ -7,6 +7,23 @@
     group: root
     mode: "0644"
 
+- name: Install the id key
+  ansible.builtin.copy:
+    src: "{{ replicad_id_key_file }}"
+    dest: "{{ replicad_gateway_dir }}/id.key"
+    owner: replicad-gateway
+    group: replicad-gateway
+    mode: "0600"
+  diff: false
+  when: replicad_id_key != ''
+
+- name: Warn of a cluster without an id key
+  ansible.builtin.debug:
+    msg: >-
+      WARNING: this cluster has no id key, so the id of an event from a source lets anybody test guesses of its content.
+      See "The id key" in docs/operate/gateway.md
+  when: replicad_id_key == ''
+
 - name: Write the settings
   ansible.builtin.template:
     src: default.j2
