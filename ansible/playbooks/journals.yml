@@ -1,6 +1,6 @@
 ---
 # Send the journals of the hosts in the group journals to a gateway. Deploy the cluster first. Also revokes the tokens of
-# hosts that have left the group.
+# hosts that have left the group. It fails if it has missed a node.
 - name: Create a token for each host
   # The group is optional, and Ansible warns of a pattern with an unknown group.
   hosts: "{{ 'journals' if 'journals' in groups else '!all' }}"
@@ -16,14 +16,28 @@
   gather_facts: false
   become: true
   tasks:
-    - name: Write and reload the tokens file
-      ansible.builtin.include_role:
+    # The last play names the nodes that fail here.
+    - name: Write and reload the tokens file # noqa: ignore-errors
+      ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: tokens
+      ignore_errors: true
+      ignore_unreachable: true
 
 - name: Set up systemd-journal-upload
-  hosts: "{{ 'journals' if 'journals' in groups else '!all' }}"
+  hosts: "{{ 'replicad:journals' if 'journals' in groups else '!all' }}"
   gather_facts: false
   become: true
-  roles:
-    - role: replicad.cluster.replicad_journal
+  tasks:
+    # The check comes last: a host needs its new token even if a node was missed, because the others refuse the old one.
+    - name: Set up the hosts, and report missed nodes
+      block:
+        - name: Set up the host
+          ansible.builtin.include_role:
+            name: replicad.cluster.replicad_journal
+          when: "'journals' in group_names"
+      always:
+        - name: Check that no node was missed
+          ansible.builtin.import_role:
+            name: replicad.cluster.replicad
+            tasks_from: check_tokens

@@ -22,6 +22,34 @@
       delegate_to: localhost
       run_once: true
 
+    - name: Run the playbook tokens without that file
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: tokens
+        playbook_fails: true
+
+    - name: Check that it has refused to revoke the token
+      ansible.builtin.assert:
+        that:
+          - "'would revoke journal-web-1' in played.words"
+          - played.changes | sum == 0
+          - (replicad_fleet_dir ~ '/archiver.secret') is not exists # writing the tokens creates none
+        fail_msg: "{{ played.text }}"
+        quiet: true
+
+    - name: Run the playbook without the node
+      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
+      vars:
+        playbook: journals
+        playbook_arguments: ["--limit=web-1"]
+        playbook_fails: true
+
+    - name: Check that it has named the node
+      ansible.builtin.assert:
+        that: "'log-1: it was not part of this run' in played.words"
+        fail_msg: "{{ played.text }}"
+        quiet: true
+
     - name: Make web-1 forget what it has sent  # noqa: command-instead-of-module
       ansible.builtin.shell: systemctl stop systemd-journal-upload && rm /var/lib/private/systemd/journal-upload/state
       when: inventory_hostname == 'web-1'

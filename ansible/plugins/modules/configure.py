@@ -23,6 +23,11 @@ description:
 options:
   ca: {description: The text of /etc/replicad/ca.crt., type: str}
   tokens: {description: "The text of /etc/replicad/tokens.yaml, which has only hashes.", type: str}
+  keep_principals:
+    description: Names of principals. The module fails without a change if the node has one that the new tokens lack.
+    type: list
+    elements: str
+    default: []
   config: {description: The text of /etc/replicad.yaml., type: str}
   reload: {description: Whether to reload the node if it runs. It is not restarted., type: bool, default: false}
 author: replicad maintainers
@@ -39,6 +44,7 @@ files: {description: The files that were changed., type: list}
 OPTIONS = {
     "ca": {"type": "str"},
     "tokens": {"type": "str", "no_log": True},  # Ansible writes the other options to the host's journal
+    "keep_principals": {"type": "list", "elements": "str", "default": []},
     "config": {"type": "str"},
     "reload": {"type": "bool", "default": False},
 }
@@ -53,9 +59,11 @@ ReadWritePaths={0}
 """
 
 
-def configure(host, *, ca, tokens, config, reload):
+def configure(host, *, ca, tokens, config, reload, keep_principals=()):
     if not (host.has_node or host.check_mode):
         raise ModuleError("replicad is not installed on this host; run replicad.cluster.deploy")
+    if tokens is not None:
+        _check_principals(host, tokens, keep_principals)
     files = _Files(host)
     if config is not None:
         _check_data_dir(host, data_dir_of(config))
@@ -93,6 +101,22 @@ def _check_data_dir(host, wanted):
             f"Nothing was changed on this host: its log is in {present}, but replicad_data_dir is {wanted}. To move"
             f" it, stop {UNIT}, move the directory, and run replicad.cluster.deploy with --limit for this host"
         )
+
+
+def _check_principals(host, tokens, keep_principals):
+    """Refuse to revoke a token only because its file on the controller is missing."""
+    revoked = _principals_of(host.text(TOKENS)) - _principals_of(tokens)
+    if lost := sorted(revoked.intersection(keep_principals)):
+        raise ModuleError(
+            f"Nothing was changed on this host: it would revoke {', '.join(lost)}, whose token is missing in the fleet"
+            " directory. Restore the file, or create a new token with replicad.cluster.journals (for the archiver:"
+            " replicad.cluster.deploy). To revoke the token, take its host out of the group"
+        )
+
+
+def _principals_of(tokens):
+    """Return the names in the text of a tokens file."""
+    return set(re.findall(r'^ *- name: "?([\w.-]+)', tokens, re.MULTILINE))
 
 
 class _Files:

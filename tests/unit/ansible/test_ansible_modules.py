@@ -140,6 +140,16 @@ def test_a_file_is_replaced_only_after_its_check(tmp_path: Path, configure: Any)
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("old", 0o640)
 
 
+def test_a_token_is_not_revoked_because_its_file_is_missing(tmp_path: Path, configure: Any) -> None:
+    host = Played(tmp_path)
+    tokens = 'principals:\n  - name: "journal-web-1"\n'
+    configure(host, tokens=tokens)
+    with pytest.raises(ModuleError, match="would revoke journal-web-1, whose token is missing"):
+        configure(host, tokens="principals:\n", keep_principals=["journal-new", "journal-web-1"])
+    assert host.text(hosts.TOKENS) == tokens
+    assert configure(host, tokens="principals:\n", keep_principals=["journal-new"])["changed"]
+
+
 def test_a_refused_reload_of_the_tokens_is_a_failure(tmp_path: Path, configure: Any) -> None:
     with pytest.raises(ModuleError, match="refused the reload: why"):
         configure(Played(tmp_path, events=[{"EVENT": "reload_refused", "MESSAGE": "why"}]), tokens="a", reload=True)

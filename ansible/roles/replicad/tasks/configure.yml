@@ -12,6 +12,7 @@
   replicad.cluster.configure:
     ca: "{{ replicad_ca if replicad_key is defined else omit }}"
     tokens: "{{ lookup('ansible.builtin.template', 'tokens.yaml.j2') if replicad_key is defined else omit }}"
+    keep_principals: "{{ [] if replicad_new_fleet | bool else replicad_kept_principals }}"
     config: "{{ lookup('ansible.builtin.template', 'replicad.yaml.j2') }}"
     reload: "{{ replicad_reloads | default(false) }}"
 

@@ -66,6 +66,13 @@ replicad_archiver_token: >-
   rpcd_{{ 'NEW' if ansible_check_mode and replicad_archiver_secret is not exists
           else lookup('ansible.builtin.password', replicad_archiver_secret, length=43, chars=['ascii_letters', 'digits']) }}
 replicad_archiver_secret: "{{ replicad_fleet_dir }}/archiver.secret"
+# Only a run that deploys nodes may create that file: it also gives the archivers the new token.
+replicad_has_archiver_token: >-
+  {{ groups['archivers'] | default([]) != [] and (replicad_key is defined or replicad_archiver_secret is exists) }}
+# The inventory has these principals, so a missing file in the fleet directory must not revoke them.
+replicad_kept_principals: >-
+  {{ groups['journals'] | default([]) | map('replicad.cluster.journal_name')
+     + (['archiver'] if groups['archivers'] | default([]) else []) }}
 
 # The gateways' id key; empty if the cluster has none.
 replicad_id_key_file: "{{ replicad_fleet_dir }}/id.key"
