@@ -8,7 +8,7 @@ RELEASE_VENV ?= .venv-release
 # The Debian releases that packages are tested on.
 RELEASES ?= bookworm trixie
 # The Python of `make test-portability`: the newest for which the pinned grpcio has a wheel.
-TEST_PYTHON ?= 3.14
+TEST_PYTHON ?= 3.15
 # Arguments for the target's program: make test ARGS="tests/unit -k tree", make run ARGS="--base-port 51052"
 ARGS ?=
 TARGET ?= *

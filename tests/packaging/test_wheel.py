@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.packaging, pytest.mark.timeout(600)]
 WHEEL = f"replicad-{__version__}-py3-none-any.whl"
 SDIST = f"replicad-{__version__}.tar.gz"
 PAGE = "docs/operate/packages.md"
-PYTHONS = ("3.11", "3.12", "3.13", "3.14")
+PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
 CURL = 'curl --fail -H "Authorization: Bearer $AUTH_TOKEN" --data-binary hello "$REPLICAD_HTTP/v1/messages"'
 WRONG = """\
 from replicad.client import Client
