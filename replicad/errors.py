@@ -201,6 +201,14 @@ class TargetError(StorageError):
     exit_code = ExitCode.TRY_AGAIN
 
 
+class UnreadableFileError(TargetError):
+    """One version of one file of an archive cannot be read. Others may be."""
+
+
+class ColdFileError(UnreadableFileError):
+    """The file is in cold storage, such as the class GLACIER of S3."""
+
+
 class SpoolError(StorageError):
     """The spool of an AuditHandler is full, or has a damaged entry. The log record is lost."""
 

@@ -539,6 +539,15 @@ def _mixed_versions(_: Status, rows: Sequence[Row]) -> Verdict | None:
     return Verdict(Condition.WARNING, "mixed_versions", summary, "upgrade the older nodes, one at a time")
 
 
+def _archive_broken(master: Status, _: Sequence[Row]) -> Verdict | None:
+    for consumer in master.consumers:
+        if consumer.fault:
+            summary = f"The archive of the consumer {consumer.name} is broken: {consumer.fault}"
+            remedy = "read the archiver's log, and remove the cause; see docs/use/archive.md"
+            return Verdict(Condition.WARNING, "archive_broken", summary, remedy)
+    return None
+
+
 def _consumer_late(master: Status, _: Sequence[Row]) -> Verdict | None:
     if not (late := [each for each in master.consumers if each.is_late]):
         return None
@@ -565,6 +574,11 @@ def _retention_waits(master: Status, rows: Sequence[Row]) -> Verdict | None:
         summary = f"Retention drops nothing: it waits for the consumer {unknown[0]}, which does not exist"
         remedy = f"correct retention.wait_for, or run: replicad-cli consumers add {unknown[0]} --from start"
         return Verdict(Condition.WARNING, "retention_waits", summary, remedy)
+    for consumer in master.consumers:
+        if consumer.name in master.wait_for and consumer.released is None and not consumer.plain:
+            summary = f"Retention drops nothing: no archiver has released records for the consumer {consumer.name}"
+            remedy = f"start or upgrade it; if this is no archive: replicad-cli consumers reset {consumer.name} --plain"
+            return Verdict(Condition.WARNING, "retention_waits", summary, remedy)
     if (own := next((each for each in (master, *(row.own for row in rows)) if each and each.overdue), None)) is None:
         return None
     summary = f"Retention is late: {own.node} has {own.overdue} records that expired more than a day ago"
@@ -600,6 +614,7 @@ _CHECKS = (
     _node_needs_attention,
     _no_failover,
     _mixed_versions,
+    _archive_broken,
     _consumer_expired,
     _consumer_late,
     _retention_waits,

@@ -1,219 +1,391 @@
-"""Copy the log to an archive, one file at a time, as a named consumer.
+"""Keep the archive equal to the log, and let retention drop only what the archive has (docs/understand/adr/0051).
 
-1. A file is named by its first offset, and is created only if it is missing. So files of several archivers cannot
-   overlap, and a crash at any point loses nothing.
-2. The position moves only after the file was read back, and found equal to the log. Its record has the file's SHA-256.
-3. No file begins before the one before it has its position record.
+The archiver trusts the files, not its position. Each *round* does three things:
+
+1. **Walk** the chain of files from the begin of the log on. A missing or damaged file is written again from the log.
+   The position is then set to the end of the chain, wherever somebody has moved it.
+2. **Extend** the chain while a file is due.
+3. **Release** the records that have expired: walk again, and this time read their files. The nodes drop nothing else.
+
+Two rules make it safe to kill an archiver, and to run several. A file is named by its first offset, and is created only
+if it is missing, so files cannot overlap. Each commit is a compare-and-set, and whoever loses begins a new round.
 """
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing, suppress
-from dataclasses import replace
-from typing import BinaryIO, NamedTuple
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime
+from typing import NamedTuple, Protocol
 
-from replicad.archive import parquet
-from replicad.archive.layout import FileName, Footer, Note, day_of, folder_of, name_of, note_of
-from replicad.archive.target import Target, scratch_file, sha256_of
+from replicad.archive.inventory import Inventory, Kind, start_of
+from replicad.archive.keys import keys_prefix, store_keys
+from replicad.archive.layout import FileName, folder_of
+from replicad.archive.notes import Ledger, Note
+from replicad.archive.target import Stored, Target, find, sha256_of
+from replicad.archive.writing import write_file
 from replicad.client import Client, Consumer
 from replicad.errors import (
     CommandRefused,
     ExitCode,
     IdConflict,
-    OffsetExpired,
-    PeerError,
     TargetError,
+    Unavailable,
+    UnreadableFileError,
     VerificationError,
 )
-from replicad.log.batch import Batch, signed_bytes
-from replicad.log.checkpoint import cluster_of
-from replicad.log.position import RESET
+from replicad.log.base import check_kept
+from replicad.log.position import CONSUMER_HEADER, NOTE_CHARS, POSITION_PREFIX, parse_position
 
-FILE_GROUPS = 8  # the most row groups of a file
-FILE_RECORDS = FILE_GROUPS * parquet.GROUP_RECORDS
+RENEW_MS = 3_600_000  # a release whose records are still kept after this time is checked again
+MAX_RACES = 20  # in a row without any commit; then no other archiver is the cause
 
 
 class Done(NamedTuple):
-    """A file that is verified."""
+    """A file that is verified, and recorded in the log."""
 
     note: Note
-    end: int
     is_new: bool  # False: it was there, from an interrupted run or another archiver
+    locked_until: datetime | None
+
+
+class Observer(Protocol):
+    def progress(self, offset: int) -> None: ...
+    def done(self, file: Done) -> None: ...
+    def warn(self, text: str) -> None: ...
+
+
+class _Break(NamedTuple):
+    """The first place in the chain that cannot be mended."""
+
+    offset: int
+    text: str
+
+
+class _FileChanged(Exception):
+    """A file is not as it was listed, usually because of another archiver. The argument is its place."""
+
+
+def is_release_due(consumer: Consumer) -> bool:
+    """Return whether retention waits for the archiver to read files again."""
+    size = min(consumer.expired, consumer.position)
+    if size <= start_of(consumer):
+        return False
+    return size > (consumer.released or 0) or consumer.release_age_ms >= RENEW_MS
 
 
 class Archiver:
-    """Archives the log of one cluster. ``progress`` is called with the offset that is reached."""
+    """Archives the log of one cluster as the consumer ``name``.
 
-    def __init__(
-        self,
-        client: Client,
-        target: Target,
-        progress: Callable[[int], None] = lambda _: None,
-        warn: Callable[[str], None] = lambda _: None,
-    ) -> None:
-        self._client, self._target, self._progress, self._warn = client, target, progress, warn
+    Its methods raise TargetError, PeerError and ServiceError, after which it is safe to try again; and
+    VerificationError and CommandRefused, which need an operator.
+    """
 
-    def archive_next(self, consumer: Consumer) -> Done | None:
-        """Archive one file from the position of a consumer with a lag. Return None if another archiver was faster.
+    def __init__(self, client: Client, target: Target, name: str, observer: Observer) -> None:
+        self._client = client
+        self._target = target
+        self._observer = observer
+        self._position = _Position(client, name)
 
-        Raises TargetError and ServiceError, after which it is safe to try again; VerificationError and CommandRefused,
-        which need an operator.
-        """
+    def prepare(self) -> None:
+        """Check the token and TARGET."""
+        consumer = self._position.refresh()
+        # This moves nothing, and fails unless the principal may commit. A conflict is another archiver's commit.
+        with suppress(IdConflict):
+            self._client.commit_consumer(consumer.name, consumer.position, version=consumer.version)
+        self._target.prepare()
+        self._check_target()
+
+    def run_round(self, is_due: Callable[[Consumer], bool]) -> Consumer:
+        """Walk, extend while ``is_due``, and release. Return the consumer afterwards."""
+        races = 0
+        while True:
+            version = self._position.consumer.version
+            known = self._position.ledger.newest
+            races = races + 1 if self._position.refresh().version == version else 0
+            self._check_target()
+            self._check_other_archivers(known)
+            try:
+                _Round(self._client, self._target, self._position, self._observer).run(is_due)
+                return self._position.consumer
+            except (IdConflict, _FileChanged) as error:
+                if races >= MAX_RACES:
+                    raise TargetError(f"{self._target} is not as its listing says, at {error}; check it") from error
+
+    def _check_target(self) -> None:
+        """Refuse a TARGET without any trace of the archive: a mistyped path, or a disk that is not mounted."""
+        last = self._position.ledger.newest
+        if last is None or last.name.folder in self._target.folders():
+            return
+        if not self._target.list(keys_prefix(self._position.folder)):
+            raise self._wrong_target(last, "which the consumer has archived last")
+
+    def _check_other_archivers(self, known: Note | None) -> None:
+        """Refuse to share the consumer with an archiver of another TARGET: each would mend after the other."""
+        last = self._position.ledger.newest
+        if last and last != known and not find(self._target, last.name.path):
+            raise self._wrong_target(last, "which another archiver has just recorded")
+
+    def _wrong_target(self, note: Note, why: str) -> CommandRefused:
+        return CommandRefused(
+            f"{self._target} does not have {note.name.path}, {why}",
+            remedy="check TARGET, and give each one a consumer of its own with --consumer; to write all records that "
+            f"the log still has to this one: replicad-cli consumers reset {self._position.consumer.name} --to start",
+            exit_code=ExitCode.CONFIG,
+        )
+
+
+class _Position:
+    """The archiver's consumer, with the notes of all its kept position records."""
+
+    consumer: Consumer
+
+    def __init__(self, client: Client, name: str) -> None:
+        self._client = client
+        self._name = name
+        self._read_size = 0  # the ledger has the position records below it
+        self.origin = ""
+        self.ledger = Ledger()
+
+    @property
+    def folder(self) -> str:
+        return folder_of(self.origin)
+
+    def refresh(self) -> Consumer:
+        # In this order: after a restore between the two calls, each commit fails.
+        self.consumer = self._client.consumer(self._name)
         origin = self._client.checkpoint().origin
-        cluster, folder, position = cluster_of(origin), folder_of(origin), consumer.position
-        names = [each for each in self._names(f"log={cluster}-") if each.cluster == cluster]
-        own = [each for each in names if each.folder == folder and each.first <= position]
-        former = {each.folder: each for each in names if each.folder != folder and each.first <= position}
-        self.check_last_file(consumer)
-        self._client.stored_batches(position)  # fails if the record was dropped, before any file is compared
-        if own:
-            done = self._existing(consumer, own[-1]) or self._identical(consumer, former.values())
+        if origin != self.origin:
+            self.origin = origin
+            self.ledger = Ledger()
+            self._read_size = 0
+        self._read_notes()
+        self.ledger.forget_below(self.consumer.begin)
+        return self.consumer
+
+    def commit(self, position: int, note: Note | None, *, released: int | None = None, fault: str = "") -> None:
+        """Write a position record. Raises IdConflict if the consumer has changed."""
+        text = note.encode() if note else ""
+        self.consumer = self._client.commit_archive(self.consumer, position, note=text, released=released, fault=fault)
+        if self.consumer.released is None:
+            raise Unavailable("the master runs an older version of replicad than the archiver; upgrade the nodes")
+        self._read_notes()
+
+    def _read_notes(self) -> None:
+        size = self.consumer.commit_size
+        start = max(self._read_size, self.consumer.begin)
+        if start >= size:
+            return
+        for record in self._client.list(
+            start, before_offset=size, min_offset=size - 1, headers={CONSUMER_HEADER: self._name}, include_system=True
+        ):
+            if record.id.startswith(POSITION_PREFIX):
+                self.ledger.add(record.offset, parse_position(record.id, record.payload))
+            self._read_size = record.offset + 1
+        self._read_size = size
+
+
+class _Round:
+    """One round. It raises IdConflict or _FileChanged if somebody else has acted meanwhile."""
+
+    def __init__(self, client: Client, target: Target, position: _Position, observer: Observer) -> None:
+        self._client = client
+        self._target = target
+        self._position = position
+        self._ledger = position.ledger
+        self._observer = observer
+        self._inventory = self._look()
+        self._end = 0  # of the chain, as far as it was walked
+        self._last: Note | None = None  # the file that ends there
+        self._break: _Break | None = None
+
+    @property
+    def _consumer(self) -> Consumer:
+        return self._position.consumer
+
+    def _look(self) -> Inventory:
+        return Inventory(self._client, self._target, self._consumer, self._ledger, self._position.folder)
+
+    def run(self, is_due: Callable[[Consumer], bool]) -> None:
+        check_kept(self._consumer.position, self._consumer.begin)  # retention has not waited, which an admin must see
+        store_keys(self._target, self._position.folder, self._client.status().public_keys)
+        if self._consumer.released is None or self._consumer.origin != self._position.origin:
+            self._position.commit(self._consumer.position, None)
+        try:
+            self._walk(read_below=0)
+            self._extend(is_due)
+            if is_release_due(self._consumer):
+                self._release()
+        except (VerificationError, CommandRefused) as error:
+            self._found_break(str(error))
+            raise
+        if self._break:
+            raise TargetError(self._break.text)
+        if self._consumer.fault:
+            self._position.commit(self._end, self._last)
+
+    # --- the three steps ----------------------------------------------------------------------------------------------
+
+    def _walk(self, *, read_below: int) -> None:
+        """Go to the end of the chain, and mend it on the way. Read the files with records below ``read_below``."""
+        self._end = start_of(self._consumer)
+        self._last = None
+        while self._end < self._consumer.commit_size:
+            try:
+                if not (self._take_file(must_read=self._end < read_below and not self._break) or self._mend()):
+                    break
+            except TargetError as error:
+                self._pass_break(error)
+        if self._consumer.position != self._end:
+            if self._consumer.position > self._end:
+                self._observer.warn(
+                    f"the consumer was moved to {self._consumer.position}, past records that are not archived; "
+                    f"continuing at offset {self._end}"
+                )
+            self._commit()
+
+    def _extend(self, is_due: Callable[[Consumer], bool]) -> None:
+        stop = self._consumer.commit_size  # on a busy log, a file may always be due
+        # `verify` accepts a file that was written again only when the archive has its new note.
+        while (self._end < stop and is_due(self._consumer)) or self._end <= self._ledger.correction_at:
+            if not self._take_file(must_read=False):
+                self._warn_of_late_start()
+                self._write(self._consumer.commit_size)
+            if self._consumer.position != self._end:
+                self._commit()
+
+    def _release(self) -> None:
+        size = min(self._consumer.expired, self._end)
+        self._inventory = self._look()
+        self._walk(read_below=size)
+        self._extend(lambda _: False)
+        size = min(size, self._break.offset if self._break else self._end)
+        if size > start_of(self._consumer):
+            self._commit(released=size)
+
+    # --- one link of the chain ----------------------------------------------------------------------------------------
+
+    def _take_file(self, *, must_read: bool) -> bool:
+        """Continue the chain with a file that is there. Return False if none has the next record."""
+        parted = list[Note]()
+        for name, stored in self._inventory.candidates(self._end):
+            if stored.current is None:
+                self._put_back(name, stored)
+                continue
+            kind, note, reason = self._inventory.examine(name, stored, must_read=must_read)
+            if kind is Kind.UNREADABLE and (name.first == self._end or self._ledger.of(name)):
+                raise UnreadableFileError(f"{self._target}/{name.path}: {reason}")
+            if kind is Kind.DAMAGED:
+                self._set_aside(name, stored, reason)
+            elif note and kind is Kind.PARTED:
+                parted.append(note)
+            elif note and note.end > self._end:
+                self._append(note, is_new=False)
+                return True
+        for note in sorted(parted, key=lambda note: note.end, reverse=True):
+            self._check_parting(note)
+            if note.end > self._end:
+                self._append(note, is_new=False)
+                return True
+        return False
+
+    def _mend(self) -> bool:
+        """Write the next file again. Return False if there never was one."""
+        if lost := self._ledger.binding_for(self._end, self._end + 1):
+            if lost.name.first < self._end == self._consumer.begin:
+                self._observer.warn(
+                    f"offsets {lost.name.first} to {self._end - 1} are LOST with {self._target}/{lost.name.path}: "
+                    "the log has dropped them; look for a copy of that file"
+                )
+            self._observer.warn(f"{self._target}/{lost.name.path} is missing; writing it again from the log")
+            self._write(lost.end)
+        elif later := self._ledger.binding_for(self._end, self._consumer.commit_size):
+            self._observer.warn(f"offsets {self._end} to {later.name.first - 1} were skipped; archiving them")
+            self._write(later.name.first)
         else:
-            done = self._of_former_log(consumer, former.values(), origin)
-        stop = min([consumer.commit_size, *(each.first for each in names if each.first > position)])
-        if done := done or self._write(origin, position, stop):
-            self._target.protect(done.note.name.path)
-            with suppress(IdConflict):
-                self._client.commit_consumer(consumer.name, done.end, version=consumer.version, note=done.note.encode())
-                return done
-        return None
+            return False
+        return True
 
-    def _names(self, prefix: str) -> list[FileName]:
-        names = (name_of(each.path) for each in self._target.list(prefix) if each.current is not None)
-        return sorted(filter(None, names))
+    def _write(self, stop: int) -> None:
+        offsets = range(
+            self._end, self._inventory.next_file_at(self._end, default=min(stop, self._consumer.commit_size))
+        )
+        note = write_file(self._client, self._target, self._position.folder, offsets, self._observer.progress)
+        if note is None:
+            raise _FileChanged(f"offset {self._end}")
+        self._append(note, is_new=True)
 
-    def check_last_file(self, consumer: Consumer) -> None:
-        """Raise CommandRefused if the consumer has archived to another target."""
-        if (last := note_of(consumer.note)) and not self._names(last.name.path):
+    def _append(self, note: Note, *, is_new: bool) -> None:
+        """Make a file the next link, and record it unless the log has its note."""
+        is_recorded = note in self._ledger.binding and not is_new
+        locked_until = None if is_recorded else self._target.protect(note.name.path)
+        self._end = note.end
+        self._last = note
+        if not is_recorded:
+            self._commit()
+            self._observer.done(Done(note, is_new, locked_until))
+
+    def _commit(self, *, released: int | None = None) -> None:
+        self._position.commit(self._end, self._last, released=released, fault=self._consumer.fault)
+
+    # --- what is wrong ------------------------------------------------------------------------------------------------
+
+    def _set_aside(self, name: FileName, stored: Stored, reason: str) -> None:
+        """Take a damaged file out of the archive. Always raises _FileChanged, so that TARGET is listed again."""
+        if find(self._target, name.path) == stored:  # otherwise another archiver has mended it
+            place = self._target.set_aside(stored)
+            self._observer.warn(f"{self._target}/{name.path}: {reason}; it is kept aside as {place}")
+            self._commit()  # ends a release of its records
+        raise _FileChanged(name.path)
+
+    def _put_back(self, name: FileName, stored: Stored) -> None:
+        """Bring back the true version of a file that is deleted in a bucket. It may also have dropped records."""
+        hashes = {note.sha256 for note in self._ledger.of(name)}
+        for version in reversed(stored.versions):
+            with suppress(UnreadableFileError), self._target.open(name.path, version) as content:
+                if sha256_of(content) in hashes:
+                    self._target.create(name.path, content)
+                    self._observer.warn(f"{self._target}/{name.path} was hidden; its version {version} is put back")
+                    self._commit()
+                    raise _FileChanged(name.path)
+
+    def _pass_break(self, error: TargetError) -> None:
+        """Hold retention at a file that cannot be mended, and go on behind it: new records need the archive, too."""
+        lost = self._ledger.binding_for(self._end, self._end + 1)
+        if lost is None:
+            raise error
+        self._found_break(f"offsets {self._end} to {lost.end - 1} are not safe in the archive: {error}")
+        self._end = lost.end
+        self._last = None
+
+    def _found_break(self, text: str) -> None:
+        """Report the first break to the cluster, and take back the release of the records from there on."""
+        if self._break:
+            return
+        self._break = _Break(self._end, text)
+        fault = text.encode("unicode_escape").decode()[:NOTE_CHARS]
+        if fault != self._consumer.fault or (self._consumer.released or 0) > self._end:
+            self._position.commit(self._end, self._last, fault=fault)
+
+    def _check_parting(self, note: Note) -> None:
+        """Stop at a file with other records than the log has, unless the operator knows of that history."""
+        place = f"{self._target}/{note.name.path}"
+        if note.name.folder == self._position.folder:  # it is forged, or it is the evidence that the log was rewritten
+            text = f"{place}: its records differ from those of the log from offset {note.end} on"
+            raise VerificationError("root", f"{text}; find out who has written it, and move it out of the archive")
+        has_own_files = self._position.folder in self._target.folders()
+        if note.end >= self._end and not has_own_files and self._position.origin not in self._ledger.reset_in:
             raise CommandRefused(
-                f"{self._target} does not have {last.name.path}, which the consumer {consumer.name} has archived last",
-                remedy="check TARGET, and give each one a consumer of its own with --consumer; "
-                "`replicad-archive verify` shows whether the file can be recovered; to write all missing files again: "
-                f"replicad-cli consumers reset {consumer.name} --to start",
+                f"the log was restored or has lost data: from offset {note.end} on, its records are not those of "
+                f"{place}",
+                remedy="for a drill, use another TARGET; otherwise the archive keeps the former records, and to "
+                f"continue with the new ones: replicad-cli consumers reset {self._consumer.name} --to {note.end}",
                 exit_code=ExitCode.CONFIG,
             )
 
-    def _existing(self, consumer: Consumer, name: FileName) -> Done | None:
-        """Return this file if it has the record at the position. After a reset, it can begin earlier."""
-        if name.first < consumer.position and note_of(consumer.note):
-            return None
-        try:
-            done, end = self._compare(name, consumer.name)
-            if done is None:
-                raise VerificationError("root", f"its records differ from those of the log from offset {end} on")
-        except VerificationError as error:
-            remedy = "find out who has written it, and move it out of the archive"
-            raise VerificationError(error.check, f"{self._target}/{name.path}: {error}; {remedy}") from error
-        if done.end < consumer.position:
-            self._warn(
-                f"offsets {done.end} to {consumer.position - 1} are not archived: the consumer was reset past them"
+    def _warn_of_late_start(self) -> None:
+        if self._last is None and self._end and not self._ledger.binding_for(self._end - 1, self._end):
+            self._observer.warn(
+                f"records up to {self._end - 1} are not archived, unless older files have them: they were dropped or "
+                "given up"
             )
-        return done if done.end > consumer.position else None
-
-    def _identical(self, consumer: Consumer, names: Iterable[FileName]) -> Done | None:
-        """Return the file of a former log that begins at the position, and has only our records."""
-        for name in names:
-            with suppress(VerificationError):  # `verify` reports it
-                if name.first == consumer.position and (done := self._compare(name, consumer.name)[0]):
-                    return done
-        return None
-
-    def _of_former_log(self, consumer: Consumer, names: Iterable[FileName], origin: str) -> Done | None:
-        """Return the file at the position from before a restore, so that no record is archived twice."""
-        differences, is_reset = [], (consumer.action, consumer.origin) == (RESET, origin)
-        for name in names:
-            with suppress(VerificationError):
-                done, end = self._compare(name, consumer.name)
-                if done and end > consumer.position:
-                    return done
-                if not done and end >= consumer.position + is_reset and self._has_our_start(name, end):
-                    differences.append((end, name))
-        if differences:
-            end, name = max(differences)
-            raise CommandRefused(
-                f"the log was restored or has lost data: from offset {end} on, its records are not those of "
-                f"{self._target}/{name.path}",
-                remedy="the archive keeps the former records; to continue with the new ones: "
-                f"replicad-cli consumers reset {consumer.name} --to {end}",
-                exit_code=ExitCode.CONFIG,
-            )
-        return None
-
-    def _has_our_start(self, name: FileName, end: int) -> bool:
-        """Return whether the file, which has our records up to ``end``, is of a log that began like ours."""
-        if (begin := self._kept_from(name.first)) > name.first:
-            return end > begin
-        edge = self._client.stored_batches(name.first, with_edge=True)[1]
-        with self._target.open(name.path) as file:
-            return end > 0 and list(parquet.Reader(file, name).footer.edge) == list(edge)
-
-    def _kept_from(self, offset: int) -> int:
-        """Return the first offset from this one on that the log has not dropped."""
-        try:
-            self._client.stored_batches(offset)
-        except OffsetExpired as error:
-            return error.offset or 0
-        return offset
-
-    def _compare(self, name: FileName, consumer: str) -> tuple[Done | None, int]:
-        """Verify a file. Return it if the log has all its kept batches, and the offset up to which it has them."""
-        size = self._client.consumer(consumer).commit_size  # its writer has known of no more records
-        with self._target.open(name.path) as file:
-            reader, logged = parquet.Reader(file, name), self._batches(begin := self._kept_from(name.first), size)
-            for head in (each.head for each in reader.batches() if each.head.end > begin):
-                if (batch := next(logged, None)) is None or replace(batch, body=b"") != head:
-                    return None, head.first_offset
-            reader.check_encoding()
-            return Done(Note(name, sha256_of(file)), reader.footer.end, is_new=False), reader.footer.end
-
-    def _batches(self, start: int, stop: int, known: Sequence[Batch] = ()) -> Iterator[Batch]:
-        """Yield the batches from the one with ``start`` to the last that begins below ``stop``."""
-        while start < stop:
-            for batch in known or self._client.stored_batches(start)[0]:
-                if start < stop:
-                    yield batch
-                    start = batch.end
-            known = ()
-            self._progress(start)
-
-    def _write(self, origin: str, start: int, stop: int) -> Done | None:
-        known, edge = self._client.stored_batches(start, with_edge=True)
-        name = FileName(known[0].first_offset, folder_of(origin), day_of(known[0].time_ms))
-        with scratch_file() as draft:
-            heads, last = hashlib.sha256(), known[0]
-            with closing(parquet.Writer(draft, name.cluster)) as writer:
-                for batch in self._batches(start, stop, known):
-                    if writer.groups >= FILE_GROUPS or day_of(batch.time_ms) != name.day:
-                        break
-                    writer.add(last := batch)
-                    heads.update(_signed(batch))
-                writer.finish(Footer(name.first, last.root, edge, self._client.consistency(last.end)))
-            _check_draft(draft, name, heads.digest())  # first, because a locked file cannot be taken back
-            note = Note(name, sha256_of(draft))
-            if not self._target.create(name.path, draft):
-                return None
-        with self._target.open(name.path) as stored:
-            if sha256_of(stored) != note.sha256:
-                raise TargetError(f"{self._target}/{name.path} is not as it was written; check the storage")
-        return Done(note, last.end, is_new=True)
-
-
-def _signed(batch: Batch) -> bytes:
-    return signed_bytes(batch, cluster="") + batch.signature
-
-
-def _digest(heads: Iterable[Batch]) -> bytes:
-    digest = hashlib.sha256()
-    for head in heads:
-        digest.update(_signed(head))
-    return digest.digest()
-
-
-def _check_draft(draft: BinaryIO, name: FileName, heads: bytes) -> None:
-    try:
-        if _digest(each.head for each in parquet.Reader(draft, name).batches()) != heads:
-            raise VerificationError("root", "its rows are not the signed ones")
-    except VerificationError as error:
-        raise PeerError(error.check, f"{name.path} was not stored, because {error}") from error

@@ -8,15 +8,19 @@ import signal
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from replicad import __version__
+from replicad.archive import report
+from replicad.archive.keys import BatchKeys, policy_keys, stored_keys
 from replicad.archive.target import Directory, Target
+from replicad.archive.verify import Wanted, file_problems
 from replicad.cli import main as cli_main
 from replicad.cli.errors import TERMINATED, Failure
 from replicad.cli.evidence import config_policy
@@ -31,22 +35,24 @@ from replicad.cli.options import (
     period,
     timeout_option,
 )
-from replicad.cli.output import Output, ProgressLine, count_text, escape_text
-from replicad.cli.proofs import cosigners_fields, cosigners_text, read_checkpoint, read_policy, second_text
+from replicad.cli.output import Output, ProgressLine, escape_text
+from replicad.cli.proofs import (
+    chosen_record,
+    read_checkpoint,
+    read_policy,
+    record_options,
+    show_receipt,
+)
 from replicad.config.file import load_config
 from replicad.config.model import Config
+from replicad.config.units import DAY_S, period_text
 from replicad.errors import ExitCode
-from replicad.log.checkpoint import Checkpoint
+from replicad.log.checkpoint import Checkpoint, cluster_of
 from replicad.log.limits import MAX_INT64
 from replicad.log.policy import Policy
 from replicad.security.keyring import keyring_of
-from replicad.wire.json_text import time_text
-
-if TYPE_CHECKING:
-    from replicad.archive.verify import Checked, Report, Wanted
 
 PROGRAM = "replicad-archive"
-SHOWN_PROBLEMS = 20
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -91,6 +97,8 @@ _policy_option = click.option(
 
 
 def _open(url: str, timeout_s: float, lock_s: float | None = None) -> Target:
+    if lock_s is not None and lock_s < DAY_S:
+        raise click.UsageError(f"--lock is {period_text(lock_s)}; give at least 1d. The unit m is minutes, not months.")
     is_bucket = url.startswith("s3://")
     if missing := [each for each in ("pyarrow", *["boto3"] * is_bucket) if find_spec(each) is None]:
         text = f"{PROGRAM} needs {' and '.join(missing)}"
@@ -109,10 +117,11 @@ def _open(url: str, timeout_s: float, lock_s: float | None = None) -> Target:
 @program.command(
     epilog=epilog(
         """\
-JSON fields, one object for each file: path, first, end, sha256, is_new.
-Exit code 3: the archive does not continue at the consumer's position; 5: there
-  is no such consumer; 7: with --once, three attempts have failed; 10: TARGET
-  has a file that is not the log's.""",
+JSON fields, one object for each file: path, first, end, sha256, is_new,
+  locked_until.
+Exit code 3: TARGET is not the consumer's archive, or has another history; 5:
+  there is no such consumer; 7: with --once, three attempts have failed; 10:
+  TARGET has a file that contradicts the log.""",
         """\
 Examples:
   # Once, as an admin
@@ -148,6 +157,9 @@ Examples:
 def run(session: Session, /, *, url: str, timeout_s: float, lock_s: float | None, **options: Any) -> None:
     """Copy the log to TARGET, and keep doing so.
 
+    A missing or damaged file is written again while the log has its records. Retention drops records only after this
+    command has read their files again.
+
     This needs a token with the role reader that owns the consumer. It is safe to kill it, and to run several.
     """
     target = _open(url, timeout_s, lock_s)
@@ -167,10 +179,10 @@ def run(session: Session, /, *, url: str, timeout_s: float, lock_s: float | None
     epilog=epilog(
         """\
 JSON fields, one object for each log: log, cluster, first, size, root, files,
-  files_without_hash, continues, proved, proved_size, proved_time, cosigners.
-  The error has problems, each with check, path and text.
+  files_without_hash, continues, alone_from, needed_by, proved, proved_size,
+  proved_time, cosigners. The error has problems, each with check, path, text.
 Exit code 10: a file is changed, missing or unknown, or is not proved by the
-  given keys.""",
+  given keys; 7: files cannot be read, and nothing else is wrong.""",
         """\
 Examples:
   # Prove the archive with the cluster's public keys
@@ -187,7 +199,7 @@ Examples:
     "config_file",
     type=FilePath(),
     metavar="FILE",
-    help="A node's config: verify its cluster with its keys, and each batch's signature, as restore does.",
+    help="A node's config: verify its cluster with its keys, and each batch's signature.",
 )
 @click.option(
     "--checkpoint",
@@ -195,10 +207,12 @@ Examples:
     type=FilePath(),
     multiple=True,
     metavar="FILE",
-    help="A checkpoint from before the newest file; the archive must have its records. Can be repeated.",
+    help="A checkpoint from before the newest file; the newest history must have its records. Can be repeated.",
 )
 @click.option("--cluster", metavar="NAME", help="Verify only the files of this cluster.")
-@click.option("--from", "from_offset", type=offset, default="0", metavar="N", help="Records below N may be missing.")
+@click.option(
+    "--from", "from_offset", type=offset, default="0", metavar="N", help="Do not verify files that end below N."
+)
 @output_option
 @click.pass_obj
 def verify(
@@ -215,37 +229,34 @@ def verify(
 ) -> None:
     """Verify all files in TARGET, without a cluster."""
     target, output = _open(url, timeout_s), Output(session)
-    from replicad.archive.verify import Wanted
+    from replicad.archive import reading
 
     config = load_config(config_file, signs=False, dials=False) if config_file else None
-    wanted = Wanted(
-        policies=_policies(policy_files, config),
+    wanted = _wanted(
+        _policies(policy_files),
+        config,
         keyring=keyring_of(config) if config else None,
         kept={str(each): read_checkpoint(each) for each in checkpoint_files},
         cluster=config.cluster if config else cluster or "",
         **options,
     )
-    report = _verified(target, wanted, output)
-    faulty = {problem.path.partition("/")[0] for problem in report.problems}
-    for folder, files in report.logs.items():
-        is_faulty = not faulty.isdisjoint((folder, ""))
-        output.show(_log_text(files, wanted, is_faulty=is_faulty), _log_fields(files, is_faulty=is_faulty))
-    if report.problems:
-        lines = _problem_lines(target, report)
-        facts: dict[str, object] = {"problems": [each._asdict() for each in report.problems]}
-        raise Failure("\n  ".join(["Verification failed:", *lines]), exit_code=ExitCode.VERIFY_FAILED, facts=facts)
+    with closing(ProgressLine("verifying", output)) as progress:
+        result = reading.verify(target, wanted, progress.show)
+    report.show(result, target, wanted, output)
 
 
 @program.command(
     epilog=epilog(
         """\
-JSON fields: file, log, begin, size, root, proved.
-Exit code 10: a file that is needed is changed, missing or not proved.""",
+JSON fields: file, log, begin, size, root, proved, and former_keys, each with
+  node, public_key and until.
+Exit code 10: a file that is needed is changed, missing or not proved; 7: it
+  cannot be read; 2: there are several histories, and you must choose one.""",
         """\
 Examples:
   # Then restore each node from the file
-  replicad-archive restore s3://audit/archive --config /etc/replicad.yaml --out log.backup
-  replicad-cli restore log.backup""",
+  replicad-archive restore s3://audit/archive --policy policy --out log.backup
+  replicad-cli restore log.backup --policy policy""",
     )
 )
 @_target_options
@@ -253,13 +264,12 @@ Examples:
     "--config",
     "config_file",
     type=FilePath(),
-    required=True,
     metavar="FILE",
-    help="The config of a node of the cluster.",
+    help="The config of a node to restore. Its keys count like a --policy.",
 )
 @click.option("--out", type=FilePath(), required=True, metavar="FILE", help="The backup file to create.")
 @_policy_option
-@click.option("--log", metavar="FOLDER", help="The folder of the log, if the archive has several of this cluster.")
+@click.option("--log", metavar="FOLDER", help="The history to restore, if the archive has several of this cluster.")
 @click.option(
     "--before", "before_offset", type=offset, default=str(MAX_INT64), metavar="N", help="Only files that begin below N."
 )
@@ -272,7 +282,7 @@ def restore(
     *,
     url: str,
     timeout_s: float,
-    config_file: Path,
+    config_file: Path | None,
     out: Path,
     policy_files: Sequence[Path],
     log: str | None,
@@ -281,103 +291,102 @@ def restore(
 ) -> None:
     """Write a backup file with the log of a cluster in TARGET.
 
-    Use it after all nodes are lost. It needs no node and no private key. Records that retention has dropped stay
-    in the archive only.
+    Use it after all nodes are lost. It needs only a policy, or a config with the cluster's public keys. Records that
+    retention has dropped stay in the archive only.
     """
     target, output = _open(url, timeout_s), Output(session)
-    from replicad.archive.restore import files_to_restore, write_backup
-    from replicad.archive.verify import Wanted
+    from replicad.archive.reading import ArchiveReader
+    from replicad.archive.restore import history_to_restore, write_backup
     from replicad.storage.backup import check_missing
 
     check_missing(out)
-    config = load_config(config_file, signs=False, dials=False)
-    report = _verified(target, Wanted(_policies(policy_files, config), cluster=config.cluster, **options), output)
-    for line in _problem_lines(target, report):
+    config = load_config(config_file, signs=False, dials=False) if config_file else None
+    policies = _policies(policy_files)
+    cluster = _cluster_of(policies, config)
+    wanted = _wanted(policies, config, cluster=cluster, **options)
+    with closing(ProgressLine("verifying", output)) as progress:
+        archive, history = history_to_restore(ArchiveReader(target, wanted, progress.show), log=log, unproved=unproved)
+    for line in report.problem_lines(target, file_problems(archive, replace(wanted, from_offset=history.begin))):
         output.note(line)
-    files = files_to_restore(report, log=log, unproved=unproved)
+    candidates = [key for policy in policies for key in policy_keys(policy)]
+    keys = BatchKeys(cluster, [*candidates, *stored_keys(target, cluster)], config)
     with closing(ProgressLine("writing", output)) as progress:
-        begin = write_backup(target, files, out, keyring=keyring_of(config), progress=progress.show)
-    last = files[-1]
-    (size, root), is_proved = last.end, last.proved == last.end
-    output.show_completed(
-        f"{out}: {count_text(size - begin, 'record')}{f' from offset {begin}' * bool(begin)} "
-        f"up to {time_text(last.points[last.end])}, root {root.hex()}, "
-        f"{'proved' if is_proved else 'not proved'}\nrestore each node from it: replicad-cli restore {out}",
-        {
-            "file": str(out),
-            "log": last.name.folder,
-            "begin": begin,
-            "size": size,
-            "root": root.hex(),
-            "proved": is_proved,
-        },
+        write_backup(target, archive, history, out, keys=keys, progress=progress.show)
+    report.show_restored(out, archive, history, keys, output)
+
+
+@program.command(
+    epilog=epilog(
+        """\
+JSON fields: id, offset, headers, receipt.
+Exit code 5: no file has the record; 2: several records match; 10: it is not
+  proved, or may be in a damaged file; 7: it may be in an unreadable file.""",
+        """\
+Examples:
+  # Prove a record that the nodes have dropped
+  replicad-archive receipt /srv/archive order-7 --policy policy --payload-out order-7.json >order-7.tlog-proof""",
     )
+)
+@_target_options
+@record_options
+@_policy_option
+@output_option
+@click.pass_obj
+def receipt(
+    session: Session,
+    /,
+    *,
+    url: str,
+    timeout_s: float,
+    consumer: str,
+    message_id: str | None,
+    at: int | None,
+    bare: bool,
+    payload_out: Path | None,
+    policy_files: Sequence[Path],
+) -> None:
+    """Print the proof that a record is in the log, from TARGET alone.
+
+    The receipt reveals no other record, and replicad-cli verify-receipt checks it. For an ID, all files are searched;
+    for --offset, only the record's own. Without --policy, the signatures are not checked.
+    """
+    target, output = _open(url, timeout_s), Output(session)
+    from replicad.archive.reading import ArchiveReader
+    from replicad.archive.receipt import receipt_of
+
+    chosen = chosen_record(message_id, at)
+    policies = _policies(policy_files)
+    wanted = _wanted(policies, None, cluster=_cluster_of(policies, None) if policies else "", consumer=consumer)
+    proof, record = receipt_of(ArchiveReader(target, wanted), chosen, lambda text: output.note(escape_text(text)))
+    show_receipt(output, proof.encode(bare=bare), record, payload_out)
 
 
-def _policies(files: Sequence[Path], config: Config | None) -> list[Callable[[Checkpoint], Policy]]:
-    given = [partial(_always, read_policy(each)[1]) for each in files]
-    return [*given, *([partial(config_policy, config)] if config else [])]
+def _policies(files: Sequence[Path]) -> list[Policy]:
+    return [read_policy(file)[1] for file in files]
+
+
+def _origins(policies: Sequence[Policy]) -> list[str]:
+    return sorted({key.name for policy in policies for key in policy.logs})
+
+
+def _cluster_of(policies: Sequence[Policy], config: Config | None) -> str:
+    """Return the one cluster that the keys are for. Raises click.UsageError."""
+    clusters = set(map(cluster_of, _origins(policies)))
+    if config:
+        clusters.add(config.cluster)
+    if not clusters:
+        raise click.UsageError("Give --policy or --config.")
+    if len(clusters) > 1:
+        raise click.UsageError(f"The keys are of the clusters {', '.join(sorted(clusters))}; give those of only one.")
+    return clusters.pop()
+
+
+def _wanted(policies: Sequence[Policy], config: Config | None, **options: Any) -> Wanted:
+    trusted = [partial(_always, policy) for policy in policies]
+    if config:
+        trusted.append(partial(config_policy, config))
+    return Wanted(trusted, origins=_origins(policies), **options)
 
 
 def _always(policy: Policy, _: Checkpoint) -> Policy:
     return policy
-
-
-def _verified(target: Target, wanted: Wanted, output: Output) -> Report:
-    from replicad.archive.verify import verify as verify_target
-
-    with closing(ProgressLine("verifying", output)) as progress:
-        report = verify_target(target, wanted, progress.show)
-    for remark in report.remarks:
-        output.note(remark)
-    return report
-
-
-def _problem_lines(target: Target, report: Report) -> list[str]:
-    lines = [escape_text(f"{target}/{each.path}: {each.text}") for each in report.problems]
-    more = len(lines) - SHOWN_PROBLEMS
-    return lines if more <= 0 else [*lines[:SHOWN_PROBLEMS], f"and {more} more; --output json has all"]
-
-
-def _last_proved(files: Sequence[Checked]) -> Checked | None:
-    return next((each for each in reversed(files) if each.proof), None)
-
-
-def _log_fields(files: Sequence[Checked], *, is_faulty: bool) -> dict[str, object]:
-    first, last, proved = files[0], files[-1], _last_proved(files)
-    return {
-        "log": first.name.folder,
-        "cluster": first.name.cluster,
-        "first": first.name.first,
-        "size": last.end[0],
-        "root": last.end[1].hex(),
-        "files": len(files),
-        "files_without_hash": sum(not each.has_hash for each in files),
-        "continues": first.before.name.folder if first.before else None,
-        "proved": proved is not None and not is_faulty,
-        "proved_size": proved.proved[0] if proved else 0,
-        "proved_time": time_text(proved.points[proved.proved]) if proved else None,
-        "cosigners": cosigners_fields(proved.proof.cosigners) if proved and proved.proof else {},
-    }
-
-
-def _log_text(files: Sequence[Checked], wanted: Wanted, *, is_faulty: bool) -> str:
-    first, (size, root), proved = files[0], files[-1].end, _last_proved(files)
-    span = f"offsets {first.name.first} to {size - 1} in {count_text(len(files), 'file')}"
-    lines = [f"{first.name.folder}: {span}, size {size}, root {root.hex()}"]
-    if first.before:
-        lines.append(f"continues {first.before.name.folder} after a restore")
-    if proved and proved.proof:
-        _, cosigners, nodes = proved.proof
-        when = f" at {second_text(min(cosigners.values()))}" if cosigners else ""
-        lines.append(
-            f"{'apart from the problems below, ' * is_faulty}proved up to offset {proved.proved[0] - 1} of "
-            f"{time_text(proved.points[proved.proved])}, by {cosigners_text(cosigners, nodes)}{when}"
-        )
-    else:
-        lines.append("not proved" + ": without --policy, it may have been rewritten" * (not wanted.policies))
-    if count := sum(not each.has_hash for each in files):
-        lines.append(f"later files will also record the SHA-256 of {count_text(count, 'file')}")
-    if not wanted.kept:
-        lines.append("only the cluster's size or a kept --checkpoint shows that the newest files are there")
-    return "\n  ".join(lines)

@@ -1,4 +1,4 @@
-"""The paths of an archive's files, their footers, and the notes that name them (docs/understand/formats.md)."""
+"""The paths of an archive's files, and their footers (docs/understand/formats.md)."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ class FileName(NamedTuple):
 
     @property
     def path(self) -> str:
-        return f"{self.folder}/day={self.day}/{self.first:020}.parquet"
+        return f"{day_prefix(self.folder, self.day)}{self.first:020}.parquet"
 
     @property
     def cluster(self) -> str:
-        return self.folder.removeprefix("log=").rsplit("-", 2)[0]
+        return cluster_in(self.folder)
 
     @property
     def log_id(self) -> int:
@@ -89,18 +89,11 @@ def parse_footer(text: bytes) -> Footer:
     return footer
 
 
-class Note(NamedTuple):
-    """The note of the archiver's position record: the file that ends there."""
-
-    name: FileName
-    sha256: str
-
-    def encode(self) -> str:
-        return f"{self.name.path} sha256:{self.sha256}"
+def day_prefix(folder: str, day: str) -> str:
+    """Return the beginning of the paths of one day."""
+    return f"{folder}/day={day}/"
 
 
-def note_of(text: str) -> Note | None:
-    """Return the note with this text; None if no archiver wrote it."""
-    path, _, digest = text.partition(" sha256:")
-    name = name_of(path)
-    return Note(name, digest) if name and re.fullmatch("[0-9a-f]{64}", digest) else None
+def cluster_in(folder: str) -> str:
+    """Return the cluster that a folder names."""
+    return folder.removeprefix("log=").rsplit("-", 2)[0]

@@ -193,6 +193,12 @@ class Reader:
         """Check that other engines get the same rows. This is needless if the log has the file's SHA-256."""
         check_structure(self._content, BytesIO(_model()))
 
+    def has_id(self, record_id: str) -> bool:
+        """Return whether a row has this id. That reads only one column, and verifies nothing."""
+        with _refusing_damage():
+            chunks = self._file.iter_batches(CHUNK_RECORDS, columns=["id"], use_threads=False)
+            return any(pc.any(pc.equal(chunk["id"], record_id)).as_py() for chunk in chunks)
+
     def batches(self) -> Iterator[Archived]:
         """Yield all batches. Only the end shows that they are those of the footer's checkpoint."""
         tree, footer = self._tree.copy(), self.footer

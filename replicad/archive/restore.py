@@ -1,118 +1,243 @@
-"""Turn an archive into a backup file, from which ``replicad-cli restore`` restores the nodes."""
+"""Turn one history of an archive into a backup file, from which ``replicad-cli restore`` restores the nodes."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from replicad.archive import parquet
+from replicad.archive.keys import BatchKeys
+from replicad.archive.layout import FileName, folder_of
+from replicad.archive.model import Archive, History, Link
+from replicad.archive.reading import ArchiveReader, Progress
 from replicad.archive.target import Target
-from replicad.archive.verify import Checked, Report
-from replicad.errors import CommandRefused, ExitCode, PeerError, VerificationError
+from replicad.errors import CommandRefused, ExitCode, PeerError, TargetError, UnreadableFileError, VerificationError
 from replicad.log.base import Base, Retain, check_base
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records, encode_records
 from replicad.log.check import check_batch
-from replicad.log.keyring import Keyring
+from replicad.log.keyring import NoKeyring
 from replicad.log.state import Membership
-from replicad.log.tree import leaf_hashes, tree_from_edge
+from replicad.log.tree import Tree, leaf_hashes, tree_from_edge
 from replicad.storage.backup import STEP_BYTES, new_backup
+from replicad.storage.store import Store
+from replicad.wire.json_text import time_text
+
+# --- read no more than is needed --------------------------------------------------------------------------------------
 
 
-def files_to_restore(report: Report, *, log: str | None, unproved: bool) -> list[Checked]:
-    """Return the files of a log from its begin on, also those from before its restores.
+def history_to_restore(reader: ArchiveReader, *, log: str | None, unproved: bool) -> tuple[Archive, History]:
+    """Return the files that were read, and the history to restore, which is whole from its begin on.
 
-    ``log`` is its folder; by default the only one that no other continues. Raises CommandRefused, VerificationError.
+    Args:
+        reader: of the archive; it must name one cluster.
+        log: the folder in which the history ends. Without it, no other history may have records of its own.
+        unproved: also take records that no policy proves.
+
+    Raises:
+        CommandRefused: the user must choose.
+        VerificationError, TargetError: a file that is needed is changed, missing or not proved; or cannot be read.
     """
-    logs = report.logs
-    continued = {files[0].before.name.folder for files in logs.values() if files[0].before}
-    folders = (
-        [each for each in logs if each == f"log={log.removeprefix('log=')}"] if log else [*logs.keys() - continued]
-    )
-    if len(folders) != 1:
-        found = ", ".join(f"{folder} ({files[-1].end[0]} records)" for folder, files in logs.items())
-        text = f"the archive has these logs of the cluster: {found or 'none'}"
-        remedy = "choose one with --log" if logs else "check TARGET, and `cluster` in the config"
-        raise CommandRefused(text, remedy=remedy, exit_code=ExitCode.USAGE)
-    files = [last := logs[folders[0]][-1]]
-    for name in sorted(report.damaged):
-        if name.first >= last.end[0] and (name.folder == last.name.folder or not (log or name.folder in logs)):
-            text = f"{name.path} is damaged; to restore only the records before it, give --before {name.first}"
-            raise VerificationError("format", text)
-    while files[-1].before:
-        files.append(files[-1].before)
-    begin = retain.begin if (retain := _last_retain(files[::-1])) else 0
-    files = [each for each in files if each.end[0] > begin]
-    while len(files) > 1 and files[-2].name.first <= begin:
-        files.pop()
-    if (first := files[-1].name.first) > begin:
-        text = f"the records before {files[-1].name.path} are missing or damaged"
-        why = f"its last retain record keeps those from offset {begin} on" if begin else "no retain record drops them"
-        raise VerificationError(
-            "gap", f"{text}, and {why}; `replicad-archive verify` shows what is below offset {first}"
+    folder = f"log={log.removeprefix('log=').rstrip('/')}" if log else None
+
+    def chosen(archive: Archive) -> tuple[Archive, History]:
+        history = _history_of(archive, folder or _only_folder(archive, reader.listing.names), unproved=unproved)
+        later_folders = set() if folder else {*archive.proofs.folders, *map(folder_of, reader.wanted.origins)}
+        _check_end(archive, history, later_folders, unproved=unproved)
+        _check_whole(archive, history)
+        return archive, history
+
+    try:
+        return chosen(_read_to_begin(reader))
+    except (CommandRefused, VerificationError):  # older files may join two chains, or be hidden by a foreign name
+        return chosen(reader.read_from(reader.wanted.cluster, 0))
+
+
+def _read_to_begin(reader: ArchiveReader) -> Archive:
+    """Read ever more of the newest files until one has a retain record, and then those from its begin on."""
+    cluster = reader.wanted.cluster
+    firsts = [name.first for name in reader.names_from(cluster, 0)]
+    count = 1
+    while count < len(firsts):
+        histories = reader.read_from(cluster, firsts[count - 1]).histories
+        if histories and histories[0].retain:
+            return reader.read_from(cluster, histories[0].begin)
+        count += 1 + count // 8
+    return reader.read_from(cluster, 0)
+
+
+# --- choose -----------------------------------------------------------------------------------------------------------
+
+
+def _only_folder(archive: Archive, names: Sequence[FileName]) -> str:
+    """Return the folder of the history that leaves no records out. Raises CommandRefused if there is none."""
+    if not archive.histories:
+        raise _no_choice(archive)
+    best, *others = archive.histories
+    # A history that ends before this log began and before its begin is a predecessor whose records were dropped.
+    dropped = min(best.begin, *(name.first for name in names if name.folder == best.folder))
+    if any(other.folder != best.folder and other.size > dropped for other in others):
+        raise _no_choice(archive)
+    return best.folder
+
+
+def _no_choice(archive: Archive) -> Exception:
+    if not archive.histories:
+        if archive.unusable:
+            return _unusable(archive, archive.unusable[-1].name, "no file of the cluster can be used")
+        text = "the archive has no log of the cluster"
+        return CommandRefused(text, remedy="check TARGET, and the policy or config", exit_code=ExitCode.USAGE)
+    lines = ["the archive has these histories of the cluster:"]
+    for history in archive.histories:
+        shared = max((history.shared_size(other) for other in archive.histories if other is not history), default=0)
+        proof = "proved" if archive.proofs.is_proved(history.last) else "not proved by the given keys"
+        lines.append(
+            f"{history.folder}: {history.size} records, the last of {time_text(history.time_ms)}; "
+            f"{history.size - shared} are in no other; {proof}"
         )
-    if last.proved != last.end and not unproved:
-        first = min(each.name.first for each in files if not each.proof or each is last)
+    return CommandRefused("\n  ".join(lines), remedy="choose one with --log FOLDER", exit_code=ExitCode.USAGE)
+
+
+def _history_of(archive: Archive, folder: str, *, unproved: bool) -> History:
+    """Return the history up to the last proved file of a folder; with ``unproved`` or without one, to its last."""
+    if folder not in archive.by_folder:
+        raise _no_choice(archive)
+    files = archive.by_folder[folder]
+    proved = list(filter(archive.proofs.is_proved, files))
+    history = archive.history_to(max(files if unproved else proved or files, key=lambda file: file.end.size))
+    for file in proved:
+        if file.end not in history.points and file.end.size > history.begin:
+            text = f"{file.name.path} is proved, and contradicts {history.last.name.path}"
+            raise VerificationError("root", f"{text}; restore from a copy of the archive with only one of them")
+    return history
+
+
+def _check_end(archive: Archive, history: History, later_folders: set[str], *, unproved: bool) -> None:
+    """Raise an error if the history is not proved, or if files that may continue it would be left out."""
+    own = archive.by_folder[history.folder]
+    doubtful = [file for file in own if file.name.first >= history.size]
+    if not archive.proofs.is_proved(history.last):
+        doubtful = own
+    if doubtful and not unproved:
+        first = doubtful[0].name.first
         raise VerificationError(
             "unproved",
-            f"the records from offset {first} on are not proved: {last.refusal}; give the --policy of that time, "
-            f"--before {first} to leave them out, or --unproved",
+            f"the records from offset {first} on are not proved: {doubtful[-1].refusal}; give the --policy of that "
+            f"time, --before {first} to leave them out, or --unproved",
         )
-    return files[::-1]
+    for name in (entry.name for entry in archive.unusable):
+        if name.folder == history.folder and name.first >= history.size:
+            raise _unusable(archive, name, f"to restore only the records before it, give --before {name.first}")
+        # The unreadable end of another log can hide any number of records.
+        is_last = all(file.name < name for file in archive.by_folder.get(name.folder, ()))
+        is_other_log = name.folder != history.folder and name.folder in later_folders
+        if is_other_log and is_last and name.first >= max(history.begin, history.unbroken_from):
+            raise _unusable(archive, name, f"to restore without it, give --log {history.folder}")
 
 
-def _with_stops(files: Sequence[Checked]) -> Iterator[tuple[Checked, int]]:
-    """Yield each file with the offset at which the next one continues it."""
-    return zip(files, [*(each.name.first for each in files[1:]), files[-1].end[0]], strict=True)
+def _check_whole(archive: Archive, history: History) -> None:
+    """Raise an error if records from the begin on are missing."""
+    first = history.unbroken_from
+    if first <= history.begin:
+        return
+    why = "no retain record drops them"
+    if history.begin:
+        why = f"the last retain record keeps those from offset {history.begin} on"
+    intact_end = max((link.stop for link in history.links if link.stop <= first), default=0)
+    if names := [entry.name for entry in archive.unusable if intact_end <= entry.name.first < first]:
+        raise _unusable(archive, names[-1], f"the records below offset {first} are needed: {why}")
+    raise VerificationError(
+        "gap", f"records below offset {first} are missing, and {why}; run `replicad-archive verify`"
+    )
 
 
-def _last_retain(files: Sequence[Checked]) -> Retain | None:
-    retains = (retain for file, stop in _with_stops(files) for offset, retain in file.retains if offset < stop)
-    return max(retains, default=None)
+def _unusable(archive: Archive, name: FileName, consequence: str) -> Exception:
+    error = archive.entries[name].error
+    text = f"{name.path}: {error}; {consequence}"
+    return TargetError(text) if isinstance(error, UnreadableFileError) else VerificationError(error.check, text)
+
+
+# --- write ------------------------------------------------------------------------------------------------------------
 
 
 def write_backup(
-    target: Target, files: Sequence[Checked], out: Path, *, keyring: Keyring, progress: Callable[[float], None]
-) -> int:
-    """Write the kept records to the new file ``out``; return their begin. Raises VerificationError, StorageError."""
-    with target.open(files[0].name.path, files[0].version) as content:
-        tree = tree_from_edge(files[0].name.first, parquet.Reader(content, files[0].name).footer.edge)
-    last, retain, epoch, signer = files[-1], _last_retain(files), 0, ""
-    cluster, size = last.name.cluster, last.end[0]
-    with new_backup(out, cluster=cluster, node="archive", note=last.consistency.text) as store:
-        appends, size_bytes = list[Append](), 0
-        for file, stop in _with_stops(files):
+    target: Target, archive: Archive, history: History, out: Path, *, keys: BatchKeys, progress: Progress
+) -> None:
+    """Write the records from the history's begin on to a new file. Raises VerificationError, StorageError."""
+    links = [link for link in history.links if link.stop > history.begin]
+    first = links[0].file
+    last = history.last
+    with target.open(first.name.path, first.version) as content:
+        tree = tree_from_edge(first.name.first, parquet.Reader(content, first.name).footer.edge)
+    with new_backup(out, cluster=last.name.cluster, node="archive", note=last.consistency.text) as store:
+        copy = _Copy(store, tree, history.retain, last.name.cluster)
+        for link in links:
+            proved_size = archive.proofs.size(link.file)
             try:
-                for batch in _batches(target, file, stop):
-                    if retain and batch.first_offset < retain.begin:
-                        tree.append(leaf_hashes(decode_records(batch.body).leaves))
-                        continue
-                    if retain and not store.begin:
-                        if batch.first_offset != retain.begin:
-                            raise PeerError("gap", f"no batch begins at the retained offset {retain.begin}")
-                        base = Base(retain, tree.edge())
-                        append, tree = check_base(base, batch, cluster=cluster, keyring=keyring)
-                        store.install(base, append)
+                for batch in _batches(target, link):
+                    if batch.first_offset < history.begin:
+                        copy.skip(batch)
                     else:
-                        append, tree = check_batch(batch, tree=tree, last_epoch=epoch, cluster=cluster, keyring=keyring)
-                        appends.append(append)
-                    epoch, signer, size_bytes = batch.epoch, batch.signer, size_bytes + len(batch.body)
-                    if size_bytes >= STEP_BYTES or tree.size == size:
-                        store.append(appends, commit_size=tree.size)
-                        appends, size_bytes = [], 0
-                        progress(tree.size / size)
+                        copy.add(keys.signed(batch, is_proved=batch.end <= proved_size))
             except (PeerError, VerificationError) as exc:
                 check = exc.reason if isinstance(exc, PeerError) else exc.check
-                raise VerificationError(check, f"{file.name.path}: {exc}") from exc
-        if (tree.size, tree.root()) != last.end:
+                raise VerificationError(check, f"{link.file.name.path}: {exc}") from exc
+            progress((link.stop - history.begin) / (history.size - history.begin))
+        if (copy.tree.size, copy.tree.root()) != last.end:
             raise VerificationError("root", "the archive has changed while it was read")
-        store.set_promise(epoch, signer, Membership(last.name.log_id))
-    return store.begin
+        copy.finish(last.name.log_id)
 
 
-def _batches(target: Target, file: Checked, stop: int) -> Iterator[Batch]:
-    with target.open(file.name.path, file.version) as content:
-        for head, records, _ in parquet.Reader(content, file.name).batches():
-            if head.end <= stop:
+class _Copy:
+    """Checks consecutive batches as a worker does, except for their signatures, and stores them. Raises PeerError."""
+
+    def __init__(self, store: Store, tree: Tree, retain: Retain | None, cluster: str) -> None:
+        self.tree = tree
+        self._store = store
+        self._retain = retain
+        self._cluster = cluster
+        self._epoch = 0  # this and the next: of the last batch
+        self._signer = ""
+        self._unwritten = list[Append]()
+        self._unwritten_bytes = 0
+
+    def skip(self, batch: Batch) -> None:
+        """Pass a batch below the begin."""
+        self.tree.append(leaf_hashes(decode_records(batch.body).leaves))
+
+    def add(self, batch: Batch) -> None:
+        if self._retain and not self._store.begin:
+            if batch.first_offset != self._retain.begin:
+                raise PeerError("gap", f"no batch begins at the retained offset {self._retain.begin}")
+            base = Base(self._retain, self.tree.edge())
+            append, self.tree = check_base(base, batch, cluster=self._cluster, keyring=NoKeyring())
+            self._store.install(base, append)
+        else:
+            append, self.tree = check_batch(
+                batch, tree=self.tree, last_epoch=self._epoch, cluster=self._cluster, keyring=NoKeyring()
+            )
+            self._unwritten.append(append)
+            self._unwritten_bytes += len(batch.body)
+        self._epoch = batch.epoch
+        self._signer = batch.signer
+        if self._unwritten_bytes >= STEP_BYTES:
+            self._write()
+
+    def finish(self, log_id: int) -> None:
+        if self._unwritten:
+            self._write()
+        self._store.set_commit_size(self.tree.size)
+        self._store.set_promise(self._epoch, self._signer, Membership(log_id))
+
+    def _write(self) -> None:
+        self._store.append(self._unwritten, commit_size=self.tree.size)
+        self._unwritten = []
+        self._unwritten_bytes = 0
+
+
+def _batches(target: Target, link: Link) -> Iterator[Batch]:
+    with target.open(link.file.name.path, link.file.version) as content:
+        for head, records, _ in parquet.Reader(content, link.file.name).batches():
+            if head.end <= link.stop:
                 yield replace(head, body=encode_records(records))

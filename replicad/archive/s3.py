@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import shutil
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from io import BytesIO
@@ -19,11 +19,13 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from urllib3.exceptions import HTTPError
 
-from replicad.archive.target import Stored, scratch_file
-from replicad.errors import OperatorError, TargetError
+from replicad.archive.target import Stored, aside_path, scratch_file
+from replicad.errors import ColdFileError, OperatorError, TargetError, UnreadableFileError
 
 PROBE = "_replicad-probe"  # engines ignore names that begin with _
 
+#: Errors that concern one version. Its writer can cause them, for example by encrypting it with a key of their own.
+_VERSION_ERRORS = ("AccessDenied", "InvalidArgument", "InvalidRequest", "NoSuchKey", "NoSuchVersion")
 _REMEDY = "check the bucket, its permissions and its quota, AWS_ENDPOINT_URL, and the credentials"
 
 
@@ -53,19 +55,29 @@ class Bucket:
             if not found or found["ObjectLockConfiguration"].get("ObjectLockEnabled") != "Enabled":
                 raise OperatorError(f"the bucket {self._bucket} has no Object Lock; enable it, or omit --lock")
 
+    def folders(self) -> Sequence[str]:
+        with self._translated(""):
+            paginator = self._s3.get_paginator("list_object_versions")
+            pages = paginator.paginate(Bucket=self._bucket, Prefix=f"{self._prefix}log=", Delimiter="/")
+            prefixes = {entry["Prefix"] for page in pages for entry in page.get("CommonPrefixes", ())}
+        return sorted(prefix.removeprefix(self._prefix).rstrip("/") for prefix in prefixes)
+
     def list(self, prefix: str) -> list[Stored]:
         versions, deletions = defaultdict[str, list[str]](list), defaultdict[str, int](int)
         current: dict[str, str] = {}
+        stamps: dict[str, str] = {}
         with self._translated(prefix):
             pages = self._s3.get_paginator("list_object_versions")
             for page in pages.paginate(Bucket=self._bucket, Prefix=self._prefix + prefix):
                 for each in page.get("Versions", ()):  # the newest first
                     versions[each["Key"]].insert(0, each["VersionId"])
-                    current |= {each["Key"]: each["VersionId"]} if each["IsLatest"] else {}
+                    if each["IsLatest"]:
+                        current[each["Key"]] = each["VersionId"]
+                        stamps[each["Key"]] = f"{each['Size']}-" + each["ETag"].strip('"')
                 for each in page.get("DeleteMarkers", ()):
                     deletions[each["Key"]] += 1
         return [
-            Stored(key.removeprefix(self._prefix), tuple(ids), current.get(key), deletions[key])
+            Stored(key.removeprefix(self._prefix), tuple(ids), current.get(key), deletions[key], stamps.get(key, ""))
             for key, ids in versions.items()
             if not key.endswith("/")  # a folder that a console has created
         ]
@@ -73,23 +85,48 @@ class Bucket:
     @contextmanager
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
         with scratch_file() as file:
-            found = self._call("get_object", path, VersionId=version) if version else self._call("get_object", path)
-            with self._translated(path), closing(found["Body"]) as body:
+            with self._translated(path), closing(self._body(path, version)) as body:
                 shutil.copyfileobj(body, file)
             file.seek(0)
             yield file
+
+    def _body(self, path: str, version: str) -> Any:
+        options = {"VersionId": version} if version else {}
+        try:
+            return self._s3.get_object(Bucket=self._bucket, Key=self._prefix + path, **options)["Body"]
+        except ClientError as error:
+            code = error.response.get("Error", {}).get("Code", "")
+            if code == "InvalidObjectState":
+                raise ColdFileError("it is in cold storage; retrieve it from there") from error
+            if code in _VERSION_ERRORS or code.startswith("KMS."):
+                raise UnreadableFileError(f"it cannot be read: {' '.join(str(error).split())}") from error
+            raise
 
     def create(self, path: str, content: BinaryIO) -> bool:
         lock = {} if self._lock_s is None else {f"ObjectLock{key}": value for key, value in self._retention().items()}
         return self._put(path, content, **lock)
 
-    def protect(self, path: str) -> None:
-        if self._lock_s is not None:
-            found = self._call("get_object_retention", path, unless=("NoSuchObjectLockConfiguration",))
-            if not found or found["Retention"].get("Mode") != "COMPLIANCE":
-                self._call("put_object_retention", path, Retention=self._retention())
+    def protect(self, path: str) -> datetime | None:
+        if self._lock_s is None:
+            return None
+        response = self._call("get_object_retention", path, unless=("NoSuchObjectLockConfiguration",))
+        retention = response["Retention"] if response else {}
+        if retention.get("Mode") != "COMPLIANCE":
+            retention = self._retention()
+            self._call("put_object_retention", path, Retention=retention)
+        locked_until: datetime = retention["RetainUntilDate"]
+        return locked_until
 
-    def _retention(self) -> dict[str, object]:
+    def set_aside(self, stored: Stored) -> str:
+        place = f"its version {stored.current}"
+        if stored.current == "null":  # without versioning, a deletion destroys the content
+            aside = aside_path(stored.path)
+            self._call("copy_object", aside, CopySource={"Bucket": self._bucket, "Key": self._prefix + stored.path})
+            place = f"{self}/{aside}"
+        self._call("delete_object", stored.path)
+        return place
+
+    def _retention(self) -> dict[str, Any]:
         return {"Mode": "COMPLIANCE", "RetainUntilDate": datetime.now(UTC) + timedelta(seconds=self._lock_s or 0)}
 
     def _put(self, path: str, content: BinaryIO, **options: object) -> bool:

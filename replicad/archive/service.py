@@ -1,24 +1,27 @@
-"""``replicad-archive run``: decide when to write a file, and try again after a failure."""
+"""``replicad-archive run``: decide when to begin a round of the archiver, and try again after a failure."""
 
 from __future__ import annotations
 
 import math
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from random import Random
 
-from replicad.archive.archiver import FILE_RECORDS, Archiver, Done
+from replicad.archive.archiver import Archiver, Done, is_release_due
 from replicad.archive.target import Target
-from replicad.cli.output import Output, ProgressLine
+from replicad.archive.writing import FILE_RECORDS
+from replicad.cli.output import Output, ProgressLine, escape_text
 from replicad.client import Client, Consumer
 from replicad.client.retry import may_retry
 from replicad.config.units import period_text
-from replicad.errors import IdConflict, PeerError, ServiceError, TargetError
+from replicad.errors import OffsetExpired, PeerError, ServiceError, TargetError
 from replicad.net.backoff import backoff_s
 from replicad.process.systemd import Notifier
 
 POLL_S = 10.0  # between two looks at the consumer
-RETRY_S, RETRY_MAX_S = 1.0, 60.0  # after a failure, doubling
+ROUND_S = 3600.0  # at most between two rounds, so that a lost file is noticed on an idle log
+RETRY_S = 1.0  # after a failure, doubling
+RETRY_MAX_S = 60.0
 ONCE_ATTEMPTS = 3
 
 
@@ -28,76 +31,121 @@ class Service:
     def __init__(
         self, client: Client, target: Target, output: Output, *, consumer: str, once: bool, every_s: float
     ) -> None:
-        self._client, self._target, self._output, self._notifier = client, target, output, Notifier()
-        self._name, self._once, self._every_s = consumer, once, every_s
-        self._progress = ProgressLine("archiving", output)
-        self._archiver = Archiver(client, target, self._show_progress, output.note)
-        self._offsets: range | None = None  # that waited at the start; None until the checks have passed
-        self._waiting = (-1, math.inf)  # a position, and since when records wait there; the master's clock may jump
+        self._client = client
+        self._name = consumer
+        self._once = once
+        self._schedule = _Schedule(every_s=0 if once else every_s)
+        self._printer = _Printer(target, output)
+        self._archiver = Archiver(client, target, consumer, self._printer)
+        self._notifier = Notifier()
+        self._is_prepared = False
 
     def run(self) -> None:
         """Raise an error that needs an operator; with ``once``, any error at the third attempt."""
         failures = 0
         while True:
             try:
-                with closing(self._progress):
-                    if not self._step():
-                        return
+                with closing(self._printer):
+                    self._step()
+                if self._once:
+                    return
                 failures = 0
+                time.sleep(min(POLL_S, self._schedule.every_s / 4))
             except (TargetError, PeerError, ServiceError) as error:
                 is_final = isinstance(error, ServiceError) and not may_retry(error, math.inf)
                 if is_final or (self._once and failures + 1 == ONCE_ATTEMPTS):
                     raise
                 delay_s = backoff_s(failures, low_s=RETRY_S, high_s=RETRY_MAX_S, rng=Random())  # noqa: S311 - jitter
-                self._output.note(text := f"{error}; nothing is skipped; trying again in {delay_s:.1f} s")
+                text = f"{error}; nothing is skipped; trying again in {delay_s:.1f} s"
+                self._printer.warn(text)
                 self._notifier.status(text)
                 time.sleep(delay_s)
                 failures += 1
 
-    def _step(self) -> bool:
-        """Archive a file if one is due, or wait. Return False at the end."""
+    def _step(self) -> None:
         consumer = self._client.consumer(self._name)
-        if self._offsets is None:
-            self._check(consumer)
-            self._offsets = range(consumer.position, consumer.commit_size)
-        self._notifier.status(f"position {consumer.position}, lag {consumer.lag}")
-        if self._once and consumer.commit_size - consumer.lag >= self._offsets.stop:
-            return False
-        if not self._is_due(consumer):
-            time.sleep(min(POLL_S, self._every_s / 4))
-        elif done := self._archiver.archive_next(consumer):
-            self._report(done)
-        return True
+        try:
+            if not self._is_prepared:
+                self._prepare(consumer)
+            if self._schedule.is_round_due(consumer):
+                self._printer.offsets = range(consumer.position, consumer.commit_size)
+                consumer = self._archiver.run_round(self._schedule.is_file_due)
+                self._schedule.round_ended(consumer)
+        except OffsetExpired:
+            if self._client.consumer(self._name).begin == consumer.begin:
+                raise
+            self._step()  # the nodes have dropped records during the round, so the next one has a later begin
+        else:
+            self._notifier.status(f"position {consumer.position}, lag {consumer.lag}")
 
-    def _check(self, consumer: Consumer) -> None:
-        # This moves nothing, and fails unless the principal may commit. A conflict is another archiver's commit.
-        with suppress(IdConflict):
-            self._client.commit_consumer(consumer.name, consumer.position, version=consumer.version)
-        self._target.prepare()
-        self._archiver.check_last_file(consumer)
+    def _prepare(self, consumer: Consumer) -> None:
+        self._archiver.prepare()
+        self._is_prepared = True
         self._notifier.ready()
-        if not self._once and self._every_s >= (warn_s := consumer.warn_after_ms / 1000):
-            self._output.note(
+        every_s = self._schedule.every_s
+        warn_s = consumer.warn_after_ms / 1000
+        if every_s >= warn_s:
+            self._printer.warn(
                 f"the cluster's status will warn after {period_text(warn_s)}, before each file is due; to change "
-                f"that: replicad-cli consumers reset {consumer.name} --warn-after {period_text(3 * self._every_s)}"
+                f"that: replicad-cli consumers reset {consumer.name} --warn-after {period_text(3 * every_s)}"
             )
 
-    def _is_due(self, consumer: Consumer) -> bool:
+
+class _Schedule:
+    """When a round and a file are due. Times are of the monotonic clock, because the master's clock may jump."""
+
+    def __init__(self, *, every_s: float) -> None:
+        self.every_s = every_s
+        self._version = ""  # of the consumer after the last round
+        self._round_at = 0.0
+        self._waiting_position = -1
+        self._waiting_since = 0.0
+
+    def is_round_due(self, consumer: Consumer) -> bool:
+        was_changed = consumer.version != self._version  # by an admin, or by another archiver
+        is_old = time.monotonic() - self._round_at >= ROUND_S
+        return was_changed or is_old or self.is_file_due(consumer) or is_release_due(consumer)
+
+    def round_ended(self, consumer: Consumer) -> None:
+        self._version = consumer.version
+        self._round_at = time.monotonic()
+
+    def is_file_due(self, consumer: Consumer) -> bool:
         if not consumer.lag:
             return False
-        if self._waiting[0] != consumer.position:
-            self._waiting = consumer.position, time.monotonic()
-        waited_s = max(consumer.lag_ms / 1000, time.monotonic() - self._waiting[1])
-        return self._once or waited_s >= self._every_s or consumer.lag >= FILE_RECORDS
+        if self._waiting_position != consumer.position:
+            self._waiting_position = consumer.position
+            self._waiting_since = time.monotonic()
+        waited_s = max(consumer.lag_ms / 1000, time.monotonic() - self._waiting_since)
+        return waited_s >= self.every_s or consumer.lag >= FILE_RECORDS
 
-    def _show_progress(self, offset: int) -> None:
-        if self._offsets and offset in self._offsets:
-            self._progress.show((offset - self._offsets.start) / len(self._offsets))
 
-    def _report(self, done: Done) -> None:
-        (name, sha256), end = done.note, done.end
-        self._progress.close()
-        self._output.show_completed(
-            f"{'wrote' if done.is_new else 'verified'} {self._target}/{name.path}: offsets {name.first} to {end - 1}",
-            {"path": name.path, "first": name.first, "end": end, "sha256": sha256, "is_new": done.is_new},
-        )
+class _Printer:
+    """The archiver's observer."""
+
+    def __init__(self, target: Target, output: Output) -> None:
+        self.offsets = range(0)  # that wait in this round
+        self._target = target
+        self._output = output
+        self._line = ProgressLine("archiving", output)
+
+    def progress(self, offset: int) -> None:
+        if offset in self.offsets:
+            self._line.show((offset - self.offsets.start) / len(self.offsets))
+
+    def done(self, file: Done) -> None:
+        name, sha256, end, _ = file.note
+        locked_until = file.locked_until.date().isoformat() if file.locked_until else None
+        text = f"{'wrote' if file.is_new else 'verified'} {self._target}/{name.path}: offsets {name.first} to {end - 1}"
+        if locked_until:
+            text += f", locked until {locked_until}"
+        fields = {"path": name.path, "first": name.first, "end": end, "sha256": sha256}
+        self.close()
+        self._output.show_completed(text, {**fields, "is_new": file.is_new, "locked_until": locked_until})
+
+    def warn(self, text: str) -> None:
+        self.close()
+        self._output.note(escape_text(text))
+
+    def close(self) -> None:
+        self._line.close()

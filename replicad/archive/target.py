@@ -1,23 +1,29 @@
-"""Where an archive is kept: the interface, and a directory. A file is created once, and never replaced."""
+"""Where an archive is kept: the interface, and a directory. A file is never replaced or destroyed."""
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import hashlib
 import os
 import secrets
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
+from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, Protocol
 
-from replicad.errors import TargetError
+from replicad.errors import TargetError, UnreadableFileError
 from replicad.files import is_dir, sync_directory
 
 DRAFT = ".draft"  # ends the hidden name of a file that is being written
+ASIDE = "_damaged"  # has the files that were taken out of the archive; engines ignore names that begin with _
 MAX_DEPTH = 4  # of a listing, which follows links as the engines do
+
+#: Errors that concern one file, not the whole directory.
+_FILE_ERRORS = (errno.EACCES, errno.EIO, errno.EISDIR, errno.ELOOP, errno.ENOENT, errno.ENXIO)
 
 
 class Stored(NamedTuple):
@@ -27,6 +33,7 @@ class Stored(NamedTuple):
     versions: tuple[str, ...] = ("",)  # the oldest first
     current: str | None = ""  # the version that readers get; None if the file is deleted
     deletions: int = 0
+    stamp: str = ""  # changes when the current version is written to: its size, and its ETag or time of modification
 
 
 class Target(Protocol):
@@ -35,17 +42,33 @@ class Target(Protocol):
     def prepare(self) -> None:
         """Check that files can be created safely, and delete what an interrupted run has left."""
 
+    def folders(self) -> Sequence[str]:
+        """Return the names of the folders of all logs, without listing their files."""
+
     def list(self, prefix: str) -> list[Stored]:
         """Return all files whose paths begin with ``prefix``."""
 
     def open(self, path: str, version: str = "") -> AbstractContextManager[BinaryIO]:
-        """Open a file for reading; by default its current version."""
+        """Open a file for reading; by default its current version. Raises UnreadableFileError."""
 
     def create(self, path: str, content: BinaryIO) -> bool:
         """Store a file atomically. Return False if it exists."""
 
-    def protect(self, path: str) -> None:
-        """Make a file durable, and lock it if that is configured, whoever has created it."""
+    def protect(self, path: str) -> datetime | None:
+        """Make a file durable, whoever has created it. If locks are configured, lock it, and return until when."""
+
+    def set_aside(self, stored: Stored) -> str:
+        """Take a file out of the archive, and return where its content is kept."""
+
+
+def find(target: Target, path: str) -> Stored | None:
+    """Return the file with this path, if readers get one."""
+    return next((stored for stored in target.list(path) if stored.path == path and stored.current is not None), None)
+
+
+def aside_path(path: str) -> str:
+    """Return a new path for a file that is set aside. No pattern for Parquet files matches it."""
+    return f"{ASIDE}/{path}.{secrets.token_hex(4)}"
 
 
 def sha256_of(file: BinaryIO) -> str:
@@ -89,21 +112,33 @@ class Directory:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # fails while its writer runs
                 draft.unlink()
 
+    def folders(self) -> Sequence[str]:
+        with _translated(self):
+            return sorted(path.name for path in self._root.iterdir() if path.name.startswith("log="))
+
     def list(self, prefix: str) -> list[Stored]:
         with _translated(self):
             directory, _, begun = prefix.rpartition("/")
             found = (self._root / directory).iterdir() if not directory or is_dir(self._root / directory) else ()
             tops = [each for each in found if each.name.startswith(begun) and each.name != "lost+found"]
-            return [Stored(str(file.relative_to(self._root))) for top in tops for file in _files(top)]
+            # A directory of a log that cannot be listed could hide the newest files. Any other one is only foreign.
+            files = [file for top in tops for file in _files(top, must_list=(directory or top.name).startswith("log="))]
+            return [Stored(str(file.relative_to(self._root)), stamp=_stamp_of(file)) for file in files]
 
     @contextmanager
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
-        with _translated(self._root / path), open(self._root / path, "rb", opener=_without_waiting) as file:
-            yield file
+        with _translated(self._root / path):
+            try:
+                with open(self._root / path, "rb", opener=_without_waiting) as file:
+                    yield file
+            except OSError as exc:
+                if exc.errno in _FILE_ERRORS:
+                    raise UnreadableFileError(f"it cannot be read: {exc.strerror}") from exc
+                raise
 
     def create(self, path: str, content: BinaryIO) -> bool:
         final = self._root / path
-        draft = final.parent.with_name(f".{secrets.token_hex(8)}{DRAFT}")
+        draft = self._root / Path(path).parts[0] / f".{secrets.token_hex(8)}{DRAFT}"
         with _translated(final):
             _make_directory(final.parent)
             try:
@@ -126,6 +161,23 @@ class Directory:
             for directory in Path(path).parents:
                 sync_directory(self._root / directory)
 
+    def set_aside(self, stored: Stored) -> str:
+        source = self._root / stored.path
+        aside = self._root / aside_path(stored.path)
+        with _translated(source):
+            _make_directory(aside.parent)
+            source.rename(aside)
+            sync_directory(aside.parent)
+        return str(aside)
+
+
+def _stamp_of(file: Path) -> str:
+    try:
+        status = file.stat()
+    except OSError:  # a broken link, or the file is gone by now
+        return "none"
+    return f"{status.st_size}-{status.st_mtime_ns}"
+
 
 def _make_directory(directory: Path) -> None:
     if not is_dir(directory):
@@ -134,10 +186,12 @@ def _make_directory(directory: Path) -> None:
         sync_directory(directory.parent)
 
 
-def _files(path: Path, depth: int = 1) -> Iterator[Path]:
-    if depth < MAX_DEPTH and is_dir(path):
-        for each in path.iterdir():
-            yield from _files(each, depth + 1)
+def _files(path: Path, *, must_list: bool, depth: int = 1) -> Iterator[Path]:
+    """Yield the files below a path. A directory with the name of a Parquet file counts as that file."""
+    is_directory = depth < MAX_DEPTH and path.suffix != ".parquet" and is_dir(path)
+    if is_directory and (must_list or os.access(path, os.R_OK | os.X_OK)):
+        for child in path.iterdir():
+            yield from _files(child, must_list=must_list, depth=depth + 1)
     else:
         yield path
 

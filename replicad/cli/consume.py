@@ -15,7 +15,7 @@ from typing import Any
 import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run_posts
-from replicad.cli.consumers import without_remedy
+from replicad.cli.consumers import note_archive, without_remedy
 from replicad.cli.errors import TERMINATED, Failure, Interrupted
 from replicad.cli.listing import KEY_FILE_HELP, filter_options, note_operators
 from replicad.cli.options import Session, common_options, epilog, key_file_option, timeout_option
@@ -85,6 +85,7 @@ def command(
             make_client(session, timeout_s=timeout_s, encryption=encryption) as client,
             client.consume(follow=not once, waits=outage_notes(output), **wanted) as subscription,
         ):
+            note_archive(output, await client.consumer(wanted["name"]))
             async for records in subscription:
                 await _deliver(shell_command, records, subscription, output, once=once)
                 await subscription.commit()

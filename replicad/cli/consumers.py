@@ -10,7 +10,7 @@ import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
 from replicad.cli.errors import service_failure
-from replicad.cli.options import Group, Session, common_options, epilog, period, timeout_option
+from replicad.cli.options import Group, Session, common_options, epilog, offset, period, timeout_option
 from replicad.cli.output import Output, count_text, escape_text
 from replicad.client import AsyncClient, Consumer
 from replicad.config.units import period_text
@@ -20,7 +20,8 @@ T = TypeVar("T")
 
 _FIELDS = """\
 JSON fields: name, position, lag, lag_ms, warn_after_ms, owner, note,
-  version, action, origin, commit_size."""
+  version, action, origin, commit_size, released, release_age_ms, fault, plain,
+  given_up, begin, expired."""
 _PLACE = "start|end|OFFSET|TIME"
 
 
@@ -53,7 +54,18 @@ def _show(session: Session, done: str, consumer: Consumer) -> None:
     text = (
         f"{done} the consumer {consumer.name}: position {consumer.position}, lag {count_text(consumer.lag, 'record')}"
     )
+    if consumer.given_up > consumer.begin:
+        text += f"; offsets {consumer.begin} to {consumer.given_up - 1} are given up"
     Output(session).show_completed(text, consumer._asdict())
+
+
+def note_archive(output: Output, consumer: Consumer) -> None:
+    """Say that moving the consumer of an archiver skips nothing."""
+    if consumer.released is not None:
+        output.hint(
+            f"{consumer.name} is the consumer of an archiver, which continues at the end of its archive whatever the "
+            "position is; only the archiver lets retention drop records"
+        )
 
 
 def _options(function: Callable[..., None]) -> Callable[..., None]:
@@ -61,6 +73,11 @@ def _options(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def _settings(function: Callable[..., None]) -> Callable[..., None]:
+    function = click.option(
+        "--plain/--no-plain",
+        default=None,
+        help="It is no archive: in retention.wait_for, its position alone lets the nodes drop records.",
+    )(function)
     function = click.option(
         "--warn-after",
         "warn_after_s",
@@ -146,6 +163,12 @@ Examples:
 )
 @click.argument("name")
 @click.option("--to", "place", metavar=_PLACE, help="The new position.")
+@click.option(
+    "--give-up-below",
+    type=offset,
+    metavar="OFFSET",
+    help="Let retention drop the records below this offset, even if they are not archived. They can be lost for ever.",
+)
 @_settings
 @_options
 def reset(session: Session, /, *, name: str, timeout_s: float, **changes: Any) -> None:
@@ -153,7 +176,10 @@ def reset(session: Session, /, *, name: str, timeout_s: float, **changes: Any) -
 
     A running replicad-cli consume of this name ends with exit code 6.
     """
-    _show(session, "reset", _ask(session, timeout_s, lambda client: client.reset_consumer(name, **changes)))
+    consumer = _ask(session, timeout_s, lambda client: client.reset_consumer(name, **changes))
+    _show(session, "reset", consumer)
+    if changes["place"] not in (None, "start"):
+        note_archive(Output(session), consumer)
 
 
 @command.command(epilog=epilog(_FIELDS, "Examples:\n  replicad-cli consumers remove siem"))

@@ -290,7 +290,10 @@ def _remedy(error: ReplicadError) -> str:
     if isinstance(error, NotMaster) and error.master_address:
         return f"the master is {error.master}: use --address {error.master_address}"
     if isinstance(error, NotFound) and error.offset:
-        return "check the id, and look in the archive; a message with the id of a dropped record is stored again"
+        return (
+            "check the id, and look in the archive: replicad-archive receipt TARGET ID; a message with the id of a "
+            "dropped record is stored again"
+        )
     if isinstance(error, RateLimited) and error.retry_after_s:
         return f"try again in {error.retry_after_s:g} s, or post more slowly"
     if isinstance(error, Unavailable):

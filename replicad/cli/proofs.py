@@ -10,13 +10,14 @@ from typing import Any, TypeVar
 
 import click
 
-from replicad.cli.options import FilePath
-from replicad.cli.output import escape_text
+from replicad.cli.options import FilePath, offset
+from replicad.cli.output import Output, escape_text
 from replicad.errors import KeyFileError, VerificationError
 from replicad.log.checkpoint import MAX_TEXT_BYTES, Checkpoint, parse_checkpoint
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.voters import MAX_VOTERS
 from replicad.wire.json_text import time_text
+from replicad.wire.records import Record
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -29,6 +30,44 @@ def policy_option(help_text: str, *, required: bool = False) -> Callable[[_Funct
 def cosigners_option(help_text: str) -> Callable[[_Function], _Function]:
     """Add --cosigners."""
     return click.option("--cosigners", type=click.IntRange(1, MAX_VOTERS), metavar="K", help=help_text)
+
+
+def record_options(function: _Function) -> _Function:
+    """Add what a command that prints a receipt takes: ``message_id``, ``at``, ``bare`` and ``payload_out``."""
+    options = (
+        click.argument("message_id", metavar="[ID]", required=False),
+        click.option("--offset", "at", type=offset, metavar="N", help="Offset of the record, instead of its ID."),
+        click.option(
+            "--bare",
+            is_flag=True,
+            help="Leave out the salt: the receipt then proves neither payload nor headers. It still shows the id, "
+            "which confirms a guess of them if it is from post --unique, or from a gateway without an id key.",
+        ),
+        click.option(
+            "--payload-out",
+            type=FilePath(),
+            metavar="FILE",
+            help="Write the record's payload to this file; of an encrypted record, the ciphertext.",
+        ),
+    )
+    for option in reversed(options):
+        function = option(function)
+    return function
+
+
+def chosen_record(message_id: str | None, at: int | None) -> str | int:
+    """Return the id or the offset of :func:`record_options`. Raises click.UsageError unless exactly one is given."""
+    given: list[str | int] = [value for value in (message_id, at) if value is not None]
+    if len(given) != 1:
+        raise click.UsageError("Give either ID or --offset N.")
+    return given[0]
+
+
+def show_receipt(output: Output, text: str, record: Record, payload_out: Path | None) -> None:
+    """Print a receipt, and save the payload. Raises OSError."""
+    if payload_out is not None:
+        write_file(payload_out, record.payload)
+    output.document(text, {"id": record.id, "offset": record.offset, "headers": dict(record.headers), "receipt": text})
 
 
 def read_file(path: Path, at_most: int = MAX_TEXT_BYTES) -> bytes:

@@ -523,7 +523,7 @@ class AsyncClient:
         return await self._consumer(pb.ListConsumersRequest(name=checked_name(name)))
 
     async def add_consumer(
-        self, name: str, place: Place, *, owner: str = "", warn_after_s: float | None = None
+        self, name: str, place: Place, *, owner: str = "", warn_after_s: float | None = None, plain: bool = False
     ) -> Consumer:
         """Create a consumer. Needs the role admin.
 
@@ -533,6 +533,7 @@ class AsyncClient:
         * **place** - Its first position: "start", "end", an offset, or a datetime with a time zone.
         * **owner** - The principal that may move it forward; it needs the role reader. Default: only admins.
         * **warn_after_s** - The status is a warning while a record has waited longer. Default: three hours.
+        * **plain** - It is no archive: in `retention.wait_for`, its position alone lets the nodes drop records.
 
         Raises IdConflict if the name exists; BadRequest; Forbidden.
         """
@@ -541,19 +542,33 @@ class AsyncClient:
             place=place_of(place),
             owner=owner,
             warn_after_ms=consumers.checked_ms(warn_after_s),
+            plain=plain,
         )
         return await self._consumer(request)
 
     async def reset_consumer(
-        self, name: str, place: Place | None = None, *, owner: str | None = None, warn_after_s: float | None = None
+        self,
+        name: str,
+        place: Place | None = None,
+        *,
+        owner: str | None = None,
+        warn_after_s: float | None = None,
+        plain: bool | None = None,
+        give_up_below: int | None = None,
     ) -> Consumer:
-        """Change a consumer; None keeps a value. See :meth:`add_consumer`. Raises NotFound, BadRequest, Forbidden."""
+        """Change a consumer; None keeps a value. See :meth:`add_consumer`. Raises NotFound, BadRequest, Forbidden.
+
+        ``give_up_below`` lets retention drop the records below that offset, even if they are not archived.
+        """
         request = pb.ResetConsumerRequest(
             name=checked_name(name),
             place=None if place is None else place_of(place),
             owner=owner,
             warn_after_ms=consumers.checked_ms(warn_after_s),
+            give_up_below=checked_number("give_up_below", give_up_below),
         )
+        if plain is not None:
+            request.plain = plain
         return await self._consumer(request)
 
     async def remove_consumer(self, name: str) -> Consumer:
@@ -563,7 +578,7 @@ class AsyncClient:
     async def commit_consumer(self, name: str, position: int, *, version: str, note: str = "") -> Consumer:
         """Move a consumer forward, for programs that read without :meth:`consume`. Returns its new state.
 
-        ``version`` is that of the consumer when you read its position; ``note`` has at most 1024 bytes. Raises
+        ``version`` is that of the consumer when you read its position; ``note`` has at most 512 characters. Raises
         IdConflict if the consumer has changed since; NotFound, BadRequest, Forbidden.
         """
         position = checked_number("position", position)
@@ -575,6 +590,19 @@ class AsyncClient:
         return (await consumers.ask(self._nodes, request))[0]
 
     # --- for replicad-archive ---------------------------------------------------------------------------------------
+
+    async def commit_archive(
+        self, consumer: Consumer, position: int, *, note: str, released: int | None = None, fault: str = ""
+    ) -> Consumer:
+        """As :meth:`commit_consumer`, with the ArchiveReport of log.proto. The position may move back."""
+        request = pb.CommitConsumerRequest(
+            name=consumer.name,
+            version=consumer.version,
+            position=position,
+            note=note,
+            archive=pb.ArchiveReport(released=released, fault=fault),
+        )
+        return await self._consumer(request)
 
     async def stored_batches(
         self, from_offset: int, *, with_edge: bool = False

@@ -17,6 +17,7 @@ def status_of(response: bytes) -> Status:
     same |= {name: None for name in ("spare", "heard_ms", "obstacle", "indexed") if not message.HasField(name)}
     same["nodes"] = tuple(map(_node_status, message.nodes))
     same["not_upgraded"], same["wait_for"] = tuple(message.not_upgraded), tuple(message.wait_for)
+    same["public_keys"] = tuple(message.public_keys)
     same["problems"] = tuple(Problem(each.reason, each.text, each.remedy) for each in message.problems)
     same["consumers"] = tuple(map(consumer_of, message.consumers))
     return Status(**same)

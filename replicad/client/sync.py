@@ -177,6 +177,7 @@ class Client:
 
     # --- for replicad-archive ---------------------------------------------------------------------------------------
 
+    commit_archive = _blocking(AsyncClient.commit_archive)
     stored_batches = _blocking(AsyncClient.stored_batches)
     consistency = _blocking(AsyncClient.consistency)
 

@@ -147,3 +147,4 @@ class Status(NamedTuple):
     expired_size: int = 0  # its config, its clock and these consumers allow to drop the records below it
     overdue: int = 0  # records that expired more than a day ago, and are still kept
     retention_waits: str = ""  # what retention waits for, as text
+    public_keys: tuple[str, ...] = ()  # all in its config, also former ones

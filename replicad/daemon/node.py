@@ -225,6 +225,7 @@ class Node:
             self._runtime,
             index=self._index,
             node_state=self._node_state,
+            expired=lambda: self._retainer.expired,
             signer=lambda: self._signer,
             on_peer=self._on_peer,
             audit=self._audit,

@@ -341,6 +341,7 @@ paths:
         - {name: from, in: query, required: true, schema: {$ref: "#/components/schemas/Place"}}
         - $ref: "#/components/parameters/owner"
         - $ref: "#/components/parameters/warn_after_ms"
+        - {name: plain, in: query, description: See the schema Consumer., schema: {type: boolean}}
       responses:
         "200": {$ref: "#/components/responses/Consumer"}
         default: {$ref: "#/components/responses/Problem"}
@@ -355,6 +356,8 @@ paths:
         - {name: to, in: query, schema: {$ref: "#/components/schemas/Place"}}
         - $ref: "#/components/parameters/owner"
         - $ref: "#/components/parameters/warn_after_ms"
+        - {name: plain, in: query, description: See the schema Consumer., schema: {type: boolean}}
+        - {name: give_up_below, in: query, description: Sets `given_up`. These records can be lost for ever., schema: {$ref: "#/components/schemas/Offset"}}
       responses:
         "200": {$ref: "#/components/responses/Consumer"}
         default: {$ref: "#/components/responses/Problem"}
@@ -567,6 +570,13 @@ components:
         action: {type: string, enum: [add, commit, reset, change, remove], description: The last change.}
         origin: {type: string, description: Of the log when the position was set.}
         commit_size: {type: integer, description: The number of committed records.}
+        released: {type: integer, nullable: true, description: The archiver has found the kept records below it intact. Null without an archiver.}
+        release_age_ms: {type: integer, description: How long ago that was.}
+        fault: {type: string, description: A break in the archive that the archiver cannot mend.}
+        plain: {type: boolean, description: "It is no archive: retention follows its position, and needs no release."}
+        given_up: {type: integer, description: Retention may drop the records below it without this consumer.}
+        begin: {type: integer, description: The oldest offset that all nodes keep.}
+        expired: {type: integer, description: "The records below it have expired, and wait for no other consumer's position."}
     Posted:
       type: object
       required: [id, offset, duplicate, nodes]

@@ -34,8 +34,8 @@ MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
 MAX_SELECTED = 16  # values of an entry for its key, and as many for its headers: each takes a look-up
 #: The options of each change of a consumer.
 CONSUMER_ACTIONS = {
-    "add": ("from", "owner", "warn_after_ms"),
-    "reset": ("to", "owner", "warn_after_ms"),
+    "add": ("from", "owner", "warn_after_ms", "plain"),
+    "reset": ("to", "owner", "warn_after_ms", "plain", "give_up_below"),
     "remove": (),
     "commit": ("position", "version", "note"),
 }
@@ -213,9 +213,19 @@ def consumer_request(request: web.BaseRequest, name: str | None, action: str | N
     name = "" if name is None else checked_name(percent_decoded(name))
     text, warn_after_ms = options.get("from", options.get("to")), _number(options, "warn_after_ms", least=1)
     place, owner = None if text is None else place_of(text), options.get("owner")
-    if action in ("add", "reset"):
-        kind = pb.AddConsumerRequest if action == "add" else pb.ResetConsumerRequest
-        return kind(name=name, place=place, owner=owner, warn_after_ms=warn_after_ms)
+    plain = _flag(options, "plain") if "plain" in options else None
+    if action == "add":
+        return pb.AddConsumerRequest(
+            name=name, place=place, owner=owner, warn_after_ms=warn_after_ms, plain=bool(plain)
+        )
+    if action == "reset":
+        give_up_below = _number(options, "give_up_below")
+        reset = pb.ResetConsumerRequest(
+            name=name, place=place, owner=owner, warn_after_ms=warn_after_ms, give_up_below=give_up_below
+        )
+        if plain is not None:
+            reset.plain = plain
+        return reset
     if action == "remove":
         return pb.RemoveConsumerRequest(name=name)
     if action is None:

@@ -16,8 +16,13 @@ from replicad.log.record import RESERVED_HEADER_PREFIX, RESERVED_ID_PREFIX, TYPE
 POSITION_PREFIX = f"{RESERVED_ID_PREFIX}consumer:"
 CONSUMER_HEADER = f"{RESERVED_HEADER_PREFIX}consumer"
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}")
+NOTE_CHARS = 512  # of a note, and of a fault
 
 ADD, COMMIT, RESET, CHANGE, REMOVE = "add", "commit", "reset", "change", "remove"
+
+#: The fields of a record's payload, with their types.
+_REQUIRED = {"action": str, "origin": str, "position": int, "owner": str, "warn_after_ms": int, "note": str}
+_OPTIONAL = {"released": int, "released_ms": int, "fault": str, "plain": bool, "given_up": int}
 
 
 class Position(NamedTuple):
@@ -31,10 +36,24 @@ class Position(NamedTuple):
     owner: str
     warn_after_ms: int
     note: str = ""
+    released: int | None = None
+    released_ms: int = 0  # when, by the master's clock
+    fault: str = ""
+    plain: bool = False
+    given_up: int = 0
+
+    def moved(self, action: str, position: int, *, origin: str, note: str = "") -> Position:
+        """Return the state at another position. A release never grows with it, and does not outlast a restore."""
+        released = self.released
+        if released is not None:
+            released = min(released, position) if origin == self.origin else 0
+        return self._replace(action=action, origin=origin, position=position, note=note, released=released)
 
     def message(self) -> Messages:
         """Return the message of its record."""
-        payload = json.dumps(dict(zip(self._fields[2:], self[2:], strict=True)), separators=(",", ":")).encode()
+        fields = {key: getattr(self, key) for key in _REQUIRED}
+        fields |= {key: getattr(self, key) for key in _OPTIONAL if getattr(self, key) != self._field_defaults[key]}
+        payload = json.dumps(fields, separators=(",", ":")).encode()
         headers = encode_headers({TYPE_HEADER: "consumer", CONSUMER_HEADER: self.name})
         return Messages([position_id(self.name, self.number)], [payload], [headers], len(payload) + len(headers))
 
@@ -49,10 +68,11 @@ def parse_position(record_id: str, payload: bytes) -> Position:
     name, _, number = record_id.removeprefix(POSITION_PREFIX).partition(":")
     try:
         fields = json.loads(payload)
-        found = Position(name, int(number), *(fields[key] for key in Position._fields[2:]))
+        known = {key: fields[key] for key in _REQUIRED} | {key: fields[key] for key in _OPTIONAL if key in fields}
+        found = Position(name, int(number), **known)
     except (TypeError, KeyError, RecursionError) as exc:
         raise ValueError(f"{record_id} is not a position record") from exc
-    has_types = tuple(map(type, found)) == (str, int, str, str, int, str, int, str)
+    has_types = all(type(known[key]) is kind for key, kind in (_REQUIRED | _OPTIONAL).items() if key in known)
     if not has_types or not all(0 <= each <= MAX_INT64 for each in found if isinstance(each, int)):
         raise ValueError(f"{record_id} has an invalid field")
     return found

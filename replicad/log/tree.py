@@ -246,10 +246,50 @@ def _consistency_subtrees(old_size: int, size: int) -> list[tuple[int, int]]:
 def consistency_proof(hashes: Hashes, old_size: int, size: int) -> list[bytes]:
     """Return the proof that the tree of ``size`` leaves begins with that of ``old_size``; none for equal sizes."""
     invariant(0 < old_size <= size, f"no consistency proof from size {old_size} to {size}")
+    return [_root_of(hashes, *each) for each in _proof_subtrees(old_size, size)]
+
+
+def _proof_subtrees(old_size: int, size: int) -> list[tuple[int, int]]:
+    """Return the leaves (start, stop) that each hash of a consistency proof covers. The verifier has the old root."""
     if old_size == size:
         return []
-    subtrees = _consistency_subtrees(old_size, size)
-    return [_root_of(hashes, *each) for each in subtrees if each != (0, old_size)]  # the verifier has the old root
+    return [each for each in _consistency_subtrees(old_size, size) if each != (0, old_size)]
+
+
+def inclusion_beyond(hashes: Hashes, index: int, *, old_size: int, size: int, proof: Sequence[bytes]) -> list[bytes]:
+    """Return :func:`inclusion_proof` for ``size`` leaves, from the hashes of only the first ``old_size``.
+
+    ``proof`` is the valid consistency proof between the two sizes. It has all largest subtrees beyond ``old_size``.
+    """
+    known = dict(zip(_proof_subtrees(old_size, size), proof, strict=True))
+
+    def root_of(start: int, stop: int) -> bytes:
+        if (start, stop) in known:
+            return known[start, stop]
+        if stop <= old_size:
+            return _root_of(hashes, start, stop)
+        split = start + (1 << ((stop - start - 1).bit_length() - 1))
+        return node_hash(root_of(start, split), root_of(split, stop))
+
+    return [root_of(*sibling) for sibling in _siblings(index, size)]
+
+
+def hashes_after(edge: Sequence[bytes], first: int, leaves: Sequence[bytes]) -> Hashes:
+    """Return the hashes of the subtrees that end in ``leaves``, and of their left siblings.
+
+    ``leaves`` are the leaf hashes from index ``first`` on, and ``edge`` is from :func:`edge_of` for that size.
+    """
+
+    def node(level: int, index: int) -> bytes:
+        start = index << level
+        stop = start + (1 << level)
+        if stop <= first:
+            return tile_node(edge[level // TILE_HEIGHT], level, index)
+        if start >= first:
+            return subtree_root(leaves[start - first : stop - first])
+        return node_hash(node(level - 1, 2 * index), node(level - 1, 2 * index + 1))
+
+    return node
 
 
 def is_consistent(proof: Sequence[bytes], *, old_size: int, old_root: bytes, size: int, root: bytes) -> bool:

@@ -7,7 +7,7 @@ only serves to print the lines to add; a key in it is not trusted.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -17,7 +17,7 @@ from replicad.errors import ConfigError, KeyFileError, PeerError, ReplicadError
 from replicad.files import replace_atomically
 from replicad.log.batch import Batch, signed_bytes
 from replicad.log.public_key import Verifier, parse_vkey
-from replicad.security.keyring import keyring_of
+from replicad.security.keyring import keyring_of, public_lines
 from replicad.storage.signatures import epoch_boundary_batches
 
 FILE_NAME = "known-keys"
@@ -38,7 +38,7 @@ def record_and_check_keys(config: Config) -> list[Missing]:
     """Add the config's public keys to the file ``known-keys``, and return :func:`missing_keys`."""
     path = Path(config.data_dir) / FILE_NAME
     known = dict.fromkeys(each.line for each in _read_known_keys(path))
-    lines = known | dict.fromkeys(_public_lines(config))
+    lines = known | dict.fromkeys(public_lines(config))
     if lines != known:
         with suppress(OSError):  # a full disk must not stop the node; the next start tries again
             replace_atomically(path, "".join(f"{line}\n" for line in lines).encode(), mode=0o600)
@@ -67,14 +67,6 @@ def require_keys(config: Config, file: str | Path) -> None:
     """Raise ConfigError, with the lines to add, if the config in ``file`` lacks a key that signed the node's log."""
     if missing := missing_keys(config):
         raise ConfigError([f"{file}: {each}" for each in missing])
-
-
-def _public_lines(config: Config) -> Iterator[str]:
-    for node in config.nodes:
-        yield node.public_key
-        yield from (former.public_key for former in node.former_keys)
-    for left in config.former_nodes:
-        yield from (key.public_key for key in left.keys)
 
 
 def _read_known_keys(path: Path) -> list[Verifier]:

@@ -37,7 +37,7 @@ from replicad.node.runtime import Runtime, origin_at
 from replicad.process.logger import Logger
 from replicad.storage import retention
 from replicad.storage.positions import Positions
-from replicad.storage.retention import Mark
+from replicad.storage.retention import Consent, Mark
 
 T = TypeVar("T")
 
@@ -84,7 +84,8 @@ class Retainer:
         self._settings = live.config.retention  # with which the next three were computed
         self._computed = Mark(0, 0)
         self._expired = self._overdue = 0
-        self._consumed, self._commit_size = (0, ""), 0  # at the last step
+        self._consent = Consent(0)  # this and the next: at the last step
+        self._commit_size = 0
         self._refusing = ""  # on the master: the voters that do not agree
         self._asked: object = None  # the state in which the master last asked the voters
         self._ask_at, self._ask_wait_s, self._propose_at = 0.0, CHECK_S, 0.0
@@ -96,8 +97,8 @@ class Retainer:
         """The state for Status. After a reload, nothing is allowed until the new settings are applied."""
         if (settings := self._live.config.retention) is None:
             return RetentionState()
-        begin, (consumed, consumer) = self._store.begin, self._consumed
-        waits = consumer if not consumed or consumed < self._expired else ""
+        begin = self._store.begin
+        waits = self._consent.holder if self._consent.size < max(1, self._expired) else ""
         if self._expired > begin and time.monotonic() < self._settled_at:
             waits = "ten minutes after its start or a jump of its clock"
         elif self._expired > begin and not origin_at(self._runtime.machine):
@@ -108,9 +109,14 @@ class Retainer:
         return RetentionState(keep_ms, settings.wait_for, self._allowed, max(0, self._overdue - begin), waits)
 
     @property
+    def expired(self) -> int:
+        """The size below which records have expired by this node's clock, whatever the consumers have read."""
+        return self._expired
+
+    @property
     def _allowed(self) -> int:
         is_valid = self._settings == self._live.config.retention and time.monotonic() >= self._settled_at
-        return min(self._expired, self._consumed[0]) if is_valid else 0
+        return min(self._expired, self._consent.size) if is_valid else 0
 
     async def run(self) -> None:
         """Work until cancelled."""
@@ -132,11 +138,11 @@ class Retainer:
         if self._commit_size == (commit_size := runtime.machine.log.commit_size):  # else the next batch writes it
             await runtime.commit_to_disk()
         self._commit_size, size, origin = commit_size, runtime.commit_on_disk, origin_at(runtime.machine)
-        self._consumed = await self._read(
-            retention.consumed_size, self._positions, settings.wait_for, origin=origin, size=size
+        self._consent = await self._read(
+            retention.consent_of, self._positions, settings.wait_for, origin=origin, size=size
         )
         if isinstance(master := runtime.machine, Master) and master.state is State.OPEN and origin:
-            await self._propose(master, size)
+            await self._propose(master, size, settings.wait_for)
         base = await self._read(retention.base_to_drop, self._store, self._allowed, size=size)
         if base and settings == self._live.config.retention and base.begin <= self._allowed:
             count = base.begin - self._store.begin
@@ -185,7 +191,8 @@ class Retainer:
             expired = partial(self._read, retention.expired_size, store, self._marks, now=now)
             sizes = [await expired(keep_ms=round(MS_PER_S * (settings.keep_s + more_s))) for more_s in (0, OVERDUE_S)]
         if settings != self._settings:
-            self._consumed, self._propose_at = (0, ""), 0.0
+            self._consent = Consent(0)
+            self._propose_at = 0.0
         self._settings, self._computed, (self._expired, self._overdue) = settings, now, sizes
         self._runtime.set_expired(self._expired)
 
@@ -197,9 +204,13 @@ class Retainer:
 
     # --- the master -----------------------------------------------------------------------------------------------
 
-    async def _propose(self, master: Master, size: int) -> None:
+    async def _propose(self, master: Master, size: int, wait_for: tuple[str, ...]) -> None:
         """Append a retain record if the voters allow more than the last one. Ask them less often while they do not."""
-        if (state := (master, self._allowed, self._computed)) != self._asked:
+        now_ms = time.time_ns() // 1_000_000
+        recent = await self._read(
+            retention.consent_of, self._positions, wait_for, origin=origin_at(master), size=size, now_ms=now_ms
+        )
+        if (state := (master, min(self._allowed, recent.size), self._computed)) != self._asked:
             self._asked, self._ask_at, self._ask_wait_s = state, 0.0, CHECK_S
         if time.monotonic() < max(self._ask_at, self._propose_at):
             return
@@ -208,7 +219,10 @@ class Retainer:
         sizes = dict(zip(voters, await asyncio.gather(*map(self._size_on, voters)), strict=True))
         self._refusing = ", ".join(name for name in voters if sizes[name] < self._overdue)
         self._refusing = self._refusing and f"the voters {self._refusing}"
-        retain = await self._read(retention.next_retain, self._store, retention.majority_size(sizes, voters), size=size)
+        if recent.size < self._overdue:
+            self._refusing = recent.holder
+        allowed = min(recent.size, retention.majority_size(sizes, voters))
+        retain = await self._read(retention.next_retain, self._store, allowed, size=size)
         if retain:
             for consumer in await self._read(self._positions.renewed, retain.begin, size):
                 await self._append(consumer.message())

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from replicad.config.model import Config, Node
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.policy import policy_text
@@ -25,6 +27,15 @@ def keys_by_node(config: Config) -> dict[str, list[NodeKey]]:
     """Return the keys of the nodes in a config, including former nodes."""
     left = {node.name: [node_key(each.public_key, each.until) for each in node.keys] for node in config.former_nodes}
     return left | {node.name: keys_of(node) for node in config.nodes}
+
+
+def public_lines(config: Config) -> Iterator[str]:
+    """Yield all public keys in a config, also former ones."""
+    for node in config.nodes:
+        yield node.public_key
+        yield from (former.public_key for former in node.former_keys)
+    for left in config.former_nodes:
+        yield from (key.public_key for key in left.keys)
 
 
 def keyring_of(config: Config) -> Keyring:

@@ -17,7 +17,7 @@ from replicad.files import replace_atomically
 from replicad.log.base import RETAIN_PREFIX, Base, Retain, parse_retain, retain_id
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
-from replicad.log.position import REMOVE
+from replicad.log.position import REMOVE, Position
 from replicad.log.record import epoch_record_id, parse_leaf
 from replicad.log.tree import edge_of, leaf_hashes
 from replicad.storage import schema
@@ -28,6 +28,7 @@ from replicad.storage.store import Readable
 from replicad.storage.verify import open_read_only
 
 MARKS_NAME = "marks"
+RELEASE_VALID_MS = 25 * 3_600_000  # so that the releases of two archivers that run once a day overlap
 
 
 class Mark(NamedTuple):
@@ -75,21 +76,41 @@ def expired_size(store: Readable, marks: Sequence[Mark], *, now: Mark, keep_ms: 
     return size
 
 
-def consumed_size(positions: Positions, names: Iterable[str], *, origin: str | None, size: int) -> tuple[int, str]:
-    """Return the size that all these consumers have read, and which one has read the least, for people.
+class Consent(NamedTuple):
+    """Consumers let retention drop the records below ``size``. ``holder`` says, for people, which allows no more."""
 
-    A position counts only if it was written in this ``origin``; with None, in any.
+    size: int
+    holder: str = ""
+
+
+def consent_of(
+    positions: Positions, names: Iterable[str], *, origin: str | None, size: int, now_ms: int | None = None
+) -> Consent:
+    """Return what all these consumers allow, by the first ``size`` records.
+
+    A position counts only if it was written in this ``origin``; with None, in any. With ``now_ms``, a release counts
+    only if it is recent: the master needs that for a new retain record, but a node obeys an old one at any time.
     """
-    found = [(MAX_INT64, "")]
+    consents = [Consent(MAX_INT64)]
     for name in names:
-        state, own = positions.newest(name, size), f"the consumer {name}"
+        state = positions.newest(name, size)
         if state is None or state.action == REMOVE:
-            found.append((0, f"{own}, which does not exist"))
-        elif origin not in (None, state.origin):
-            found.append((0, f"{own}, which has not moved since the log was restored or lost data"))
+            consents.append(Consent(0, f"the consumer {name}, which does not exist"))
         else:
-            found.append((state.position, f"{own}, at position {state.position}"))
-    return min(found)
+            allowed, why = _allowed_by(state, origin, now_ms)
+            consents.append(Consent(max(allowed, state.given_up), f"the consumer {name}, {why}"))
+    return min(consents)
+
+
+def _allowed_by(state: Position, origin: str | None, now_ms: int | None) -> tuple[int, str]:
+    if origin not in (None, state.origin):
+        return 0, "which has not moved since the log was restored or lost data"
+    if state.plain:
+        return state.position, f"at position {state.position}"
+    if state.released is None:
+        return 0, "which has no archiver and is not plain"
+    is_recent = now_ms is None or abs(now_ms - state.released_ms) <= RELEASE_VALID_MS
+    return state.released if is_recent else 0, "whose archiver checks expired records before they are dropped"
 
 
 def last_retain(store: Readable, *, size: int, at_most: int = MAX_INT64 - 1) -> Retain | None:
@@ -201,7 +222,7 @@ def preview(data_dir: Path, *, keep_ms: int, wait_for: Iterable[str], now_ms: in
         with log.snapshot() as connection:
             size = intact_state(connection).commit_size
         expired = expired_size(log, load_marks(data_dir, log, size=size), now=Mark(now_ms, size), keep_ms=keep_ms)
-        consumed, why = consumed_size(Positions(log), wait_for, origin=None, size=size)
+        consumed, why = consent_of(Positions(log), wait_for, origin=None, size=size)
         return Preview(log.begin, size, expired, max(log.begin, min(expired, consumed)), why)
 
 

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
+from replicad.config.live import LiveConfig
 from replicad.config.principals import Role
 from replicad.core.master import Master
 from replicad.errors import (
@@ -24,7 +25,7 @@ from replicad.errors import (
     WriteConcernTimeout,
 )
 from replicad.log.parsing import parse_request
-from replicad.log.position import ADD, CHANGE, COMMIT, REMOVE, RESET, Position
+from replicad.log.position import ADD, CHANGE, COMMIT, NOTE_CHARS, REMOVE, RESET, Position
 from replicad.node.runtime import Runtime, origin_at
 from replicad.storage.positions import MAX_CONSUMERS, Positions
 from replicad.storage.retention import last_retain
@@ -43,7 +44,6 @@ REQUESTS = (
 )
 WARN_AFTER_MS = 3 * 3_600_000  # by default; the archiver lets records wait for an hour
 MAX_WARN_AFTER_MS = 10**12
-NOTE_CHARS = 512
 FUTURE_MS = 60_000  # a later time for a position is a mistake, which would skip all records
 PACE_S = 0.1  # before each commit is written: an owner needs only the role reader, and must not fill the disk
 WATCH_S = 1.0  # between two updates for the status and the metrics
@@ -53,8 +53,19 @@ class ConsumerMethods:
     """Handles ListConsumers, AddConsumer, ResetConsumer, RemoveConsumer and CommitConsumer."""
 
     def __init__(
-        self, runtime: Runtime, *, access: Access, posting: PostMethods, reading: ReadMethods, forwarder: Forwarder
+        self,
+        runtime: Runtime,
+        live: LiveConfig,
+        *,
+        expired: Callable[[], int],
+        access: Access,
+        posting: PostMethods,
+        reading: ReadMethods,
+        forwarder: Forwarder,
     ) -> None:
+        """``expired`` returns the size below which records have expired on this node."""
+        self._live = live
+        self._expired = expired
         self._runtime, self._positions = runtime, Positions(runtime.store)
         self._access, self._posting, self._reading, self._forwarder = access, posting, reading, forwarder
         self._latest: tuple[int, Sequence[pb.Consumer]] = (0, ())  # with the commit size of its time
@@ -120,19 +131,35 @@ class ConsumerMethods:
         state = state._replace(number=state.number + 1)
         if isinstance(request, pb.RemoveConsumerRequest):
             return state._replace(action=REMOVE)
-        owner = self._checked_owner(request.owner) if request.HasField("owner") else state.owner
-        state = state._replace(owner=owner, warn_after_ms=_checked_ms(request.warn_after_ms) or state.warn_after_ms)
+        return await self._reset(request, state, size, author)
+
+    async def _reset(self, request: pb.ResetConsumerRequest, state: Position, size: int, author: str) -> Position:
+        if request == pb.ResetConsumerRequest(name=request.name):
+            raise BadRequest("the request changes nothing; give a position, an owner or another setting")
+        state = state._replace(action=CHANGE, warn_after_ms=_checked_ms(request.warn_after_ms) or state.warn_after_ms)
+        if request.HasField("owner"):
+            state = state._replace(owner=self._checked_owner(request.owner))
+        if request.HasField("plain"):
+            if request.plain and state.released is not None:
+                raise BadRequest(
+                    f"{state.name} is the consumer of an archiver, and cannot be plain; to let retention drop records "
+                    f"that may not be archived: replicad-cli consumers reset {state.name} --give-up-below OFFSET"
+                )
+            state = state._replace(plain=request.plain)
         if request.HasField("place"):
-            position = await self._position_of(request.place, size, author)
-            return state._replace(action=RESET, origin=self._origin, position=position, note="")
-        if not (request.HasField("owner") or request.warn_after_ms):
-            raise BadRequest("the request changes nothing; give a position, an owner or a time to warn after")
-        return state._replace(action=CHANGE)
+            state = state.moved(RESET, await self._position_of(request.place, size, author), origin=self._origin)
+        if request.HasField("give_up_below"):
+            if request.give_up_below > size:
+                raise BadRequest(f"give_up_below is {request.give_up_below}; give at most {size}, the end of the log")
+            state = state._replace(given_up=request.give_up_below, position=max(state.position, request.give_up_below))
+        return state
 
     async def _added(self, request: pb.AddConsumerRequest, newest: Position | None, size: int, author: str) -> Position:
         name, position = request.name, await self._position_of(request.place, size, author)
         settings = self._checked_owner(request.owner), _checked_ms(request.warn_after_ms) or WARN_AFTER_MS
-        state = Position(name, newest.number + 1 if newest else 1, ADD, self._origin, position, *settings)
+        state = Position(
+            name, newest.number + 1 if newest else 1, ADD, self._origin, position, *settings, plain=request.plain
+        )
         if newest and newest.action != REMOVE:
             if newest[2:] == state[2:]:
                 return newest
@@ -150,19 +177,22 @@ class ConsumerMethods:
             )
         if not request.version:
             raise BadRequest("a commit must have the consumer's version")
-        if len(note := request.note) > NOTE_CHARS or not (note.isascii() and note.isprintable()):
-            raise BadRequest(f"invalid note: a note has at most {NOTE_CHARS} characters of printable ASCII")
-        wanted = state._replace(action=COMMIT, origin=origin, position=position, note=request.note)
+        wanted = state.moved(COMMIT, position, origin=origin, note=_checked_text("note", request.note))
+        is_from_archiver = request.HasField("archive")
+        if is_from_archiver:
+            wanted = _with_report(wanted, request.archive)
         if request.version != _version(state.number, origin):
             if request.version == _version(state.number - 1, origin) and wanted == state:  # a repeated request
                 return state
             raise _conflict(name)
-        if not state.position <= position <= size:
-            raise BadRequest(f"position is {position}; it must be from {state.position} to {size}, the end of the log")
-        find = partial(self._positions.first_waiting, state, size, now_ms=_now_ms())
-        _, waiting_since = await self._runtime.read(find, author)
-        if waiting_since is None or position == state.position:  # or idle consumers would answer each other for ever
-            return state
+        least = 0 if is_from_archiver else state.position
+        if not least <= position <= size:
+            raise BadRequest(f"position is {position}; it must be from {least} to {size}, the end of the log")
+        if not is_from_archiver:
+            find = partial(self._positions.first_waiting, state, size, now_ms=_now_ms())
+            _, waiting_since = await self._runtime.read(find, author)
+            if waiting_since is None or position == state.position:  # or idle consumers answer each other for ever
+                return state
         await asyncio.sleep(PACE_S)
         return wanted._replace(number=state.number + 1)
 
@@ -187,8 +217,7 @@ class ConsumerMethods:
 
     async def _position_of(self, place: pb.Place, size: int, author: str) -> int:
         store = self._runtime.store
-        retain = await self._runtime.read(partial(last_retain, store, size=size), author)  # other nodes may have obeyed
-        start = max(store.begin, retain.begin if retain else 0)
+        start = await self._runtime.read(partial(self._begin, size), author)
         if place.HasField("time"):
             if ms_rounded_up(place.time) > _now_ms() + FUTURE_MS:
                 raise BadRequest("the time is in the future; to skip all records, give the position end")
@@ -229,7 +258,43 @@ class ConsumerMethods:
             action=state.action,
             origin=state.origin,
             commit_size=size,
+            released=state.released,
+            release_age_ms=abs(_now_ms() - state.released_ms) if state.released_ms else 0,
+            fault=state.fault,
+            plain=state.plain,
+            given_up=state.given_up,
+            begin=self._begin(size),
+            expired=self._expired_for(state, size),
         )
+
+    def _begin(self, size: int) -> int:
+        """Return the oldest offset that all nodes keep: others may have obeyed a retain record before this one."""
+        retain = last_retain(self._runtime.store, size=size)
+        return max(self._runtime.store.begin, retain.begin if retain else 0)
+
+    def _expired_for(self, state: Position, size: int) -> int:
+        """Return up to where an archiver should release. It would be too early for what others have not even read."""
+        retention = self._live.config.retention
+        if retention is None:
+            return 0
+        others = [self._positions.newest(name, size) for name in retention.wait_for if name != state.name]
+        return min([self._expired(), *(other.position if other else 0 for other in others)])
+
+
+def _with_report(state: Position, report: pb.ArchiveReport) -> Position:
+    """Return the state after an archiver's commit. Nothing else raises ``released``."""
+    state = state._replace(released=state.released or 0, plain=False, fault=_checked_text("fault", report.fault))
+    if not report.HasField("released"):
+        return state
+    if report.released > state.position:
+        raise BadRequest(f"released is {report.released}; give at most the position, {state.position}")
+    return state._replace(released=report.released, released_ms=_now_ms())
+
+
+def _checked_text(field: str, text: str) -> str:
+    if len(text) > NOTE_CHARS or not (text.isascii() and text.isprintable()):
+        raise BadRequest(f"invalid {field}: a {field} has at most {NOTE_CHARS} characters of printable ASCII")
+    return text
 
 
 def _now_ms() -> int:

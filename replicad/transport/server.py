@@ -67,6 +67,7 @@ class Server:
         *,
         index: SearchIndex,
         node_state: Callable[[], NodeState],
+        expired: Callable[[], int],
         signer: Callable[[], Signer],
         on_peer: Callable[[str], None],
         audit: Auditor,
@@ -91,7 +92,13 @@ class Server:
         self._status = StatusMethods(runtime, live, node_state)
         self._forwarder = Forwarder(runtime, live, tls)
         self.consumers = ConsumerMethods(
-            runtime, access=self._gate.access, posting=self.posting, reading=self._reading, forwarder=self._forwarder
+            runtime,
+            live,
+            expired=expired,
+            access=self._gate.access,
+            posting=self.posting,
+            reading=self._reading,
+            forwarder=self._forwarder,
         )
         self._control = ControlMethods(runtime, live, audit=audit, log=log)
         self.auditing = Auditing(runtime, live, audit, check_master=self.posting.check_master, tls=tls, log=log)

@@ -19,7 +19,7 @@ from replicad.log.parsing import parse_request
 from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
 from replicad.node.reads import read_contents
 from replicad.node.runtime import Runtime, origin_at, role_of
-from replicad.security.keyring import keys_of
+from replicad.security.keyring import keys_of, public_lines
 from replicad.transport.addresses import address_for_caller, address_of
 from replicad.transport.health import why_no_posts
 from replicad.transport.reading import READ_WAIT_S, confirm_master
@@ -95,6 +95,7 @@ class StatusMethods:
             problems=[pb.Problem(**problem._asdict()) for problem in runtime.problems],
             origin=origin_at(machine),
             begin=runtime.store.begin,
+            public_keys=public_lines(config),
             **self._node_state()._asdict(),
         )
         if isinstance(machine, Master):

@@ -19,22 +19,32 @@ ROLE_UNSPECIFIED: Role
 ROLE_WORKER: Role
 
 class AddConsumerRequest(_message.Message):
-    __slots__ = ["name", "owner", "place", "warn_after_ms"]
+    __slots__ = ["name", "owner", "place", "plain", "warn_after_ms"]
     NAME_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
+    PLAIN_FIELD_NUMBER: _ClassVar[int]
     WARN_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     name: str
     owner: str
     place: Place
+    plain: bool
     warn_after_ms: int
-    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ..., plain: bool = ...) -> None: ...
 
 class AddConsumerResponse(_message.Message):
     __slots__ = ["consumer"]
     CONSUMER_FIELD_NUMBER: _ClassVar[int]
     consumer: Consumer
     def __init__(self, consumer: _Optional[_Union[Consumer, _Mapping]] = ...) -> None: ...
+
+class ArchiveReport(_message.Message):
+    __slots__ = ["fault", "released"]
+    FAULT_FIELD_NUMBER: _ClassVar[int]
+    RELEASED_FIELD_NUMBER: _ClassVar[int]
+    fault: str
+    released: int
+    def __init__(self, released: _Optional[int] = ..., fault: _Optional[str] = ...) -> None: ...
 
 class CheckpointRequest(_message.Message):
     __slots__ = ["cosigners", "old_size", "timeout_ms"]
@@ -55,16 +65,18 @@ class CheckpointResponse(_message.Message):
     def __init__(self, checkpoint: _Optional[str] = ..., consistency_proof: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class CommitConsumerRequest(_message.Message):
-    __slots__ = ["name", "note", "position", "version"]
+    __slots__ = ["archive", "name", "note", "position", "version"]
+    ARCHIVE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
+    archive: ArchiveReport
     name: str
     note: str
     position: int
     version: str
-    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., version: _Optional[str] = ..., note: _Optional[str] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., version: _Optional[str] = ..., note: _Optional[str] = ..., archive: _Optional[_Union[ArchiveReport, _Mapping]] = ...) -> None: ...
 
 class CommitConsumerResponse(_message.Message):
     __slots__ = ["consumer"]
@@ -73,30 +85,44 @@ class CommitConsumerResponse(_message.Message):
     def __init__(self, consumer: _Optional[_Union[Consumer, _Mapping]] = ...) -> None: ...
 
 class Consumer(_message.Message):
-    __slots__ = ["action", "commit_size", "lag", "lag_ms", "name", "note", "origin", "owner", "position", "version", "warn_after_ms"]
+    __slots__ = ["action", "begin", "commit_size", "expired", "fault", "given_up", "lag", "lag_ms", "name", "note", "origin", "owner", "plain", "position", "release_age_ms", "released", "version", "warn_after_ms"]
     ACTION_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_FIELD_NUMBER: _ClassVar[int]
+    FAULT_FIELD_NUMBER: _ClassVar[int]
+    GIVEN_UP_FIELD_NUMBER: _ClassVar[int]
     LAG_FIELD_NUMBER: _ClassVar[int]
     LAG_MS_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
+    PLAIN_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
+    RELEASED_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_AGE_MS_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     WARN_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     action: str
+    begin: int
     commit_size: int
+    expired: int
+    fault: str
+    given_up: int
     lag: int
     lag_ms: int
     name: str
     note: str
     origin: str
     owner: str
+    plain: bool
     position: int
+    release_age_ms: int
+    released: int
     version: str
     warn_after_ms: int
-    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., owner: _Optional[str] = ..., note: _Optional[str] = ..., version: _Optional[str] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., warn_after_ms: _Optional[int] = ..., action: _Optional[str] = ..., origin: _Optional[str] = ..., commit_size: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., owner: _Optional[str] = ..., note: _Optional[str] = ..., version: _Optional[str] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., warn_after_ms: _Optional[int] = ..., action: _Optional[str] = ..., origin: _Optional[str] = ..., commit_size: _Optional[int] = ..., released: _Optional[int] = ..., release_age_ms: _Optional[int] = ..., fault: _Optional[str] = ..., plain: bool = ..., given_up: _Optional[int] = ..., begin: _Optional[int] = ..., expired: _Optional[int] = ...) -> None: ...
 
 class ErrorDetail(_message.Message):
     __slots__ = ["applied", "code", "master", "master_address", "message", "name", "nodes", "offset", "retry_after_ms"]
@@ -417,16 +443,20 @@ class RemoveConsumerResponse(_message.Message):
     def __init__(self, consumer: _Optional[_Union[Consumer, _Mapping]] = ...) -> None: ...
 
 class ResetConsumerRequest(_message.Message):
-    __slots__ = ["name", "owner", "place", "warn_after_ms"]
+    __slots__ = ["give_up_below", "name", "owner", "place", "plain", "warn_after_ms"]
+    GIVE_UP_BELOW_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
+    PLAIN_FIELD_NUMBER: _ClassVar[int]
     WARN_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    give_up_below: int
     name: str
     owner: str
     place: Place
+    plain: bool
     warn_after_ms: int
-    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., owner: _Optional[str] = ..., warn_after_ms: _Optional[int] = ..., plain: bool = ..., give_up_below: _Optional[int] = ...) -> None: ...
 
 class ResetConsumerResponse(_message.Message):
     __slots__ = ["consumer"]

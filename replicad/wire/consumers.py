@@ -32,6 +32,13 @@ class Consumer(NamedTuple):
     action: str  # the last change: add | commit | reset | change | remove
     origin: str  # of the log when the position was set
     commit_size: int  # of the log
+    released: int | None = None  # the archiver has found the kept records below it intact; None without an archiver
+    release_age_ms: int = 0
+    fault: str = ""  # a break in the archive that the archiver cannot mend
+    plain: bool = False  # it is no archive: retention follows its position
+    given_up: int = 0  # an admin lets retention drop the records below it without this consumer
+    begin: int = 0  # the oldest offset that all nodes keep
+    expired: int = 0  # the records below it have expired, and wait for no other consumer's position
 
     @property
     def is_late(self) -> bool:
@@ -41,6 +48,8 @@ class Consumer(NamedTuple):
 def consumer_of(message: pb.Consumer) -> Consumer:
     """Return the consumer of a response."""
     fields: dict[str, Any] = {name: getattr(message, name) for name in Consumer._fields}
+    if not message.HasField("released"):
+        fields["released"] = None
     return Consumer(**fields)
 
 

@@ -30,8 +30,8 @@ KILLS = 50
 #: An archiver that dies with a stored file, before it moves the position.
 DYING = (
     "import os, sys; from replicad.archive.command import main; import replicad.client as c;"
-    "commit = c.Client.commit_consumer;"
-    "c.Client.commit_consumer = lambda *a, **k: os._exit(9) if k.get('note') else commit(*a, **k); sys.exit(main())"
+    "commit = c.Client.commit_archive;"
+    "c.Client.commit_archive = lambda *a, **k: os._exit(9) if k.get('note') else commit(*a, **k); sys.exit(main())"
 )
 
 

@@ -2,24 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import shutil
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
+import yaml
 
 pytest.importorskip("pyarrow", reason="only with the extra archive")
 
-from replicad.archive.archiver import Archiver
+from replicad.archive.layout import folder_of
+from replicad.archive.reading import verify
 from replicad.archive.target import Directory
+from replicad.archive.verify import Problem, Wanted
 from replicad.client import Client, IdConflict
 from replicad.dev import DevCluster
 from replicad.dev.archive import running_archiver
-from replicad.errors import CommandRefused, VerificationError
-from tests.support.archives import archive_program, client_of, offsets_in, restore_all_nodes, rewrite
+from replicad.errors import CommandRefused
+from replicad.log.policy import parse_policy
+from replicad.security import signing_key
+from tests.support.archives import (
+    Round,
+    archive_program,
+    client_of,
+    copy_to_origin,
+    offsets_in,
+    restore_all_nodes,
+    rewrite,
+)
 from tests.support.commandline import CommandLine
 from tests.support.nodes import running_cluster
 from tests.support.results import all_posted
+
+MADE_UP = "replicad/dev/7fffffffffffffff-ffffffffffffffff"
 
 
 class Site(NamedTuple):
@@ -27,16 +43,17 @@ class Site(NamedTuple):
     client: Client
     root: Path
 
-    def archive(self, *payloads: str, root: Path | None = None) -> list[bool]:
-        """Post, and archive all. Return for each file whether it was new."""
+    def archive(self, *payloads: str, root: Path | None = None) -> Round:
+        """Post, and archive all."""
         all_posted(self.client.post_many(payloads))
-        archiver, are_new = Archiver(self.client, target := Directory(root or self.root)), []
-        target.prepare()
-        while (consumer := self.client.consumer("archive")).lag:
-            done = archiver.archive_next(consumer)
-            assert done
-            are_new.append(done.is_new)
-        return are_new
+        return Round(self.client, Directory(root or self.root))
+
+    def files(self) -> list[Path]:
+        return sorted(self.root.glob("log=*/*/*.parquet"), key=lambda path: path.name)
+
+    def problems(self) -> list[Problem]:
+        policy = parse_policy(self.client.policy())
+        return verify(Directory(self.root), Wanted([lambda _: policy])).problems
 
     def verified(self, *options: str) -> list[dict[str, Any]]:
         (self.root.parent / "policy").write_text(self.client.policy())
@@ -53,35 +70,92 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield Site(cluster, client, tmp_path / "archive")
 
 
-def test_existing_files_are_verified_and_foreign_ones_stop_the_archiver(site: Site, tmp_path: Path) -> None:
+def test_the_archiver_continues_at_the_end_of_the_archive_wherever_the_position_is(site: Site, tmp_path: Path) -> None:
+    client = site.client
     site.archive("a", "b", "c")
     site.archive("d")
-    assert site.archive() == []  # only a position record is new
-    first, *_, last = sorted(site.root.glob("*/*/*.parquet"))
-    (draft := first.parents[1] / ".1234.draft").touch()
-    site.client.reset_consumer("archive", 3)  # within a batch
-    assert site.archive("e")[:2] == [False, False]
-    assert site.has_each_record_once()
+    assert site.archive().are_new == []  # only a position record is new
+    (draft := site.files()[0].parents[1] / ".1234.draft").touch()
+    client.reset_consumer("archive", 3)  # within a batch
+    assert site.archive("e").are_new[:2] == [False, False]
     assert not draft.exists()
 
-    with pytest.raises(CommandRefused, match="does not have"):
-        site.archive("f", root=tmp_path / "another")
-    site.client.reset_consumer("archive", position := int(last.stem))
-    kept = last.read_bytes()
-    for change in (list.clear, lambda rows: rows[-1].update(signature=bytes(64))):
-        rewrite(last, change)
-        with pytest.raises(VerificationError, match=last.name):
-            site.archive()
-        assert site.client.consumer("archive").position == position
-        last.write_bytes(kept)
-    site.archive()
-    assert site.verified()[0]["proved"]
+    def peek() -> None:
+        ran = CommandLine.of(site.cluster).run("consume", "archive", "--once", "--exec", "wc -l")
+        assert "archive is the consumer of an archiver" in ran.err
 
-    skipped = site.client.post("skipped").offset
-    site.client.reset_consumer("archive", "end")
-    site.client.post("g")
-    ran = archive_program(site.cluster, tmp_path).run("run", "--once", "archive")
-    assert (ran.code, f"to {skipped} are not archived" in ran.err) == (0, True)
+    def add_again() -> None:
+        client.remove_consumer("archive")
+        client.add_consumer("archive", "end")
+
+    for move in (peek, lambda: client.reset_consumer("archive", "end"), add_again):
+        skipped = client.post("skipped").offset
+        move()
+        assert not client.consumer("archive").released
+        with pytest.raises(CommandRefused, match="does not have"):
+            site.archive(root=tmp_path / "another")
+        assert "past records that are not archived" in site.archive().warnings
+        assert skipped in offsets_in(site.root)
+    assert site.has_each_record_once()
+    assert site.problems() == []
+
+
+def test_a_lost_or_damaged_file_is_written_again_and_kept_aside(site: Site) -> None:
+    def empty(path: Path) -> None:
+        path.unlink()
+        path.touch()
+
+    def move_to_made_up_folder(path: Path) -> None:
+        copy_to_origin(site.root, path, MADE_UP)
+        path.unlink()
+
+    changes: list[tuple[int, Callable[[Path], None]]] = [
+        (0, Path.unlink),  # the only one
+        (1, Path.unlink),
+        (-1, empty),
+        (1, lambda path: rewrite(path, lambda rows: rows[-1].update(signature=bytes(64)))),
+        (2, move_to_made_up_folder),
+    ]
+    for index, change in changes:
+        site.archive("more")
+        change(path := site.files()[index])
+        assert f"{path} is missing; writing it again" in site.archive().warnings
+        shutil.rmtree(site.root / folder_of(MADE_UP), ignore_errors=True)
+        assert site.has_each_record_once()
+        assert site.problems() == []
+    assert len(list(site.root.glob("_damaged/*/*/*"))) == 2
+
+
+@pytest.mark.parametrize("has_keys", [True, False], ids=["stored keys", "lost keys"])
+def test_a_policy_is_enough_to_restore_new_hosts_after_a_rotation(site: Site, tmp_path: Path, has_keys: bool) -> None:
+    node = site.cluster.master
+
+    def replace_key(former_keys: list[dict[str, Any]]) -> None:
+        (node.directory / "key").unlink()
+        config = yaml.safe_load(node.config_file.read_text())
+        public_key = signing_key.generate(node.name, node.directory / "key")
+        config["nodes"][0] |= {"public_key": public_key, "former_keys": former_keys}
+        node.config_file.write_text(yaml.safe_dump(config))
+
+    posted = site.client.post("with the first key")
+    status = site.client.status()
+    site.cluster.kill()
+    replace_key([{"public_key": status.public_keys[0], "until": status.size}])
+    site.cluster.start()
+    site.archive("with the second key")
+    (policy := tmp_path / "kept.policy").write_text(site.client.policy())
+    site.cluster.kill()
+    if not has_keys:
+        shutil.rmtree(site.root / "_keys")
+
+    ran = archive_program(None, tmp_path).run("restore", "archive", f"--policy={policy}", "--out=b", "--output=json")
+    assert (ran.code, "signed again" in ran.err) == (0, not has_keys), ran
+    replace_key([{"public_key": key["public_key"], "until": key["until"]} for key in ran.objects[0]["former_keys"]])
+    restore_all_nodes(site.cluster, tmp_path / "b", f"--policy={policy}")
+    assert site.client.post("with the first key", id=posted.id).duplicate
+    site.archive("with the third key")
+    assert site.has_each_record_once()
+    assert site.problems() == []
 
 
 def test_after_restores_no_record_is_archived_twice(site: Site, tmp_path: Path) -> None:
@@ -97,7 +171,7 @@ def test_after_restores_no_record_is_archived_twice(site: Site, tmp_path: Path) 
     assert client.post("b", id=posted.id).duplicate
     with pytest.raises(IdConflict):
         client.commit_consumer("archive", before["size"], version=version)
-    assert site.archive("c")[:2] == [False, True]
+    assert site.archive("c").are_new[:2] == [False, True]
     assert site.has_each_record_once()
     assert {each["continues"] for each in site.verified()} == {None, before["log"]}
     for position in (0, 1):
@@ -119,7 +193,9 @@ def test_after_restores_no_record_is_archived_twice(site: Site, tmp_path: Path) 
     client.reset_consumer("archive", backup["size"])
     site.archive()
     assert [each["proved"] for each in site.verified(f"--policy={former}")] == [True] * 3
-    [again] = archive_program(None, tmp_path).objects("restore", "archive", "--config", config, "--out=again.backup")
+    restore = ("restore", "archive", "--config", config, "--out=again.backup")
+    assert archive_program(None, tmp_path).run(*restore).code == 2
+    [again] = archive_program(None, tmp_path).objects(*restore, "--log", folder_of(client.status().origin))
     assert again["size"] == client.consumer("archive").position
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 from pathlib import Path
 
@@ -10,8 +11,9 @@ import pytest
 
 pytest.importorskip("pyarrow", reason="only with the extra archive")
 
-from replicad.client import OffsetExpired
-from tests.support.archives import archive_program, offsets_in
+from replicad.client import BadRequest, OffsetExpired, verify_receipt
+from replicad.errors import TargetError
+from tests.support.archives import Round, WatchedDirectory, archive_program, offsets_in
 from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine
 from tests.support.nodes import edit, reload
@@ -33,13 +35,14 @@ def test_nothing_is_dropped_before_the_archive_has_it(tmp_path: Path) -> None:
         eventually_true(lambda: bool(client.status().retention_waits), what="it says why")
         assert "waits for the consumer archive, which does not exist" in cli.good("status").out
         client.add_consumer("archive", "start", warn_after_s=10**7)
-        all_posted(client.post_many(["old"] * 300))
+        policy = client.policy()
+        old = all_posted(client.post_many(["old"] * 300))
         begin = clocks.advance(1)
         kept = client.post("new")
         clocks.advance(2.1)
         eventually_true(lambda: client.status().overdue == begin, what="the records are overdue")
-        assert "warning: retention is late" in (said := cli.good("status").out)
-        assert "the log begins at offset 0; waits for the consumer archive, at position 0" in said
+        assert "warning: retention drops nothing: no archiver has released" in (said := cli.good("status").out)
+        assert "the log begins at offset 0; waits for the consumer archive, which has no archiver" in said
 
         archiver.good("run", "--once", "archive")
         clocks.wait_for_begin(begin)
@@ -52,6 +55,8 @@ def test_nothing_is_dropped_before_the_archive_has_it(tmp_path: Path) -> None:
 
         clocks.cluster.kill()
         [whole] = archiver.objects("verify", "archive", "--config", config)
+        [made] = archiver.objects("receipt", "archive", old[7].id)
+        assert verify_receipt(made["receipt"], policy, payload="old").offset == old[7].offset
         shutil.rmtree(min(tmp_path.glob("archive/*/day=*")))  # only dropped records
         ran = archiver.run("restore", "archive", "--config", config, "--out=log.backup", "--output=json")
         assert ran.code == 0, ran
@@ -61,6 +66,59 @@ def test_nothing_is_dropped_before_the_archive_has_it(tmp_path: Path) -> None:
         clocks.cluster.start()
         assert client.post("new", id=kept.id).duplicate
         eventually_true(lambda: "restored" in client.status().retention_waits, what="the old position does not count")
+
+
+def test_files_are_read_again_before_a_drop_and_a_break_holds_it_until_it_is_given_up(tmp_path: Path) -> None:
+    settings = {"retention": {"keep": "1d", "wait_for": ["archive"]}}
+    target = WatchedDirectory(tmp_path / "archive")
+    with running_with_clocks(tmp_path / "cluster", settings, nodes=1) as clocks, clocks.client() as client:
+
+        def archive_and_expire() -> tuple[str, int]:
+            """Return the path and the end of a new file whose records have expired."""
+            client.post("evidence")
+            Round(client, target)
+            consumer = client.consumer("archive")
+            clocks.advance(0.1)
+            clocks.advance(1.1)
+            eventually_true(lambda: client.consumer("archive").expired >= consumer.position, what="it has expired")
+            return consumer.note.split()[0], consumer.position
+
+        client.add_consumer("archive", "start", warn_after_s=10**7)
+        rotten, end = archive_and_expire()
+        file = tmp_path / "archive" / rotten
+        before = file.stat()
+        file.unlink()
+        file.write_bytes(bytes(before.st_size))
+        os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+        assert client.status().expired_size == 0
+        assert "kept aside" in Round(client, target).warnings
+        clocks.wait_for_begin(end)
+        assert offsets_in(tmp_path / "archive") == list(range(client.consumer("archive").position))
+
+        cold, end = archive_and_expire()
+        target.cold.add(cold)
+        Round(client, target)
+        clocks.wait_for_begin(end)
+
+        changed, end = archive_and_expire()
+        target.cold.add(changed)
+        os.utime(tmp_path / "archive" / changed, (0, 0))
+        target.listed.clear()
+        newer = client.post("is archived in spite of the break").offset
+        with pytest.raises(TargetError, match=f"to {end - 1} are not safe"):
+            Round(client, target)
+        assert rotten not in target.listed, "the work grows with the dropped files"
+        assert newer in offsets_in(tmp_path / "archive")
+        assert (client.consumer("archive").released or 0) < end
+        eventually_true(lambda: bool(client.status().consumers[0].fault), what="the master reports it")
+        cli = CommandLine.of(clocks.cluster)
+        assert "warning: the archive of the consumer archive is broken" in cli.good("status").out
+        with pytest.raises(BadRequest, match="--give-up-below"):
+            client.reset_consumer("archive", plain=True)
+        assert f"to {end - 1} are given up" in cli.good("consumers", "reset", "archive", f"--give-up-below={end}").out
+        clocks.wait_for_begin(end)
+        Round(client, target)
+        assert not client.consumer("archive").fault
 
 
 @pytest.mark.slow
@@ -86,6 +144,6 @@ def test_an_archiver_that_retention_has_overtaken_reports_the_gap(tmp_path: Path
 
         client.add_consumer("late", "end")
         client.post("only in this archive")
-        archiver.good("run", "--once", "--consumer=late", "late")
+        assert archiver.run("run", "--once", "--consumer=late", "late").code == 0
         ran = archiver.run("restore", "late", "--consumer=late", "--config", str(node.config_file), "--out=log.backup")
-        assert (ran.code, "no retain record drops them" in ran.err) == (10, True)
+        assert (ran.code, f"from offset {begin}" in ran.out) == (0, True)

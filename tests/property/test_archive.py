@@ -15,15 +15,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from replicad.archive import parquet
-from replicad.archive.restore import files_to_restore, write_backup
+from replicad.archive.reading import ArchiveReader, verify
+from replicad.archive.receipt import receipt_of
 from replicad.archive.target import Directory
-from replicad.archive.verify import Wanted, verify
+from replicad.archive.verify import Wanted
+from replicad.log.receipt import verify_receipt
 from replicad.log.record import ENCRYPTION_HEADER
 from replicad.log.seal import Part
 from replicad.storage.evidence import Evidence
 from replicad.storage.reader import LogReader
 from replicad.storage.verify import verify_directory
-from tests.support.archives import trusting, write_file
+from tests.support.archives import policy_for, restore, trusting, write_file
 from tests.support.builders import CLUSTER, LogBuilder, keyring, messages
 
 PAYLOADS = st.binary() | st.text().map(str.encode) | st.sampled_from([b"\xed\xa0\x80", b"\xc0\x80", b"\xef\xbb\xbf\0"])
@@ -58,10 +60,25 @@ def test_batches_come_back_byte_for_byte(
             write_file(root, log, first, end)
         report = verify(target, Wanted(trusting(), keyring()))
         assert report.problems == []
-        write_backup(
-            target, files_to_restore(report, log=None, unproved=False), backup, keyring=keyring(), progress=print
-        )
+        restore(root, backup, Wanted(trusting()))
         found = verify_directory(backup, cluster=CLUSTER, keyring=keyring(), evidence=Evidence(trusting()[0]))
         assert (found.fault, found.proof.size, found.root) == (None, log.size, log.tree.root())
         with closing(LogReader(backup)) as reader:
             assert reader.read(0, max_bytes=1 << 30) == [each.batch for each in log.appends]
+
+
+@given(counts=st.lists(st.sampled_from([1, 2, 3, 7, 250, 256]), min_size=2, max_size=5), data=st.data())
+def test_each_record_has_a_receipt_for_the_old_and_the_new_keys(counts: list[int], data: st.DataObject) -> None:
+    """The last batch is not archived, so the checkpoints reach beyond the files. Only the last file has new keys."""
+    log = LogBuilder()
+    *batches, _ = [log.add(count).batch for count in counts]
+    offset = data.draw(st.integers(0, batches[-1].end - 1))
+    with TemporaryDirectory() as name:
+        for batch in batches:
+            log.generation = 2 if batch is batches[-1] else 1
+            write_file(Path(name), log, batch.first_offset, batch.end)
+        for generation, wanted in ((2, f"m-{offset:06}"), (1 if offset < batches[-1].first_offset else 2, offset)):
+            reader = ArchiveReader(Directory(Path(name)), Wanted(trusting(generation=generation)))
+            proof, record = receipt_of(reader, wanted, pytest.fail)
+            verified = verify_receipt(proof.encode(), policy_for(generation=generation), payload=record.payload)
+            assert (verified.offset, record.text) == (offset, f"payload of m-{offset:06}")

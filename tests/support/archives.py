@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import re
 import shutil
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
 from io import BytesIO
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import pytest
 
@@ -18,11 +20,18 @@ pytest.importorskip("pyarrow", reason="only with the extra archive")
 import pyarrow.parquet as pq
 
 from replicad.archive import parquet
-from replicad.archive.layout import FileName, Footer, Note, day_of, folder_of
-from replicad.archive.target import sha256_of
+from replicad.archive.archiver import Archiver, Done
+from replicad.archive.keys import BatchKeys
+from replicad.archive.layout import FileName, Footer, day_of, folder_of, name_of
+from replicad.archive.notes import Note
+from replicad.archive.reading import ArchiveReader
+from replicad.archive.restore import history_to_restore, write_backup
+from replicad.archive.target import Directory, Stored, Target, sha256_of
+from replicad.archive.verify import Wanted
 from replicad.client import Client, NewMessage
 from replicad.dev import DevCluster
-from replicad.log.body import decode_records
+from replicad.errors import ColdFileError
+from replicad.log.body import decode_records, encode_records
 from replicad.log.checkpoint import Checkpoint, Consistency, cosigner_key, origin_of
 from replicad.log.policy import parse_policy, policy_text
 from replicad.log.position import COMMIT, Position
@@ -75,12 +84,60 @@ def write_file(
     name = FileName(first, folder_of(origin), day_of(batches[0].time_ms))
     (root / name.path).parent.mkdir(parents=True, exist_ok=True)
     (root / name.path).write_bytes(content.getvalue())
-    return Note(name, sha256_of(content))
+    return Note(name, sha256_of(content), end)
 
 
 def add_position(log: LogBuilder, note: Note, *, name: str = "archive") -> None:
     """Append the archiver's position record for a file that ends at the end of the log."""
     log.add_messages(Position(name, log.size, COMMIT, ORIGIN, log.size, "", 1, note.encode()).message())
+
+
+class WatchedDirectory(Directory):
+    """Remembers which files were listed and opened. Those in ``cold`` cannot be read, as in the class GLACIER."""
+
+    def __init__(self, root: Path) -> None:
+        super().__init__(root)
+        self.cold = set[str]()
+        self.listed = set[str]()
+        self.opened = set[str]()
+
+    def list(self, prefix: str) -> list[Stored]:
+        files = super().list(prefix)
+        self.listed |= {stored.path for stored in files}
+        return files
+
+    @contextmanager
+    def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
+        self.opened.add(path)
+        if path in self.cold:
+            raise ColdFileError("it is in cold storage")
+        with super().open(path, version) as file:
+            yield file
+
+
+def restore(root: Path, out: Path, wanted: Wanted, *, log: str | None = None, unproved: bool = False) -> None:
+    """Write a backup file from a directory."""
+    reader = ArchiveReader(Directory(root), replace(wanted, cluster=CLUSTER))
+    archive, history = history_to_restore(reader, log=log, unproved=unproved)
+    keys = BatchKeys(CLUSTER, [signer(node).verifier for node in NODES])
+    write_backup(reader.target, archive, history, out, keys=keys, progress=print)
+
+
+def copy_to_origin(root: Path, file: Path, origin: str) -> Path:
+    """Write the rows of a file into the folder of another origin, as anybody can without a key."""
+    name = name_of(str(file.relative_to(root)))
+    assert name
+    copy = root / name._replace(folder=folder_of(origin)).path
+    copy.parent.mkdir(parents=True, exist_ok=True)
+    with file.open("rb") as source, copy.open("wb") as content:
+        reader = parquet.Reader(source, name)
+        writer = parquet.Writer(content, name.cluster)
+        for head, records, _ in reader.batches():
+            writer.add(replace(head, body=encode_records(records)))
+        proof = reader.footer.consistency
+        forged = proof._replace(checkpoint=replace(proof.checkpoint, origin=origin))
+        writer.finish(reader.footer._replace(consistency=forged))
+    return copy
 
 
 def rewrite(path: Path, change: Callable[[list[dict[str, Any]]], object] = list, **options: Any) -> None:
@@ -102,6 +159,26 @@ def archive_program(cluster: DevCluster | None, cwd: Path, env: Mapping[str, str
     return CommandLine({**(cluster.client_env() if cluster else {}), **(env or {})}, cwd=cwd, module="replicad.archive")
 
 
+class Round:
+    """Runs one round of a new archiver in this process, and keeps what it reports."""
+
+    def __init__(self, client: Client, target: Target) -> None:
+        self.are_new = list[bool]()  # for each file
+        self.warnings = ""
+        archiver = Archiver(client, target, "archive", self)
+        archiver.prepare()
+        archiver.run_round(lambda consumer: bool(consumer.lag))
+
+    def progress(self, offset: int) -> None:
+        pass
+
+    def done(self, file: Done) -> None:
+        self.are_new.append(file.is_new)
+
+    def warn(self, text: str) -> None:
+        self.warnings += f"{text}\n"
+
+
 def client_of(cluster: DevCluster) -> Client:
     addresses = [node.address for node in cluster.nodes]
     return Client(addresses, token=cluster.layout.token, ca=cluster.layout.ca_file or "", timeout_s=PATIENCE_S)
@@ -113,12 +190,14 @@ def offsets_in(directory: Path) -> list[int]:
     return sorted(each for file in files for each in pq.ParquetFile(file).read(["log_offset"])[0].to_pylist())
 
 
-def restore_all_nodes(cluster: DevCluster, backup: Path) -> None:
+def restore_all_nodes(cluster: DevCluster, backup: Path, *options: str) -> None:
     """Delete the data of the stopped nodes, restore them, and start them."""
     log_id: list[str] = []
     for node in cluster.nodes:
         shutil.rmtree(node.data_dir, ignore_errors=True)
-        [done] = CommandLine({}).objects("restore", str(backup), "--config", str(node.config_file), "--yes", *log_id)
+        [done] = CommandLine({}).objects(
+            "restore", str(backup), "--config", str(node.config_file), "--yes", *options, *log_id
+        )
         log_id = ["--log-id", done["log_id"]]
     cluster.start(timeout_s=PATIENCE_S)
 

@@ -60,6 +60,11 @@ METRICS = (
     Metric("limits_reached_total", "Times that a caller was refused, slowed or disconnected.", "counter", "limit"),
     Metric("authentication_failures_total", "Calls with a refused token or certificate.", "counter", "reason"),
     Metric("certificate_expiry_timestamp_seconds", "When this node's certificate or its CA expires. Only with TLS."),
+    Metric(
+        "archive_broken",
+        "1 while the archiver reports a break that it cannot mend. Only on the master.",
+        label="consumer",
+    ),
     Metric("consumer_lag_records", "Records that wait for the consumer. Only on the master.", label="consumer"),
     Metric("consumer_lag_seconds", "Age of the first of these records. Only on the master.", label="consumer"),
     Metric(

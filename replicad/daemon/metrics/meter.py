@@ -127,6 +127,7 @@ class Meter:
     def _master_values(self, master: Master) -> Values:
         workers, size, consumers = master.workers.values(), master.log.stored_size, self._server.consumers.latest
         return {
+            "archive_broken": {each.name: bool(each.fault) for each in consumers},
             "consumer_lag_records": {each.name: each.lag for each in consumers},
             "consumer_lag_seconds": {each.name: each.lag_ms / 1000 for each in consumers},
             "consumer_warn_after_seconds": {each.name: each.warn_after_ms / 1000 for each in consumers},

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import os
 import random
 import shutil
@@ -18,18 +20,32 @@ pytest.importorskip("pyarrow", reason="only with the extra archive")
 import pyarrow.parquet as pq
 
 from replicad.archive import command
-from replicad.archive.layout import Note
-from replicad.archive.restore import files_to_restore, write_backup
+from replicad.archive.layout import folder_of
+from replicad.archive.notes import Note
+from replicad.archive.reading import ArchiveReader, verify
+from replicad.archive.restore import history_to_restore
 from replicad.archive.target import Directory
-from replicad.archive.verify import Report, Wanted, verify
-from replicad.errors import CommandRefused, VerificationError
+from replicad.archive.verify import Report, Wanted
+from replicad.errors import CommandRefused, TargetError, VerificationError
+from replicad.log.base import Retain
 from replicad.log.batch import Append
 from replicad.log.body import decode_records
 from replicad.log.checkpoint import origin_of
 from replicad.log.tree import leaf_hashes
 from replicad.storage.evidence import Evidence
 from replicad.storage.verify import verify_directory
-from tests.support.archives import add_position, checkpoint_of, policy_for, rewrite, trusting, write_file
+from tests.support.archives import (
+    ORIGIN,
+    WatchedDirectory,
+    add_position,
+    checkpoint_of,
+    copy_to_origin,
+    policy_for,
+    restore,
+    rewrite,
+    trusting,
+    write_file,
+)
 from tests.support.builders import CLUSTER, LogBuilder, keyring, messages
 from tests.support.programs import ROOT
 
@@ -56,9 +72,8 @@ class Archive(NamedTuple):
         return [(each.check, paths.get(each.path, each.path)) for each in self.report(**wanted).problems]
 
     def restored_size(self, *, log: str | None = None, unproved: bool = False, **wanted: Any) -> int:
-        files = files_to_restore(self.report(**wanted), log=log, unproved=unproved)
         (out := self.root.with_name("log.backup")).unlink(missing_ok=True)
-        write_backup(Directory(self.root), files, out, keyring=keyring(), progress=print)
+        restore(self.root, out, Wanted(**{"policies": trusting(), **wanted}), log=log, unproved=unproved)
         evidence = Evidence(wanted.get("policies", trusting())[0])
         report = verify_directory(out, cluster=CLUSTER, keyring=keyring(), evidence=evidence)
         assert report.ok
@@ -83,10 +98,10 @@ def archive(tmp_path: Path) -> Archive:
 
 def test_an_intact_archive_is_proved(archive: Archive) -> None:
     report = archive.report(keyring=keyring(), kept={"kept": checkpoint_of(archive.log)})
-    [files] = report.logs.values()
-    assert (report.problems, report.remarks) == ([], [])
-    assert [each.has_hash for each in files] == [True, True, False]
-    assert files[-1].proved == (archive.log.size, archive.log.tree.root())
+    model = report.archives[CLUSTER]
+    assert report.problems == []
+    assert [model.proofs.has_bytes(file) for file in model.files] == [True, True, False]
+    assert model.proofs.last_point(model.files[-1]) == (archive.log.size, archive.log.tree.root())
 
 
 def last(**values: object) -> Callable[[Rows], object]:
@@ -216,7 +231,7 @@ def test_unknown_files_are_reported_unless_they_are_hidden(archive: Archive) -> 
 def test_missing_files_are_reported(archive: Archive) -> None:
     first = archive.notes[1].name.first
     archive.path(0).unlink()
-    assert archive.problems() == [("gap", 1), ("path", 0)]
+    assert archive.problems() == [("gap", 1)]
     assert archive.problems(from_offset=first) == []
     with pytest.raises(VerificationError, match="no retain record drops them"):
         archive.restored_size()
@@ -285,7 +300,13 @@ def test_a_restored_log_continues_in_the_middle_of_a_former_file(archive: Archiv
     write_file(archive.root, log, first, origin=RESTORED)
     assert archive.problems(policies=trusting(RESTORED)) == [("unproved", 2)]  # the record that the cluster has lost
     assert archive.problems(policies=trusting(RESTORED) + trusting()) == []
-    assert archive.restored_size(policies=trusting(RESTORED)) == first + 3
+    both = trusting(RESTORED) + trusting()
+    assert archive.problems(policies=both, kept={"new": checkpoint_of(log, RESTORED)}) == []
+    [given_up] = archive.report(policies=both, kept={"old": checkpoint_of(archive.log)}).problems
+    assert f"has given up the offsets {first} to {first} of old" in given_up.text
+    with pytest.raises(CommandRefused, match="1 are in no other"):
+        archive.restored_size(policies=both)
+    assert archive.restored_size(policies=trusting(RESTORED), log=folder_of(RESTORED)) == first + 3
     assert archive.restored_size(log=archive.notes[0].name.folder) == first + 1
 
 
@@ -297,8 +318,99 @@ def test_two_logs_with_one_cluster_name_need_a_choice_and_two_policies(archive: 
     (other := LogBuilder(seed=9)).add(2)
     note = write_file(archive.root, other, 0, origin=RESTORED)
     assert archive.problems() == [("unproved", note.name.path)]
-    with pytest.raises(CommandRefused, match="these logs"):
+    with pytest.raises(CommandRefused, match="these histories"):
         archive.restored_size()
+
+
+@pytest.mark.parametrize("index", range(3))
+def test_true_rows_in_a_made_up_folder_are_refused_and_not_restored(archive: Archive, index: int) -> None:
+    copy_to_origin(archive.root, archive.path(index), RESTORED)
+    assert archive.problems() == [("overlap", index), ("origin", folder_of(RESTORED))]
+    assert ("origin", folder_of(RESTORED)) in archive.problems(from_offset=archive.notes[2].name.first)
+    assert archive.restored_size() == archive.log.size
+
+
+def test_a_note_does_not_prove_a_folder(archive: Archive) -> None:
+    first = archive.log.size
+    copy = copy_to_origin(archive.root, archive.path(2), RESTORED)
+    archive.path(2).unlink()
+    name = archive.notes[2].name._replace(folder=folder_of(RESTORED))
+    add_position(archive.log, Note(name, hashlib.sha256(copy.read_bytes()).hexdigest(), first))
+    write_file(archive.root, archive.log, first)
+    assert archive.problems() == [("origin", name.folder)]
+
+
+def test_a_copy_in_another_true_folder_is_refused(archive: Archive) -> None:
+    first = archive.log.size
+    archive.log.add_epoch(1_000_001)
+    write_file(archive.root, archive.log, first, origin=RESTORED)
+    assert archive.problems(policies=trusting(RESTORED)) == []
+    copy_to_origin(archive.root, archive.path(1), RESTORED)
+    assert archive.problems(policies=trusting(RESTORED)) == [("overlap", 1)]
+    archive.path(1).unlink()
+    assert [check for check, _ in archive.problems(policies=trusting(RESTORED))] == ["hash"]
+
+
+def test_the_log_of_each_policy_must_be_there(archive: Archive) -> None:
+    other = origin_of("other", 3, "c" * 16)
+    assert archive.problems(origins=[ORIGIN, other]) == [("missing", folder_of(other))]
+    assert archive.problems(origins=[ORIGIN, other], cluster=CLUSTER) == []
+
+
+def test_after_a_drill_both_histories_are_shown_and_none_is_chosen(
+    archive: Archive, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first = archive.log.size
+    drill = archive.log.fork()
+    drill.add_epoch(1_000_001)
+    write_file(archive.root, drill, first, origin=RESTORED)
+    archive.log.add(200)
+    write_file(archive.root, archive.log, first)
+    arguments = [str(archive.root)]
+    for name, origin in (("production", ORIGIN), ("drill", RESTORED)):
+        (tmp_path / name).write_text(policy_for(origin))
+        arguments += ["--policy", str(tmp_path / name)]
+
+    assert command.main(["verify", *arguments]) == 0
+    shown = capsys.readouterr().out
+    assert f"only this history has its offsets {first} to {first + 199} (200 records)" in shown
+    assert f"only this history has its offsets {first} to {first} (1 record)" in shown
+
+    restore_command = ["restore", *arguments, "--out", str(tmp_path / "backup")]
+    assert command.main(restore_command) == 2
+    refusal = capsys.readouterr().err
+    assert f"{folder_of(ORIGIN)}: {first + 200} records, the last of 2023-11-14T" in refusal
+    assert f"{folder_of(RESTORED)}: {first + 1} records, the last of 2023-11-14T" in refusal
+    assert command.main([*restore_command, "--log", folder_of(ORIGIN), "--output=json"]) == 0
+    assert json.loads(capsys.readouterr().out)["size"] == first + 200
+
+
+def test_files_with_only_dropped_records_are_not_read_and_cold_ones_are_named(archive: Archive) -> None:
+    first = archive.log.size
+    begin = archive.notes[2].name.first
+    archive.log.add_messages(Retain(begin, 1, 0, b"").message())
+    write_file(archive.root, archive.log, first)
+    target = WatchedDirectory(archive.root)
+    target.cold = {note.name.path for note in archive.notes[:2]}
+
+    def restored_size() -> int:
+        reader = ArchiveReader(target, Wanted(trusting(), cluster=CLUSTER))
+        return history_to_restore(reader, log=None, unproved=False)[1].size
+
+    assert restored_size() == archive.log.size
+    assert verify(target, Wanted(trusting(), from_offset=begin)).problems == []
+    assert target.cold.isdisjoint(target.opened)
+    assert {each[:2] for each in verify(target, Wanted(trusting())).problems} == {
+        ("cold", path) for path in target.cold
+    }
+    target.cold.add(archive.notes[2].name.path)
+    with pytest.raises(TargetError, match=f"{archive.notes[2].name.path}: it is in cold storage"):
+        restored_size()
+
+
+def test_a_lock_of_minutes_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+    assert command.main(["run", "--lock", "18m", "s3://audit/archive"]) == 2
+    assert "at least 1d. The unit m is minutes" in capsys.readouterr().err
 
 
 def test_a_file_of_format_1_stays_readable(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

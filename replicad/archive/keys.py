@@ -1,0 +1,115 @@
+"""The public keys that restored nodes need, because they check the signature of each batch.
+
+The archiver stores them in TARGET. Anybody who can write there can change them, so they prove nothing: only the
+user's policy decides which records are true.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from io import BytesIO
+from typing import NamedTuple
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from replicad.archive.target import Target, find
+from replicad.config.model import Config
+from replicad.errors import KeyFileError, PeerError, TargetError
+from replicad.log.batch import Batch, signed_bytes
+from replicad.log.checkpoint import MAX_TEXT_BYTES
+from replicad.log.keyring import Keyring
+from replicad.log.policy import Policy
+from replicad.log.public_key import Verifier, make_verifier, parse_vkey
+from replicad.security.keyring import keyring_of, public_lines
+from replicad.security.signing_key import Signer
+
+MAX_KEYS = 100  # of one node: each may cost a verification for each batch
+
+
+def keys_prefix(folder: str) -> str:
+    """Return how the paths with the keys of a log begin; for the beginning of a folder's name, of several logs."""
+    return f"_keys/{folder.removeprefix('log=')}"
+
+
+def store_keys(target: Target, folder: str, lines: Iterable[str]) -> None:
+    """Store these public keys, unless TARGET has them. Raises TargetError."""
+    content = "".join(f"{line}\n" for line in sorted(lines)).encode()
+    path = f"{keys_prefix(folder)}-{hashlib.sha256(content).hexdigest()[:16]}.keys"
+    if not find(target, path):
+        target.create(path, BytesIO(content))
+
+
+def stored_keys(target: Target, cluster: str) -> Iterator[Verifier]:
+    """Yield the keys of a cluster that can be read."""
+    with suppress(TargetError):
+        for stored in target.list(keys_prefix(f"{cluster}-")):
+            with suppress(TargetError, KeyFileError), target.open(stored.path, stored.versions[0]) as file:
+                yield from map(parse_vkey, (file.read(MAX_TEXT_BYTES) or b"").decode(errors="replace").splitlines())
+
+
+def policy_keys(policy: Policy) -> list[Verifier]:
+    """Return the keys of a policy under the names of their nodes."""
+    return [make_verifier(key.name.rpartition("/")[2], key.public_key) for key in policy.witnesses.values()]
+
+
+class FormerKey(NamedTuple):
+    """An entry that the config of a restored node needs."""
+
+    node: str
+    public_key: str
+    until: int
+
+
+class BatchKeys:
+    """Finds the key of each batch, and collects those that ``config`` lacks.
+
+    If a key is lost, proved batches are signed again with a new one, which is then forgotten. Signatures of batches
+    are no part of the Merkle tree, so all roots, checkpoints and receipts stay valid.
+    """
+
+    def __init__(self, cluster: str, candidates: Iterable[Verifier], config: Config | None = None) -> None:
+        self._cluster = cluster
+        self._configured = keyring_of(config) if config else Keyring({})
+        self._candidates: dict[str, list[Verifier]] = {}  # by node; the one that matched last is the first
+        self._needed: dict[str, FormerKey] = {}  # by public key
+        self.substitutes: dict[str, Signer] = {}  # by node
+        known = set(public_lines(config)) if config else set()
+        for key in candidates:
+            keys = self._candidates.setdefault(key.name, [])
+            if key.line not in known and len(keys) < MAX_KEYS:
+                known.add(key.line)
+                keys.append(key)
+
+    @property
+    def needed(self) -> list[FormerKey]:
+        """By node, the newest first."""
+        return sorted(self._needed.values(), key=lambda key: (key.node, -key.until))
+
+    def signed(self, batch: Batch, *, is_proved: bool) -> Batch:
+        """Return the batch with a signature by a key of the config, or of :attr:`needed`. Raises PeerError."""
+        statement = signed_bytes(batch, cluster=self._cluster)
+        try:
+            self._configured.check(batch, statement)
+            return batch
+        except PeerError:
+            key = self._key_of(batch, statement)
+            if key is None and not is_proved:
+                raise
+        if key is None:
+            if batch.signer not in self.substitutes:
+                self.substitutes[batch.signer] = Signer(batch.signer, Ed25519PrivateKey.generate())
+            key = self.substitutes[batch.signer].verifier
+            batch = replace(batch, signature=self.substitutes[batch.signer].sign(statement))
+        self._needed[key.line] = FormerKey(batch.signer, key.line, until=batch.end)
+        return batch
+
+    def _key_of(self, batch: Batch, statement: bytes) -> Verifier | None:
+        keys = self._candidates.get(batch.signer, [])
+        for index, key in enumerate(keys):
+            if key.verify(batch.signature, statement):
+                keys.insert(0, keys.pop(index))
+                return key
+        return None

@@ -1,0 +1,85 @@
+"""What the log records of the archive: each position record of the archiver has a note that describes one file.
+
+A note covers what the Merkle tree does not: the file's path, its encoding and its signatures. It proves neither rows
+nor an origin, because the archiver chooses its text.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from replicad.archive.layout import FileName, name_of
+from replicad.log.position import ADD, COMMIT, RESET, Position
+
+_NOTE = re.compile(r"(?P<path>\S+) sha256:(?P<sha256>[0-9a-f]{64})(?: end:(?P<end>[0-9]{1,19}) stamp:(?P<stamp>\S+))?")
+
+
+class Note(NamedTuple):
+    """The archiver has found that this file has the records of the log up to ``end``."""
+
+    name: FileName
+    sha256: str
+    end: int  # less than the file's own end if the log has parted from it at a restore
+    stamp: str = ""  # of :class:`Stored`; the first archivers wrote none
+
+    def encode(self) -> str:
+        text = f"{self.name.path} sha256:{self.sha256}"
+        return f"{text} end:{self.end} stamp:{self.stamp}" if self.stamp else text
+
+
+def note_of(state: Position) -> Note | None:
+    """Return the note of a position record; None if no archiver wrote it."""
+    match = _NOTE.fullmatch(state.note)
+    if match is None or (name := name_of(match["path"])) is None:
+        return None
+    return Note(name, match["sha256"], int(match["end"] or state.position), match["stamp"] or "")
+
+
+class Ledger:
+    """The notes of one consumer in one history. Add its position records in the order of the log.
+
+    A note is *binding* until an admin moves the consumer back before its end, as for a new TARGET.
+    """
+
+    def __init__(self) -> None:
+        self.binding = set[Note]()
+        self.newest: Note | None = None  # None after the consumer was moved back before it
+        self.end = 0  # the greatest of all notes
+        self.correction_at = -1  # the offset of the last note that names a new file for records that had one
+        self.origins = set[str]()  # which the nodes have written
+        self.reset_in = set[str]()  # the origins in which an admin has set the position
+        self._by_name: dict[FileName, list[Note]] = {}
+
+    def add(self, offset: int, state: Position) -> None:
+        self.origins.add(state.origin)
+        if state.action in (ADD, RESET):
+            self.reset_in.add(state.origin)
+            self.binding = {note for note in self.binding if note.end <= state.position}
+            if self.newest and self.newest.end > state.position:
+                self.newest = None
+        elif note := note_of(state):
+            self.newest = note
+            if state.action == COMMIT:
+                self._add_note(offset, note)
+
+    def _add_note(self, offset: int, note: Note) -> None:
+        notes = self._by_name.setdefault(note.name, [])
+        if note.name.first < self.end and all(earlier.sha256 != note.sha256 for earlier in notes):
+            self.correction_at = offset
+        notes.append(note)
+        self.binding.add(note)
+        self.end = max(self.end, note.end)
+
+    def of(self, name: FileName) -> list[Note]:
+        """Return all notes of a file, the newest first."""
+        return self._by_name.get(name, [])[::-1]
+
+    def binding_for(self, first: int, end: int) -> Note | None:
+        """Return the first binding note with one of the offsets from ``first`` up to ``end``."""
+        return min((note for note in self.binding if note.name.first < end and first < note.end), default=None)
+
+    def forget_below(self, offset: int) -> None:
+        """Forget the files that end below an offset."""
+        self.binding = {note for note in self.binding if note.end >= offset}
+        self._by_name = {name: notes for name, notes in self._by_name.items() if notes[-1].end >= offset}

@@ -1,0 +1,140 @@
+"""Make the receipt of one record from the archive, without a cluster.
+
+The record's own file is enough: its footer has the tree's edge before it, and the proof from its end to a checkpoint.
+If the policy does not accept that checkpoint, because keys have changed since, the receipt gets that of a later file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+from replicad.archive import parquet
+from replicad.archive.layout import FileName
+from replicad.archive.model import judge_checkpoint
+from replicad.archive.reading import ArchiveReader
+from replicad.archive.target import Target
+from replicad.errors import CommandRefused, ExitCode, TargetError, UnreadableFileError, VerificationError
+from replicad.log.body import encode_records
+from replicad.log.checkpoint import Consistency
+from replicad.log.receipt import RecordProof
+from replicad.log.record import Records
+from replicad.log.tree import Hashes, hashes_after, inclusion_beyond, leaf_hashes
+from replicad.wire.records import Record, stored_records
+
+
+class _Version(NamedTuple):
+    name: FileName
+    version: str
+
+
+class _Match(NamedTuple):
+    """A record in a file that agrees with its own footer."""
+
+    file: _Version
+    offset: int
+    records: Records  # only this one
+    consistency: Consistency
+
+
+def receipt_of(reader: ArchiveReader, wanted: str | int, warn: Callable[[str], None]) -> tuple[RecordProof, Record]:
+    """Return the proof of the record with this id, or at this offset, and the record.
+
+    With policies, only a record that one of them proves counts. ``warn`` gets each file that could not be searched.
+
+    Raises:
+        CommandRefused: the archive has no such record, or several.
+        VerificationError, TargetError: it is not proved, or may be in a file that is damaged or cannot be read.
+    """
+    failures: list[VerificationError | TargetError] = []
+    proved: dict[tuple[bytes, str], tuple[RecordProof, _Match]] = {}  # by leaf and origin
+    for file in _candidates(reader, wanted):
+        try:
+            for match in _matches(reader.target, file, wanted):
+                proof = _prove(reader, match)
+                proved.setdefault((proof.leaf, proof.checkpoint.origin), (proof, match))
+        except VerificationError as error:
+            failures.append(VerificationError(error.check, f"{file.name.path}: {error}"))
+        except UnreadableFileError as error:
+            failures.append(TargetError(f"{file.name.path}: {error}"))
+    for failure in failures:
+        warn(f"left out: {failure}")
+    if failures and not proved:
+        raise failures[0]
+    if not proved:
+        what = f"offset {wanted}" if isinstance(wanted, int) else f"the id {wanted!r}"
+        remedy = "ask the cluster for a newer record; `replicad-archive verify` shows whether files are missing"
+        raise CommandRefused(f"no file of the archive has {what}", remedy=remedy, exit_code=ExitCode.NOT_FOUND)
+    if len(proved) > 1:
+        places = ", ".join(f"offset {match.offset} of {match.file.name.folder}" for _, match in proved.values())
+        remedy = "give --offset, or the --policy of only one log"
+        raise CommandRefused(f"several records match: {places}", remedy=remedy, exit_code=ExitCode.USAGE)
+    [(proof, match)] = proved.values()
+    [record] = stored_records(encode_records(match.records), proof.checkpoint.size)(slice(1))
+    return proof, record
+
+
+def _candidates(reader: ArchiveReader, wanted: str | int) -> Iterator[_Version]:
+    """Yield the files that may have the record, the newest first. For an id, these are all: it can be used again."""
+    for cluster in reader.clusters:
+        if isinstance(wanted, int):
+            names = [name for name in reader.names_from(cluster, wanted) if name.first <= wanted]
+        else:
+            names = reader.names_from(cluster, 0)
+        for name in names:
+            yield from (_Version(name, version) for version in reader.stored[name].versions)
+
+
+def _matches(target: Target, file: _Version, wanted: str | int) -> list[_Match]:
+    matches = []
+    with target.open(file.name.path, file.version) as content:
+        reader = parquet.Reader(content, file.name)
+        may_have_it = wanted < reader.footer.end if isinstance(wanted, int) else reader.has_id(wanted)
+        if may_have_it:
+            for head, records, ids in reader.batches():
+                for index, record_id in enumerate(ids):
+                    offset = head.first_offset + index
+                    if wanted in (record_id, offset):
+                        matches.append(_Match(file, offset, records.cut(index, index + 1), reader.footer.consistency))
+    return matches
+
+
+def _prove(reader: ArchiveReader, match: _Match) -> RecordProof:
+    """Return the record's proof with the earliest checkpoint that a policy accepts. Raises VerificationError."""
+    cosigned, refusal = judge_checkpoint(match.consistency.checkpoint, reader.wanted.policies)
+    if cosigned or not reader.wanted.policies:
+        return _proof(reader.target, match, [match.file], match.consistency)
+    for history in reader.read_from(match.file.name.cluster, match.offset).histories:
+        links = [link for link in history.links if link.stop > match.offset]
+        chain = [_Version(link.file.name, link.file.version) for link in links]
+        if chain[:1] != [match.file]:
+            continue
+        for count, link in enumerate(links, start=1):
+            if link.file.cosigned:
+                return _proof(reader.target, match, chain[:count], link.file.consistency)
+            if not link.is_continued:
+                break
+    raise VerificationError("unproved", f"offset {match.offset} is not proved: {refusal}")
+
+
+def _proof(target: Target, match: _Match, chain: Sequence[_Version], consistency: Consistency) -> RecordProof:
+    """``chain`` has the files from that of the record to that with ``consistency``."""
+
+    @lru_cache(maxsize=2)
+    def hashes_in(file: _Version) -> Hashes:
+        with target.open(file.name.path, file.version) as content:
+            reader = parquet.Reader(content, file.name)
+            leaves = leaf_hashes(leaf for batch in reader.batches() for leaf in batch.records.leaves)
+        return hashes_after(reader.footer.edge, file.name.first, leaves)
+
+    def hashes(level: int, index: int) -> bytes:
+        stop = (index + 1) << level
+        file = max((file for file in chain if file.name.first < stop), default=chain[0])  # in which the subtree ends
+        return hashes_in(file)(level, index)
+
+    old_size, growth, checkpoint = consistency
+    path = inclusion_beyond(hashes, match.offset, old_size=old_size, size=checkpoint.size, proof=growth)
+    proof = RecordProof(match.records.leaves[0], match.records.salts, match.offset, tuple(path), checkpoint)
+    proof.check(payload=match.records.payloads[0])
+    return proof
