@@ -39,6 +39,16 @@
       delay: 2
       changed_when: false
 
+    - name: Check that the timer runs, and that its service passes until a file is added
+      ansible.builtin.shell: |
+        set -e
+        systemctl is-active replicad-archive-verify.timer
+        systemctl start replicad-archive-verify || { journalctl -u replicad-archive-verify; exit 1; }
+        touch {{ replicad_archive_target | default('/var/lib/replicad-archive') }}/added.parquet
+        systemctl start replicad-archive-verify || true
+        test "$(systemctl show --value --property ExecMainStatus replicad-archive-verify)" = 10
+      changed_when: false
+
     - name: Remove the cluster
       ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
       vars:
@@ -48,5 +58,5 @@
     - name: Check that the archive stays, and the token does not
       ansible.builtin.shell: >-
         ls {{ replicad_archive_target | default('/var/lib/replicad-archive') }}/log=*/*/*.parquet
-        && test ! -e /etc/replicad-archive && ! systemctl is-active replicad-archive
+        && test ! -e /etc/replicad-archive && ! systemctl is-active replicad-archive replicad-archive-verify.timer
       changed_when: false

@@ -4,6 +4,8 @@ replicad_archive_target: /var/lib/replicad-archive
 replicad_archive_consumer: archive
 replicad_archive_every: 1h
 replicad_archive_lock: ""
+replicad_archive_verify_on: weekly
+replicad_archive_verify_from: 0
 replicad_archive_environment: {}
 replicad_archive_pip_args: ""
 

@@ -21,6 +21,14 @@ argument_specs:
         description: How long S3 Object Lock protects each file, such as 7y. Nobody can undo it. Empty for no lock.
         type: str
         default: ""
+      replicad_archive_verify_on:
+        description: When replicad-archive-verify.timer reads and verifies the whole archive, as in systemd.time(7).
+        type: str
+        default: weekly
+      replicad_archive_verify_from:
+        description: The timer leaves out files that end below this offset. Set it if those are deleted or in cold storage.
+        type: int
+        default: 0
       replicad_archive_environment:
         description: Variables for S3, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
         type: dict

@@ -70,6 +70,18 @@
     mode: "0644"
   register: replicad_archive_unit
 
+- name: Write the timer that verifies the archive
+  ansible.builtin.template:
+    src: "{{ replicad_archive_file | basename }}.j2"
+    dest: "{{ replicad_archive_file }}"
+    mode: "0644"
+  loop:
+    - "{{ replicad_archive_dir }}/verify.sh"
+    - /etc/systemd/system/replicad-archive-verify.service
+    - /etc/systemd/system/replicad-archive-verify.timer
+  loop_control:
+    loop_var: replicad_archive_file
+
 # Exit code 6: it exists, and has moved.
 - name: Add the consumer
   replicad.cluster.cli:
@@ -89,3 +101,9 @@
     state: >-
       {{ 'restarted' if [replicad_archive_libraries, replicad_archive_settings, replicad_archive_unit] | select('changed')
          else 'started' }}
+
+- name: Start the timer
+  ansible.builtin.systemd_service:
+    name: replicad-archive-verify.timer
+    enabled: true
+    state: started
