@@ -40,6 +40,8 @@ class ExitCode(IntEnum):
     STORAGE = 11  # the disk failed, or the data on it is damaged
     NO_POSTS = 12  # the nodes answer, but a post with the default write concern cannot commit
     CHECK_FAILED = 13  # a check of `replicad-cli doctor` failed
+    POLICY_OUTDATED = 14  # the proof is consistent, but the policy does not know the keys that have signed it
+    DROPPED = 15  # the auditor's check has found a drop, and has no period to judge it by
 
 
 class ReplicadError(Exception):
@@ -153,6 +155,12 @@ class VerificationError(ReplicadError):
         super().__init__(text)
         self.check = check  # docs/use/receipts.md lists them
         self.checkpoint = ""  # the note that a cluster has just sent, if it was refused: keep it as evidence
+
+
+class OutdatedPolicyError(VerificationError):
+    """The cluster's answer is consistent, but the policy lacks its keys or voters. Nothing is proved."""
+
+    exit_code = ExitCode.POLICY_OUTDATED
 
 
 # --- storage --------------------------------------------------------------------------------------------------------

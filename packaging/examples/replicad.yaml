@@ -189,8 +189,9 @@ metrics:
 #retention:
   # How long this node keeps a record at least, by its own clock: from 1d to 30y.
   #keep: 400d
-  # Consumers, such as archive, that must have read a record before this node drops it. Default: [].
-  #wait_for: []
+  # Consumers, such as archive, that must release a record before this node drops it. Without this key, the status warns
+  # while there is an archiver; [] waits for none on purpose. Default: none.
+  #wait_for: [archive]
 
 # The search index, in the directory search of data_dir.
 search:

@@ -221,6 +221,15 @@ groups:
           summary: Records of {{ $labels.job }} have waited {{ $value | humanizeDuration }} for the consumer {{ $labels.consumer }}.
           description: Run `replicad-cli consumers`, and check its program. For the archive, run `journalctl -u replicad-archive`.
 
+      - alert: ReplicadArchiveBroken
+        expr: max by (job, consumer) (replicad_archive_broken) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of the consumer {{ $labels.consumer }} of {{ $labels.job }} has a break that the archiver cannot mend.
+          description: Run `replicad-cli status`. It names the file and the offsets, which the nodes keep meanwhile.
+
       - alert: ReplicadRetentionLate
         expr: replicad_overdue_records > 0
         for: 1h

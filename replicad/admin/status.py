@@ -548,6 +548,16 @@ def _archive_broken(master: Status, _: Sequence[Row]) -> Verdict | None:
     return None
 
 
+def _archive_not_awaited(master: Status, rows: Sequence[Row]) -> Verdict | None:
+    archives = ", ".join(consumer.name for consumer in master.consumers if consumer.released is not None)
+    nodes = ", ".join(row.name for row in rows if row.own and row.own.wait_for_unset)
+    if not (archives and nodes):
+        return None
+    summary = f"Retention does not wait for the archive: {nodes} can drop records that are not archived"
+    remedy = f"set retention.wait_for to [{archives}], or to [] if that is intended"
+    return Verdict(Condition.WARNING, "archive_not_awaited", summary, remedy)
+
+
 def _consumer_late(master: Status, _: Sequence[Row]) -> Verdict | None:
     if not (late := [each for each in master.consumers if each.is_late]):
         return None
@@ -616,6 +626,7 @@ _CHECKS = (
     _mixed_versions,
     _archive_broken,
     _consumer_expired,
+    _archive_not_awaited,
     _consumer_late,
     _retention_waits,
 )

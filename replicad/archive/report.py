@@ -173,8 +173,7 @@ class _Folder:
             yield f"keep this folder: it has records of {', '.join(needed_by)}"
         yield self._proof_line()
         if self.without_hash and not self.has_problems:
-            files = count_text(self.without_hash, "file")
-            yield f"the newest {files}: rows and layout are checked; the next file will add the SHA-256"
+            yield f"later files will also record the SHA-256 of {count_text(self.without_hash, 'file')}"
         if not self.wanted.kept:
             yield "only the cluster's size or a kept --checkpoint shows that the newest files are there"
 

@@ -62,6 +62,8 @@ EXIT_CODES: dict[int, str] = {
     Exit.STORAGE: "disk error, full disk or damaged data",
     Exit.NO_POSTS: "status: the nodes answer, but the cluster accepts no posts",
     Exit.CHECK_FAILED: "doctor: at least one check failed",
+    Exit.POLICY_OUTDATED: "the policy lacks the current keys or voters of the cluster",
+    Exit.DROPPED: "checkpoint: records were dropped, and there is no --keep",
     INTERRUPTED: "interrupted by Ctrl-C",
     CLOSED_OUTPUT: "standard output was closed by its reader (no message)",
     TERMINATED: "terminated by SIGTERM",

@@ -183,7 +183,7 @@ def command(
                 )
             )
             if receipt_file is not None:
-                receipt, record = await client.receipt(own_id, cosigners=cosigners)
+                receipt, record = await client.receipt(own_id, cosigners=cosigners, all_voters=True)
                 plain = encryption.open(record) if encryption else record
                 if (plain.payload, plain.headers) != (payload, headers):
                     raise VerificationError("record", "the record with this id has another payload or other headers")

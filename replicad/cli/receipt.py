@@ -60,7 +60,9 @@ def command(
 
     async def ask() -> Receipt:
         async with make_client(session, timeout_s=timeout_s) as client:
-            return await client.receipt(message_id, offset=at, cosigners=cosigners, bare=bare, policy=policy)
+            return await client.receipt(
+                message_id, offset=at, cosigners=cosigners, all_voters=True, bare=bare, policy=policy
+            )
 
     text, record = run(ask())
     show_receipt(Output(session), text, record, payload_out)

@@ -616,8 +616,8 @@ class AsyncClient:
         return batches, tuple(response.edge)
 
     async def consistency(self, old_size: int) -> Consistency:
-        """Return a new checkpoint with its proof from this size, both unverified."""
-        return await proofs.consistency(self._nodes, old_size)
+        """Return a new checkpoint of all voters that answer, with its proof from this size, both unverified."""
+        return await proofs.consistency(self._nodes, pb.CheckpointRequest(old_size=old_size, all_voters=True))
 
     # --- prove ------------------------------------------------------------------------------------------------------
 
@@ -627,6 +627,7 @@ class AsyncClient:
         *,
         offset: int | None = None,
         cosigners: int | None = None,
+        all_voters: bool = False,
         bare: bool = False,
         policy: str | bytes | None = None,
     ) -> Receipt:
@@ -638,6 +639,7 @@ class AsyncClient:
 
         * **id**, **offset** - The record; give one of them. After a post, use the id.
         * **cosigners** - How many nodes must cosign. Default: as many as ``policy`` requires, else a majority.
+        * **all_voters** - Also wait for the other voters, for up to 2 s. Use it for a receipt that you store.
         * **bare** - Leave out the salt. The receipt then proves neither payload nor headers.
         * **policy** - Verify the signatures with this policy. Without it, the node that answers is trusted.
 
@@ -650,11 +652,17 @@ class AsyncClient:
             id=None if id is None else checked_id(id),
             offset=checked_number("offset", offset),
             cosigners=proofs.checked_cosigners(cosigners, trusted),
+            all_voters=all_voters,
         )
         return await proofs.receipt(self._nodes, request, trusted, bare=bare)
 
     async def checkpoint(
-        self, *, policy: str | bytes | None = None, since: str | bytes | None = None, cosigners: int | None = None
+        self,
+        *,
+        policy: str | bytes | None = None,
+        since: str | bytes | None = None,
+        cosigners: int | None = None,
+        all_voters: bool = False,
     ) -> Checkpoint:
         """Return a checkpoint that covers all committed records. Keep its ``note`` outside the cluster.
 
@@ -662,7 +670,7 @@ class AsyncClient:
 
         * **policy** - Verify the signatures with this policy.
         * **since** - The note of an earlier checkpoint. Verify that the log still begins with those records.
-        * **cosigners** - As for :meth:`receipt`.
+        * **cosigners**, **all_voters** - As for :meth:`receipt`.
 
         Raises VerificationError, with the check "consistency" if the log was rewritten. Raises Unavailable, with a
         policy also if the cosignatures are older than ten minutes.
@@ -670,7 +678,9 @@ class AsyncClient:
         trusted = None if policy is None else parse_policy(policy)
         earlier = None if since is None else parse_checkpoint(since)
         wanted = proofs.checked_cosigners(cosigners, trusted)
-        return await proofs.checkpoint(self._nodes, cosigners=wanted, policy=trusted, since=earlier)
+        return await proofs.checkpoint(
+            self._nodes, cosigners=wanted, policy=trusted, since=earlier, all_voters=all_voters
+        )
 
     async def policy(self, *, cosigners: int | None = None) -> str:
         """Return the current public keys, as a policy that requires so many cosignatures; by default a majority."""

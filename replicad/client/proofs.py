@@ -4,21 +4,33 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import NamedTuple, TypeVar
 
 from replicad.client.connection import CHECKPOINT, POLICY, RECEIPT
 from replicad.client.nodes import Nodes
-from replicad.client.types import Receipt
-from replicad.errors import BadRequest, KeyFileError, Unavailable, VerificationError
+from replicad.client.types import Receipt, Record
+from replicad.errors import BadRequest, KeyFileError, OutdatedPolicyError, Unavailable, VerificationError
 from replicad.log.checkpoint import Checkpoint, Consistency, parse_checkpoint
 from replicad.log.parsing import parse_peer
-from replicad.log.policy import Policy, parse_policy
-from replicad.log.receipt import parse_receipt
+from replicad.log.policy import Cosigned, Policy, parse_policy
+from replicad.log.receipt import RecordProof, parse_receipt
 from replicad.log.voters import MAX_VOTERS
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import record_of
 
 ASK_AGAIN_S = 2.0  # after a smaller checkpoint: a master that has just been replaced may have answered
 MAX_AGE_S = 600  # of a new checkpoint's cosignatures; so long only because clocks differ
+
+
+class _ProvedRecord(NamedTuple):
+    proof: RecordProof
+    record: Record
+    checkpoint: Checkpoint
+
+
+_Proof = TypeVar("_Proof", _ProvedRecord, Consistency)
 
 
 def checked_cosigners(cosigners: int | None, policy: Policy | None = None) -> int:
@@ -30,37 +42,75 @@ def checked_cosigners(cosigners: int | None, policy: Policy | None = None) -> in
     return cosigners
 
 
+async def _cosigned(
+    request: pb.ReceiptRequest | pb.CheckpointRequest, policy: Policy | None, ask: Callable[[], Awaitable[_Proof]]
+) -> _Proof:
+    """Return ``ask()``, which sends ``request``. If the policy may accept more cosigners or other ones, ask again."""
+    try:
+        proof = await ask()
+        if policy is None or request.all_voters or not policy.lacks_signatures(proof.checkpoint):
+            return proof
+    except BadRequest:
+        if policy is None or request.cosigners != policy.cosigners:
+            raise
+        request.cosigners = 0  # the cluster has fewer voters by now than the policy requires
+    request.all_voters = True
+    return await ask()
+
+
+def _verified(policy: Policy, checkpoint: Checkpoint) -> Cosigned:
+    """Verify the signatures of a checkpoint whose tree is consistent. Raises VerificationError."""
+    try:
+        return policy.verify(checkpoint)
+    except VerificationError as error:
+        if not policy.lacks_signatures(checkpoint):
+            raise
+        raise OutdatedPolicyError(
+            "outdated",
+            "the answer is consistent, but too few keys of the policy have signed it; if the operator confirms that "
+            "keys or voters have changed, get a new policy; otherwise this is not your cluster",
+        ) from error
+
+
 async def receipt(nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | None, *, bare: bool) -> Receipt:
     """Return the receipt if it proves the requested record as it was sent. Raises ServiceError, VerificationError."""
-    response = parse_peer(pb.ReceiptResponse, await nodes.cosigned(RECEIPT, request))
-    proof, record = parse_receipt(response.receipt), record_of(response.record)
-    if policy is not None:
-        policy.verify(proof.checkpoint)
+
+    async def ask() -> _ProvedRecord:
+        response = parse_peer(pb.ReceiptResponse, await nodes.cosigned(RECEIPT, request))
+        proof = parse_receipt(response.receipt)
+        return _ProvedRecord(proof, record_of(response.record), proof.checkpoint)
+
+    proof, record, _ = await _cosigned(request, policy, ask)
     leaf = proof.check(payload=record.payload, headers=record.headers)
     is_requested = leaf.id == request.id if request.HasField("id") else leaf.offset == request.offset
     if not is_requested or record[:5] != (leaf.offset, leaf.epoch, leaf.time_ms, leaf.id, leaf.author):
         raise VerificationError("record", f"the node has answered with another record: {leaf.id!r} at {leaf.offset}")
+    if policy is not None:
+        _verified(policy, proof.checkpoint)
     return Receipt(proof.encode(bare=bare), record)
 
 
-async def consistency(nodes: Nodes, old_size: int, *, cosigners: int = 0) -> Consistency:
-    """Return the newest checkpoint with its proof from this size, both unverified. Raises ServiceError."""
-    request = pb.CheckpointRequest(old_size=old_size, cosigners=cosigners)
+async def consistency(nodes: Nodes, request: pb.CheckpointRequest) -> Consistency:
+    """Return the newest checkpoint with its proof from the old size, both unverified. Raises ServiceError."""
     response = parse_peer(pb.CheckpointResponse, await nodes.cosigned(CHECKPOINT, request))
-    return Consistency(old_size, tuple(response.consistency_proof), parse_checkpoint(response.checkpoint))
+    return Consistency(request.old_size, tuple(response.consistency_proof), parse_checkpoint(response.checkpoint))
 
 
-async def checkpoint(nodes: Nodes, *, cosigners: int, policy: Policy | None, since: Checkpoint | None) -> Checkpoint:
+async def checkpoint(
+    nodes: Nodes, *, cosigners: int, policy: Policy | None, since: Checkpoint | None, all_voters: bool = False
+) -> Checkpoint:
     """Return the newest checkpoint. Raises ServiceError, or VerificationError, which has it as ``checkpoint``."""
     old_size = since.size if since else 0
-    _, proof, found = await consistency(nodes, old_size, cosigners=cosigners)
+    request = pb.CheckpointRequest(old_size=old_size, cosigners=cosigners, all_voters=all_voters)
+    ask = partial(consistency, nodes, request)
+    _, proof, found = await _cosigned(request, policy, ask)
     if since and found.origin == since.origin and found.size < old_size:
         await asyncio.sleep(ASK_AGAIN_S)
-        _, proof, found = await consistency(nodes, old_size, cosigners=cosigners)
+        _, proof, found = await _cosigned(request, policy, ask)
     try:
-        times_s = sorted(policy.verify(found).cosigners.values()) if policy else []
-        if since and old_size:
+        if since and old_size:  # first: a rewrite with new keys must not pass for an outdated policy
             found.check_extends(since, proof)
+        times_s = sorted(_verified(policy, found).cosigners.values()) if policy else []
     except VerificationError as error:
         error.checkpoint = found.note
         raise

@@ -148,3 +148,4 @@ class Status(NamedTuple):
     overdue: int = 0  # records that expired more than a day ago, and are still kept
     retention_waits: str = ""  # what retention waits for, as text
     public_keys: tuple[str, ...] = ()  # all in its config, also former ones
+    wait_for_unset: bool = False  # it has retention, and the key wait_for is missing, not empty

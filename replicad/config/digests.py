@@ -30,5 +30,5 @@ def digests_of(config: Config) -> tuple[str, ...]:
         "id_key_fingerprint": config.id_key_fingerprint,
     }
     if config.this_node.voter:  # a node without a vote may keep the whole log
-        groups["retention"] = config.retention and [config.retention.keep_s, config.retention.wait_for]
+        groups["retention"] = config.retention and [config.retention.keep_s, config.retention.consumers]
     return tuple(f"{name}={sha256(json.dumps(value).encode()).hexdigest()[:16]}" for name, value in groups.items())

@@ -99,7 +99,7 @@ class Names(Key):
         return tuple(sorted(set(map(Name("").read, value))))
 
     def show(self, value: Any) -> str:
-        return f"[{', '.join(value)}]"
+        return "none" if value is None else f"[{', '.join(value)}]"
 
     def form(self) -> str:
         return "a list of names"

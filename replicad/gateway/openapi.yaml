@@ -246,6 +246,7 @@ paths:
       parameters:
         - {name: id, in: path, required: true, schema: {type: string, minLength: 1}, example: order-17}
         - {$ref: "#/components/parameters/cosigners"}
+        - {$ref: "#/components/parameters/all_voters"}
         - {$ref: "#/components/parameters/timeout_ms"}
         - {$ref: "#/components/parameters/bare"}
       responses:
@@ -264,6 +265,7 @@ paths:
         - {name: id, in: query, schema: {type: string, minLength: 1}}
         - {name: offset, in: query, schema: {$ref: "#/components/schemas/Offset"}, example: 0}
         - {$ref: "#/components/parameters/cosigners"}
+        - {$ref: "#/components/parameters/all_voters"}
         - {$ref: "#/components/parameters/timeout_ms"}
         - {$ref: "#/components/parameters/bare"}
       responses:
@@ -282,6 +284,7 @@ paths:
       parameters:
         - {name: old_size, in: query, description: The size of an earlier checkpoint., schema: {$ref: "#/components/schemas/Offset"}}
         - {$ref: "#/components/parameters/cosigners"}
+        - {$ref: "#/components/parameters/all_voters"}
         - {$ref: "#/components/parameters/timeout_ms"}
       responses:
         "200":
@@ -517,6 +520,11 @@ components:
       in: query
       description: How long to wait for the cosignatures. The default is 20 seconds.
       schema: {type: integer, minimum: 1, maximum: 60000}
+    all_voters:
+      name: all_voters
+      in: query
+      description: Also wait for the other voters, for up to two seconds. Set it for a proof that you store.
+      schema: {type: boolean, default: false}
     bare:
       name: bare
       in: query

@@ -176,7 +176,7 @@ def histogram_request(request: web.BaseRequest) -> pb.HistogramRequest:
 
 def receipt_request(request: web.BaseRequest, wanted_id: str | None) -> pb.ReceiptRequest:
     """Return the request for a receipt. Without an id from the path, ``id`` or ``offset`` names the record."""
-    known = ("cosigners", "timeout_ms", "bare", *(["id", "offset"] if wanted_id is None else []))
+    known = ("cosigners", "all_voters", "timeout_ms", "bare", *(["id", "offset"] if wanted_id is None else []))
     options, _ = _options(request.query.items(), known)
     wanted_id = options.get("id", wanted_id)
     if wanted_id is not None and "offset" in options:
@@ -187,6 +187,7 @@ def receipt_request(request: web.BaseRequest, wanted_id: str | None) -> pb.Recei
         id=wanted_id,
         offset=_number(options, "offset"),
         cosigners=_cosigners(options),
+        all_voters=_flag(options, "all_voters"),
         timeout_ms=_number(options, "timeout_ms", least=1, most=MAX_TIMEOUT_MS),
         bare=_flag(options, "bare"),
     )
@@ -194,10 +195,11 @@ def receipt_request(request: web.BaseRequest, wanted_id: str | None) -> pb.Recei
 
 def checkpoint_request(request: web.BaseRequest) -> pb.CheckpointRequest:
     """Return the request for a checkpoint."""
-    options, _ = _options(request.query.items(), ("old_size", "cosigners", "timeout_ms"))
+    options, _ = _options(request.query.items(), ("old_size", "cosigners", "all_voters", "timeout_ms"))
     return pb.CheckpointRequest(
         old_size=_number(options, "old_size"),
         cosigners=_cosigners(options),
+        all_voters=_flag(options, "all_voters"),
         timeout_ms=_number(options, "timeout_ms", least=1, most=MAX_TIMEOUT_MS),
     )
 

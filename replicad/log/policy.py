@@ -76,9 +76,19 @@ class Policy:
             raise VerificationError(
                 "quorum",
                 f"the policy requires cosignatures of {self.cosigners} nodes, and finds those of "
-                f"{', '.join(cosigners) or 'none'}; ask for more cosigners, or use the policy of that time",
+                f"{', '.join(cosigners) or 'none'}; use the policy of that time, or a proof that was made while these "
+                "nodes ran",
             )
         return Cosigned(checkpoint, cosigners, len(set(map(_node_of, self.witnesses.values()))))
+
+    def lacks_signatures(self, checkpoint: Checkpoint) -> bool:
+        """Return whether it refuses the checkpoint only because signatures of its keys are missing, not wrong."""
+        try:
+            self.verify(checkpoint)
+        except VerificationError as error:
+            is_signed = any(signature.is_by(key) for signature in checkpoint.signatures for key in self.logs)
+            return error.check == "quorum" or (error.check == "signature" and not is_signed)
+        return False
 
     def _check_log_signature(self, checkpoint: Checkpoint) -> None:
         keys = [key for key in self.logs if key.name == checkpoint.origin]

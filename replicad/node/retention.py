@@ -45,7 +45,9 @@ MS_PER_S = 1000  # of retention.keep
 CHECK_S = 1.0  # between two looks at the clock and the log
 MARK_S = 3600.0  # between two marks, by the wall clock
 PROPOSE_S = 600.0  # at least between two retain records
-SETTLE_S = 600.0  # a node allows no drop for this time after its clock has jumped by more than MARK_S
+SETTLE_S = (
+    600.0  # a node allows no drop for this time after its start, or after its clock has jumped by more than MARK_S
+)
 OVERDUE_S = DAY_S  # an expired record that is still kept after this time is reported
 BUSY_REST, IDLE_REST = 19.0, 1.0  # for each second of a sweep, while the log grows and while it does not
 
@@ -58,6 +60,7 @@ class RetentionState(NamedTuple):
     expired_size: int = 0
     overdue: int = 0
     retention_waits: str = ""
+    wait_for_unset: bool = False
 
 
 class Retainer:
@@ -89,8 +92,9 @@ class Retainer:
         self._refusing = ""  # on the master: the voters that do not agree
         self._asked: object = None  # the state in which the master last asked the voters
         self._ask_at, self._ask_wait_s, self._propose_at = 0.0, CHECK_S, 0.0
-        self._clock_s = written_ms / 1000 - time.monotonic() if written_ms else None  # wall less monotonic clock
-        self._settled_at = 0.0
+        self._clock_s = time.time() - time.monotonic()  # changes when the wall clock jumps
+        # The clock may have jumped before this start, and a restart must not end the wait for its correction.
+        self._settled_at = time.monotonic() + SETTLE_S
 
     @property
     def state(self) -> RetentionState:
@@ -106,7 +110,9 @@ class Retainer:
         elif self._overdue > begin and not waits:
             waits = self._refusing if isinstance(self._runtime.machine, Master) else "the master's retain record"
         keep_ms = round(MS_PER_S * settings.keep_s)
-        return RetentionState(keep_ms, settings.wait_for, self._allowed, max(0, self._overdue - begin), waits)
+        return RetentionState(
+            keep_ms, settings.consumers, self._allowed, max(0, self._overdue - begin), waits, settings.wait_for is None
+        )
 
     @property
     def expired(self) -> int:
@@ -139,10 +145,10 @@ class Retainer:
             await runtime.commit_to_disk()
         self._commit_size, size, origin = commit_size, runtime.commit_on_disk, origin_at(runtime.machine)
         self._consent = await self._read(
-            retention.consent_of, self._positions, settings.wait_for, origin=origin, size=size
+            retention.consent_of, self._positions, settings.consumers, origin=origin, size=size
         )
         if isinstance(master := runtime.machine, Master) and master.state is State.OPEN and origin:
-            await self._propose(master, size, settings.wait_for)
+            await self._propose(master, size, settings.consumers)
         base = await self._read(retention.base_to_drop, self._store, self._allowed, size=size)
         if base and settings == self._live.config.retention and base.begin <= self._allowed:
             count = base.begin - self._store.begin
@@ -173,9 +179,7 @@ class Retainer:
         size = await self._runtime.visible_size("committed")
         now = Mark(time.time_ns() // 1_000_000, size)  # the time is read last, so the records are not newer
         before_s, self._clock_s = self._clock_s, now.time_ms / 1000 - time.monotonic()
-        has_jumped = before_s is not None and self._clock_s - before_s > MARK_S
-        # No other clock protects the log of the only voter, and a restart must not end its wait.
-        if has_jumped or (self._marks is None and self._runtime.machine.settings.voters == 1):
+        if self._clock_s - before_s > MARK_S:
             self._settled_at = time.monotonic() + SETTLE_S
         if self._marks is None:
             self._marks = await self._read(retention.load_marks, self._data_dir, store, size=size)
@@ -295,12 +299,14 @@ def preview_text(config: Config) -> str:
         return ""
     keep_ms, now_ms = round(MS_PER_S * settings.keep_s), time.time_ns() // 1_000_000
     with suppress(StorageError, DataDirectoryError, OffsetExpired, OSError):
-        found = retention.preview(Path(config.data_dir), keep_ms=keep_ms, wait_for=settings.wait_for, now_ms=now_ms)
+        found = retention.preview(Path(config.data_dir), keep_ms=keep_ms, wait_for=settings.consumers, now_ms=now_ms)
         text = f"keep {period_text(settings.keep_s)} lets this node drop {found.allowed - found.begin}"
         text += f" of its {found.size - found.begin} records now"
         if found.allowed < found.expired:
             text += f", and {found.expired - found.allowed} more wait for {found.waits_for}"
         elif found.waits_for:
             text += f"; it waits for {found.waits_for}"
+        if settings.wait_for is None:
+            text += "; without wait_for, it does not wait for an archive"
         return text
     return ""

@@ -277,7 +277,7 @@ class ConsumerMethods:
         retention = self._live.config.retention
         if retention is None:
             return 0
-        others = [self._positions.newest(name, size) for name in retention.wait_for if name != state.name]
+        others = [self._positions.newest(name, size) for name in retention.consumers if name != state.name]
         return min([self._expired(), *(other.position if other else 0 for other in others)])
 
 

@@ -127,19 +127,31 @@ class Checkpoints:
         live.on_replaced(self._rounds.clear)  # the keys may have changed
 
     async def get(
-        self, master: Master, size: int, *, cosigners: int, deadline: float, newer_than: float = -math.inf
+        self,
+        master: Master,
+        size: int,
+        *,
+        cosigners: int,
+        deadline: float,
+        newer_than: float = -math.inf,
+        all_voters: bool = False,
     ) -> Checkpoint:
-        """Return a checkpoint of at least ``size`` committed records. Times are the loop's. Raises Unavailable."""
+        """Return a checkpoint of at least ``size`` committed records. Times are the loop's. Raises Unavailable.
+
+        With ``all_voters``, it waits until each voter has answered or failed, but not beyond the deadline.
+        """
         loop = asyncio.get_running_loop()
         while self._runtime.machine is master and not self._runtime.is_changing_role:
             if master is not self._master:
                 self._master = master
                 self._rounds.clear()
             usable = [each for each in self._rounds if each.size >= size and each.began > newer_than]
+            is_late = loop.time() >= deadline
             for each in reversed(usable):
-                if each.checkpoint and each.cosigners >= cosigners:
+                may_grow = all_voters and not (each.is_over or is_late)
+                if each.checkpoint and each.cosigners >= cosigners and not may_grow:
                     return each.checkpoint
-            if loop.time() >= deadline:
+            if is_late:
                 raise Unavailable(_shortfall(usable, cosigners), retry_after_s=ROUND_EVERY_S)
             start_at = deadline
             if all(each.is_over for each in usable):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncGenerator
 from contextlib import closing
 
@@ -86,7 +87,16 @@ class ProofMethods:
         await runtime.wait_for_size("committed", offset + 1, deadline - asyncio.get_running_loop().time())
         if master.log.commit_size <= offset:
             raise Unavailable(f"offset {offset} is not committed yet; try again", retry_after_s=RETRY_S)
-        return offset, await self._checkpoints.get(master, offset + 1, cosigners=cosigners, deadline=deadline)
+        # An older round may lack a voter that has returned since.
+        newer_than = asyncio.get_running_loop().time() - FRESH_S if query.all_voters else -math.inf
+        return offset, await self._checkpoints.get(
+            master,
+            offset + 1,
+            cosigners=cosigners,
+            deadline=deadline,
+            newer_than=newer_than,
+            all_voters=query.all_voters,
+        )
 
     async def _receipt(self, query: pb.ReceiptRequest, offset: int, checkpoint: Checkpoint, author: str) -> bytes:
         runtime = self._runtime
@@ -115,6 +125,7 @@ class ProofMethods:
             cosigners=_cosigners(master, query.cosigners),
             deadline=_deadline(query.timeout_ms),
             newer_than=asyncio.get_running_loop().time() - FRESH_S,
+            all_voters=query.all_voters,
         )
         proof: list[bytes] = []
         if 0 < query.old_size < checkpoint.size:

@@ -155,7 +155,7 @@ class ReadMethods:
 
     def _expired(self, error: OffsetExpired) -> OffsetExpired:
         """Return the error with the consumers that have the dropped records, such as the archive."""
-        names = self._live.config.retention.wait_for if self._live.config.retention else ()
+        names = self._live.config.retention.consumers if self._live.config.retention else ()
         where = (
             f"; older records may have gone to the consumer{'s' * (len(names) > 1)} {', '.join(names)}" if names else ""
         )

@@ -155,7 +155,7 @@ class RepairClient:
         """
 
         async def ask(name: str) -> Checkpoint:
-            data = await self._ask(name, CHECKPOINT, b"")
+            data = await self._ask(name, CHECKPOINT, pb.CheckpointRequest(all_voters=True).SerializeToString())
             return parse_checkpoint(parse_peer(pb.CheckpointResponse, data).checkpoint)
 
         calls, faults = [asyncio.create_task(ask(node.name)) for node in self._config.nodes if node.voter], list[str]()

@@ -44,6 +44,7 @@ class NodeState(NamedTuple):
     expired_size: int = 0
     overdue: int = 0
     retention_waits: str = ""
+    wait_for_unset: bool = False
 
 
 class StatusMethods:

@@ -47,14 +47,16 @@ class ArchiveReport(_message.Message):
     def __init__(self, released: _Optional[int] = ..., fault: _Optional[str] = ...) -> None: ...
 
 class CheckpointRequest(_message.Message):
-    __slots__ = ["cosigners", "old_size", "timeout_ms"]
+    __slots__ = ["all_voters", "cosigners", "old_size", "timeout_ms"]
+    ALL_VOTERS_FIELD_NUMBER: _ClassVar[int]
     COSIGNERS_FIELD_NUMBER: _ClassVar[int]
     OLD_SIZE_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    all_voters: bool
     cosigners: int
     old_size: int
     timeout_ms: int
-    def __init__(self, old_size: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, old_size: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., all_voters: bool = ...) -> None: ...
 
 class CheckpointResponse(_message.Message):
     __slots__ = ["checkpoint", "consistency_proof"]
@@ -382,18 +384,20 @@ class PostStreamResponse(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., results: _Optional[_Iterable[_Union[PostResult, _Mapping]]] = ..., error: _Optional[_Union[ErrorDetail, _Mapping]] = ...) -> None: ...
 
 class ReceiptRequest(_message.Message):
-    __slots__ = ["bare", "cosigners", "id", "offset", "timeout_ms"]
+    __slots__ = ["all_voters", "bare", "cosigners", "id", "offset", "timeout_ms"]
+    ALL_VOTERS_FIELD_NUMBER: _ClassVar[int]
     BARE_FIELD_NUMBER: _ClassVar[int]
     COSIGNERS_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    all_voters: bool
     bare: bool
     cosigners: int
     id: str
     offset: int
     timeout_ms: int
-    def __init__(self, id: _Optional[str] = ..., offset: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., bare: bool = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., offset: _Optional[int] = ..., cosigners: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., bare: bool = ..., all_voters: bool = ...) -> None: ...
 
 class ReceiptResponse(_message.Message):
     __slots__ = ["receipt", "record"]

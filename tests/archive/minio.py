@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -40,14 +41,24 @@ class Minio(NamedTuple):
 
 
 @contextmanager
-def running_minio(directory: Path) -> Iterator[Minio]:
+def running_minio(directory: Path, *, pki: Path | None = None) -> Iterator[Minio]:
+    """With the ``pki`` of a cluster, the server has TLS, which SSE-C requires."""
     address = f"127.0.0.1:{free_ports(1)[0]}"
     settings = {"MINIO_ROOT_USER": USER, "MINIO_ROOT_PASSWORD": PASSWORD, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
     command = [str(ENGINES / "minio/bin/minio"), "server", "--quiet", "--address", address, str(directory)]
     env = {"AWS_ACCESS_KEY_ID": USER, "AWS_SECRET_ACCESS_KEY": PASSWORD, "AWS_ENDPOINT_URL": f"http://{address}"}
+    if pki:
+        (certificates := directory.with_name("minio-certificates")).mkdir()
+        shutil.copy(pki / "node-1.crt", certificates / "public.crt")
+        shutil.copy(pki / "node-1.key", certificates / "private.key")
+        command[2:2] = ["--certs-dir", str(certificates)]
+        env |= {"AWS_ENDPOINT_URL": f"https://{address}", "AWS_CA_BUNDLE": str(pki / "ca.crt")}
     s3 = boto3.client(
         "s3",
-        **{name.lower().replace("aws_end", "end"): value for name, value in env.items()},
+        aws_access_key_id=USER,
+        aws_secret_access_key=PASSWORD,
+        endpoint_url=env["AWS_ENDPOINT_URL"],
+        verify=env.get("AWS_CA_BUNDLE"),
         config=Config(proxies={}),
     )
 

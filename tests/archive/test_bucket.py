@@ -88,6 +88,40 @@ def test_a_locked_file_that_is_overwritten_or_hidden_is_reported_and_restored(
     assert (repaired.code, repaired.err.count("its current version is the right one")) == (0, len(keys))
 
 
+def test_a_version_that_only_its_writer_can_read_hides_nothing_and_is_mended(
+    cluster: DevCluster, client: Client, tmp_path: Path
+) -> None:
+    (tmp_path / "policy").write_text(client.policy())
+    with running_minio(tmp_path / "minio", pki=cluster.layout.directory / "pki") as minio:
+        program = archive_program(cluster, tmp_path, minio.env)
+        posted = client.post("evidence")
+        *_, written = program.objects("run", "--once", "--lock=1d", TARGET)
+        key = f"archive/{written['path']}"
+        lock = minio.s3.get_object_retention(Bucket=BUCKET, Key=key)["Retention"]
+        assert written["locked_until"] == str(lock["RetainUntilDate"].date())
+        minio.s3.put_object(Bucket=BUCKET, Key=key, Body=b"x", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
+
+        ran = program.run("verify", TARGET, "--policy=policy", "--output=json")
+        assert (ran.code, [problem["check"] for problem in ran.error["problems"]]) == (10, ["version"])
+        ran = program.run("restore", TARGET, "--policy=policy", "--out=backup", "--output=json")
+        assert (ran.code, ran.objects[0]["size"]) == (0, written["end"])
+        assert f"index {posted.offset}\n" in program.run("receipt", TARGET, posted.id, "--policy=policy").out
+
+        ran = program.run("run", "--once", "--lock=1d", TARGET)
+        assert (ran.code, "is put back" in ran.err) == (0, True), ran
+        assert program.run("verify", TARGET, "--policy=policy").code == 0
+
+
+def test_a_damaged_file_is_kept_aside_in_a_bucket_without_versions(minio: Minio, program: CommandLine) -> None:
+    minio.s3.create_bucket(Bucket="plain")
+    *_, written = program.objects("run", "--once", "s3://plain")
+    minio.s3.put_object(Bucket="plain", Key=written["path"], Body=b"damaged")
+    assert program.run("run", "--once", "s3://plain").code == 0
+    assert program.objects("verify", "s3://plain", "--policy=policy")[0]["proved"]
+    [aside] = minio.s3.list_objects_v2(Bucket="plain", Prefix="_damaged/")["Contents"]
+    assert aside["Size"] == len(b"damaged")
+
+
 def test_a_bucket_that_hangs_keeps_the_position_and_status_names_the_consumer(
     cluster: DevCluster, client: Client, minio: Minio, program: CommandLine
 ) -> None:

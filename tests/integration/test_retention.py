@@ -129,8 +129,9 @@ async def test_grpc_and_http_name_the_begin(story: Story, tmp_path: Path) -> Non
 def test_receipts_stay_valid_and_a_saved_checkpoint_goes_on(story: Story, tmp_path: Path) -> None:
     (receipt := tmp_path / "receipt").write_text(story.receipt)
     story.cli.good("verify-receipt", str(receipt), "--policy", "policy")
-    assert story.cli.good("checkpoint", "--policy", "policy", "--state", "state").out.startswith("consistent")
-    assert "retention.keep" in story.cli.fails(5, "checkpoint", "--policy", "policy", "--state", "too-old")["message"]
+    check = ("checkpoint", "--policy", "policy", "--keep", "1d", "--state")
+    assert story.cli.good(*check, "state").out.startswith("consistent")
+    assert story.cli.fails(10, *check, "too-old")["check"] == "dropped"
 
 
 def test_a_consumer_outlasts_its_records_and_skips_none_silently(story: Story) -> None:
@@ -279,18 +280,25 @@ def test_a_wrong_clock_of_the_master_neither_hastens_nor_holds_the_others(
 
 
 @pytest.mark.slow
-def test_a_single_node_drops_nothing_while_its_clock_is_wrong_for_a_moment(tmp_path: Path) -> None:
-    with running_with_clocks(tmp_path, KEEP | {"constants": QUICK}, nodes=1) as clocks, clocks.client() as client:
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_nothing_is_dropped_while_all_clocks_are_wrong_for_a_moment_also_after_a_restart(
+    tmp_path: Path, nodes: int
+) -> None:
+    with running_with_clocks(tmp_path, KEEP | {"constants": QUICK}, nodes=nodes) as clocks, clocks.client() as client:
         post(client, "young")
         clocks.advance(0.1)
         clocks.advance(TEN_YEARS)
         eventually_true(lambda: "ten minutes" in client.status().retention_waits, what="it waits")
         assert client.status().expired_size == 0
-        clocks.cluster.stop("node-1")
-        for file in clocks.cluster.node("node-1").data_dir.glob("log.db*"):
-            os.utime(file, (time.time() + clocks.days * DAY_S,) * 2)  # as a real clock would have done
-        clocks.cluster.start("node-1")
-        eventually_true(lambda: "ten minutes" in client.status().retention_waits, what="it still waits")
+        for node in clocks.cluster.nodes:
+            clocks.cluster.stop(node.name)
+            for file in node.data_dir.glob("log.db*"):
+                os.utime(file, (time.time() + clocks.days * DAY_S,) * 2)  # as a real clock would have done
+            clocks.cluster.start(node.name)
+        names = clocks.cluster.running()
+        eventually_true(
+            lambda: all("ten minutes" in clocks.status(name).retention_waits for name in names), what="all still wait"
+        )
         clocks.advance(-TEN_YEARS)
         eventually_true(lambda: not client.status().retention_waits, what="nothing has expired")
         assert client.status().begin == 0

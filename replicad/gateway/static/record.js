@@ -121,7 +121,7 @@ async function downloadReceipt(offset, signal) {
   setText($("record-state"), "Waiting for the nodes to cosign…");
   try {
     const name = `record-${offset}.tlog-proof`;
-    save(name, [await getText("v1/receipts", { offset }, signal)]);
+    save(name, [await getText("v1/receipts", { offset, all_voters: true }, signal)]);
     setText($("record-state"), `Saved ${name}. Check it with: replicad-cli verify-receipt`);
   } catch (error) {
     if (!signal.aborted) setText($("record-state"), `Cannot get a receipt: ${visible(error.message)}`);

@@ -35,6 +35,7 @@ CERTIFICATE_CHECK_S = 1.0  # between two checks of the certificate, which change
 LOGINS_S = 60.0  # refused logins make at most one record in this time, so attackers cannot fill the disk
 RECORD_ENTRIES = 32  # of a change in one record; each has less than 1 KiB
 ERROR_CHARS = 1000
+RETENTION = "retention"  # recorded whenever any kind of audit.events is: it decides how long all the others last
 
 OwnKeys = tuple[Signer, Identity | None]
 
@@ -42,7 +43,7 @@ OwnKeys = tuple[Signer, Identity | None]
 class Auditor:
     """Creates this node's audit events. Its own config decides which are recorded, not the master's.
 
-    A change of nodes, keys or tokens is the difference from the last recorded state, which survives restarts.
+    A change of the config is the difference from the last recorded state, which survives restarts.
     """
 
     def __init__(
@@ -151,17 +152,19 @@ class Auditor:
         config, queue, own_keys = self._live.config, self.queue, self._own_keys()
         before, wanted = queue.known, config.audit.events
         # Compare a disabled kind once more, so that disabling it cannot hide a change in the same reload.
-        now = {kind: _entries(kind, config, own_keys) for kind in (*wanted, *before)}
+        watched = (*wanted, RETENTION) if wanted else ()
+        now = {kind: _entries(kind, config, own_keys) for kind in (*watched, *before)}
         events = [(kind, fields) for kind, entries in now.items() for fields in _changes(before.get(kind), entries)]
-        if before.keys() != set(wanted):
+        wanted_before = [kind for kind in before if kind != RETENTION]
+        if set(wanted_before) != set(wanted):
             self.count_logins()
-            events.insert(0, ("audit", {"events": list(wanted), "before": list(before)}))
+            events.insert(0, ("audit", {"events": list(wanted), "before": wanted_before}))
         if len(events) > queue.room:
             self._compared = None
             return [name for name, _ in events]
         for name, fields in events:
             queue.add(name, fields)
-        self._compared, queue.known = own_keys, {kind: now[kind] for kind in wanted}
+        self._compared, queue.known = own_keys, {kind: now[kind] for kind in watched}
         return []
 
 
@@ -188,6 +191,8 @@ def _entries(kind: str, config: Config, own_keys: OwnKeys) -> Entries:
         found = [(entry, "") for entry in _keys(config, *own_keys)]
     elif kind == "tokens":
         found = [(_principal(each), each.hash) for each in _principals(config)]
+    elif kind == RETENTION and config.retention:
+        found = [({"keep_s": round(config.retention.keep_s), "wait_for": config.retention.consumers}, "")]
     return {sha256(to_json([entry, secret]).encode()).hexdigest(): entry for entry, secret in found}
 
 

@@ -91,8 +91,10 @@ class BatchesRequest(_message.Message):
     def __init__(self, cluster: _Optional[str] = ..., from_offset: _Optional[int] = ..., until_offset: _Optional[int] = ..., log_id: _Optional[int] = ...) -> None: ...
 
 class CheckpointRequest(_message.Message):
-    __slots__ = []
-    def __init__(self) -> None: ...
+    __slots__ = ["all_voters"]
+    ALL_VOTERS_FIELD_NUMBER: _ClassVar[int]
+    all_voters: bool
+    def __init__(self, all_voters: bool = ...) -> None: ...
 
 class CheckpointResponse(_message.Message):
     __slots__ = ["checkpoint"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from replicad.admin.status import Answer, failover_text, rows_of, verdict_of
-from replicad.client import Problem, Status
+from replicad.client import Consumer, Problem, Status
 from replicad.errors import Unavailable
 from tests.unit.cli.test_cli_status import node_status, whole
 
@@ -91,3 +91,13 @@ def test_the_lag_of_a_node_that_the_master_has_never_reached_is_unknown() -> Non
     assert lag(0, node_status("n3")._replace(size=89)) is None
     assert lag(0, node_status("n3")._replace(size=0)) == 90
     assert lag(80, Unavailable("stopped")) == 10
+
+
+def test_retention_without_wait_for_is_a_warning_only_beside_an_archiver() -> None:
+    reader = Consumer("archive", 0, 0, 0, 1, "", "", "", "commit", "", 0)
+    archiver = reader._replace(released=0)
+    assert judged(whole(n1=master(consumers=(archiver,), wait_for_unset=True))).startswith(
+        "warning archive_not_awaited"
+    )
+    assert judged(whole(n1=master(consumers=(archiver,)))).startswith("ok")
+    assert judged(whole(n1=master(consumers=(reader,), wait_for_unset=True))).startswith("ok")

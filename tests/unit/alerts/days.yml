@@ -85,6 +85,14 @@ tests:
       - {eval_time: 5h, expr: *firing, exp_samples: [{labels: '{alertname="ReplicadConsumerLate"}', value: 1}]}
       - {eval_time: 7h, expr: ALERTS}
 
+  - name: the archive has a break for three hours
+    interval: 1h
+    input_series:
+      - {series: 'replicad_archive_broken{job="replicad",instance="a",consumer="archive"}', values: 0 1x2 0x2}
+    promql_expr_test:
+      - {eval_time: 3h, expr: *firing, exp_samples: [{labels: '{alertname="ReplicadArchiveBroken"}', value: 1}]}
+      - {eval_time: 5h, expr: ALERTS}
+
   - name: retention waits for three hours, and the free space is within the log's file
     interval: 1h
     input_series:

@@ -13,7 +13,7 @@ import pytest
 
 from replicad.config.file import load_config
 from replicad.config.live import LiveConfig
-from replicad.config.model import Audit, Config, FormerKey
+from replicad.config.model import Audit, Config, FormerKey, Retention
 from replicad.config.principals import MAX_PRINCIPALS, Principal, Role
 from replicad.dev import create
 from replicad.errors import BadRequest, Unavailable
@@ -241,3 +241,11 @@ async def test_logins_and_changes_wait_outside_a_crowded_queue(host: Host, monke
         {"event": "tokens", "removed": [SHOWN]},
         {"event": "logins", "count": 1001, "reasons": {"wrong": 1000, "expired": 1}},
     ]
+
+
+def test_a_change_of_retention_is_recorded_even_if_the_audit_ends_with_it(host: Host) -> None:
+    entry = {"keep_s": 86400, "wait_for": []}
+    host.reload(retention=Retention(86400.0))
+    assert taken(host.queue) == [{"event": "retention", "added": [entry]}]
+    host.reload(retention=None, audit=Audit(()))
+    assert taken(host.queue)[1:] == [{"event": "retention", "removed": [entry]}]

@@ -1,10 +1,13 @@
-"""The lag of a consumer."""
+"""The lag of a consumer, and what it lets retention drop."""
 
 from __future__ import annotations
 
+import pytest
+
 from replicad.log.body import decode_records
-from replicad.log.position import ADD, Position
+from replicad.log.position import ADD, COMMIT, RESET, Position
 from replicad.storage.positions import Positions
+from replicad.storage.retention import RELEASE_VALID_MS, consent_of
 from tests.support.builders import LogBuilder
 from tests.support.memory_store import MemoryStore
 
@@ -14,3 +17,30 @@ def test_a_record_from_the_future_waits_from_when_it_was_first_seen() -> None:
     (store := MemoryStore(decode_records)).append(log.appends, commit_size=log.size)
     positions, state = Positions(store), Position("late", 1, ADD, "", 0, "", 1)
     assert [positions.first_waiting(state, log.size, now_ms=now_ms) for now_ms in (5, 9)] == [(0, 5)] * 2
+
+
+READER = Position("archive", 1, COMMIT, "ours", 50, "", 1)
+ARCHIVER = READER._replace(released=30, released_ms=1000)
+
+
+@pytest.mark.parametrize(
+    ("state", "now_ms", "allowed"),
+    [
+        (READER, None, 0),
+        (READER._replace(plain=True), 10**12, 50),
+        (READER._replace(given_up=40), 10**12, 40),
+        (ARCHIVER, None, 30),
+        (ARCHIVER, 1000 + RELEASE_VALID_MS, 30),
+        (ARCHIVER, 1001 + RELEASE_VALID_MS, 0),
+        (ARCHIVER.moved(COMMIT, 90, origin="ours"), None, 30),
+        (ARCHIVER.moved(RESET, 10, origin="ours").moved(RESET, 90, origin="ours"), None, 10),
+        (ARCHIVER._replace(origin="former"), None, 0),
+        (ARCHIVER._replace(origin="former").moved(COMMIT, 90, origin="ours"), None, 0),
+    ],
+)
+def test_only_a_release_or_an_admin_lets_retention_drop(state: Position, now_ms: int | None, allowed: int) -> None:
+    log = LogBuilder()
+    log.add_messages(state.message())
+    store = MemoryStore(decode_records)
+    store.append(log.appends, commit_size=log.size)
+    assert consent_of(Positions(store), ["archive"], origin="ours", size=log.size, now_ms=now_ms).size == allowed
