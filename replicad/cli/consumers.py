@@ -20,8 +20,8 @@ T = TypeVar("T")
 
 _FIELDS = """\
 JSON fields: name, position, lag, lag_ms, warn_after_ms, owner, note,
-  version, action, origin, commit_size, released, release_age_ms, fault, plain,
-  given_up, begin, expired."""
+  version, action, origin, commit_size, released, release_age_ms, fault,
+  plain, given_up, begin, expired."""
 _PLACE = "start|end|OFFSET|TIME"
 
 

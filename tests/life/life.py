@@ -126,6 +126,8 @@ class Auditor:
 class Life:
     """One cluster with its archive and its auditor. Each key of STEPS is a method."""
 
+    _history: History  # of the running cluster
+
     def __init__(self, machine: Machine, directory: Path, seed: int) -> None:
         self.rng = Random(seed)
         self.steps = list[str]()

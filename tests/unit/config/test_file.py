@@ -345,7 +345,8 @@ def test_the_example_shows_every_key_with_its_default(tmp_path: Path) -> None:
         place = shown
         for part in path:
             place = place[part]
-        if not key.required and not isinstance(key.kind, Section) and path[0] != "nodes":
+        has_default = not key.required and key.default is not None  # no value stands for a missing wait_for
+        if has_default and not isinstance(key.kind, Section) and path[0] != "nodes":
             holder = config if len(path) == 1 else getattr(config, str(path[0]))
             assert getattr(holder, key.field) == key.default, path
 
