@@ -6,8 +6,10 @@ the message is too large can leave some of them out, also in another process: ex
 
 from __future__ import annotations
 
+import copy
 import json
 import logging
+import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
@@ -20,19 +22,46 @@ MAX_CHARS = 512 << 10  # of the extras of one record: a few records must not fil
 _STANDARD_ATTRIBUTES = {*vars(logging.LogRecord("", 0, "", 0, "", (), None)), "message", "asctime"}
 
 
-def with_extras(message: NewMessage, record: logging.LogRecord) -> NewMessage:
-    """Return the message, whose payload is the formatted record, with the record's extras."""
-    extras = {_text_of(key): value for key, value in vars(record).items() if key not in _STANDARD_ATTRIBUTES}
-    if not extras:
-        return message
-    text = str(message.payload)
+def message_of(record: logging.LogRecord, handler: logging.Handler, empty: NewMessage) -> NewMessage:
+    """Return ``empty`` with the record as its payload. Raises what the formatter raises for it without extras."""
+    extras = {key: value for key, value in vars(record).items() if key not in _STANDARD_ATTRIBUTES}
+    formatter = handler.formatter
+    if not extras or (formatter and type(formatter).format is not logging.Formatter.format):
+        # Such a formatter sees the extras itself, and may leave out secrets on purpose.
+        text, omitted = _formatted(record, handler, extras)
+        headers = {**(empty.headers or {}), OMITTED_HEADER: str(omitted)} if omitted else empty.headers
+        return empty._replace(payload=_encodable(text), headers=headers)
+    text = handler.format(record)
     event = _object_in(text)
-    # A member from a JSON formatter is the extra itself. One from the logged text only has the same name.
-    if not event or (event.keys() & extras.keys() and text == record.getMessage()):
-        event = {"message": text}
-        text = _json_of(event)
-    members = [_member(key, value) for key, value in extras.items() if key not in event]
-    return _joined(message, text, members, max_chars=MAX_CHARS) if members else message
+    if not event or event.keys() & extras.keys():
+        text = _json_of({"message": text})
+    members = [_member(_text_of(key), value) for key, value in extras.items()]
+    return _joined(empty, text, members, max_chars=MAX_CHARS)
+
+
+def _formatted(record: logging.LogRecord, handler: logging.Handler, extras: Mapping[str, object]) -> tuple[str, int]:
+    """Return the formatter's text, and how many extras it did not get because it failed or wrote too much."""
+    left = dict(extras)
+    while left:
+        with suppress(Exception):
+            if len(text := handler.format(record)) <= MAX_CHARS:
+                return text, len(extras) - len(left)
+        record = copy.copy(record)  # other handlers get it, too
+        worst_first = sorted(left, key=lambda key: _chars_of(left[key]), reverse=True)
+        for key in worst_first[: 1 + len(left) // 8]:
+            del left[key], vars(record)[key]
+    return handler.format(record), len(extras)
+
+
+def _chars_of(value: object) -> float:
+    try:
+        return len(_json_of(value))
+    except Exception:
+        return math.inf
+
+
+def _encodable(text: str) -> str:
+    return text.encode(errors="backslashreplace").decode()  # file names can have surrogates
 
 
 def with_fewer_extras(message: NewMessage) -> NewMessage | None:
@@ -73,7 +102,7 @@ def _joined(message: NewMessage, event_json: str, members: list[str], *, max_cha
     payload = ",".join([event_json.rstrip().removesuffix("}"), *kept]) + "}"
     if not kept and list(event := _object_in(event_json)) == ["message"] and isinstance(event["message"], str):
         payload = event["message"]  # even the quotes and escapes could make it too large
-    return message._replace(payload=payload.encode(errors="backslashreplace").decode(), headers=headers)
+    return message._replace(payload=_encodable(payload), headers=headers)
 
 
 def _member(key: str, value: object) -> str:

@@ -24,7 +24,7 @@ from replicad.client.sync import post_within
 from replicad.config.units import DAY_S
 from replicad.errors import SpoolError, TooLarge
 from replicad.files import is_dir, sync_directory
-from replicad.logging.extras import deliver, with_extras
+from replicad.logging.extras import deliver, message_of
 from replicad.logging.jobs import Jobs
 from replicad.logging.sender import Sender
 from replicad.logging.spool import Spool
@@ -251,8 +251,7 @@ class AuditHandler(logging.Handler):
     def _message(self, record: logging.LogRecord) -> NewMessage:
         called = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="microseconds")
         headers = {**self._headers, "logger": record.name, "level": record.levelname, "time": called}
-        payload = self.format(record).encode(errors="backslashreplace").decode()  # file names can have surrogates
-        message = with_extras(NewMessage(payload, PROCESS_IDS.one(), headers), record)
+        message = message_of(record, self, NewMessage("", PROCESS_IDS.one(), headers))
         headers_bytes(message.headers)  # an entry that no client can post would block the spool
         return message
 

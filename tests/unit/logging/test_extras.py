@@ -9,7 +9,7 @@ from datetime import date
 import pytest
 
 from replicad.client import NewMessage
-from replicad.logging.extras import MAX_CHARS, with_extras, with_fewer_extras
+from replicad.logging.extras import MAX_CHARS, message_of, with_fewer_extras
 
 
 class Unprintable:
@@ -17,8 +17,15 @@ class Unprintable:
         raise RuntimeError
 
 
-def message_of(text: str, formatted: str = "", **extras: object) -> NewMessage:
-    return with_extras(NewMessage(formatted or text, "id", {}), logging.makeLogRecord({"msg": text, **extras}))
+class Redacting(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        return json.dumps({key: value for key, value in vars(record).items() if key in ("msg", "actor", "body")})
+
+
+def logged(text: str, formatter: logging.Formatter | None = None, **extras: object) -> NewMessage:
+    handler = logging.Handler()
+    handler.setFormatter(formatter)
+    return message_of(logging.makeLogRecord({"msg": text, **extras}), handler, NewMessage("", "id", {}))
 
 
 @pytest.mark.parametrize(
@@ -33,17 +40,23 @@ def message_of(text: str, formatted: str = "", **extras: object) -> NewMessage:
     ],
 )
 def test_a_value_of_any_type_gives_valid_json(value: object, stored: object) -> None:
-    assert json.loads(str(message_of("paid", actor=value).payload).encode()) == {"message": "paid", "actor": stored}
+    assert json.loads(str(logged("paid", actor=value).payload).encode()) == {"message": "paid", "actor": stored}
 
 
-def test_a_json_formatter_keeps_its_members_and_a_logged_text_hides_no_extra() -> None:
-    assert message_of("paid", '{"pin": "***"}', pin=1234, actor="anna").payload == '{"pin": "***","actor":"anna"}'
-    logged = '{"actor": "bob"}'
-    assert json.loads(message_of(logged, actor="anna").payload) == {"message": logged, "actor": "anna"}
+def test_extras_join_a_logged_object_unless_it_has_their_names() -> None:
+    assert logged('{"order": 7}', actor="anna").payload == '{"order": 7,"actor":"anna"}'
+    text = '{"actor": "bob"}'
+    assert json.loads(logged(text, actor="anna").payload) == {"message": text, "actor": "anna"}
+
+
+@pytest.mark.parametrize("body", [{(1, 2): 3}, "x" * MAX_CHARS], ids=["fails", "too large"])
+def test_a_formatter_of_its_own_keeps_secrets_out_and_loses_no_event(body: object) -> None:
+    message = logged("paid", Redacting(), actor="anna", password="hunter2", body=body)
+    assert (message.payload, message.headers) == ('{"msg": "paid", "actor": "anna"}', {"extras_omitted": "1"})
 
 
 def test_the_largest_extras_go_first_until_only_the_text_is_left() -> None:
-    message: NewMessage | None = message_of("paid", huge="x" * MAX_CHARS, body="y" * 20, actor="anna")
+    message: NewMessage | None = logged("paid", huge="x" * MAX_CHARS, body="y" * 20, actor="anna")
     steps = []
     while message is not None:
         steps.append((message.payload, message.headers))
