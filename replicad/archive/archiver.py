@@ -29,6 +29,7 @@ from replicad.errors import (
     CommandRefused,
     ExitCode,
     IdConflict,
+    OffsetExpired,
     TargetError,
     Unavailable,
     UnreadableFileError,
@@ -39,6 +40,8 @@ from replicad.log.position import CONSUMER_HEADER, NOTE_CHARS, POSITION_PREFIX, 
 
 RENEW_MS = 3_600_000  # a release whose records are still kept after this time is checked again
 MAX_RACES = 20  # in a row without any commit; then no other archiver is the cause
+
+_OLD_MASTER = "the master runs an older version of replicad than the archiver; upgrade the nodes"
 
 
 class Done(NamedTuple):
@@ -159,7 +162,12 @@ class _Position:
             self.origin = origin
             self.ledger = Ledger()
             self._read_size = 0
-        self._read_notes()
+        try:
+            self._read_notes()
+        except OffsetExpired as error:
+            if self.consumer.released is None and not self.consumer.begin:  # such a master reports neither
+                raise Unavailable(_OLD_MASTER) from error
+            raise
         self.ledger.forget_below(self.consumer.begin)
         return self.consumer
 
@@ -168,7 +176,7 @@ class _Position:
         text = note.encode() if note else ""
         self.consumer = self._client.commit_archive(self.consumer, position, note=text, released=released, fault=fault)
         if self.consumer.released is None:
-            raise Unavailable("the master runs an older version of replicad than the archiver; upgrade the nodes")
+            raise Unavailable(_OLD_MASTER)
         self._read_notes()
 
     def _read_notes(self) -> None:
@@ -207,8 +215,12 @@ class _Round:
         return Inventory(self._client, self._target, self._consumer, self._ledger, self._position.folder)
 
     def run(self, is_due: Callable[[Consumer], bool]) -> None:
-        check_kept(self._consumer.position, self._consumer.begin)  # retention has not waited, which an admin must see
-        store_keys(self._target, self._position.folder, self._client.status().public_keys)
+        # An admin must see it if retention has not waited.
+        check_kept(max(self._consumer.position, self._consumer.given_up), self._consumer.begin)
+        try:
+            store_keys(self._target, self._position.folder, self._client.status().public_keys)
+        except TargetError as error:  # a restore can do without them, but not without the records
+            self._observer.warn(f"the public keys were not stored: {error}")
         if self._consumer.released is None or self._consumer.origin != self._position.origin:
             self._position.commit(self._consumer.position, None)
         try:
@@ -228,7 +240,7 @@ class _Round:
 
     def _walk(self, *, read_below: int) -> None:
         """Go to the end of the chain, and mend it on the way. Read the files with records below ``read_below``."""
-        self._end = start_of(self._consumer)
+        self._end = self._consumer.begin
         self._last = None
         while self._end < self._consumer.commit_size:
             try:
@@ -237,7 +249,7 @@ class _Round:
             except TargetError as error:
                 self._pass_break(error)
         if self._consumer.position != self._end:
-            if self._consumer.position > self._end:
+            if self._consumer.position > max(self._end, self._consumer.given_up):
                 self._observer.warn(
                     f"the consumer was moved to {self._consumer.position}, past records that are not archived; "
                     f"continuing at offset {self._end}"
@@ -354,7 +366,8 @@ class _Round:
         lost = self._ledger.binding_for(self._end, self._end + 1)
         if lost is None:
             raise error
-        self._found_break(f"offsets {self._end} to {lost.end - 1} are not safe in the archive: {error}")
+        if lost.end > self._consumer.given_up:
+            self._found_break(f"offsets {self._end} to {lost.end - 1} are not safe in the archive: {error}")
         self._end = lost.end
         self._last = None
 
@@ -386,6 +399,5 @@ class _Round:
     def _warn_of_late_start(self) -> None:
         if self._last is None and self._end and not self._ledger.binding_for(self._end - 1, self._end):
             self._observer.warn(
-                f"records up to {self._end - 1} are not archived, unless older files have them: they were dropped or "
-                "given up"
+                f"records up to {self._end - 1} are not archived, unless older files have them: they were dropped"
             )

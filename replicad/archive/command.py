@@ -8,7 +8,6 @@ import signal
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -20,7 +19,7 @@ from replicad import __version__
 from replicad.archive import report
 from replicad.archive.keys import BatchKeys, policy_keys, stored_keys
 from replicad.archive.target import Directory, Target
-from replicad.archive.verify import Wanted, file_problems
+from replicad.archive.verify import Wanted
 from replicad.cli import main as cli_main
 from replicad.cli.errors import TERMINATED, Failure
 from replicad.cli.evidence import config_policy
@@ -48,7 +47,6 @@ from replicad.config.model import Config
 from replicad.config.units import DAY_S, period_text
 from replicad.errors import ExitCode
 from replicad.log.checkpoint import Checkpoint, cluster_of
-from replicad.log.limits import MAX_INT64
 from replicad.log.policy import Policy
 from replicad.security.keyring import keyring_of
 
@@ -211,7 +209,12 @@ Examples:
 )
 @click.option("--cluster", metavar="NAME", help="Verify only the files of this cluster.")
 @click.option(
-    "--from", "from_offset", type=offset, default="0", metavar="N", help="Do not verify files that end below N."
+    "--from",
+    "from_offset",
+    type=offset,
+    default="0",
+    metavar="N",
+    help="Records below N may be missing, or in cold storage.",
 )
 @output_option
 @click.pass_obj
@@ -270,9 +273,7 @@ Examples:
 @click.option("--out", type=FilePath(), required=True, metavar="FILE", help="The backup file to create.")
 @_policy_option
 @click.option("--log", metavar="FOLDER", help="The history to restore, if the archive has several of this cluster.")
-@click.option(
-    "--before", "before_offset", type=offset, default=str(MAX_INT64), metavar="N", help="Only files that begin below N."
-)
+@click.option("--before", "before_offset", type=offset, metavar="N", help="Only files that begin below N.")
 @click.option("--unproved", is_flag=True, help="Also restore records that no checkpoint proves.")
 @output_option
 @click.pass_obj
@@ -306,8 +307,7 @@ def restore(
     wanted = _wanted(policies, config, cluster=cluster, **options)
     with closing(ProgressLine("verifying", output)) as progress:
         archive, history = history_to_restore(ArchiveReader(target, wanted, progress.show), log=log, unproved=unproved)
-    for line in report.problem_lines(target, file_problems(archive, replace(wanted, from_offset=history.begin))):
-        output.note(line)
+    report.note_problems(archive, history, target, wanted, output)
     candidates = [key for policy in policies for key in policy_keys(policy)]
     keys = BatchKeys(cluster, [*candidates, *stored_keys(target, cluster)], config)
     with closing(ProgressLine("writing", output)) as progress:

@@ -40,7 +40,7 @@ class Finding(NamedTuple):
 
 
 def start_of(consumer: Consumer) -> int:
-    """Return the first offset for which the archiver is responsible."""
+    """Return the first offset that the nodes keep until the archiver releases it."""
     return max(consumer.begin, consumer.given_up)
 
 

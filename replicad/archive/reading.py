@@ -21,12 +21,8 @@ Progress = Callable[[float], None]  # gets the part that is done
 def verify(target: Target, wanted: Wanted, progress: Progress = lambda _: None) -> Report:
     """Read and judge the files of an archive."""
     reader = ArchiveReader(target, wanted, progress)
-    archives = {}
-    for cluster in reader.clusters:
-        archive = reader.read_from(cluster, wanted.from_offset)
-        if wanted.policies and archive.by_folder.keys() - archive.proofs.folders:
-            archive = reader.read_from(cluster, 0)  # older files may have the proof of a folder
-        archives[cluster] = archive
+    # Also the files below ``from_offset``: queries read them, and a forged one can have any rows under any name.
+    archives = {cluster: reader.read_from(cluster, 0) for cluster in reader.clusters}
     return judge(reader.listing, archives, wanted)
 
 
@@ -40,7 +36,7 @@ class ArchiveReader:
         unknown = []
         for stored in target.list(""):
             name = name_of(stored.path)
-            if name and name.first < wanted.before_offset:
+            if name and (wanted.before_offset is None or name.first < wanted.before_offset):
                 self.stored[name] = stored
             elif not name and stored.current is not None and not _is_hidden(stored.path):
                 unknown.append(stored.path)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from replicad.archive.keys import BatchKeys
 from replicad.archive.model import Archive, File, History, Point
 from replicad.archive.target import Target
-from replicad.archive.verify import COLD, UNREADABLE, Problem, Report, Wanted, is_needless
+from replicad.archive.verify import COLD, UNREADABLE, Problem, Report, Wanted, file_problems, is_needless
 from replicad.cli.errors import Failure
 from replicad.cli.output import Output, count_text, escape_text
 from replicad.cli.proofs import cosigners_fields, cosigners_text, second_text
@@ -25,18 +25,28 @@ def show(report: Report, target: Target, wanted: Wanted, output: Output) -> None
         output.note(escape_text(remark))
     for archive in report.archives.values():
         for files in archive.by_folder.values():
-            if files[-1].end.size >= wanted.from_offset or len(archive.by_folder) == 1:
-                folder = _Folder(archive, files, wanted, has_problems=bool(report.problems))
-                output.show("\n  ".join(folder.lines()), folder.fields())
+            folder = _Folder(archive, files, wanted, has_problems=bool(report.problems))
+            output.show("\n  ".join(folder.lines()), folder.fields())
     if report.problems:
         is_incomplete = all(problem.check in (COLD, UNREADABLE) for problem in report.problems)
         headline = "Verification is incomplete:" if is_incomplete else "Verification failed:"
         raise Failure(
             "\n  ".join([headline, *problem_lines(target, report.problems)]),
             exit_code=ExitCode.TRY_AGAIN if is_incomplete else ExitCode.VERIFY_FAILED,
-            remedy="make these files readable, or leave the oldest ones out with --from" if is_incomplete else "",
+            remedy="make these files readable, or give --from to pass over old ones in cold storage"
+            if is_incomplete
+            else "",
             facts={"problems": [problem._asdict() for problem in report.problems]},
         )
+
+
+def note_problems(archive: Archive, history: History, target: Target, wanted: Wanted, output: Output) -> None:
+    """Print the problems that a restore has passed over. Older files were not all read, so their proofs are unknown."""
+    older = {file.name.path for file in archive.files if file.end.size <= history.begin}
+    older |= {folder for folder, files in archive.by_folder.items() if files[-1].name.path in older}
+    problems = file_problems(archive, replace(wanted, from_offset=history.begin))
+    for line in problem_lines(target, [problem for problem in problems if problem.path not in older]):
+        output.note(line)
 
 
 def show_restored(out: Path, archive: Archive, history: History, keys: BatchKeys, output: Output) -> None:
@@ -79,7 +89,7 @@ def remarks(report: Report, wanted: Wanted) -> Iterator[str]:
     if others := sorted({name.cluster for name in report.listing.names} - report.archives.keys()):
         yield f"not verified: the files of {', '.join(others)}"
     if wanted.from_offset:
-        yield f"not verified: files that end below offset {wanted.from_offset}; queries still read them"
+        yield f"not verified: that the archive has all records below offset {wanted.from_offset}"
     faulty = {problem.path for problem in report.problems}
     for archive in report.archives.values():
         for entry in archive.entries.values():
@@ -89,7 +99,7 @@ def remarks(report: Report, wanted: Wanted) -> Iterator[str]:
             if stored.current is None:
                 yield f"{stored.path} is deleted; it was not a proved file, or another one has its records"
             elif not entry.files and is_needless(entry, archive, wanted):
-                yield f"{stored.path} is not needed: {entry.error}"
+                yield f"{stored.path} is not verified: {entry.error}"
             elif len(stored.versions) > 1 or stored.deletions:
                 counts = f"{len(stored.versions)} versions and {stored.deletions} delete markers"
                 yield f"{stored.path} has {counts}; its current version is the right one"
@@ -131,7 +141,7 @@ class _Folder:
     def alone_from(self) -> int | None:
         """Return the offset from which on no other history has its records; None if none has parted from it."""
         own = self.archive.history_to(self.files[-1])
-        shared = [own.shared_size(other) for other in self.others() if other.size > self.wanted.from_offset]
+        shared = [own.shared_size(other) for other in self.others()]
         return max(shared) if shared and max(shared) < own.size else None
 
     def needed_by(self) -> list[str]:

@@ -15,7 +15,6 @@ from replicad.archive.model import Archive, Entry, File, Point, PolicyFor
 from replicad.errors import ColdFileError, VerificationError
 from replicad.log.checkpoint import Checkpoint, cluster_of
 from replicad.log.keyring import Keyring
-from replicad.log.limits import MAX_INT64
 
 COLD = "cold"  # this and the next: checks that could not be made, which is no sign of a change
 UNREADABLE = "unreadable"
@@ -31,8 +30,8 @@ class Wanted:
     kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # by the name of its file
     consumer: str = "archive"
     cluster: str = ""  # "": all
-    from_offset: int = 0  # files with only records below it are not needed
-    before_offset: int = MAX_INT64  # files that begin here or later are ignored
+    from_offset: int = 0  # records below it may be missing, or in cold storage
+    before_offset: int | None = None  # files that begin here or later are ignored
 
 
 class Listing(NamedTuple):
@@ -62,7 +61,7 @@ def judge(listing: Listing, archives: Mapping[str, Archive], wanted: Wanted) -> 
     for archive in archives.values():
         problems += file_problems(archive, wanted)
     for name, checkpoint in wanted.kept.items():
-        problems += _against_checkpoint(archives.get(cluster_of(checkpoint.origin)), name, checkpoint, wanted)
+        problems += _against_checkpoint(archives.get(cluster_of(checkpoint.origin)), name, checkpoint)
     return Report(listing, archives, problems)
 
 
@@ -74,7 +73,7 @@ def file_problems(archive: Archive, wanted: Wanted) -> list[Problem]:
         *_changed_bytes(archive, wanted),
         *_repeated_records(archive),
         *_breaks(archive, wanted),
-        *_unproved(archive, wanted),
+        *_unproved(archive),
     ]
     return list(dict.fromkeys(problems))
 
@@ -107,8 +106,8 @@ def _check_of(error: Exception) -> str:
 
 
 def is_needless(entry: Entry, archive: Archive, wanted: Wanted) -> bool:
-    """Return whether an unusable file lies before the wanted records. Its own end is unknown, so a later file tells."""
-    if entry.name.folder not in archive.proofs.folders and not isinstance(entry.error, ColdFileError):
+    """Return whether a cold file lies before the wanted records. Its own end is unknown, so a later file tells."""
+    if not isinstance(entry.error, ColdFileError):
         return False
     return any(entry.name.first < file.name.first <= wanted.from_offset for file in archive.files)
 
@@ -166,13 +165,13 @@ def _breaks(archive: Archive, wanted: Wanted) -> Iterator[Problem]:
                 yield Problem("gap", name.path, f"{text}; if that is intended, give --from {name.first}")
 
 
-def _unproved(archive: Archive, wanted: Wanted) -> Iterator[Problem]:
+def _unproved(archive: Archive) -> Iterator[Problem]:
     """The policies prove each folder and each row."""
     if not archive.has_policies:
         return
     proofs = archive.proofs
     for folder, files in archive.by_folder.items():
-        unproved = [file for file in files if file.end not in proofs.points and file.end.size > wanted.from_offset]
+        unproved = [file for file in files if file.end not in proofs.points]
         if unproved:
             offsets = f"offsets {proofs.size(unproved[0])} to {unproved[-1].end.size - 1}"
             yield Problem("unproved", unproved[0].name.path, f"{offsets} are not proved: {unproved[-1].refusal}")
@@ -180,7 +179,7 @@ def _unproved(archive: Archive, wanted: Wanted) -> Iterator[Problem]:
             yield Problem("origin", folder, f"nothing proves that this log has existed: {files[-1].refusal}")
 
 
-def _against_checkpoint(archive: Archive | None, name: str, kept: Checkpoint, wanted: Wanted) -> Iterator[Problem]:
+def _against_checkpoint(archive: Archive | None, name: str, kept: Checkpoint) -> Iterator[Problem]:
     """The newest history has the records of a kept checkpoint."""
     point = Point(kept.size, kept.root)
     if archive is None or not archive.histories:
@@ -198,7 +197,5 @@ def _against_checkpoint(archive: Archive | None, name: str, kept: Checkpoint, wa
     elif newest.size < kept.size:
         sizes = f"it has {newest.size}, and {name} shows that the log had {kept.size}"
         yield Problem("size", "", f"records are missing, not proved or not archived yet: {sizes}")
-    elif kept.size < wanted.from_offset:
-        yield Problem("root", "", f"{name} has only {kept.size} records; to compare it, give --from {kept.size}")
     else:
         yield Problem("root", "", f"no log in it has the first {kept.size} records of {name}")

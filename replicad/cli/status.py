@@ -181,6 +181,7 @@ def _consumers_text(rows: Sequence[Row]) -> str:
     return "".join(
         f"consumer {escape_text(each.name)}: position {each.position}, lag {each.lag}"
         + (f", waiting for {period_text(each.lag_ms / 1000)}\n" if each.lag else "\n")
+        + (f"  its archive is broken: {escape_text(each.fault)}\n" if each.fault else "")
         for each in (master.own.consumers if master and master.own else ())
     )
 

@@ -96,6 +96,8 @@ def test_the_archiver_continues_at_the_end_of_the_archive_wherever_the_position_
             site.archive(root=tmp_path / "another")
         assert "past records that are not archived" in site.archive().warnings
         assert skipped in offsets_in(site.root)
+    client.reset_consumer("archive", give_up_below=client.post("given up, but not expired").offset + 1)
+    site.archive("f")
     assert site.has_each_record_once()
     assert site.problems() == []
 

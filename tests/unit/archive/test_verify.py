@@ -228,6 +228,13 @@ def test_unknown_files_are_reported_unless_they_are_hidden(archive: Archive) -> 
     assert {path for _, path in archive.problems()} == {str(each.relative_to(archive.root)) for each in (copy, fifo)}
 
 
+@pytest.mark.parametrize("first", [1, 2**63 - 1, 10**20 - 1])
+def test_no_offset_in_its_name_hides_an_added_file(archive: Archive, first: int) -> None:
+    path = archive.notes[2].name._replace(first=first).path
+    shutil.copy(archive.path(2), archive.root / path)
+    assert archive.problems(from_offset=archive.notes[2].name.first) == [("format", path)]
+
+
 def test_missing_files_are_reported(archive: Archive) -> None:
     first = archive.notes[1].name.first
     archive.path(0).unlink()
@@ -385,7 +392,7 @@ def test_after_a_drill_both_histories_are_shown_and_none_is_chosen(
     assert json.loads(capsys.readouterr().out)["size"] == first + 200
 
 
-def test_files_with_only_dropped_records_are_not_read_and_cold_ones_are_named(archive: Archive) -> None:
+def test_files_with_only_dropped_records_are_not_needed_and_cold_ones_are_named(archive: Archive) -> None:
     first = archive.log.size
     begin = archive.notes[2].name.first
     archive.log.add_messages(Retain(begin, 1, 0, b"").message())
@@ -398,8 +405,8 @@ def test_files_with_only_dropped_records_are_not_read_and_cold_ones_are_named(ar
         return history_to_restore(reader, log=None, unproved=False)[1].size
 
     assert restored_size() == archive.log.size
-    assert verify(target, Wanted(trusting(), from_offset=begin)).problems == []
     assert target.cold.isdisjoint(target.opened)
+    assert verify(target, Wanted(trusting(), from_offset=begin)).problems == []
     assert {each[:2] for each in verify(target, Wanted(trusting())).problems} == {
         ("cold", path) for path in target.cold
     }

@@ -26,7 +26,7 @@ argument_specs:
         type: str
         default: weekly
       replicad_archive_verify_from:
-        description: The timer leaves out files that end below this offset. Set it if those are deleted or in cold storage.
+        description: For the timer, the records below this offset may be deleted or in cold storage.
         type: int
         default: 0
       replicad_archive_environment:
