@@ -25,6 +25,7 @@ from replicad.config.values import BadValue
 from replicad.errors import ConfigError, KeyFileError, OperatorError
 from replicad.log.public_key import parse_vkey
 from replicad.security import fernet_keys, signing_key, tokens_file
+from replicad.security.id_key import load_id_key
 from tests.fuzz.registry import Target
 from tests.fuzz.scratch import scratch
 from tests.support.builders import signer
@@ -163,6 +164,13 @@ def key_file(data: bytes) -> None:
     path.chmod(0o600)
     loaded = signing_key.load_signer(path, "n1", env={})
     assert loaded.verifier.verify(loaded.sign(b"x"), b"x")
+
+
+def id_key_file(data: bytes) -> None:
+    path = scratch() / "id.key"
+    path.write_bytes(data)
+    path.chmod(0o600)
+    assert load_id_key(path).secret.hex().encode() == data.strip()
 
 
 def fernet_key_texts(data: bytes) -> None:
@@ -304,6 +312,7 @@ TARGETS = (
         lambda: [signer("n1").verifier.line.encode()],
     ),
     Target("text.bundle", bundle_body, (OperatorError,), ("admin.bundle.parse_bundle",), _bundles),
+    Target("text.id_key", id_key_file, (KeyFileError,), ("security.id_key.load_id_key",), lambda: [b"0f" * 32]),
     Target("text.key_file", key_file, (KeyFileError,), ("security.signing_key.load_signer",), _key_files),
     Target(
         "text.fernet_keys",

@@ -148,19 +148,18 @@ def test_every_requirement_is_pinned(file: str) -> None:
     wanted = [*groups["test"]]
     if file == "requirements/dev.txt":
         wanted += [*project["project"]["dependencies"], *(item for item in groups["dev"] if isinstance(item, str))]
-    markers = {_name(item): Requirement(item).marker for item in wanted}
     pins = [line for line in (ROOT / file).read_text().splitlines() if not line.startswith("#")]
     assert all(re.fullmatch(r"[A-Za-z0-9._-]+==[A-Za-z0-9.]+(; [a-z_]+ .+)?", pin) for pin in pins)
-    pinned = {_name(pin): Requirement(pin) for pin in pins}
-    assert {name: pinned[name].marker for name in markers} == markers
-    for item in wanted:
-        assert Requirement(item).specifier.contains(str(pinned[_name(item)].specifier).removeprefix("=="))
+    pinned = {(_name(pin), Requirement(pin).marker): Requirement(pin) for pin in pins}
+    for item in map(Requirement, wanted):
+        assert item.specifier.contains(str(pinned[_name(item.name), item.marker].specifier).removeprefix("=="))
 
 
 def test_debian_12_versions_satisfy_the_requirements() -> None:
     """`make test-debian` uses these versions. A higher lower bound would exclude Debian's packages."""
-    asked = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-    shut_out = [item for item in map(Requirement, asked) if not item.specifier.contains(DEBIAN_12[_name(item.name)])]
+    listed = map(Requirement, tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
+    asked = [item for item in listed if item.marker is None or item.marker.evaluate({"python_version": "3.11"})]
+    shut_out = [item for item in asked if not item.specifier.contains(DEBIAN_12[_name(item.name)])]
     assert not shut_out
     assert len(asked) == len(DEBIAN_12)
 
