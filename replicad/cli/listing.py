@@ -82,9 +82,7 @@ def filter_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 #: What other search tools take as an operator. gateway/static/query.js has the same pattern.
-OPERATOR = re.compile(
-    r"^(?:AND|OR|NOT|TO|&&|\|\|?)$|^[-+!(=~]|[*?<>]|!=|[!)]$|~\d*$|(?:\d\.\d+|:[\da-fA-F]*)\/\d{1,3}$"
-)
+OPERATOR = re.compile(r"^(?:AND|OR|NOT|TO|&&)$|^[-+!(=~]|[*?<>|]|!=|[!)]$|~\d*$|(?:\d\.\d+|:[\da-fA-F]*)\/\d{1,3}$")
 
 
 def note_operators(output: Output, filters: Mapping[str, Any]) -> None:

@@ -211,6 +211,9 @@ def revoke(session: Session, name: str, every: bool, path: Path) -> None:
     count = tokens_file.remove(path, name, keep_newest=not every)
     output = Output(session)
     output.show(f"{name}: {count_text(count, 'token')} revoked", {"name": name, "revoked": count})
+    lost = {role for entry in entries for role in entry.roles} - entries[-1].roles
+    if lost and not every:
+        output.note(f"{name} has lost the role {', '.join(sorted(lost))}, which its newest token lacks")
     output.hint(_RELOAD)
 
 

@@ -149,3 +149,4 @@ class Status(NamedTuple):
     retention_waits: str = ""  # what retention waits for, as text
     public_keys: tuple[str, ...] = ()  # all in its config, also former ones
     wait_for_unset: bool = False  # it has retention, and the key wait_for is missing, not empty
+    id_key_fingerprint: str = ""  # from its config

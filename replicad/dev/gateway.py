@@ -7,6 +7,7 @@ import subprocess
 from collections.abc import Callable, Iterator
 from importlib.util import find_spec
 
+from replicad.config.file import load_config
 from replicad.dev import process
 from replicad.dev.cluster import READY_TIMEOUT_S, STOP_TIMEOUT_S
 from replicad.dev.layout import DevNode, Layout, free_ports
@@ -31,8 +32,11 @@ def running_gateway(
     (directory := layout.directory / "gateway").mkdir(exist_ok=True)
     nodes = ("--address", layout.client_env()["REPLICAD_ADDRESS"], "--ca", layout.ca_file or "")
     id_key = ("--id-key", layout.id_key_file or "")
-    if not layout.id_key_file:
-        say('this cluster has no id key; see "The id key" in docs/operate/gateway.md')
+    fingerprint = load_config(layout.nodes[0].config_file, env={}).id_key_fingerprint
+    if fingerprint and not layout.id_key_file:
+        say(f"{layout.directory}/id.key is missing, so sources are refused; put back the key {fingerprint}")
+    elif not fingerprint:
+        say('the configs of this cluster have no id key; see "The id key" in docs/operate/gateway.md')
     for tried in (port, *free_ports(1)):
         gateway = DevNode("the gateway", "", f"127.0.0.1:{tried}", directory)
         command = [*process.node_command("replicad.gateway"), "--listen", gateway.address, *nodes, *id_key]

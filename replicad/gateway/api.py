@@ -278,7 +278,7 @@ class Api:
         requests.no_query(request)
         async with self._limits.admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
             answers = await self._cluster.survey(token)
-        return await _send(request, json_response(to_json(status_fields(answers))))
+        return await _send(request, json_response(to_json(status_fields(answers, self.id_key))))
 
     async def _metrics(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token = requests.token_of(request)

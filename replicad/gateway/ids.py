@@ -43,16 +43,19 @@ class IdKeyFile:
         Raises:
             Unavailable: The node and this gateway differ in the key, or only one of them has a key.
         """
-        expected = principal.id_key_fingerprint
+        self.check(principal.id_key_fingerprint)
+        return Sender(principal.name, self._key.secret if self._key else None)
+
+    def check(self, expected: str) -> None:
+        """Raise Unavailable unless this gateway has the key with a node's fingerprint; for "", no key."""
         actual = self._key.fingerprint if self._key else ""
         if actual == expected:
-            return Sender(principal.name, self._key.secret if self._key else None)
+            return
         if expected:
             raise Unavailable(
                 f"the nodes require the id key {expected}, but this gateway has {actual or 'none'}; give it the"
                 " cluster's key with --id-key"
             )
         raise Unavailable(
-            f"this gateway has the id key {actual}, but a node names none; set id_key_fingerprint on all nodes, or"
-            " start the gateway without --id-key"
+            f"this gateway has the id key {actual}, but a node names none; set id_key_fingerprint on all nodes"
         )

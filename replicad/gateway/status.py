@@ -2,18 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 
-from replicad.admin.status import Answer, Row, failover_text, open_master, retention_text, rows_of, verdict_of
+from replicad.admin.status import (
+    Answer,
+    Condition,
+    Row,
+    Verdict,
+    failover_text,
+    open_master,
+    retention_text,
+    rows_of,
+    verdict_of,
+)
 from replicad.client.types import Status
+from replicad.errors import Unavailable
+from replicad.gateway.ids import IdKeyFile
 
 
-def status_fields(answers: Mapping[str, Answer]) -> dict[str, object]:
+def status_fields(answers: Mapping[str, Answer], id_key: IdKeyFile) -> dict[str, object]:
     """Return the schema Status of openapi.yaml, from the answers by address. At least one must be a Status."""
     first = next(answer for answer in answers.values() if isinstance(answer, Status))
     rows = rows_of(answers)
-    master, verdict = open_master(rows), verdict_of(rows)
+    master, verdict = open_master(rows), _verdict(rows, id_key)
     names = ("cluster", "log_id", "origin", "node", "version", "role", "begin", "size", "commit_size", "master")
     return {
         **asdict(verdict),
@@ -25,6 +37,19 @@ def status_fields(answers: Mapping[str, Answer]) -> dict[str, object]:
         "detail": f"{first.state}: {first.detail}",
         "nodes": [_node_fields(row) for row in rows],
     }
+
+
+def _verdict(rows: Sequence[Row], id_key: IdKeyFile) -> Verdict:
+    """Return the cluster's verdict. If that is OK, add what only this gateway knows."""
+    verdict = verdict_of(rows)
+    master = open_master(rows)
+    if verdict.condition is Condition.OK and master and master.own:
+        try:
+            id_key.check(master.own.id_key_fingerprint)
+        except Unavailable as error:
+            summary = "This gateway refuses events from sources: its id key is not that of the nodes"
+            return Verdict(Condition.WARNING, "id_key_differs", summary, error.message)
+    return verdict
 
 
 def _node_fields(row: Row) -> dict[str, object]:

@@ -96,6 +96,7 @@ class StatusMethods:
             problems=[pb.Problem(**problem._asdict()) for problem in runtime.problems],
             origin=origin_at(machine),
             begin=runtime.store.begin,
+            id_key_fingerprint=config.id_key_fingerprint,
             public_keys=public_lines(config),
             **self._node_state()._asdict(),
         )

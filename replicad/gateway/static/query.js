@@ -7,7 +7,7 @@ const TERM = new RegExp(String.raw`(${QUOTED}|[^\s=]+)(?:=(${QUOTED}|\S*))?`, "g
 const FIELDS = ["author", "id"]; // in quotes, these are the keys of headers
 const WORD = /[\p{L}\p{N}][\p{L}\p{M}\p{N}]*/gu;
 // What other search tools take as an operator. cli/listing.py has the same pattern.
-const OPERATOR = /^(?:AND|OR|NOT|TO|&&|\|\|?)$|^[-+!(=~]|[*?<>]|!=|[!)]$|~\d*$|(?:\d\.\d+|:[\da-fA-F]*)\/\d{1,3}$/;
+const OPERATOR = /^(?:AND|OR|NOT|TO|&&)$|^[-+!(=~]|[*?<>|]|!=|[!)]$|~\d*$|(?:\d\.\d+|:[\da-fA-F]*)\/\d{1,3}$/;
 const IN_QUOTES = new RegExp(`^${QUOTED}$`);
 
 function unquoted(text) {

@@ -208,6 +208,8 @@ def _keys(config: Config, signer: Signer, identity: Identity | None) -> Iterator
         yield from ({"former_key": key.public_key, "until": key.until} for key in node.former_keys)
     for left in config.former_nodes:
         yield from ({"former_key": key.public_key, "until": key.until} for key in left.keys)
+    if config.id_key_fingerprint:
+        yield {"id_key": config.id_key_fingerprint}
     yield {"signs_with": signer.verifier.line}
     if identity is not None:
         yield {"certificate": parse_certificates(identity.certificate_pem)[0].fingerprint(SHA256()).hex()}

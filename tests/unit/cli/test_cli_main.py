@@ -291,7 +291,7 @@ def test_only_a_missing_token_must_be_set(token: str, remedy: str, monkeypatch: 
 @pytest.mark.parametrize(
     ("text", "has_note"),
     [
-        *((text, True) for text in ("203.0.113.66 -Failed", "a OR b", "Delete*", "user!=anna", "10.0.0.0/8")),
+        *((text, True) for text in ("203.0.113.66 -Failed", "a OR b", "a|b", "Delete*", "user!=anna", "10.0.0.0/8")),
         *((text, False) for text in ("order/47", "e-mail or 10.0.0.1", "user=li@example.org")),
     ],
 )

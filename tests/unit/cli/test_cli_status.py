@@ -13,6 +13,7 @@ from replicad.cli.output import Output
 from replicad.cli.status import show_json, show_table
 from replicad.client import NodeStatus, Status
 from replicad.errors import Unavailable
+from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.status import status_fields
 
 NAMES = ("n1", "n2", "n3")
@@ -366,7 +367,7 @@ def with_nodes(status: Status, **changes: Any) -> Status:
     ],
 )
 def test_the_gateway_summarizes_the_same_status(answers: dict[str, Answer], conditions: str, summary: str) -> None:
-    fields: Any = status_fields(answers)
+    fields: Any = status_fields(answers, IdKeyFile(""))
     assert f"{fields['condition']}: {' '.join(node['condition'] for node in fields['nodes'])}" == conditions
     assert fields["summary"].startswith(summary)
     rows = rows_of(answers)
@@ -409,3 +410,8 @@ def test_each_problem_has_a_machine_readable_reason_and_a_remedy(changes: dict[s
     verdict = verdict_of(rows_of(whole(**changes)))
     assert f"{verdict.condition} {verdict.reason}" == expected
     assert bool(verdict.remedy) == bool(verdict.reason)
+
+
+def test_a_gateway_without_the_id_key_of_the_nodes_does_not_say_that_all_is_well() -> None:
+    master = node_status("n1", role="master")._replace(id_key_fingerprint="sha256:1234")
+    assert status_fields(whole(n1=master), IdKeyFile(""))["reason"] == "id_key_differs"

@@ -249,3 +249,9 @@ def test_a_change_of_retention_is_recorded_even_if_the_audit_ends_with_it(host: 
     assert taken(host.queue) == [{"event": "retention", "added": [entry]}]
     host.reload(retention=None, audit=Audit(()))
     assert taken(host.queue)[1:] == [{"event": "retention", "removed": [entry]}]
+
+
+def test_a_change_of_the_id_key_is_recorded(host: Host) -> None:
+    before = host.live.config.id_key_fingerprint
+    host.reload(id_key_fingerprint="")
+    assert taken(host.queue) == [{"event": "keys", "removed": [{"id_key": before}]}]
