@@ -98,6 +98,8 @@ class Inventory:
         except VerificationError as error:
             finding = Finding(Kind.DAMAGED, reason=str(error))
         except ColdFileError as error:
+            if notes and not notes[0].stamp and not must_read:  # nothing speaks against it until its release
+                unchanged = notes[0]
             finding = Finding(Kind.INTACT, unchanged) if unchanged else Finding(Kind.UNREADABLE, reason=str(error))
         except UnreadableFileError as error:
             # In a bucket, a writer can put a version over the file that only that writer can read.

@@ -121,11 +121,9 @@ def _check_end(archive: Archive, history: History, later_folders: set[str], *, u
         doubtful = own
     if doubtful and not unproved:
         first = doubtful[0].name.first
-        raise VerificationError(
-            "unproved",
-            f"the records from offset {first} on are not proved: {doubtful[-1].refusal}; give the --policy of that "
-            f"time, --before {first} to leave them out, or --unproved",
-        )
+        text = f"the records from offset {first} on are not proved: {doubtful[-1].refusal}"
+        leave_out = f"--before {first} to leave them out, " if first else ""
+        raise VerificationError("unproved", f"{text}; give the --policy of that time, {leave_out}or --unproved")
     for name in (entry.name for entry in archive.unusable):
         if name.folder == history.folder and name.first >= history.size:
             raise _unusable(archive, name, f"to restore only the records before it, give --before {name.first}")

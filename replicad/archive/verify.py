@@ -79,10 +79,10 @@ def file_problems(archive: Archive, wanted: Wanted) -> list[Problem]:
 
 
 def _missing_logs(archives: Iterable[Archive], wanted: Wanted) -> Iterator[Problem]:
-    """The log of each policy is there."""
+    """The log of each policy is there. If all its files were written again after a restore, its records name it."""
     folders = set[str]()
     for archive in archives:
-        folders |= {*archive.by_folder, *(entry.name.folder for entry in archive.unusable)}
+        folders |= {*archive.by_folder, *archive.proofs.folders, *(entry.name.folder for entry in archive.unusable)}
     if not folders:
         yield Problem("size", "", f"it has no files of {wanted.cluster}" if wanted.cluster else "it has no files")
         return

@@ -364,6 +364,14 @@ def test_the_log_of_each_policy_must_be_there(archive: Archive) -> None:
     assert archive.problems(origins=[ORIGIN, other], cluster=CLUSTER) == []
 
 
+def test_a_former_log_is_not_missing_if_its_files_were_written_again_after_a_restore(archive: Archive) -> None:
+    shutil.rmtree(archive.root)
+    first = archive.log.size
+    add_position(archive.log, write_file(archive.root, archive.log, 0, origin=RESTORED))
+    write_file(archive.root, archive.log, first, origin=RESTORED)
+    assert archive.problems(policies=trusting(RESTORED), origins=[ORIGIN, RESTORED]) == []
+
+
 def test_after_a_drill_both_histories_are_shown_and_none_is_chosen(
     archive: Archive, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
