@@ -32,6 +32,7 @@ from replicad.errors import (
     ServiceError,
     StorageError,
 )
+from replicad.files import exists, sync_directory
 from replicad.log.record import Messages
 from replicad.node.runtime import Runtime, origin_at
 from replicad.process.logger import Logger
@@ -45,9 +46,7 @@ MS_PER_S = 1000  # of retention.keep
 CHECK_S = 1.0  # between two looks at the clock and the log
 MARK_S = 3600.0  # between two marks, by the wall clock
 PROPOSE_S = 600.0  # at least between two retain records
-SETTLE_S = (
-    600.0  # a node allows no drop for this time after its start, or after its clock has jumped by more than MARK_S
-)
+SETTLE_S = 600.0  # a node allows no drop for this time after its clock has jumped by more than MARK_S
 OVERDUE_S = DAY_S  # an expired record that is still kept after this time is reported
 BUSY_REST, IDLE_REST = 19.0, 1.0  # for each second of a sweep, while the log grows and while it does not
 
@@ -61,6 +60,36 @@ class RetentionState(NamedTuple):
     overdue: int = 0
     retention_waits: str = ""
     wait_for_unset: bool = False
+
+
+class ClockWatch:
+    """Distrusts the wall clock for SETTLE_S after it has jumped ahead, so that a wrong time can be corrected.
+
+    A long stop since the last write, at ``written_ms``, looks like a jump. A file carries the wait over a restart.
+    """
+
+    def __init__(self, data_dir: Path, *, written_ms: int, is_only_voter: bool) -> None:
+        self._file = data_dir / "clock-jumped"
+        self._offset_s = (written_ms / 1000 or time.time()) - time.monotonic()
+        # No other clock protects the log of the only voter.
+        must_wait = is_only_voter or exists(self._file)
+        self._trusted_at = time.monotonic() + SETTLE_S if must_wait else 0.0
+
+    @property
+    def is_trusted(self) -> bool:
+        return time.monotonic() >= self._trusted_at
+
+    def look(self) -> None:
+        """Compare the wall clock with the monotonic one. This blocks."""
+        before_s = self._offset_s
+        self._offset_s = time.time() - time.monotonic()
+        with suppress(OSError):  # this process waits without the file, too
+            if self._offset_s - before_s > MARK_S:
+                self._trusted_at = time.monotonic() + SETTLE_S
+                self._file.touch(mode=0o600)
+                sync_directory(self._file.parent)
+            elif self.is_trusted:
+                self._file.unlink(missing_ok=True)
 
 
 class Retainer:
@@ -92,9 +121,9 @@ class Retainer:
         self._refusing = ""  # on the master: the voters that do not agree
         self._asked: object = None  # the state in which the master last asked the voters
         self._ask_at, self._ask_wait_s, self._propose_at = 0.0, CHECK_S, 0.0
-        self._clock_s = time.time() - time.monotonic()  # changes when the wall clock jumps
-        # The clock may have jumped before this start, and a restart must not end the wait for its correction.
-        self._settled_at = time.monotonic() + SETTLE_S
+        self._clock = ClockWatch(
+            self._data_dir, written_ms=written_ms, is_only_voter=runtime.machine.settings.voters == 1
+        )
 
     @property
     def state(self) -> RetentionState:
@@ -103,7 +132,7 @@ class Retainer:
             return RetentionState()
         begin = self._store.begin
         waits = self._consent.holder if self._consent.size < max(1, self._expired) else ""
-        if self._expired > begin and time.monotonic() < self._settled_at:
+        if self._expired > begin and not self._clock.is_trusted:
             waits = "ten minutes after its start or a jump of its clock"
         elif self._expired > begin and not origin_at(self._runtime.machine):
             waits = "all nodes to run release 0.4"
@@ -121,7 +150,7 @@ class Retainer:
 
     @property
     def _allowed(self) -> int:
-        is_valid = self._settings == self._live.config.retention and time.monotonic() >= self._settled_at
+        is_valid = self._settings == self._live.config.retention and self._clock.is_trusted
         return min(self._expired, self._consent.size) if is_valid else 0
 
     async def run(self) -> None:
@@ -178,9 +207,7 @@ class Retainer:
         store, settings, is_in_sync = self._store, self._live.config.retention, self._runtime.is_in_sync
         size = await self._runtime.visible_size("committed")
         now = Mark(time.time_ns() // 1_000_000, size)  # the time is read last, so the records are not newer
-        before_s, self._clock_s = self._clock_s, now.time_ms / 1000 - time.monotonic()
-        if self._clock_s - before_s > MARK_S:
-            self._settled_at = time.monotonic() + SETTLE_S
+        await self._read(self._clock.look)  # before anything expires by this time
         if self._marks is None:
             self._marks = await self._read(retention.load_marks, self._data_dir, store, size=size)
             if self._has_marks and self._marks[-1].size < self._last_write.size:  # by the records of up to an hour
