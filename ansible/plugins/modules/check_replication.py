@@ -51,22 +51,35 @@ def check_replication(host, *, text, addresses, token, nodes, timeout):
     # It sorts before generated ids, which therefore need no duplicate check on disk (replicad/core/recent_ids.py).
     message_id = f"0-deploy-{hashlib.sha256(text.encode()).hexdigest()[:16]}"
 
-    def check(name):
+    def post(own_id):
+        arguments = ("post", "--id", own_id, "--write-concern", concern, "--timeout", f"{timeout}s", text)
+        return cluster.call(*arguments)["objects"][0]
+
+    def check_node(name, offset):
         arguments = ("list", "--from", offset, "--min-offset", offset, "--limit", "1")
         if [each.get("text") for each in cluster.call(*arguments, addresses=[nodes[name]])["objects"]] != [text]:
             raise ModuleError(f"{name} has another record at offset {offset}")
 
-    try:
-        arguments = ("post", "--id", message_id, "--write-concern", concern, "--timeout", f"{timeout}s", text)
-        [posted] = cluster.call(*arguments)["objects"]
-        offset = str(posted["offset"])
+    def check(offset):
         with ThreadPoolExecutor(4) as threads:
-            list(threads.map(check, nodes))
+            list(threads.map(lambda name: check_node(name, str(offset)), nodes))
+
+    try:
+        posted = post(message_id)
+        try:
+            check(posted["offset"])
+        except ModuleError:
+            if not posted["duplicate"]:
+                raise
+            # The message is from an earlier run, and retention may just have dropped it on some node.
+            posted = post(f"{message_id}-{posted['offset']}")
+            check(posted["offset"])
     except ModuleError as error:
         raise ModuleError(
             f"The test message is not on all nodes. {error}. {cluster.status()}", timed_out=True
         ) from error
-    return {"changed": not posted["duplicate"], "summary": f"the message at offset {offset} is on {', '.join(nodes)}"}
+    summary = f"the message at offset {posted['offset']} is on {', '.join(nodes)}"
+    return {"changed": not posted["duplicate"], "summary": summary}
 
 
 if __name__ == "__main__":

@@ -205,3 +205,18 @@ def test_a_certificate_stays_only_while_it_fits(tmp_path: Path) -> None:
     for changes, expected in cases:
         found = plugin("modules.certificate_info").certificate_info(Played(tmp_path), **wanted | changes)
         assert found["problem"].partition(":")[0] == expected
+
+
+def test_a_test_message_that_retention_has_just_dropped_is_posted_again(tmp_path: Path) -> None:
+    answers = [{"offset": 1, "duplicate": True}, None, {"offset": 9, "duplicate": False}, {"text": "hello"}]
+
+    class Dropping(Played):
+        def run(self, *argv: str, env: Any = None) -> CompletedProcess[str]:
+            if answer := answers.pop(0):
+                return CompletedProcess(argv, 0, json.dumps(answer), "")
+            return CompletedProcess(argv, 5, "", "offset 1 has expired")
+
+    result = plugin("modules.check_replication").check_replication(
+        Dropping(tmp_path), text="hello", addresses=["n1:1"], token="t", nodes={"n1": "n1:1"}, timeout=1
+    )
+    assert result == {"changed": True, "summary": "the message at offset 9 is on n1"}
