@@ -69,8 +69,9 @@ def test_the_engines_count_what_list_counts_in_two_clusters(
         listed: list[dict[str, Any]] = []
         for index, (each, own) in enumerate([(cluster, client), (second, other)]):
             post_numbers(own, 2000)
-            listed += CommandLine.of(each).objects("list", "--level=linearizable")
             archive_program(each, tmp_path, minio.env).good("run", "--once", TARGET)
+            end = own.consumer("archive").position
+            listed += CommandLine.of(each).objects("list", "--level=linearizable", f"--before={end}")
             (tmp_path / f"policy-{index}").write_text(own.policy())
     verified = archive_program(None, tmp_path, minio.env).objects(
         "verify", TARGET, "--policy=policy-0", "--policy=policy-1"

@@ -32,4 +32,5 @@ def test_the_rules_hold_in_many_lives(first: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("rule", "ABCDE")
 def test_a_planted_bug_is_caught(rule: str) -> None:
-    assert f"rule {rule}: " in lives(f"--bug={rule}", "--seeds=40")
+    # With seed 0, bug A first loses one of replicad's own records, which rule B reports.
+    assert f"rule {rule}: " in lives(f"--bug={rule}", "--seed=1", "--seeds=40")

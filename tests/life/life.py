@@ -329,12 +329,13 @@ class Life:
         self._cluster.run_retention()
         state = [(file, file.stat().st_ctime_ns) for file in self._files()], self._is_touched
         if state != self._verified:
-            self._verified = state
             self._archived = {row["id"] for file in self._files() for row in _rows_of(file)}
-            self._check_archive()
         kept = {record.id for record in client.list(level="linearizable")}
         lost = {each for _, each in self._history.records} - kept - self._archived - self._excused
         require(not lost, "A", f"lost: {sorted(lost)}")
+        if state != self._verified:
+            self._verified = state
+            self._check_archive()
 
         begin = max(client.status(node.address).begin for node in self._cluster.nodes)
         self._auditor.check(self._history.policies[-1], begin=begin, is_rewritten=self._is_rewritten)

@@ -6,7 +6,7 @@ import json
 import re
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from io import BytesIO
@@ -129,9 +129,12 @@ def copy_to_origin(root: Path, file: Path, origin: str) -> Path:
     assert name
     copy = root / name._replace(folder=folder_of(origin)).path
     copy.parent.mkdir(parents=True, exist_ok=True)
-    with file.open("rb") as source, copy.open("wb") as content:
+    with (
+        file.open("rb") as source,
+        copy.open("wb") as content,
+        closing(parquet.Writer(content, name.cluster)) as writer,
+    ):
         reader = parquet.Reader(source, name)
-        writer = parquet.Writer(content, name.cluster)
         for head, records, _ in reader.batches():
             writer.add(replace(head, body=encode_records(records)))
         proof = reader.footer.consistency
