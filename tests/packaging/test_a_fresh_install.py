@@ -13,7 +13,10 @@ pytestmark = [pytest.mark.packaging, pytest.mark.timeout(300)]
 
 ROOT = Path(__file__).parents[2]
 #: These need the extra `archive`, which the archiver's role and image add.
-WITH_EXTRA = [f"replicad.archive.{name}" for name in ("archiver", "parquet", "restore", "s3", "service", "verify")]
+WITH_EXTRA = [
+    f"replicad.archive.{name}"
+    for name in ("archiver", "inventory", "parquet", "reading", "receipt", "restore", "s3", "service", "writing")
+]
 IMPORT_ALL = (
     "import importlib, pkgutil, replicad;"
     "names = [found.name for found in pkgutil.walk_packages(replicad.__path__, 'replicad.')];"
