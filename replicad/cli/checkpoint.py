@@ -171,8 +171,8 @@ class _Check:
             return run(self._cluster.checkpoint(saved))
         except OffsetExpired as error:
             text = (
-                f"the cluster does not prove that it continues {self._state}: it has dropped records that no run has "
-                f"seen ({error.message})"
+                f"the log cannot be compared with {self._state}: the cluster has dropped records that are newer than "
+                f"that checkpoint ({error.message})"
             )
             raise self._alarm(VerificationError("dropped", text), evidence=self._any_note()) from error
         except VerificationError as error:
