@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import subprocess
 from collections.abc import Callable, Iterator
-from importlib.util import find_spec
 
 from replicad.config.file import load_config
 from replicad.dev import process
 from replicad.dev.cluster import READY_TIMEOUT_S, STOP_TIMEOUT_S
 from replicad.dev.layout import DevNode, Layout, free_ports
 from replicad.errors import ExitCode, OperatorError
+from replicad.process.libraries import missing_gateway_library
 
 DEFAULT_PORT = 8080
 
@@ -20,13 +20,13 @@ DEFAULT_PORT = 8080
 def running_gateway(
     layout: Layout, *, say: Callable[[str], None], port: int = DEFAULT_PORT, ends_with_parent: bool = True
 ) -> Iterator[str]:
-    """Run the gateway as plain HTTP on loopback, and return its URL; "" without aiohttp. Raises OperatorError.
+    """Run the gateway as plain HTTP on loopback, and return its URL; "" without its libraries. Raises OperatorError.
 
     If ``port`` is in use, it takes a free one. With ``ends_with_parent``, call this before gRPC starts its threads: the
     process forks.
     """
-    if find_spec("aiohttp") is None:
-        say("no HTTP gateway: aiohttp is missing; install python3-aiohttp, or run: pip install 'replicad[gateway]'")
+    if missing := missing_gateway_library():
+        say(f"no HTTP gateway: {missing}")
         yield ""
         return
     (directory := layout.directory / "gateway").mkdir(exist_ok=True)

@@ -3,37 +3,60 @@
 from __future__ import annotations
 
 import asyncio
-import zlib
 from contextlib import suppress
 
 from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
 
-from replicad.errors import BadRequest, TooLarge
+from replicad.errors import TooLarge
+from replicad.gateway.compression import Coding, Decompressor
 from replicad.gateway.problems import IncompleteBody, RequestTimeout, UnsupportedEncoding
 
 PART_BYTES = 128 << 10  # that are read at a time
-MAX_MEMBERS = 1024  # of a gzip body; each costs time, even if it is empty. bgzip writes one for each 64 KiB
+MAX_MEMBERS = 1024  # of a single message; each costs time, even if it is empty. bgzip writes one for each 64 KiB
 
-_GZIP = 16 + zlib.MAX_WBITS
+_CODINGS = {coding.value: coding for coding in Coding} | {"x-gzip": Coding.GZIP, "zlib": Coding.DEFLATE}
 
 
 class Body:
-    """The body of a request, of at most ``max_bytes``, both as it is sent and decoded. ``remedy`` is for a larger one.
+    """The body of a request. Nothing is read, or asked for, before the first call of a method.
 
-    All methods raise BadRequest or TooLarge. Nothing is read, or asked for, before the first call of one.
+    Args:
+        request: The request.
+        max_bytes: The limit for the body, both as it is sent and decoded.
+        remedy: What to do about a larger body.
+        has_events: Decompress the body also if it does not say that it is compressed, and allow any number of members.
+            The caller must run in the token's turn.
+
+    Raises:
+        BadRequest, TooLarge: Also from each method.
     """
 
-    def __init__(self, request: web.BaseRequest, *, max_bytes: float, remedy: str) -> None:
-        self._request, self._max_bytes, self._remedy = request, max_bytes, remedy
+    def __init__(self, request: web.BaseRequest, *, max_bytes: float, remedy: str, has_events: bool = False) -> None:
+        self._request = request
+        self._max_bytes = max_bytes
+        self._remedy = remedy
         self._check_size(request.content_length or 0)
-        self._gunzip = _Gunzip() if _is_gzip(request) else None
-        #: The size after decoding; None if only reading can show it.
-        self.size_bytes = None if self._gunzip else request.content_length
-        self._received_bytes = self._decoded_bytes = 0
+        declared = _declared_coding(request)
+        self._layers: list[Decompressor] = []
+        if has_events:  # two layers, because a sender can compress a compressed file again
+            self._layers = [Decompressor(declared, detects=True), Decompressor(None, detects=True)]
+        elif declared:
+            self._layers = [Decompressor(declared, detects=False, max_members=MAX_MEMBERS)]
+        self._received_bytes = 0
         self._must_ask = (
             request.headers.get("Expect", "").lower() == "100-continue" and request.version == HttpVersion11
         )
+
+    @property
+    def size_bytes(self) -> int | None:
+        """The size after decoding; None if only reading can show it. With ``has_events``, read a part first."""
+        return None if any(layer.coding for layer in self._layers) else self._request.content_length
+
+    @property
+    def window_bytes(self) -> int:
+        """The memory that decompression keeps until the end of the body."""
+        return sum(layer.window_bytes for layer in self._layers)
 
     async def whole(self, *, timeout_s: float) -> bytes:
         """Return the body, which must arrive within ``timeout_s``."""
@@ -42,7 +65,7 @@ class Body:
             return content.read_nowait()  # it came with the head
         try:
             async with asyncio.timeout(timeout_s):
-                while part := await self._next_part():
+                while part := await self._next_part(self._layers):
                     parts.append(part)
         except TimeoutError as exc:
             raise RequestTimeout(f"the body did not arrive within {timeout_s:g} s; post it again") from exc
@@ -52,21 +75,24 @@ class Body:
         """Return the next bytes, which must arrive within ``timeout_s``; b"" at the end."""
         try:
             async with asyncio.timeout(timeout_s):
-                return await self._next_part()
+                return await self._next_part(self._layers)
         except TimeoutError as exc:
             raise RequestTimeout(f"the sender was silent for {timeout_s:g} s; send the request again") from exc
 
-    async def _next_part(self) -> bytes:
-        if self._gunzip is None:
+    async def _next_part(self, layers: list[Decompressor]) -> bytes:
+        """Return the next bytes that have passed these layers; b"" at the end."""
+        if not layers:
             return await self._receive()
-        while not (part := self._gunzip.read()):
-            if not (received := await self._receive()):
-                self._gunzip.finish()
-                break
-            self._gunzip.add(received)
-        self._decoded_bytes += len(part)
-        self._check_size(self._decoded_bytes)
-        return part
+        *outer_layers, layer = layers
+        while not layer.is_done:
+            if layer.needs_input:
+                layer.add(await self._next_part(outer_layers))
+            else:
+                await asyncio.sleep(0)  # a small input can be much work
+            if part := layer.read():
+                self._check_size(layer.content_bytes)
+                return part
+        return b""
 
     async def _receive(self) -> bytes:
         if self._must_ask:
@@ -86,49 +112,19 @@ class Body:
             raise TooLarge(f"the body has more than {self._max_bytes} bytes; {self._remedy}")
 
 
-def _is_gzip(request: web.BaseRequest) -> bool:
-    """Return whether the body is compressed with gzip. Raises UnsupportedEncoding if it has another encoding."""
-    content, transfer = _codings(request, "Content-Encoding"), _codings(request, "Transfer-Encoding")
-    if content not in ([], ["gzip"], ["x-gzip"]) or transfer not in ([], ["chunked"]):
+def _declared_coding(request: web.BaseRequest) -> Coding | None:
+    """Return the request's Content-Encoding. Raises UnsupportedEncoding."""
+    content = _codings(request, "Content-Encoding")
+    transfer = _codings(request, "Transfer-Encoding")
+    coding = _CODINGS.get(",".join(content))
+    if (content and not coding) or transfer not in ([], ["chunked"]):
         raise UnsupportedEncoding(
-            f"the gateway cannot decode {', '.join(content + transfer)[:32]!r}; send the body as it is, or with"
-            " `Content-Encoding: gzip`"
+            f"the gateway cannot decode {', '.join(content + transfer)[:32]!r}; send the body as it is, or with one"
+            f" Content-Encoding of {', '.join(Coding)}"
         )
-    return bool(content)
+    return coding
 
 
 def _codings(request: web.BaseRequest, header: str) -> list[str]:
     names = (each.strip(" \t").lower() for each in ",".join(request.headers.getall(header, [])).split(","))
-    return [name for name in names if name not in ("", "identity")]
-
-
-class _Gunzip:
-    """Decodes a gzip body (RFC 1952) part by part. The methods raise BadRequest."""
-
-    def __init__(self) -> None:
-        self._member, self._members, self._unread = zlib.decompressobj(_GZIP), 1, b""
-
-    def add(self, received: bytes) -> None:
-        self._unread += received
-
-    def read(self) -> bytes:
-        """Return at most PART_BYTES of the content; b"" if more must be added first."""
-        while True:
-            if self._member.eof:
-                if not self._unread:
-                    return b""
-                self._member, self._members = zlib.decompressobj(_GZIP), self._members + 1
-            if self._members > MAX_MEMBERS:
-                raise BadRequest(f"the body has more than {MAX_MEMBERS} gzip members; compress it in one piece")
-            try:
-                content = self._member.decompress(self._unread, PART_BYTES)
-            except zlib.error as exc:
-                raise BadRequest("the body is not valid gzip; compress it, or omit Content-Encoding") from exc
-            self._unread = self._member.unused_data if self._member.eof else self._member.unconsumed_tail
-            if content or not self._member.eof:
-                return content
-
-    def finish(self) -> None:
-        """Check that the body is complete."""
-        if not self._member.eof:
-            raise BadRequest("the gzip body is incomplete; post it again")
+    return [name for name in names if name not in ("", "identity", "none", "utf-8")]  # the last two are common mistakes

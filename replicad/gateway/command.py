@@ -7,7 +7,6 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Sequence
-from importlib.util import find_spec
 from types import SimpleNamespace
 from typing import Any
 
@@ -24,6 +23,7 @@ from replicad.net import event_loop, grpc_tuning
 from replicad.process import streams
 from replicad.process.command import invoke
 from replicad.process.hangup import Hangup
+from replicad.process.libraries import missing_gateway_library
 from replicad.process.logger import set_up_logging
 from replicad.process.systemd import Notifier
 
@@ -35,8 +35,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     grpc_tuning.tune(os.environ)
     try:
         settings: Settings = invoke(command, sys.argv[1:] if argv is None else argv)
-        if find_spec("aiohttp") is None:
-            raise OperatorError("aiohttp is missing; install python3-aiohttp, or run: pip install 'replicad[gateway]'")
+        if missing := missing_gateway_library():
+            raise OperatorError(missing)
         from replicad.gateway.service import serve  # noqa: PLC0415 - imports aiohttp
 
         set_up_logging(program="replicad-gateway")

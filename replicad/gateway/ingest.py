@@ -13,6 +13,7 @@ import math
 import time
 from contextlib import closing
 from functools import partial
+from typing import NamedTuple
 
 from aiohttp import web
 
@@ -30,6 +31,7 @@ from replicad.errors import (
 from replicad.gateway import requests
 from replicad.gateway.body import Body
 from replicad.gateway.cluster import Cluster
+from replicad.gateway.compression import ZSTD_WINDOW_BYTES
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.limits import Reservation, TokenLimits
 from replicad.gateway.logins import Logins, require_role
@@ -43,9 +45,8 @@ from replicad.gateway.problems import (
     problem,
     service_error,
 )
-from replicad.gateway.sources import BATCH, JOURNAL, KUBERNETES, OTLP, Source
-from replicad.gateway.sources.batch import parse_batch
-from replicad.gateway.sources.entry import Entry, Message, Sender, id_after_conflict, messages_of
+from replicad.gateway.sources import BATCH, FILE, JOURNAL, KUBERNETES, OTLP, Source
+from replicad.gateway.sources.entry import Entry, Flaw, Message, Sender, id_after_conflict, messages_of
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.kubernetes import parse_events
 from replicad.gateway.sources.otlp import FORMATS, parse_logs
@@ -83,6 +84,8 @@ class Ingest:
     async def receive(self, source: Source, request: web.BaseRequest, peer: str) -> web.Response:
         """Store the entries of a request, and return the response."""
         token = principal = ""
+        if source is BATCH and "file" in request.query:
+            source = FILE
         try:
             token = requests.token_of(request)  # first: a stranger's mistakes must not look like a sender's
             async with self._limits.admitted(request, token, peer) as memory:
@@ -91,7 +94,8 @@ class Ingest:
                 require_role(found, Role.WRITER)  # also for a request without entries, which checks a sender's settings
                 sender = self._id_key.sender(found)
                 parse, max_bytes = _parser(source, request), math.inf if source.is_streamed else source.max_bytes
-                body = Body(request, max_bytes=max_bytes, remedy="send smaller batches")
+                remedy = "send smaller batches" + (", or import a file with file=NAME" if source is BATCH else "")
+                body = Body(request, max_bytes=max_bytes, remedy=remedy, has_events=True)
                 delivery = _Delivery(
                     self._cluster, self._meter, source, token, sender=sender, payload_bytes=self._payload_bytes
                 )
@@ -101,10 +105,20 @@ class Ingest:
             error = RequestTimeout(exc.message) if isinstance(exc, IncompleteBody) else service_error(exc)
             self._meter.refused(source.name, error, request, peer, principal)
             return problem(error_for_sender(error) if token else error)
-        if source is OTLP:  # an empty ExportLogsServiceResponse
-            empty = b"{}" if request.content_type == "application/json" else b""
-            return web.Response(body=empty, content_type=request.content_type, headers=HEADERS)
-        return json_response(to_json({"records": delivery.records, "duplicates": delivery.duplicates}))
+        if delivery.warning:
+            self._meter.unrecognized(source.name, delivery.warning, peer, principal)
+        return _response(source, request, delivery)
+
+
+def _response(source: Source, request: web.BaseRequest, delivery: _Delivery) -> web.Response:
+    if source is OTLP:
+        body = FORMATS[request.content_type].response(delivery.warning)
+        return web.Response(body=body, content_type=request.content_type, headers=HEADERS)
+    fields: dict[str, object] = {"records": delivery.records, "duplicates": delivery.duplicates}
+    if delivery.first_unrecognized:
+        fields["unrecognized"] = delivery.unrecognized
+        fields["first_unrecognized"] = delivery.first_unrecognized._asdict()
+    return json_response(to_json(fields))
 
 
 def _parser(source: Source, request: web.BaseRequest) -> Parser:
@@ -112,9 +126,8 @@ def _parser(source: Source, request: web.BaseRequest) -> Parser:
     requests.no_post_headers(request)
     if source is KUBERNETES:  # the API server replaces the query with its own
         return parse_events
-    if source is BATCH:
-        selection, each = requests.batch_selection(request)
-        return partial(parse_batch, selection=selection, each=each)
+    if source in (BATCH, FILE):
+        return requests.batch_parser(request)
     requests.no_query(request)
     if source is JOURNAL:
         return parse_journal
@@ -132,12 +145,14 @@ def error_for_sender(error: ServiceError) -> ServiceError:
 
 async def _transfer(source: Source, body: Body, parse: Parser, delivery: _Delivery, memory: Reservation) -> None:
     """Read the body, and post its entries. Raises ServiceError."""
-    stream, open_bytes = Stream(is_complete=False), 0  # open_bytes: read since the last entry, at most
-    entries, largest_bytes = parse(stream), min(source.max_bytes, body.size_bytes or source.max_bytes)
+    stream = Stream(is_complete=False)
+    entries = parse(stream)
+    open_bytes = 0  # read since the last entry, at most
     while not stream.is_complete:
-        stream.add(part := await body.part(timeout_s=SILENCE_S))
+        part = await body.part(timeout_s=SILENCE_S)
+        stream.add(part)
         open_bytes += len(part)
-        needed_bytes = largest_bytes if part and open_bytes > LARGE_BYTES else min(open_bytes, largest_bytes)
+        needed_bytes = _bytes_to_reserve(source, body, open_bytes) if part else min(open_bytes, source.max_bytes)
         await memory.hold(max(needed_bytes, LEAST_BYTES), timeout_s=PATIENCE_S)
         pause_at = time.monotonic() + WORK_S
         try:
@@ -154,8 +169,28 @@ async def _transfer(source: Source, body: Body, parse: Parser, delivery: _Delive
             await delivery.flush()
             raise BadRequest(f"the body is not {source.format}: {exc}") from exc
         await delivery.flush()
-        if open_bytes <= LARGE_BYTES:  # the sender may take long for the next part
+        if not _bytes_to_reserve(source, body, open_bytes):  # the sender may take long for the next part
             memory.close()
+
+
+def _bytes_to_reserve(source: Source, body: Body, open_bytes: int) -> int:
+    """Return the memory that a request keeps while it waits for its sender; 0 if that is too little to count.
+
+    It is the most that the request can come to need: it must not wait for more while it has much.
+    """
+    largest_bytes = min(source.max_bytes, body.size_bytes or source.max_bytes)
+    if body.window_bytes > LARGE_BYTES:
+        return max(largest_bytes, ZSTD_WINDOW_BYTES)
+    return largest_bytes if open_bytes > LARGE_BYTES else 0
+
+
+class _Unrecognized(NamedTuple):
+    """An entry that is not recognized as an event, as the response names it."""
+
+    entry: int  # its number in the body, from 1
+    id: str  # of its first record
+    reason: Flaw
+    detail: str
 
 
 class _Delivery:
@@ -171,14 +206,32 @@ class _Delivery:
         self._batch: list[Message] = []
         self._batch_bytes = 0
         self._posting: asyncio.Task[None] | None = None
-        self.records = self.duplicates = 0
+        self._entries = 0
+        self.records = 0
+        self.duplicates = 0
+        self.unrecognized = 0
+        self.first_unrecognized: _Unrecognized | None = None
+
+    @property
+    def warning(self) -> str:
+        """A sentence about the entries that are not recognized; "" if there are none."""
+        first = self.first_unrecognized
+        if first is None:
+            return ""
+        counts = f"{self.unrecognized} of {self._entries} entries are stored, but not recognized as events"
+        return f"{counts}; the first is entry {first.entry}: {first.detail}"
 
     async def add(self, entry: Entry) -> None:
         """Add an entry. Raises the ServiceError of an earlier batch."""
+        self._entries += 1
+        if entry.flaw:
+            self.unrecognized += 1
         if entry.key is None:
             self._meter.without_id[self._source.name] += 1
         headers_bytes = sum(map(len, entry.headers)) + sum(map(len, entry.headers.values()))
         for message in messages_of(entry, self._sender, payload_bytes=self._payload_bytes):
+            if entry.flaw and not self.first_unrecognized:
+                self.first_unrecognized = _Unrecognized(self._entries, message.id, entry.flaw, entry.flaw.detail)
             self._batch.append(message)
             self._batch_bytes += len(message.id) + len(message.payload) + headers_bytes
             if len(self._batch) >= BATCH_MESSAGES or self._batch_bytes >= BATCH_BYTES:
@@ -217,7 +270,7 @@ class _Delivery:
 
     def _waits_after(self, error: ServiceError) -> bool:
         """Return whether to post a batch again. A sender would begin at its first entry, and never get further."""
-        if self._source is JOURNAL:
+        if self._source in (JOURNAL, FILE):
             return not isinstance(error, Unauthorized | Forbidden)
         return isinstance(error, RateLimited) and self.records > 0
 

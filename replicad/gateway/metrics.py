@@ -84,6 +84,10 @@ class Meter:
         text = f"a request to {path} was refused: {_SECRET.sub('...', error.message)}"
         _log.warning("source_refused", text, source=source, reason=reason, principal=principal, peer=host_of(peer))
 
+    def unrecognized(self, source: str, warning: str, peer: str, principal: str) -> None:
+        """Log that entries are not recognized as events. Few senders show the body of a response."""
+        _log.warning("source_unrecognized", warning, source=source, principal=principal, peer=host_of(peer))
+
     def values(self) -> Values:
         """Return the values of METRICS."""
         return {

@@ -56,7 +56,7 @@ paths:
       requestBody:
         description: >-
           The payload, stored byte for byte whatever its Content-Type. At most 1 MiB by default. A body with
-          `Content-Encoding: gzip` is decoded first.
+          a `Content-Encoding` is decoded first.
         content:
           application/octet-stream:
             schema: {type: string, format: binary}
@@ -79,7 +79,7 @@ paths:
   /v1/batch:
     post:
       operationId: batch
-      summary: Append the entries of JSON lines, a JSON array or one document
+      summary: Append the entries of a batch or a file, which are JSON objects or lines
       description: >-
         Needs the role writer. Each entry becomes a record with its own bytes. With `id`, an entry that is sent again is stored
         once. Pointers are those of RFC 6901.
@@ -95,8 +95,12 @@ paths:
           schema: {type: array, maxItems: 16, items: {type: string, pattern: "^[^:]+:/"}}
           example: ["user:/user/name"]
         - {name: each, in: query, description: A pointer to the array of entries., schema: {type: string, pattern: "^(/|$)"}}
+        - name: file
+          in: query
+          description: The body is the file with this name, of any size. Entries without an id are identified by their position in it.
+          schema: {type: string, minLength: 1, maxLength: 2048}
       requestBody:
-        description: At most 16 MiB, with any Content-Type. It may be compressed with gzip.
+        description: At most 16 MiB without `file`, with any Content-Type. It may be compressed with gzip, deflate or zstd.
         content: {application/octet-stream: {schema: {type: string, format: binary}}}
       responses:
         "200": {$ref: "#/components/responses/Stored"}
@@ -122,7 +126,7 @@ paths:
       summary: Append OpenTelemetry log records
       description: Needs the role writer. This is OTLP/HTTP.
       requestBody:
-        description: An ExportLogsServiceRequest of at most 16 MiB. It may be compressed with gzip.
+        description: An ExportLogsServiceRequest of at most 16 MiB. It may be compressed with gzip, deflate or zstd.
         content:
           application/json: {schema: {type: object}}
           application/x-protobuf: {schema: {type: string, format: binary}}
@@ -545,6 +549,15 @@ components:
             properties:
               records: {type: integer, description: "One for each entry, or for each part of a large one."}
               duplicates: {type: integer, description: How many of them were in the log already.}
+              unrecognized: {type: integer, description: "Entries that are stored, but not recognized as events. Absent if none."}
+              first_unrecognized:
+                type: object
+                required: [entry, id, reason, detail]
+                properties:
+                  entry: {type: integer, description: "Its number in the body, from 1."}
+                  id: {type: string, description: The id of its first record.}
+                  reason: {type: string, enum: [binary, not_json, no_array, no_id]}
+                  detail: {type: string, description: The cause and the remedy.}
     Refused:
       description: >-
         Some entries may be stored. Send the request again after 429 or 503. A token that the nodes refuse also gets 503, so that

@@ -8,6 +8,7 @@ from http import HTTPStatus
 from aiohttp import web
 
 from replicad.errors import Applied, BadRequest, InternalError, ServiceError, Unauthorized, Unavailable
+from replicad.gateway.compression import Coding
 from replicad.process.logger import get_logger
 from replicad.wire.json_text import to_json
 
@@ -77,7 +78,7 @@ def problem(error: ServiceError, *, is_post: bool = False) -> web.Response:
     if isinstance(error, MethodNotAllowed):
         response.headers["Allow"] = error.allowed
     if isinstance(error, UnsupportedEncoding):
-        response.headers["Accept-Encoding"] = "gzip"  # RFC 9110, section 12.5.3
+        response.headers["Accept-Encoding"] = ", ".join(Coding)  # RFC 9110, section 12.5.3
     if isinstance(error, Unauthorized):
         response.headers["WWW-Authenticate"] = 'Bearer realm="replicad"'
     return response

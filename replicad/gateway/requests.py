@@ -9,6 +9,7 @@ import base64
 import re
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
+from functools import partial
 from urllib.parse import unquote
 
 from aiohttp import web
@@ -19,9 +20,10 @@ from replicad.client.settings import checked_concern
 from replicad.config.units import parse_filter_time
 from replicad.errors import BadRequest, Forbidden, Unauthorized
 from replicad.gateway.logins import REFUSAL
-from replicad.gateway.sources.batch import Selection
+from replicad.gateway.sources.batch import Selection, parse_batch
 from replicad.gateway.sources.entry import OWN_HEADERS, key_of, short_text, without_tokens
 from replicad.gateway.sources.json_stream import Pointer, parse_pointer
+from replicad.gateway.sources.stream import Parser
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import MAX_HEADER_KEY_BYTES, id_fault
 from replicad.log.voters import MAX_VOTERS
@@ -32,6 +34,7 @@ from replicad.wire.public import LEVEL_NUMBERS, MAX_BUCKETS, PAGE_RECORDS
 
 MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
 MAX_SELECTED = 16  # values of an entry for its key, and as many for its headers: each takes a look-up
+FILE_NAME_BYTES = 2048  # with a position, it must fit into an entry's key
 #: The options of each change of a consumer.
 CONSUMER_ACTIONS = {
     "add": ("from", "owner", "warn_after_ms", "plain"),
@@ -103,13 +106,16 @@ def _header_value(request: web.BaseRequest, name: str) -> str:
     return without_tokens(text.encode()).decode()
 
 
-def batch_selection(request: web.BaseRequest) -> tuple[Selection, Pointer]:
-    """Return what to take from each entry of a batch, and where its array is."""
-    options, ids, headers = _selection(request, "each")
+def batch_parser(request: web.BaseRequest) -> Parser:
+    """Return the parser for the body of a batch or a file."""
+    options, ids, headers = _selection(request, "each", "file")
     selection = Selection(
-        [_pointer("id", each) for each in ids], {k: _pointer("header", v) for k, v in headers.items()}
+        [_pointer("id", text) for text in ids], {key: _pointer("header", text) for key, text in headers.items()}
     )
-    return selection, _pointer("each", options["each"]) if options.get("each") else ()
+    each = _pointer("each", options["each"]) if options.get("each") else ()
+    if "file" in options and not 0 < len(options["file"].encode()) <= FILE_NAME_BYTES:
+        raise BadRequest(f"file is empty or has more than {FILE_NAME_BYTES} bytes; give a name that no other file has")
+    return partial(parse_batch, selection=selection, each=each, file=options.get("file", ""))
 
 
 def _selection(request: web.BaseRequest, *known: str) -> tuple[dict[str, str], list[str], dict[str, str]]:

@@ -370,6 +370,11 @@ EVENTS: dict[str, EventKind] = {
         "The gateway refused a request of the sender at PEER. SOURCE names the route, and REASON the cause.",
         repeats=True,
     ),
+    "source_unrecognized": EventKind(
+        "8beab7ba66e4447c9f340797e0c49f94",
+        "The gateway stored entries of the sender at PEER that it did not recognize as events.",
+        repeats=True,
+    ),
     "library": EventKind(
         "e63f6aa06a8c410695e25d01c962e8af", "A library has logged a warning or an error; LOGGER is its name."
     ),

@@ -141,9 +141,12 @@ async def test_a_gzip_body_is_decoded_within_the_size_limit(http: Http) -> None:
     whole = gzip.compress(b"text")
     for body in b"", b"plain text", whole[:-1], whole + b"more text", whole * 2000:
         assert (await http.post(body, zipped)).verdict == "400 BAD_REQUEST no"
-    for encoding in "br", "zstd", "gzip, gzip":
+    for encoding in "br", "gzip, gzip":
         refused = await http.post(whole, {"Content-Encoding": encoding})
-        assert (refused.verdict, refused.headers["Accept-Encoding"]) == ("415 UNSUPPORTED_ENCODING no", "gzip")
+        assert (refused.verdict, refused.headers["Accept-Encoding"]) == (
+            "415 UNSUPPORTED_ENCODING no",
+            "gzip, deflate, zstd",
+        )
 
 
 async def test_head_gets_the_status_of_get_and_no_body(gateway: Gateway) -> None:

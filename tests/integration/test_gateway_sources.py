@@ -5,21 +5,29 @@ from __future__ import annotations
 import asyncio
 import gzip
 import json
+import os
+import shutil
 import signal
+import subprocess
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping
+from functools import partial
+from itertools import cycle, product
 from pathlib import Path
 from typing import Any
 
 import pytest
+import zstandard
 from yarl import URL
 
 from replicad.client import Client, Record
 from replicad.config.principals import Role
 from replicad.dev import DevCluster
-from replicad.gateway.sources.entry import Entry, Sender, id_of
+from replicad.gateway.sources.entry import Entry, Flaw, Sender, id_of
 from replicad.security import tokens_file
 from replicad.security.id_key import generate_id_key
+from tests.packaging.user import readme_block
+from tests.support.bodies import COMPRESSIONS, ENCODINGS, FRAMINGS
 from tests.support.gateway import TOKEN, Gateway, Http, add_token, running_gateway
 from tests.support.nodes import PATIENT, edit, reload, running_cluster
 from tests.support.scraping import get, samples_in
@@ -159,6 +167,71 @@ async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path:
     assert "event=no_id_key" not in gateway.log_file.read_text()
 
 
+async def test_events_in_each_form_are_stored_once(stage: Stage, http: Http) -> None:
+    token = await stage.token("forms")
+    sent: list[str] = []
+    for (framing, compression), encoding in zip(product(FRAMINGS, COMPRESSIONS.values()), cycle(ENCODINGS)):
+        events = [f'{{"id": {len(sent)}, "user": "Jürgen", "sum": 1.50}}', f'{{\r\n  "id": {len(sent) + 1}\r\n}}']
+        sent += events
+        url = BATCH.update_query(each="/Records" if "Records" in framing else "")
+        body = compression.compress(FRAMINGS[framing](events).encode(encoding))
+        headers = {"Content-Encoding": compression.declared}
+        for duplicates in (0, 2):
+            answer = await http.call("POST", url, token=token, data=body, headers=headers)
+            assert answer.json == {"records": 2, "duplicates": duplicates}, (framing, compression, encoding)
+    assert [record.text for record in stage.records("forms")] == sent
+
+
+async def test_the_answer_and_the_records_show_unrecognized_entries(stage: Stage, gateway: Gateway, http: Http) -> None:
+    token = await stage.token("nginx")
+    answer = await http.call("POST", BATCH, token=token, data=b'{"id": 1}\n{"id": 2, "a": "\\x22"}\n{"ID": 3}')
+    records = stage.records("nginx")
+    assert [record.headers for record in records] == [{}, {"unrecognized": "not_json"}, {"unrecognized": "no_id"}]
+    first = {"entry": 2, "id": records[1].id, "reason": "not_json", "detail": Flaw.NOT_JSON.detail}
+    assert answer.json == {"records": 3, "duplicates": 0, "unrecognized": 2, "first_unrecognized": first}
+    assert "event=source_unrecognized source=batch principal=nginx" in gateway.log_file.read_text()
+
+    logs = b'{"resourceLogs": [{"scopeLogs": [{"logRecords": [{}, 7]}]}]}'
+    answer = await http.call("POST", "/v1/logs", token=token, data=logs, headers={"Content-Type": "application/json"})
+    assert answer.json["partialSuccess"]["errorMessage"].startswith("1 of 2 entries are stored, but not recognized")
+
+
+async def test_a_file_above_the_limit_of_a_batch_is_imported_once_after_an_interruption(
+    stage: Stage, http: Http
+) -> None:
+    token = await stage.token("import")
+    event = b'{"action": "login failed"}'
+    file = gzip.compress(b'{"Records": [%b]}' % b",".join([event + b" " * 100_000] * 200), 1)
+    url = URL("/v1/batch?file=trail.json&each=/Records")
+    assert (await http.call("POST", url, token=token, data=file[: len(file) // 4])).status == 400
+    stored = len(stage.records("import"))
+    assert 0 < stored < 200
+    assert (await http.call("POST", url, token=token, data=file)).json == {"records": 200, "duplicates": stored}
+    assert [record.payload for record in stage.records("import")] == [event] * 200
+
+
+@pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
+async def test_the_recipe_imports_each_entry_of_each_file_once(stage: Stage, gateway: Gateway, tmp_path: Path) -> None:
+    recipe = readme_block("import_files()", page="docs/use/sources.md")
+    env = os.environ | {"AUTH_TOKEN": await stage.token("recipe"), "REPLICAD_HTTP": gateway.url, "no_proxy": "*"}
+    run_recipe = partial(subprocess.run, ["sh", "-ec", recipe], cwd=tmp_path, env=env, capture_output=True, text=True)
+    plain = tmp_path / "old-logs" / "a [1] & b+ü.log"
+    plain.parent.mkdir()
+    plain.write_text('{"user": "mira", "login": "failed"}\n')
+    assert run_recipe().returncode == 0
+
+    Path(f"{plain}.zst").write_bytes(zstandard.compress(plain.read_bytes()))
+    assert run_recipe().returncode == 0
+    assert [record.headers for record in stage.records("recipe")] == [{"user": "mira"}] * 3 + [
+        {"event": "DeleteBucket"}
+    ]
+
+    plain.write_bytes(b"PK\x03\x04")
+    refused = run_recipe()
+    assert refused.returncode != 0
+    assert "unpack it first" in refused.stdout
+
+
 async def test_a_large_entry_is_stored_once_in_parts(stage: Stage, http: Http) -> None:
     token, large = await stage.token("large"), json.dumps({"id": 1, "text": "word " * 500_000}).encode()
     for duplicates in (0, 4):
@@ -220,6 +293,9 @@ async def test_each_refusal_has_its_status_and_is_logged_and_counted(
         ("/v1/kubernetes", {}, 400, "kubernetes malformed"),
         ("/v1/logs", {}, 415, "otlp malformed"),
         ("/v1/batch", bomb, 413, "batch too_large"),
+        ("/v1/batch", {"data": zstandard.compress(bytes(17 << 20))}, 413, "batch too_large"),
+        ("/v1/batch", {"data": gzip.compress(b"a\nb\n")[:-1]}, 400, "batch malformed"),
+        ("/v1/batch?file=", {}, 400, "batch malformed"),
         (f"/upload/{reader}", {}, 404, "other path"),
         ("/", {}, 405, "other path"),
         ("/v1/messages?id=body", {"token": reader}, 403, "webhook role"),
@@ -290,7 +366,7 @@ async def test_an_upload_waits_for_the_cluster_and_other_senders_get_503(stage: 
                 answer = await http.call("POST", BATCH, token=token, data=body)
                 return (answer.status, answer.headers["Retry-After"]) == (503, "1") and words in answer.json["detail"]
 
-            await eventually(lambda: fails(bytes(3 << 19), "--max-payload"), what="the nodes refuse the payload")
+            await eventually(lambda: fails(b"x" * (3 << 19), "--max-payload"), what="the nodes refuse the payload")
             metrics(gateway)
             for name in stage.cluster.running():
                 stage.cluster.send_signal(name, signal.SIGSTOP)

@@ -5,17 +5,21 @@ from __future__ import annotations
 import json
 from base64 import b64decode
 from functools import partial
+from random import Random
 from typing import Any
 from unittest.mock import patch
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replicad.gateway.sources import batch, json_stream, stream
+from replicad.gateway.sources import json_stream, stream
 from replicad.gateway.sources.batch import Selection, parse_batch
+from replicad.gateway.sources.entry import Entry
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.kubernetes import parse_events
-from tests.fuzz.targets.sources import check_accepted
+from tests.fuzz.targets.sources import check_accepted, check_nothing_lost
+from tests.support.bodies import COMPRESSIONS, ENCODINGS, FRAMINGS, decompressed
 from tests.support.sources import BATCH, entries_of, in_parts
 
 texts = st.text(st.sampled_from('"\\[]{},: \nü\ud800a')) | st.text(max_size=5)
@@ -40,17 +44,38 @@ def test_a_search_finds_what_decoding_finds(document: Any, pointers: list[tuple[
     selection = Selection(pointers[:1], {str(number): each for number, each in enumerate(pointers)})
     parser, body = partial(parse_batch, selection=selection), json.dumps(document).encode()
     decoded = entries_of(parser, body)
-    with patch.object(batch, "DECODED_BYTES", 0), patch.object(stream, "WINDOW_BYTES", size):
+    with patch.object(json_stream, "DECODED_BRACKETS", 0), patch.object(stream, "WINDOW_BYTES", size):
         assert entries_of(parser, body) == decoded
     check_accepted(decoded)
 
 
 @given(st.lists(st.binary() | values.map(lambda value: json.dumps(value).encode())))
-def test_no_line_of_a_batch_is_refused_or_lost(lines: list[bytes]) -> None:
-    body = b"\n".join([b"first", *lines])
-    found = entries_of(BATCH, body)
-    assert [entry.payload.strip() for entry in found] == [line.strip() for line in body.split(b"\n") if line.strip()]
-    check_accepted(found)
+def test_nothing_of_a_batch_is_refused_or_lost(lines: list[bytes]) -> None:
+    check_nothing_lost(b"\n".join([b"first", *lines]))
+
+
+@given(st.lists(st.tuples(values, st.integers(1, 30)), min_size=1))
+def test_a_line_that_is_cut_off_costs_no_other_event(contents: list[tuple[Any, int]]) -> None:
+    events = [json.dumps({"id": number, "content": value}).encode() for number, (value, _) in enumerate(contents)]
+    lines = []
+    for event, (_, missing_bytes) in zip(events, contents, strict=True):
+        lines += [event[:-missing_bytes], event]
+    assert [entry.payload for entry in entries_of(BATCH, b"\n".join(lines)) if not entry.flaw] == events
+
+
+@pytest.mark.parametrize("framing", FRAMINGS)
+@given(st.lists(values, min_size=1, max_size=4), st.sampled_from([None, 0, 2]), st.randoms(use_true_random=True))
+def test_an_event_has_one_id_in_every_framing_encoding_and_compression(
+    framing: str, contents: list[Any], indent: int | None, random: Random
+) -> None:
+    events = [json.dumps({"id": number, "content": value}, indent=indent) for number, value in enumerate(contents)]
+    parser = partial(BATCH, each=("Records",) if "Records" in framing else (), file=random.choice(["", "name"]))
+    compression = COMPRESSIONS[random.choice(list(COMPRESSIONS))]
+    body = compression.compress(FRAMINGS[framing](events).encode(random.choice(ENCODINGS)))
+    parts = in_parts(body, random.randint(1, 100))
+    for declared in (compression.declared, ""):
+        parts = list(decompressed(parts, declared))
+    assert entries_of(parser, parts) == [Entry(str(number), event.encode(), {}) for number, event in enumerate(events)]
 
 
 @given(st.lists(st.dictionaries(st.sampled_from(["MESSAGE", "PRIORITY", "__CURSOR"]), st.binary(), min_size=1)), sizes)

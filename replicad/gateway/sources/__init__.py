@@ -15,11 +15,12 @@ class Source(NamedTuple):
 
     name: str  # in the log and in metrics
     format: str  # for error messages
-    max_bytes: int  # a larger body is refused; if it is streamed, a larger entry is cut
+    max_bytes: int  # a larger body is refused; if it is streamed, a larger entry is cut or refused
     is_streamed: bool = False  # entries are posted while the body arrives, and its size has no limit
 
 
 BATCH = Source("batch", "JSON or lines", 16 << 20)
+FILE = Source("batch", "a file of events", 16 << 20, is_streamed=True)  # the same route, with `file=`
 OTLP = Source("otlp", "an OTLP request with logs", 16 << 20)
 KUBERNETES = Source("kubernetes", "an EventList of audit.k8s.io", 16 << 20, is_streamed=True)
 JOURNAL = Source("journal", "in the Journal Export Format", 4 << 20, is_streamed=True)  # as JSON, up to 8 times as much

@@ -1,24 +1,19 @@
-"""Batches of JSON: lines, an array, or one document. Each entry keeps its own bytes."""
+"""Batches and files of JSON or lines. Each entry keeps its own bytes; framing.py finds them."""
 
 from __future__ import annotations
 
-import io
 import json
-from codecs import BOM_UTF8
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from replicad.gateway.sources.entry import Entry, key_of, short_text
-from replicad.gateway.sources.json_stream import Pointer, check_one_value, elements_at, index_of, value_at
+from replicad.gateway.sources import FILE
+from replicad.gateway.sources.entry import UNRECOGNIZED, Entry, Flaw, key_of, short_text
+from replicad.gateway.sources.framing import Frame, Framer, Kind
+from replicad.gateway.sources.json_stream import Pointer, decoded, index_of, is_small, value_at
+from replicad.gateway.sources.lookahead import Lookahead
 from replicad.gateway.sources.stream import Stream, Work
-
-#: A larger entry, or one with more brackets, is searched and not decoded. The limits are far below those of Python's
-#: decoder, which depend on its release.
-DECODED_BYTES, DECODED_BRACKETS = 128 << 10, 500
-
-#: Numbers stay as they were written: a float would round a large id.
-_DECODE = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str, strict=False).decode
 
 
 class Selection:
@@ -28,60 +23,101 @@ class Selection:
     """
 
     def __init__(self, key: Sequence[Pointer], headers: Mapping[str, Pointer]) -> None:
-        self._pointers, self._key_length, self._names = [*key, *headers.values()], len(key), list(headers)
+        self.key = key
+        self.pointers = [*key, *headers.values()]
+        self._names = list(headers)
 
-    def entry(self, payload: bytes) -> Work[Entry]:
-        """Return the entry with this payload, which need not be JSON."""
-        if not self._pointers:
+    def entry(self, payload: bytes, document: Any = None) -> Work[Entry]:
+        """Return the entry with this payload, which need not be JSON. ``document`` saves decoding it again."""
+        if not self.pointers:
             return Entry(None, payload, {})
-        if len(payload) <= DECODED_BYTES and payload.count(b"{") + payload.count(b"[") <= DECODED_BRACKETS:
-            document = _decoded(payload)
-            values = [_text_at(document, pointer) for pointer in self._pointers]
+        if document is not None or is_small(payload):
+            document = decoded(payload) if document is None else document
+            values = [_text_at(document, pointer) for pointer in self.pointers]
         else:
             values = []
-            for pointer in self._pointers:
+            for pointer in self.pointers:
                 values.append((yield from _searched(payload, pointer)))
-        named = zip(self._names, values[self._key_length :], strict=True)
-        return Entry(key_of(values[: self._key_length]), payload, {name: short_text(v) for name, v in named if v})
+        named = zip(self._names, values[len(self.key) :], strict=True)
+        headers = {name: short_text(value) for name, value in named if value}
+        return Entry(key_of(values[: len(self.key)]), payload, headers)
 
 
-def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = ()) -> Iterator[Entry | None]:
-    """Yield the entries of a body. It accepts any body, and takes the first of these that it has:
+def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = (), file: str = "") -> Iterator[Entry | None]:
+    """Yield the entries of a body, and None for a pause.
 
-    the elements of the array at ``each``; those of the array that it is; the one document that it is; its lines.
+    Args:
+        stream: The body.
+        selection: The values that are each entry's key and headers.
+        each: Where each document has its array of entries.
+        file: The name of the file that the body is. Its entries are yielded while it arrives, and those without a key
+            get the name and their position as one. Without a name, any body is accepted, and it is read first.
+
+    Raises:
+        ValueError: A file has an entry that is too large, or its first entry shows that it is the wrong file.
     """
-    content = (yield from stream.rest()).removeprefix(BOM_UTF8)
-    for pointer in dict.fromkeys((each, ())):
-        if (yield from _has_array(content, pointer)):
-            for element in elements_at(Stream(content), pointer):
-                yield element and (yield from selection.entry(element.content))
-            return
-    try:
-        yield from check_one_value(content)
-    except ValueError:
-        for line in io.BytesIO(content):
-            # An object must have the same bytes here as in a body of its own: a retry may have other batches.
-            text = line.strip()
-            payload = text if text.startswith(b"{") else line.removesuffix(b"\n").removesuffix(b"\r")
-            yield (yield from selection.entry(payload)) if text else None
-    else:
-        yield (yield from selection.entry(content.strip()))
+    body = Lookahead(stream)
+    yield from body.detect_encoding()
+    if not file:
+        yield from body.fill()  # a body that turns out too large or damaged must leave no records
+    framer = Framer(
+        body,
+        each=each,
+        events_are_arrays=any(index_of(pointer[0]) is not None for pointer in selection.pointers),
+        max_bytes=FILE.max_bytes if file else sys.maxsize,
+    )
+    is_first = True
+    for frame in framer.frames():
+        if frame is None:
+            yield None
+            continue
+        entry = yield from selection.entry(frame.content, frame.document)
+        if flaw := _flaw_of(frame, entry, selection, each):
+            if file and is_first:
+                _check_first_entry(flaw)
+            entry = marked(entry, flaw)
+        if file and entry.key is None:
+            entry = entry._replace(key=f"{file}/{frame.position:012}")
+        is_first = False
+        yield entry
 
 
-def _has_array(content: bytes, pointer: Pointer) -> Work[bool]:
-    try:
-        for _ in elements_at(Stream(content), pointer, keep_bytes=0):
-            yield
-    except ValueError:
-        return False
-    return True
+def _flaw_of(frame: Frame, entry: Entry, selection: Selection, each: Pointer) -> Flaw | None:
+    """Return how the entry differs from what the sender has announced, if it does."""
+    if entry.key is None:
+        if frame.kind is Kind.BINARY:
+            return Flaw.BINARY
+        must_be_json = bool(selection.pointers) or frame.kind is not Kind.LINE
+        if must_be_json and not _is_json(frame):
+            return Flaw.NOT_JSON
+    if each and frame.kind is not Kind.SELECTED:
+        return Flaw.NO_ARRAY
+    if selection.key and entry.key is None:
+        return Flaw.NO_ID
+    return None
 
 
-def _decoded(text: bytes) -> Any:
-    try:
-        return _DECODE(text.decode(errors="replace"))
-    except ValueError:
-        return None
+def _is_json(frame: Frame) -> bool:
+    if frame.document is not None or frame.content == b"null":
+        return True
+    if is_small(frame.content):
+        return decoded(frame.content) is not None
+    return frame.kind in (Kind.SELECTED, Kind.JSON)
+
+
+def marked(entry: Entry, flaw: Flaw) -> Entry:
+    """Return the entry with its flaw; if it has no key, also as a header."""
+    if entry.key is not None:  # headers are a part of the id, which must not depend on the request
+        return entry._replace(flaw=flaw)
+    return entry._replace(flaw=flaw, headers={**entry.headers, UNRECOGNIZED: flaw.value})
+
+
+def _check_first_entry(flaw: Flaw) -> None:
+    """Refuse a file before it leaves records that nobody can delete. Unlike a shipper's batch, a file is not lost."""
+    if flaw is Flaw.BINARY:
+        raise ValueError("it is binary, and neither gzip nor zstd; unpack it first")
+    if flaw is Flaw.NO_ARRAY:
+        raise ValueError("its first document has no array at each=; correct or omit that parameter")
 
 
 def _text_at(value: Any, pointer: Pointer) -> str:
@@ -99,5 +135,5 @@ def _text_at(value: Any, pointer: Pointer) -> str:
 def _searched(payload: bytes, pointer: Pointer) -> Work[str]:
     with suppress(ValueError):
         if (found := (yield from value_at(payload, pointer))) and not found.startswith((b"{", b"[")):
-            return _text_at(_decoded(found), ())
+            return _text_at(decoded(found), ())
     return ""

@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import StrEnum
 from hashlib import sha256
 from itertools import pairwise
 from typing import NamedTuple
@@ -21,11 +22,35 @@ HASH_CHARS = 24
 LAST_SUBSTITUTE = 4  # ID~2 to ID~4 are tried after a conflict
 CUT_BYTES = 1024  # a part ends at white space if there is some in so many bytes before its limit
 
-PART, TRUNCATED = OWN_HEADERS = ("part", "truncated")
+PART = "part"
+TRUNCATED = "truncated"
+UNRECOGNIZED = "unrecognized"
+OWN_HEADERS = (PART, TRUNCATED, UNRECOGNIZED)
 
 _IS_PLAIN = re.compile("[A-Za-z0-9/_.=@~-]*").fullmatch
 _TOKEN = re.compile(TOKEN_PREFIX.encode() + b"[A-Za-z0-9_-]{43,}")
 _ENCODE = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=False, check_circular=False).encode
+
+
+class Flaw(StrEnum):
+    """Why an entry is not recognized as an event. It is stored all the same."""
+
+    BINARY = "binary"
+    NOT_JSON = "not_json"
+    NO_ARRAY = "no_array"
+    NO_ID = "no_id"
+    UNDECODED = "undecoded"
+
+    @property
+    def detail(self) -> str:
+        """The cause and the remedy, for the sender."""
+        return {
+            Flaw.BINARY: "it is binary data; send text, also with gzip, deflate or zstd",
+            Flaw.NOT_JSON: "it is not valid JSON; correct the sender's format",
+            Flaw.NO_ARRAY: "it has no array at each=; correct that pointer",
+            Flaw.NO_ID: "it lacks a value that identifies it; check the event, and the pointers of id=",
+            Flaw.UNDECODED: "it is no valid log record, or too complex; see its field `undecoded`",
+        }[self]
 
 
 class Entry(NamedTuple):
@@ -40,6 +65,7 @@ class Entry(NamedTuple):
     payload: bytes
     headers: Mapping[str, str]
     hash_in_key: str = ""
+    flaw: Flaw | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +113,7 @@ def id_of(entry: Entry, sender: Sender) -> str:
     that is used again for other content into a second record, not a conflict. Every receipt shows the id, so
     only the id key keeps its holder from testing guesses of the content.
     """
-    key, payload, headers, hash_in_key = entry
+    key, payload, headers, hash_in_key, _ = entry
     if key is None:
         return PROCESS_IDS.one()
     if hash_in_key and sender.id_key:

@@ -1,7 +1,7 @@
 """Find values in a JSON text (RFC 8259) without building them, so that any size and any depth take little memory.
 
 Only the way to a value is checked. Of the value itself, and of those that are skipped, only the brackets are counted.
-All functions raise ValueError.
+All functions that pause raise ValueError.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from array import array
 from collections.abc import Iterator
 from hashlib import sha256
 from itertools import accumulate
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from replicad.gateway.sources.stream import Stream, Work
 
@@ -22,6 +22,10 @@ NAME_BYTES = 64 << 10  # a longer name is in no pointer
 SCALAR_BYTES = 1024  # of a number
 FEW_BRACKETS = 256  # are counted one by one; more of them, in pieces of PIECE_BYTES
 PIECE_BYTES = 4096
+#: A larger text, or one with more brackets, is searched and not decoded. The limits are far below those of Python's
+#: decoder, which depend on its release.
+DECODED_BYTES = 128 << 10
+DECODED_BRACKETS = 500
 
 #: The names and indexes on the way to a value.
 Pointer = tuple[str, ...]
@@ -37,6 +41,8 @@ _SIGNS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff"), bytes(set(range(256)) - 
 _WORD = re.compile(rb"[-+.0-9A-Za-z]*").match
 _IS_SCALAR = re.compile(rb"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?|true|false|null").fullmatch
 _IS_INDEX = re.compile("0|[1-9][0-9]{0,8}").fullmatch
+#: Numbers stay as they were written: a float would round a large id.
+_DECODE = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str, strict=False).decode
 
 
 class Value(NamedTuple):
@@ -59,6 +65,21 @@ def index_of(step: str) -> int | None:
     return int(step) if _IS_INDEX(step) else None
 
 
+def is_small(text: bytes) -> bool:
+    """Return whether :func:`decoded` needs little time and memory for the text."""
+    if len(text) <= DECODED_BRACKETS:
+        return True
+    return len(text) <= DECODED_BYTES and text.count(b"{") + text.count(b"[") <= DECODED_BRACKETS
+
+
+def decoded(text: bytes) -> Any:
+    """Return the value of a JSON text, with its numbers as strings; None if it is not JSON."""
+    try:
+        return _DECODE(text.decode(errors="replace"))
+    except ValueError:
+        return None
+
+
 def value_at(content: bytes, pointer: Pointer) -> Work[bytes | None]:
     """Return the bytes of the value at the pointer; None if there is none."""
     stream = Stream(content)
@@ -73,8 +94,7 @@ def check_one_value(content: bytes) -> Work[None]:
 
 def elements_at(stream: Stream, pointer: Pointer, *, keep_bytes: int = sys.maxsize) -> Iterator[Value | None]:
     """Yield the elements of the array at the pointer, cut at ``keep_bytes``, and pauses. Then read to the end."""
-    if not ((yield from _go_to(stream, pointer)) and (yield from _take(stream, b"["))):
-        raise ValueError(f"it has no array at /{'/'.join(pointer)}")
+    yield from enter_array(stream, pointer)
     has_more = not (yield from _take(stream, b"]"))
     while has_more:
         yield (yield from _value(stream, keep_bytes=keep_bytes))
@@ -82,6 +102,37 @@ def elements_at(stream: Stream, pointer: Pointer, *, keep_bytes: int = sys.maxsi
     if pointer:
         yield from _enclosed(stream, depth=len(pointer), keep_bytes=0)
     yield from _end(stream)
+
+
+def enter_array(stream: Stream, pointer: Pointer) -> Work[None]:
+    """Read up to the first element of the array at the pointer."""
+    if not ((yield from _go_to(stream, pointer)) and (yield from _take(stream, b"["))):
+        raise ValueError(f"it has no array at /{'/'.join(pointer)}")
+
+
+def leave_array(stream: Stream, pointer: Pointer) -> Work[None]:
+    """Read from the closing bracket of the array at the pointer to the end of its document."""
+    open_brackets = 1 + len(pointer)
+    while open_brackets:
+        if (yield from _take(stream, b",")) or (yield from _take(stream, b":")):
+            yield from skip_value(stream)
+        elif (yield from _take(stream, b"]")) or (yield from _take(stream, b"}")):
+            open_brackets -= 1
+        else:
+            raise ValueError("a comma or a bracket is missing")
+        yield
+
+
+def skip_value(stream: Stream) -> Work[None]:
+    """Read the next value."""
+    yield from _value(stream, keep_bytes=0)
+
+
+def skip_element(stream: Stream) -> Work[None]:
+    """Read the next element of an array, up to the comma or the bracket after it."""
+    yield from skip_value(stream)
+    if (yield from _peek(stream)) not in (b",", b"]"):
+        raise ValueError("a comma or ] is missing")
 
 
 def _go_to(stream: Stream, pointer: Pointer) -> Work[bool]:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from replicad.gateway.sources import KUBERNETES
-from replicad.gateway.sources.batch import Selection
-from replicad.gateway.sources.entry import HASH_CHARS, TRUNCATED, Entry
+from replicad.gateway.sources.batch import Selection, marked
+from replicad.gateway.sources.entry import HASH_CHARS, TRUNCATED, Entry, Flaw
 from replicad.gateway.sources.json_stream import elements_at
 from replicad.gateway.sources.stream import Stream
 
@@ -28,4 +28,4 @@ def parse_events(stream: Stream, *, max_bytes: int = KUBERNETES.max_bytes) -> It
             headers = {**entry.headers, TRUNCATED: str(event.cut_bytes)}
             cut_hash = event.cut_hash[:HASH_CHARS]
             entry = Entry(f"{TRUNCATED}/{cut_hash}", entry.payload, headers, hash_in_key=cut_hash)
-        yield entry
+        yield entry if entry.key else marked(entry, Flaw.NO_ID)

@@ -9,13 +9,14 @@ from __future__ import annotations
 import json
 import math
 from base64 import b64encode
+from codecs import BOM_UTF8
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from hashlib import sha256
 from typing import Any, NamedTuple
 
 from replicad.errors import ServiceError
-from replicad.gateway.sources.entry import HASH_CHARS, Entry, canonical_json, short_text
+from replicad.gateway.sources.entry import HASH_CHARS, Entry, Flaw, canonical_json, short_text
 from replicad.gateway.sources.json_stream import check_one_value, elements_at, value_at
 from replicad.gateway.sources.stream import Stream, Work
 from replicad.log.parsing import fields_in, parse_request
@@ -25,6 +26,7 @@ MAX_FIELDS = 50_000  # of a record, a resource or a scope that is decoded: each 
 MAX_DEPTH = 24  # of nested values; each takes three of the 100 levels that protobuf libraries allow
 HEADERS = ("service.name", "host.name")  # attributes of the resource
 UID = "log.record.uid"
+UNDECODED = "undecoded"
 
 Fields = dict[str, Any]
 
@@ -39,11 +41,12 @@ class Encoding(NamedTuple):
     child: Callable[[bytes, str], Work[bytes]]  # the value of a single field
     decode: Callable[[bytes, str], Fields]  # a resource, a scope or one of the logRecords
     as_text: Callable[[bytes], str]  # what cannot be decoded
+    response: Callable[[str], bytes]  # an ExportLogsServiceResponse with this warning, if it is not empty
 
 
 def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
     """Yield an entry for each log record, with its resource and its scope. Raises ValueError."""
-    content = yield from stream.rest()
+    content = (yield from stream.rest()).removeprefix(BOM_UTF8)
     request_hash, index = sha256(content).hexdigest()[:HASH_CHARS], 0
     for resource_logs in encoding.children(content, "resourceLogs") if content else ():
         yield None
@@ -72,7 +75,7 @@ def _decoded(content: bytes, kind: str, encoding: Encoding) -> Fields:
     try:
         return encoding.decode(content, kind)
     except _UNDECODABLE:
-        return {"undecoded": encoding.as_text(content)}
+        return {UNDECODED: encoding.as_text(content)}
 
 
 def _entry(record: Fields, request_hash: str, index: int) -> Entry:
@@ -88,7 +91,8 @@ def _entry(record: Fields, request_hash: str, index: int) -> Entry:
         hash_in_key = request_hash
     resource = record.get("resource", {})
     headers = {name: short_text(resource[name]) for name in HEADERS if isinstance(resource.get(name), str)}
-    return Entry(key, canonical_json(record), headers, hash_in_key)
+    is_undecoded = any(UNDECODED in fields for fields in (record, resource, record.get("scope", {})))
+    return Entry(key, canonical_json(record), headers, hash_in_key, Flaw.UNDECODED if is_undecoded else None)
 
 
 def _record(*, body: object, time: int, observed_time: int, **others: object) -> Fields:
@@ -171,6 +175,13 @@ def _protobuf_value(value: pb.OtlpValue, depth: int) -> object:
     return None if kind is None else _PROTOBUF_SCALARS[kind](getattr(value, kind))
 
 
+def _protobuf_response(warning: str) -> bytes:
+    response = pb.OtlpResponse()
+    if warning:
+        response.partial_success.error_message = warning
+    return response.SerializeToString()
+
+
 def _text(content: bytes) -> str:
     return content.decode(errors="backslashreplace")
 
@@ -246,6 +257,10 @@ def _json_value(value: Any, depth: int) -> object:
     return _JSON_SCALARS[kind](content)
 
 
+def _json_response(warning: str) -> bytes:
+    return canonical_json({"partialSuccess": {"errorMessage": warning}} if warning else {})
+
+
 def _without_null(value: Any) -> Fields:
     return {name: content for name, content in value.items() if content is not None}
 
@@ -266,6 +281,8 @@ _JSON_SCALARS: Mapping[str, Callable[[Any], object]] = {
 
 #: By Content-Type.
 FORMATS = {
-    "application/x-protobuf": Encoding(_protobuf_children, _protobuf_child, _protobuf_decode, _base64),
-    "application/json": Encoding(_json_children, _json_child, _json_decode, _text),
+    "application/x-protobuf": Encoding(
+        _protobuf_children, _protobuf_child, _protobuf_decode, _base64, _protobuf_response
+    ),
+    "application/json": Encoding(_json_children, _json_child, _json_decode, _text, _json_response),
 }

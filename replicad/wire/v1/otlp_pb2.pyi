@@ -51,11 +51,23 @@ class OtlpMap(_message.Message):
     values: _containers.RepeatedCompositeFieldContainer[OtlpKeyValue]
     def __init__(self, values: _Optional[_Iterable[_Union[OtlpKeyValue, _Mapping]]] = ...) -> None: ...
 
+class OtlpPartialSuccess(_message.Message):
+    __slots__ = ["error_message"]
+    ERROR_MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    error_message: str
+    def __init__(self, error_message: _Optional[str] = ...) -> None: ...
+
 class OtlpResource(_message.Message):
     __slots__ = ["attributes"]
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     attributes: _containers.RepeatedCompositeFieldContainer[OtlpKeyValue]
     def __init__(self, attributes: _Optional[_Iterable[_Union[OtlpKeyValue, _Mapping]]] = ...) -> None: ...
+
+class OtlpResponse(_message.Message):
+    __slots__ = ["partial_success"]
+    PARTIAL_SUCCESS_FIELD_NUMBER: _ClassVar[int]
+    partial_success: OtlpPartialSuccess
+    def __init__(self, partial_success: _Optional[_Union[OtlpPartialSuccess, _Mapping]] = ...) -> None: ...
 
 class OtlpScope(_message.Message):
     __slots__ = ["attributes", "name", "version"]

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from codecs import BOM_UTF8
 from collections.abc import Iterable
 from functools import partial
+from itertools import islice
 
+from replicad.errors import BadRequest
+from replicad.gateway.compression import STEP_BYTES
 from replicad.gateway.sources.entry import Entry, Sender, messages_of
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.json_stream import parse_pointer
@@ -13,9 +17,11 @@ from replicad.gateway.sources.stream import Parser
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.posts import checked_messages
 from tests.fuzz.registry import Target
+from tests.support.bodies import COMPRESSIONS, ENCODINGS, FRAMINGS, decompressed
 from tests.support.sources import BATCH, OTLP_JSON, OTLP_PROTOBUF, VECTORS, entries_of, in_parts
 
 PAYLOAD_BYTES = 200  # so that most entries have parts
+MAX_PIECES = 20  # that are read of a compressed body
 
 
 def check_accepted(entries: Iterable[Entry]) -> None:
@@ -28,6 +34,30 @@ def check_accepted(entries: Iterable[Entry]) -> None:
         checked = checked_messages(messages, payload_bytes=PAYLOAD_BYTES, frame_bytes=4 << 20)
         assert b"".join(checked.payloads) == entry.payload
         assert len(set(checked.ids)) == len(messages)
+
+
+def check_nothing_lost(body: bytes) -> None:
+    """Check that the entries of a batch in UTF-8 have all its bytes, except for those that can separate events."""
+
+    def without_separators(content: bytes) -> bytes:
+        return content.translate(None, b" \t\r\n\f\v\0\x1a\x1e[]," + BOM_UTF8)
+
+    entries = entries_of(BATCH, body)
+    assert without_separators(b"".join(entry.payload for entry in entries)) == without_separators(body)
+    check_accepted(entries)
+
+
+def _decompress(data: bytes) -> None:
+    """A body that is none of the other codings is read as deflate."""
+    pieces = list(islice(decompressed([data], "deflate"), MAX_PIECES))
+    assert all(len(piece) < 2 * STEP_BYTES for piece in pieces)
+    if len(pieces) < MAX_PIECES:
+        assert b"".join(decompressed(in_parts(data, 1 + len(data) % 61), "deflate")) == b"".join(pieces)
+
+
+def _framed() -> list[bytes]:
+    events = ['{"id": 1, "host": "ü"}', '{\n  "id": 2,\n  "list": [\n    {}\n  ]\n}']
+    return [frame(events).encode() for frame in FRAMINGS.values()]
 
 
 def _parse(parser: Parser, data: bytes) -> None:
@@ -49,6 +79,27 @@ def _target(name: str, parser: Parser, covers: str, seeds: str, *, refuses: bool
 
 TARGETS = (
     _target("batch", partial(BATCH, each=("items",)), "batch.parse_batch", "[ks]*.json*", refuses=False),
+    Target(
+        "sources.framing",
+        lambda data: check_nothing_lost(b"first\n" + data),
+        (),
+        ("gateway.sources.batch.parse_batch",),
+        _framed,
+    ),
+    Target(
+        "sources.file",
+        partial(_parse, partial(BATCH, each=("Records",), file="name")),
+        (ValueError,),
+        ("gateway.sources.batch.parse_batch",),
+        lambda: [FRAMINGS["Records in each file"](["{}", '{"id": 1}']).encode(encoding) for encoding in ENCODINGS],
+    ),
+    Target(
+        "sources.compression",
+        _decompress,
+        (BadRequest,),
+        (),
+        lambda: [form.compress(b"an event\n" * 50) for name, form in COMPRESSIONS.items() if "plain" not in name],
+    ),
     _target("journal", partial(parse_journal, max_bytes=300), "journal.parse_journal", "*.export"),
     _target("kubernetes", partial(parse_events, max_bytes=500), "kubernetes.parse_events", "kube-*"),
     _target("otlp_json", OTLP_JSON, "otlp.parse_logs", "opentelemetry-*.json"),

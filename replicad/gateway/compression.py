@@ -1,0 +1,230 @@
+"""Decompress a body in small steps: gzip (RFC 1952), deflate (RFC 1950 and 1951) and zstd (RFC 8878). No I/O.
+
+A body consists of members, which zstd calls frames: two compressed files that are joined are one valid file. No size
+that a body declares is trusted. One step returns at most STEP_BYTES, so the caller can stop at its own limit.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import zlib
+from enum import StrEnum
+from functools import cached_property
+
+import zstandard
+
+from replicad.errors import BadRequest
+
+STEP_BYTES = 128 << 10  # also the most that a block of zstd can have
+ZSTD_WINDOW_BYTES = 8 << 20  # the limit for HTTP (RFC 9659); `zstd -19` stays within it
+STEPS = 64  # of one read: empty members and blocks cost time, and return nothing
+INPUT_BYTES = 16 << 10  # of one step of zlib, which copies what it has not used
+
+
+class Coding(StrEnum):
+    """The values of Content-Encoding that the gateway decodes."""
+
+    GZIP = "gzip"
+    DEFLATE = "deflate"
+    ZSTD = "zstd"
+
+
+_MAGIC_BYTES = 4
+_SKIPPABLE_FRAME = re.compile(rb"[\x50-\x5f]\x2a\x4d\x18")  # pzstd begins with one
+#: No text, JSON or OTLP request begins with one of these.
+_MAGIC = {
+    Coding.GZIP: re.compile(rb"\x1f\x8b\x08"),
+    Coding.DEFLATE: re.compile(rb"\x78[\x9c\xda]"),
+    Coding.ZSTD: re.compile(rb"\x28\xb5\x2f\xfd|" + _SKIPPABLE_FRAME.pattern),
+}
+
+
+class Decompressor:
+    """Removes one layer of compression. Call :meth:`read` until ``is_done``, and :meth:`add` if ``needs_input``.
+
+    Args:
+        declared: The coding that the sender names, if any.
+        detects: Trust the first bytes more than ``declared``. Content that is not compressed passes unchanged.
+        max_members: More members are an error.
+    """
+
+    def __init__(self, declared: Coding | None, *, detects: bool, max_members: float = math.inf) -> None:
+        self.coding = declared
+        self.needs_input = True
+        self.is_done = False
+        self.content_bytes = 0  # that were read
+        self._must_detect = detects
+        self._max_members = max_members
+        self._unread = bytearray()
+        self._has_all_input = False
+        self._member: _ZlibMember | _ZstdFrame | None = None
+        self._members = 0
+
+    @property
+    def window_bytes(self) -> int:
+        """The memory in which zstd keeps earlier content. That of the other codings is too small to count."""
+        return min(self.content_bytes, ZSTD_WINDOW_BYTES) if self.coding is Coding.ZSTD else 0
+
+    def add(self, part: bytes) -> None:
+        """Add the next part of the input; b"" at its end."""
+        self._unread += part
+        self._has_all_input = not part
+        self.needs_input = False
+
+    def read(self) -> bytes:
+        """Return the next content, less than twice STEP_BYTES. It can be empty before the end.
+
+        Raises:
+            BadRequest: The input is damaged, incomplete, or beyond a limit.
+        """
+        content = bytearray()
+        for _ in range(STEPS):
+            piece = self._step()
+            if piece is None:
+                self._starve()
+                break
+            content += piece
+            if len(content) >= STEP_BYTES:
+                break
+        self.content_bytes += len(content)
+        return bytes(content)
+
+    def _step(self) -> bytes | None:
+        """Return a piece of the content; None if the input does not suffice for a step."""
+        if not self._members and len(self._unread) < _MAGIC_BYTES and not self._has_all_input:
+            return None
+        if self._must_detect:
+            self._must_detect = False
+            self.coding = self._detected()
+        if self.coding is None:
+            self._members = 1
+            return _take(self._unread, STEP_BYTES) or None
+        if self._member is None:
+            if self._members and self._unread.startswith(b"\0"):  # some programs fill the last block of a file
+                self._unread = self._unread.lstrip(b"\0")
+            if len(self._unread) < 2:  # which tell the two kinds of deflate apart
+                return None
+            self._member = self._next_member()
+        try:
+            piece = self._member.step(self._unread)
+        except (zlib.error, zstandard.ZstdError) as exc:
+            raise BadRequest(f"the body is not valid {self.coding}; check the file, and Content-Encoding") from exc
+        if self._member.is_complete:
+            self._member = None
+        return piece
+
+    def _detected(self) -> Coding | None:
+        for coding, magic in _MAGIC.items():
+            if magic.match(self._unread):
+                return coding
+        # Only deflate can lack its magic number. Otherwise a proxy has decoded the body, and has left the header.
+        return Coding.DEFLATE if self.coding is Coding.DEFLATE and self._unread else None
+
+    def _next_member(self) -> _ZlibMember | _ZstdFrame:
+        self._members += 1
+        if self._members > self._max_members:
+            raise BadRequest(f"the body has more than {self._max_members} members; compress it in one piece")
+        if self.coding is Coding.ZSTD:
+            return _ZstdFrame(self._zstd)
+        if self.coding is Coding.GZIP:
+            return _ZlibMember(16 + zlib.MAX_WBITS)
+        # Some senders omit the header of RFC 1950 (RFC 9110, section 8.4.1.2).
+        has_header = self._unread[0] & 0x0F == zlib.DEFLATED and int.from_bytes(self._unread[:2]) % 31 == 0
+        return _ZlibMember(zlib.MAX_WBITS if has_header else -zlib.MAX_WBITS)
+
+    @cached_property
+    def _zstd(self) -> zstandard.ZstdDecompressor:
+        return zstandard.ZstdDecompressor()
+
+    def _starve(self) -> None:
+        """Ask for more input, or end if there is none."""
+        if not self._has_all_input:
+            self.needs_input = True
+        elif self._member or self._unread or not self._members:
+            raise BadRequest(f"the {self.coding} body is incomplete; check the file, and post it again")
+        else:
+            self.is_done = True
+
+
+class _ZlibMember:
+    def __init__(self, wbits: int) -> None:
+        self._decoder = zlib.decompressobj(wbits)
+
+    @property
+    def is_complete(self) -> bool:
+        return self._decoder.eof
+
+    def step(self, unread: bytearray) -> bytes | None:
+        """Decode and remove the beginning of ``unread``. Return None if it needs more."""
+        given = bytes(unread[:INPUT_BYTES])
+        content = self._decoder.decompress(given, STEP_BYTES)
+        unused = self._decoder.unused_data if self._decoder.eof else self._decoder.unconsumed_tail
+        del unread[: len(given) - len(unused)]
+        return content if content or given else None
+
+
+class _ZstdFrame:
+    """python-zstandard cannot limit its output, and four bytes can become 128 KiB. So it gets one block at a time."""
+
+    _LONGEST_HEADER_BYTES = 18
+    _SKIPPABLE_HEADER_BYTES = 8  # every frame has at least so many
+    _BLOCK_HEADER_BYTES = 3
+    _CHECKSUM_BYTES = 4
+    _RLE_BLOCK = 1
+
+    def __init__(self, decompressor: zstandard.ZstdDecompressor) -> None:
+        self._decoder = decompressor.decompressobj()
+        self._has_header = False
+        self._has_last_block = False
+        self._section_bytes = 0  # that the decoder has yet to get of a header, a block or the checksum
+
+    @property
+    def is_complete(self) -> bool:
+        return self._decoder.eof
+
+    def step(self, unread: bytearray) -> bytes | None:
+        """Decode and remove the beginning of ``unread``. Return None if it needs more."""
+        if not self._section_bytes:
+            self._section_bytes = self._next_section(bytes(unread[: self._LONGEST_HEADER_BYTES]))
+        given = _take(unread, self._section_bytes)
+        if not given:
+            return None
+        self._section_bytes -= len(given)
+        return self._decoder.decompress(given)
+
+    def _next_section(self, head: bytes) -> int:
+        """Return the size of the section that begins with ``head``; 0 if that is too short to tell."""
+        if not self._has_header:
+            size_bytes = self._header_size(head)
+            self._has_header = size_bytes > 0
+            return size_bytes
+        if self._has_last_block:
+            return self._CHECKSUM_BYTES
+        if len(head) < self._BLOCK_HEADER_BYTES:
+            return 0
+        bits = int.from_bytes(head[: self._BLOCK_HEADER_BYTES], "little")  # RFC 8878, section 3.1.1.2
+        self._has_last_block = bool(bits & 1)
+        is_one_byte = (bits >> 1) & 3 == self._RLE_BLOCK
+        return self._BLOCK_HEADER_BYTES + (1 if is_one_byte else bits >> 3)
+
+    def _header_size(self, head: bytes) -> int:
+        if len(head) < self._SKIPPABLE_HEADER_BYTES:
+            return 0
+        if _SKIPPABLE_FRAME.match(head):
+            return self._SKIPPABLE_HEADER_BYTES + int.from_bytes(head[4:8], "little")
+        size_bytes = zstandard.frame_header_size(head)
+        if len(head) < size_bytes:
+            return 0
+        if zstandard.get_frame_parameters(head).window_size > ZSTD_WINDOW_BYTES:
+            raise BadRequest(
+                f"the zstd body needs a window of more than {ZSTD_WINDOW_BYTES >> 20} MiB; decompress it, or compress"
+                " it without --long and --ultra"
+            )
+        return size_bytes
+
+
+def _take(unread: bytearray, size_bytes: int) -> bytes:
+    taken = bytes(unread[:size_bytes])
+    del unread[:size_bytes]
+    return taken

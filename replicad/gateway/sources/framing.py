@@ -1,0 +1,262 @@
+"""Find where the events of a body begin and end (docs/understand/formats.md).
+
+Senders do not say how they frame their events, and one file can have several framings. So the body is not classified as
+a whole. At each position, the first of these that applies gives the next frames:
+
+1. an array of events: the one at the sender's pointer, or an array of objects. Each element is a frame;
+2. a JSON object, on one line or many, after which the line ends or the next value begins;
+3. the beginning of such an object that is damaged: its line, and the lines that are indented below it;
+4. binary data, up to the next line of text;
+5. a line.
+
+An event therefore has the same bytes in every batch, and damage costs no event on a later line. Only the space between
+the frames is dropped, and what surrounds an array of events.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from enum import Enum, auto
+from functools import partial
+from typing import Any, NamedTuple
+
+from replicad.gateway.sources import json_stream
+from replicad.gateway.sources.json_stream import DECODED_BYTES, Pointer, decoded, is_small
+from replicad.gateway.sources.lookahead import MATCH_BYTES, Lookahead
+from replicad.gateway.sources.stream import WINDOW_BYTES, Stream, Work
+
+#: Attempts that fail may read so many bytes, and so many more for each byte of progress. Without a limit, each of a
+#: million lines could open a bracket, and be followed to the end of the body.
+WASTED_BYTES = 64 << 20
+WASTED_PER_BYTE = 8
+FIRST_WINDOW_BYTES = 1024  # of an attempt; most events are shorter
+MAX_INDENT = 32  # deeper indentation counts as this much, because each depth has its own pattern
+SAMPLE_BYTES = 256  # that decide whether data is binary
+
+#: White space; NULs, which copytruncate and crashes leave; the separator of RFC 7464; Ctrl-Z, which ends files of DOS;
+#: and the byte order marks of joined files.
+_GAP = re.compile(rb"(?:[\s\0\x1a\x1e]+|\xef\xbb\xbf)*")
+_OBJECT = re.compile(rb'\{[ \t\r]*(?:["}\n]|\Z)')
+_NEXT_VALUE = rb"[ \t\r\f\v,]*(?:\n|\Z|(?=[\0\x1a\x1e{]|\xef\xbb\xbf|\[\s*[{\]]))"
+_AFTER_VALUE = re.compile(_NEXT_VALUE)
+_ARRAY_OF_OBJECTS = re.compile(rb'\[\s*(?:\{\s*"|\]' + _NEXT_VALUE + b")")
+_ARRAY_OF_ARRAYS = re.compile(rb"\[\s*[\[\]]")
+_LINE_END = re.compile(b"\n")
+#: In JSON, only a comma, a colon or a bracket precedes an object. After anything else, it is the next event.
+_NEXT_EVENT = re.compile(rb"\n(?<![,:\[ \t\n]\n)(?<![,:\[ \t\n\r]\r\n)\s*\{")
+_NEXT_TEXT = re.compile(rb'(?<=\n)(?:[ \t]*\{[ \t]*"[ -~]{3}|[\t -~]{24})')
+_CONTROL = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f]")  # without those that terminals use
+#: Files that can contain lines of text, or look like text: zip, bzip2, xz, lz4, Parquet, Avro, SQLite, the journal,
+#: Windows event logs, PDF and tar.
+_BINARY_FILE = re.compile(
+    rb"PK\x03\x04|BZh[1-9]1AY&SY|\xfd7zXZ\0|\x04\x22\x4d\x18|PAR1\x15|Obj\x01|SQLite format 3\0|LPKSHHRH.\0|ElfFile\0"
+    rb"|%PDF-[12]\.[0-9][\r\n]|[^\n{]{257}ustar(?:\x0000|  \0)"
+)
+
+
+class Kind(Enum):
+    """What a frame is."""
+
+    SELECTED = auto()  # an element of the array at the sender's pointer
+    JSON = auto()  # as far as its brackets show
+    DAMAGED = auto()
+    BINARY = auto()
+    LINE = auto()
+
+
+class Frame(NamedTuple):
+    """The bytes of an event, and how many bytes of the body precede them. ``document`` is set if they were decoded."""
+
+    content: bytes
+    position: int
+    kind: Kind
+    document: Any = None
+
+
+class _Attempt(Stream):
+    """Reads ahead without removing anything. It ends after ``max_bytes``, and where the next event must begin."""
+
+    def __init__(self, body: Lookahead, max_bytes: int) -> None:
+        super().__init__()
+        self._body = body
+        self._max_bytes = max_bytes
+        self.read_bytes = 0
+
+    @property
+    def parsed_bytes(self) -> int:
+        return self.read_bytes - len(self.data) + self.at
+
+    def more(self) -> Work[bool]:
+        start = self.read_bytes
+        if start >= WINDOW_BYTES:
+            yield
+        window_bytes = min(max(start, FIRST_WINDOW_BYTES), WINDOW_BYTES)
+        self.read_bytes = yield from self._body.find(_NEXT_EVENT, start, min(start + window_bytes, self._max_bytes))
+        self.data = self.data[self.at :] + self._body.data[start : self.read_bytes]
+        self.at = 0
+        return self.read_bytes > start
+
+
+class Framer:
+    """Divides one body into frames.
+
+    Args:
+        body: The body, of which nothing was removed yet.
+        each: Where each document has its array of events; () if the sender names no place.
+        events_are_arrays: The sender's events are arrays themselves, so a line that is one must stay whole.
+        max_bytes: The size of the largest frame.
+    """
+
+    def __init__(self, body: Lookahead, *, each: Pointer, events_are_arrays: bool, max_bytes: int) -> None:
+        self._body = body
+        self._each = each
+        self._events_are_arrays = events_are_arrays
+        self._max_bytes = max_bytes
+        self._wasted_bytes = 0
+        self._gap = b""  # the end of the space before the next frame
+        self._is_first = True
+
+    def frames(self) -> Iterator[Frame | None]:
+        """Yield the frames, and None for a pause. Raises ValueError if one is larger than ``max_bytes``."""
+        if (yield from self._body.match(_BINARY_FILE)):
+            yield from self._binary_file()
+        while (yield from self._skip_gap()):
+            yield from self._next_frames()
+            self._is_first = False
+            yield None
+            if self._body.is_at_line_start and not self._each:
+                yield from self._json_lines()
+
+    def _next_frames(self) -> Iterator[Frame | None]:
+        body = self._body
+        if not body.data.startswith((b"{", b"[")):
+            yield (yield from self._line_or_binary())
+        elif self._each and (
+            head_bytes := (yield from self._try(partial(json_stream.enter_array, pointer=self._each)))
+        ):
+            yield from self._array(head_bytes, self._each)
+        elif (yield from self._is_array_of_events()):
+            yield from self._array(len(b"["), ())
+        elif (yield from body.match(_OBJECT)):
+            yield (yield from self._object())
+        else:
+            yield (yield from self._line_or_binary())
+
+    def _json_lines(self) -> Iterator[Frame]:
+        """Yield the next lines while each is one object. :meth:`_object` gives the same frames, but is slower."""
+        body = self._body
+        while body.data.startswith(b'{"') and (end := body.data.find(b"\n", 0, DECODED_BYTES)) > 0:
+            line = bytes(body.data[:end]).rstrip()
+            document = decoded(line) if is_small(line) else None
+            if document is None:
+                return
+            yield Frame(line, body.position, Kind.JSON, document)
+            body.skip(end + 1)
+
+    def _object(self) -> Work[Frame]:
+        size_bytes = yield from self._try(json_stream.skip_value)
+        if size_bytes and (end := (yield from self._body.match(_AFTER_VALUE, size_bytes))):
+            return self._take(Kind.JSON, size_bytes, end)
+        self._wasted_bytes += size_bytes
+        indent = min(len(self._indentation()), MAX_INDENT)
+        end = yield from self._end_of_frame(re.compile(rb"\n(?![ \t]{%d}|[ \t]*[}\]])" % (indent + 1)))
+        frame = self._take(Kind.DAMAGED, end, end + 1)
+        return frame._replace(content=frame.content.rstrip())
+
+    def _is_array_of_events(self) -> Work[bool]:
+        body = self._body
+        if not self._events_are_arrays and (yield from body.match(_ARRAY_OF_OBJECTS)):
+            return True
+        if not self._is_first or (self._events_are_arrays and not (yield from body.match(_ARRAY_OF_ARRAYS))):
+            return False
+        # Any other array must be the whole body: "[1] started" is a line.
+        attempt = _Attempt(body, self._max_bytes)
+        try:
+            for _ in json_stream.elements_at(attempt, (), keep_bytes=0):
+                yield
+        except ValueError:
+            return attempt.read_bytes == self._max_bytes  # too long for a line
+        return attempt.read_bytes == len(body.data)
+
+    def _array(self, head_bytes: int, pointer: Pointer) -> Iterator[Frame | None]:
+        """Yield the elements of the array that begins after ``head_bytes``. Stop where it is damaged."""
+        body = self._body
+        body.skip(head_bytes)
+        while (yield from self._skip_gap()) and not body.data.startswith(b"]"):
+            end = yield from self._try(json_stream.skip_element)
+            if not end:
+                return
+            has_comma = body.data.startswith(b",", end)
+            frame = self._take(Kind.SELECTED if pointer else Kind.JSON, end, end + 1 if has_comma else end)
+            yield frame._replace(content=frame.content.rstrip())
+        end = yield from self._try(partial(json_stream.leave_array, pointer=pointer))
+        body.skip((yield from body.match(_AFTER_VALUE, end)) or end)
+
+    def _line_or_binary(self) -> Work[Frame]:
+        body = self._body
+        yield from body.fill(SAMPLE_BYTES)
+        if _begins_with_binary(bytes(body.data[:SAMPLE_BYTES])):
+            before = self._gap  # it may be a part of the data
+            end = yield from body.find(_NEXT_TEXT, 1, self._max_bytes)
+            frame = self._take(Kind.BINARY, end, end)
+            return frame._replace(content=before + frame.content)
+        before = self._indentation()
+        end = yield from self._end_of_frame(_LINE_END)
+        frame = self._take(Kind.LINE, end, end + 1)
+        return frame._replace(content=before + frame.content.removesuffix(b"\r"))
+
+    def _binary_file(self) -> Iterator[Frame | None]:
+        body = self._body
+        while body.data:
+            yield from body.fill(self._max_bytes + 1)
+            yield self._take(Kind.BINARY, self._max_bytes, self._max_bytes)
+
+    def _try(self, read: Callable[[Stream], Work[None]]) -> Work[int]:
+        """Return how many of the next bytes ``read`` parses; 0 if it raises ValueError."""
+        allowed_bytes = WASTED_BYTES + WASTED_PER_BYTE * self._body.position - self._wasted_bytes
+        attempt = _Attempt(self._body, min(allowed_bytes, self._max_bytes))
+        try:
+            yield from read(attempt)
+        except ValueError:
+            self._wasted_bytes += attempt.parsed_bytes
+            return 0
+        return attempt.parsed_bytes
+
+    def _skip_gap(self) -> Work[bool]:
+        """Skip the space before the next frame. Return False at the end of the body."""
+        body = self._body
+        while size_bytes := (yield from body.match(_GAP)):
+            self._gap = self._gap[-MATCH_BYTES:] + body.data[:size_bytes]
+            body.skip(size_bytes)
+            yield
+        return bool(body.data)
+
+    def _indentation(self) -> bytes:
+        return self._gap[len(self._gap.rstrip(b" \t")) :]
+
+    def _end_of_frame(self, pattern: re.Pattern[bytes]) -> Work[int]:
+        end = yield from self._body.find(pattern, 0, self._max_bytes + 1)
+        if end > self._max_bytes:
+            raise ValueError(
+                f"the entry at byte {self._body.position} has more than {self._max_bytes} bytes; if it contains an"
+                " array of events, name that with each="
+            )
+        return end
+
+    def _take(self, kind: Kind, size_bytes: int, end: int) -> Frame:
+        """Return the next ``size_bytes`` as a frame, and go on at ``end``."""
+        frame = Frame(bytes(self._body.data[:size_bytes]), self._body.position, kind)
+        self._body.skip(end)
+        self._gap = b""
+        return frame
+
+
+def _begins_with_binary(sample: bytes) -> bool:
+    """Return whether the first line is binary data. Text has few kinds of control characters, or is UTF-8."""
+    line = sample.partition(b"\n")[0]
+    if not _CONTROL.search(line):
+        return False
+    different_controls = len(set(_CONTROL.findall(sample)))
+    not_utf8 = sample.decode(errors="replace").count("\ufffd")
+    return different_controls >= 3 and not_utf8 > len(sample) // 32
