@@ -220,7 +220,7 @@ async def test_the_recipe_imports_each_entry_of_each_file_once(stage: Stage, gat
     plain.write_text('{"user": "mira", "login": "failed"}\n')
     assert run_recipe().returncode == 0
 
-    Path(f"{plain}.zst").write_bytes(zstandard.compress(plain.read_bytes()))
+    plain.with_suffix(".log.zst").write_bytes(zstandard.compress(plain.read_bytes()))
     assert run_recipe().returncode == 0
     assert [record.headers for record in stage.records("recipe")] == [{"user": "mira"}] * 3 + [
         {"event": "DeleteBucket"}
