@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from weakref import WeakSet
 
-from replicad.client import Client, Encryption, NewMessage, availability
+from replicad.client import Client, Encryption, availability
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import headers_bytes
 from replicad.client.sync import post_within
@@ -27,7 +27,7 @@ from replicad.files import is_dir, sync_directory
 from replicad.logging.extras import deliver, message_of
 from replicad.logging.jobs import Jobs
 from replicad.logging.sender import Sender
-from replicad.logging.spool import Spool
+from replicad.logging.spool import LogMessage, Spool
 from replicad.net import forking, threads
 
 LOGGER_NAME = "replicad.logging"
@@ -149,8 +149,11 @@ class AuditHandler(logging.Handler):
         else:
             self._post(self._message(record))
 
-    def _post(self, message: NewMessage) -> None:
-        deliver(message, partial(post_within, self._open_client(), wait_s=self._strict_wait_s), too_large=TooLarge)
+    def _post(self, message: LogMessage) -> None:
+        client = self._open_client()
+        deliver(
+            message, lambda version: post_within(client, version.to_post(), self._strict_wait_s), too_large=TooLarge
+        )
 
     def _spool(self, directory: Path, entry: _Entry) -> None:
         message = self._message(entry.record)
@@ -177,7 +180,7 @@ class AuditHandler(logging.Handler):
             except SpoolError:
                 self._report(entry.record)
 
-    def _write(self, directory: Path, message: NewMessage) -> None:
+    def _write(self, directory: Path, message: LogMessage) -> None:
         current = self._open_sender(directory)
         try:
             deliver(message, current.spool.append, too_large=SpoolError)
@@ -248,10 +251,10 @@ class AuditHandler(logging.Handler):
         else:
             _logger.warning(text)
 
-    def _message(self, record: logging.LogRecord) -> NewMessage:
+    def _message(self, record: logging.LogRecord) -> LogMessage:
         called = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="microseconds")
         headers = {**self._headers, "logger": record.name, "level": record.levelname, "time": called}
-        message = message_of(record, self, NewMessage("", PROCESS_IDS.one(), headers))
+        message = message_of(record, self, LogMessage("", PROCESS_IDS.one(), headers))
         headers_bytes(message.headers)  # an entry that no client can post would block the spool
         return message
 

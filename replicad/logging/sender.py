@@ -7,12 +7,12 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from itertools import chain
 
-from replicad.client import Client, NewMessage
+from replicad.client import Client
 from replicad.client.retry import may_retry
 from replicad.client.substitutes import substitute_id
 from replicad.errors import IdConflict, ServiceError, SpoolError, TooLarge
 from replicad.logging.extras import with_fewer_extras
-from replicad.logging.spool import SUFFIX, Spool, SpoolFile, decode_entry
+from replicad.logging.spool import SUFFIX, LogMessage, Spool, SpoolFile, decode_entry
 from replicad.net import threads
 
 RETRY_S = 1.0  # after a failure; the client has already retried until its timeout
@@ -117,8 +117,8 @@ class Sender:
                 self._lost(repr(line))
         return sum(map(len, lines))
 
-    def _post(self, messages: Sequence[NewMessage], *, are_substitutes: bool = False) -> None:
-        results = list(chain.from_iterable(self._client.post_many(messages)))
+    def _post(self, messages: Sequence[LogMessage], *, are_substitutes: bool = False) -> None:
+        results = list(chain.from_iterable(self._client.post_many(map(LogMessage.to_post, messages))))
         substitutes = []
         for message, result in zip(messages, results, strict=True):
             try:
@@ -128,12 +128,12 @@ class Sender:
                 if smaller := with_fewer_extras(message):
                     self._post([smaller], are_substitutes=are_substitutes)
                 else:
-                    self._lost(str(message.payload))
+                    self._lost(message.payload)
             except IdConflict:
                 if are_substitutes:
-                    self._lost(str(message.payload))
+                    self._lost(message.payload)
                 else:
-                    substitutes.append(message._replace(id=substitute_id(str(message.id))))
+                    substitutes.append(message._replace(id=substitute_id(message.id)))
                     self._stalled(f"another message has the id {message.id}; posting as {substitutes[-1].id}")
         if substitutes:
             self._post(substitutes, are_substitutes=True)

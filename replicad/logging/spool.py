@@ -14,9 +14,10 @@ import json
 import os
 import stat
 import zlib
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Self
+from typing import NamedTuple, Self
 
 from replicad.client import NewMessage
 from replicad.client.ids import PROCESS_IDS
@@ -28,18 +29,33 @@ SUFFIX = ".spool"
 READ_BYTES = 256 << 10  # of entries that are posted together
 
 
-def encode_entry(message: NewMessage) -> bytes:
-    """Return the line for a message whose payload is text."""
-    text = json.dumps(message._asdict(), ensure_ascii=False).encode()
+class LogMessage(NamedTuple):
+    """A formatted log record."""
+
+    payload: str
+    id: str
+    headers: Mapping[str, str]
+    shorter: Sequence[tuple[str, int]] = ()  # payloads to try if it is too large, with their numbers of omitted extras
+
+    def to_post(self) -> NewMessage:
+        return NewMessage(self.payload, self.id, self.headers)
+
+
+def encode_entry(message: LogMessage) -> bytes:
+    """Return the line for a message."""
+    fields = message._asdict()
+    if not message.shorter:
+        del fields["shorter"]
+    text = json.dumps(fields, ensure_ascii=False).encode()
     return b"%08x %s\n" % (zlib.crc32(text), text)
 
 
-def decode_entry(line: bytes) -> NewMessage | None:
+def decode_entry(line: bytes) -> LogMessage | None:
     """Return the message of a line, or None if the line is damaged."""
     checksum, _, text = line.rstrip(b"\n").partition(b" ")
     with suppress(ValueError, TypeError):
         if checksum == b"%08x" % zlib.crc32(text):
-            return NewMessage(**json.loads(text))
+            return LogMessage(**json.loads(text))
     return None
 
 
@@ -141,7 +157,7 @@ class Spool:
         self._file: SpoolFile | None = None
         self.has_unsent = False  # also after close()
 
-    def append(self, message: NewMessage) -> None:
+    def append(self, message: LogMessage) -> None:
         """Write the message to disk. Raises SpoolError if the file is full."""
         entry = encode_entry(message)
         with self._lock:

@@ -16,12 +16,12 @@ from typing import Any
 
 import pytest
 
-from replicad.client import Applied, Client, IdConflict, NewMessage, TooLarge, Unauthorized, Unavailable
+from replicad.client import Applied, Client, IdConflict, TooLarge, Unauthorized, Unavailable
 from replicad.client.ids import PROCESS_IDS
 from replicad.dev import DevCluster
 from replicad.logging import AuditHandler, SpoolError, sender
 from replicad.logging import handler as handler_module
-from replicad.logging.spool import decode_entry, encode_entry
+from replicad.logging.spool import LogMessage, decode_entry, encode_entry
 from tests.support.host import Host, host_of
 from tests.support.waiting import PATIENCE_S, eventually_true
 
@@ -136,7 +136,7 @@ def test_a_record_whose_id_another_writer_took_gets_a_new_id(host: Host, new_han
     with Client(host.env["REPLICAD_ADDRESS"], token=host.env["AUTH_TOKEN"], timeout_s=PATIENCE_S) as thief:
         thief.post("thief", id=taken)
     spool.mkdir()
-    (spool / "left.spool").write_bytes(2 * encode_entry(NewMessage("evidence", taken, {})))  # as if it is retried
+    (spool / "left.spool").write_bytes(2 * encode_entry(LogMessage("evidence", taken, {})))  # as if it is retried
     handler = new_handler()
     wait_until_sent(spool)
     _, record = host.records()
@@ -200,7 +200,7 @@ def test_a_hanging_cluster_blocks_no_program_and_the_next_run_sends_the_spool(
     paths = sorted(spool.iterdir())
     messages = [decode_entry(path.read_bytes()) for path in paths]
     assert [message and message.payload for message in messages] == ["exits", "parent", "child"]
-    last = encode_entry(NewMessage("after the damage", f"{paths[0].stem}-last", {}))
+    last = encode_entry(LogMessage("after the damage", f"{paths[0].stem}-last", {}))
     # An entry that was sent before, a damaged one, a good one and a torn one.
     paths[-1].write_bytes(spooled(spool) + b"x" + last + last + last[:-5])
 
@@ -320,3 +320,20 @@ def test_extras_never_make_a_record_too_large(
     [record] = host.records()
     assert json.loads(record.payload) == {"message": text, "actor": "anna"}
     assert (record.headers["extras_omitted"], handler.errors) == ("1", [])
+
+
+class WithBody(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        return f"{record.msg} {getattr(record, 'body', '-')}"
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_a_formatter_gets_fewer_extras_if_the_node_refuses_its_text(
+    host: Host, new_handler: NewHandler, spool: Path, strict: bool
+) -> None:
+    handler = new_handler(strict=strict)
+    handler.setFormatter(WithBody())
+    handler.logger.info("paid", extra={"body": "€" * 400_000})  # within MAX_CHARS, but above the node's limit in bytes
+    wait_until_sent(spool)
+    [record] = host.records()
+    assert (record.text, record.headers["extras_omitted"], handler.errors) == ("paid -", "1", [])

@@ -31,7 +31,7 @@ from replicad.dev import DevCluster
 from replicad.errors import RateLimited, TooLarge
 from replicad.log.record import encode_headers
 from replicad.logging import AuditHandler
-from replicad.logging.spool import encode_entry
+from replicad.logging.spool import LogMessage, encode_entry
 from replicad.net import dial
 from replicad.net.calls import next_message
 from replicad.net.listening import raise_file_limit
@@ -309,7 +309,7 @@ async def test_a_writer_that_takes_the_next_id_of_a_pipe_or_a_handler_stops_neit
         first = json.loads(await pipe.stdout.readline())
         for taken in (*LineIds(first["id"]).of_lines(2, [b"a line"]), spooled := PROCESS_IDS.one()):
             await thief.post(b"thief", id=taken)
-        (tmp_path / "left.spool").write_bytes(encode_entry(NewMessage("a log record", spooled, {})))
+        (tmp_path / "left.spool").write_bytes(encode_entry(LogMessage("a log record", spooled, {})))
         await pipe.communicate(b"a line\n")
         handler = AuditHandler(env["REPLICAD_ADDRESS"], token=env["AUTH_TOKEN"], ca=env["REPLICAD_CA"], spool=tmp_path)
 

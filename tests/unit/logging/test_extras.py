@@ -8,8 +8,8 @@ from datetime import date
 
 import pytest
 
-from replicad.client import NewMessage
 from replicad.logging.extras import MAX_CHARS, message_of, with_fewer_extras
+from replicad.logging.spool import LogMessage, decode_entry, encode_entry
 
 
 class Unprintable:
@@ -22,10 +22,10 @@ class Redacting(logging.Formatter):
         return json.dumps({key: value for key, value in vars(record).items() if key in ("msg", "actor", "body")})
 
 
-def logged(text: str, formatter: logging.Formatter | None = None, **extras: object) -> NewMessage:
+def logged(text: str, formatter: logging.Formatter | None = None, **extras: object) -> LogMessage:
     handler = logging.Handler()
     handler.setFormatter(formatter)
-    return message_of(logging.makeLogRecord({"msg": text, **extras}), handler, NewMessage("", "id", {}))
+    return message_of(logging.makeLogRecord({"msg": text, **extras}), handler, LogMessage("", "id", {}))
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_a_formatter_of_its_own_keeps_secrets_out_and_loses_no_event(body: objec
 
 
 def test_the_largest_extras_go_first_until_only_the_text_is_left() -> None:
-    message: NewMessage | None = logged("paid", huge="x" * MAX_CHARS, body="y" * 20, actor="anna")
+    message: LogMessage | None = logged("paid", huge="x" * MAX_CHARS, body="y" * 20, actor="anna")
     steps = []
     while message is not None:
         steps.append((message.payload, message.headers))
@@ -66,3 +66,24 @@ def test_the_largest_extras_go_first_until_only_the_text_is_left() -> None:
         ('{"message":"paid","actor":"anna"}', {"extras": "1", "extras_omitted": "2"}),
         ("paid", {"extras": "0", "extras_omitted": "3"}),
     ]
+
+
+class Requiring(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        return "{msg} {actor} {body}".format_map(vars(record))
+
+
+@pytest.mark.parametrize("size", [1024, 100_000, 2 * MAX_CHARS])
+@pytest.mark.parametrize("formatter", [Redacting(), Requiring(), logging.Formatter("%(msg)s %(actor)s %(body)s")])
+def test_a_spooled_text_of_a_formatter_shrinks_to_a_small_limit(formatter: logging.Formatter, size: int) -> None:
+    message = decode_entry(encode_entry(logged("paid", formatter, actor="anna", body="x" * size)))
+    while message is not None and len(message.payload) > 1024:
+        message = with_fewer_extras(message)
+    assert message is not None
+    assert "paid" in message.payload
+    assert "anna" in message.payload
+    assert message.headers["extras_omitted"] == "1"
+
+
+def test_shorter_texts_have_no_secret_that_the_formatter_leaves_out() -> None:
+    assert b"hunter2" not in encode_entry(logged("paid", Redacting(), password="hunter2", body="x" * 2000))

@@ -10,11 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from replicad.client import NewMessage
 from replicad.errors import SpoolError
-from replicad.logging.spool import READ_BYTES, Spool, SpoolFile, decode_entry, encode_entry
+from replicad.logging.spool import READ_BYTES, LogMessage, Spool, SpoolFile, decode_entry, encode_entry
 
-MESSAGE = NewMessage("two\nlines\r\u2028 and ü", "id-1", {"level": "INFO"})
+MESSAGE = LogMessage("two\nlines\r\u2028 and ü", "id-1", {"level": "INFO"})
 ENTRY = encode_entry(MESSAGE)
 
 
@@ -40,7 +39,7 @@ def test_a_file_truncated_at_any_byte_yields_its_complete_entries(tmp_path: Path
 
 
 def test_an_entry_may_be_larger_than_one_read(tmp_path: Path) -> None:
-    large = NewMessage("x" * 3 * READ_BYTES, "id-2", {})
+    large = LogMessage("x" * 3 * READ_BYTES, "id-2", {})
     with closing(Spool(tmp_path, 4 * READ_BYTES)) as spool:
         spool.append(large)
         assert list(map(decode_entry, spool.next_lines())) == [large]
