@@ -36,6 +36,7 @@ from replicad.errors import (
     WriteConcernTimeout,
 )
 from replicad.errors import ExitCode as Exit
+from replicad.log.source_ids import STORED_AS
 from replicad.net import tls_errors
 from replicad.wire.json_text import to_json
 
@@ -75,7 +76,6 @@ _REMEDIES: dict[type[ReplicadError], str] = {
         " add the certificate's name to their tokens_file"
     ),
     Forbidden: "use a token with the required role",
-    NotFound: "check the id; it is safe to post a message with this id",
     OffsetExpired: "start at a later offset",
     NotMaster: "add the master's address to --address or REPLICAD_ADDRESS",
     Unavailable: "check that the nodes run, and check --address or REPLICAD_ADDRESS; then try again",
@@ -291,16 +291,24 @@ def _remedy(error: ReplicadError) -> str:
         return "ask the operator for a new token in place of that in AUTH_TOKEN; a new one works after the nodes reload"
     if isinstance(error, NotMaster) and error.master_address:
         return f"the master is {error.master}: use --address {error.master_address}"
-    if isinstance(error, NotFound) and error.offset:
-        return (
-            "check the id, and look in the archive: replicad-archive receipt TARGET ID; a message with the id of a "
-            "dropped record is stored again"
-        )
+    if isinstance(error, NotFound):
+        return _remedy_if_not_found(error)
     if isinstance(error, RateLimited) and error.retry_after_s:
         return f"try again in {error.retry_after_s:g} s, or post more slowly"
     if isinstance(error, Unavailable):
         return _remedy_if_unavailable(error)
     return _REMEDIES.get(type(error), "")
+
+
+def _remedy_if_not_found(error: NotFound) -> str:
+    if STORED_AS in error.message:
+        return "use the whole id of a record; to see the records: replicad-cli list --id ID"
+    if error.offset:
+        return (
+            "check the id, and look in the archive: replicad-archive receipt TARGET ID; a message with the id of a "
+            "dropped record is stored again"
+        )
+    return "check the id; it is safe to post a message with this id"
 
 
 def _remedy_if_unavailable(error: Unavailable) -> str:

@@ -53,6 +53,9 @@ class Readable(Protocol):
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
         """Return the offsets of those ids that are in the log."""
 
+    def ids_between(self, start: str, stop: str, *, limit: int) -> dict[str, int]:
+        """Return the offsets of the first ``limit`` ids from ``start`` up to ``stop``."""
+
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         """Return the greatest id from ``start`` up to ``stop`` among the first ``size`` records, and its offset."""
 

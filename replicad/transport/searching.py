@@ -15,6 +15,7 @@ from functools import partial
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.log.batch import Batch
 from replicad.log.parsing import parse_request
+from replicad.log.source_ids import id_range
 from replicad.log.words import words_in
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
@@ -32,6 +33,7 @@ PAUSE_S, PAUSE_WORK = 0.02, CALL_WORK // 8  # a slow filter pauses after this ti
 SLICE_RECORDS = 1024  # that are decoded at a time
 BACK_RECORDS = 256  # that are read at a time, newest first; more if they are in the same batch
 THREAD_BYTES = 128 << 10  # the words of one record of a larger batch can take long, so a thread filters it
+KEY_RECORDS = 4096  # that one call takes from the index of ids
 HISTOGRAM_BATCHES = 100_000  # of one call
 LAST_MS = 253_402_300_799_999  # the end of the year 9999, and of protobuf's Timestamp
 
@@ -56,8 +58,8 @@ class Searching:
             if search.candidates:
                 await self._read(search, share, commit_size)
             elif match.id and not query.scan:
-                found = await runtime.read(partial(runtime.store.find_ids, [match.id]), share.principal)
-                ranges = [range(at, at + offsets.step, offsets.step) for at in found.values() if at in offsets]
+                look_up = partial(self._candidates_for_id, match.id, offsets, commit_size)
+                ranges = await runtime.read(look_up, share.principal)
                 search.candidates, search.rest = deque(ranges), range(offsets.stop, offsets.stop, offsets.step)
             elif query.scan or wanted == _ANYTHING:
                 search.candidates, search.rest = deque([offsets]), range(offsets.stop, offsets.stop, offsets.step)
@@ -70,6 +72,20 @@ class Searching:
             self._reading.check_kept(min(done[0], done[-1]))
         share.give(-page.ByteSize())
         return search.left
+
+    def _candidates_for_id(self, wanted_id: str, offsets: range, commit_size: int) -> list[range]:
+        """Return where the record with this id is or, if the log has none, the records that have it as their key."""
+        store = self._runtime.store
+        exact = store.find_ids([wanted_id]).get(wanted_id)
+        if exact is not None and (exact < commit_size or exact in offsets):
+            candidates = [exact]
+        else:
+            candidates = sorted(store.ids_between(*id_range(wanted_id), limit=KEY_RECORDS).values())
+        if len(candidates) == KEY_RECORDS:
+            # The index is not in the order of offsets, so each page would have to read all of these ids.
+            return [offsets]
+        step = offsets.step
+        return [range(offset, offset + step, step) for offset in candidates[::step] if offset in offsets]
 
     async def _read(self, search: _Search, share: Share, commit_size: int) -> None:
         """Read the batches at the first candidate, and filter all candidates that they hold."""

@@ -14,9 +14,10 @@ from replicad.config.live import LiveConfig
 from replicad.core.master import Master
 from replicad.core.progress import Lag
 from replicad.core.worker import Worker
-from replicad.errors import BadRequest, DamagedError, NotFound, Unavailable
+from replicad.errors import BadRequest, DamagedError, NotFound, ServiceError, Unavailable
 from replicad.log.parsing import parse_request
 from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
+from replicad.log.source_ids import has_key, id_range
 from replicad.node.reads import read_contents
 from replicad.node.runtime import Runtime, origin_at, role_of
 from replicad.security.keyring import keys_of, public_lines
@@ -26,6 +27,7 @@ from replicad.transport.reading import READ_WAIT_S, confirm_master
 from replicad.v1.log_pb2 import Consumer, OutcomeResponse
 from replicad.wire.v1 import log_pb2 as pb
 
+_KEY_RECORDS = 32  # that are looked at for an error's text; each can cost the read of a batch
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
@@ -158,6 +160,24 @@ class StatusMethods:
         response = OutcomeResponse(offset=offset, epoch=leaf.epoch, committed=committed, nodes=nodes)
         response.time.FromMilliseconds(leaf.time_ms)
         return response
+
+    async def ids_with_key(self, key: str, principal: str, *, only_own: bool) -> list[str]:
+        """Return some ids of the records that sources have sent with this key, the oldest first."""
+        runtime = self._runtime
+        offsets = await runtime.read(lambda: runtime.store.ids_between(*id_range(key), limit=_KEY_RECORDS), principal)
+        record_ids = []
+        for record_id in sorted(offsets, key=offsets.__getitem__):
+            if not has_key(record_id, key=key):
+                continue
+            if only_own:
+                try:
+                    leaf = await self._leaf(record_id, offsets[record_id], principal)
+                except ServiceError:  # its text may be about another author's record
+                    continue
+                if leaf.author != principal:
+                    continue
+            record_ids.append(record_id)
+        return record_ids
 
     async def _offset(self, message_id: str, principal: str) -> int | None:
         """Return the offset of the id on this node's disk, or None. Waits for a record that is being written."""

@@ -235,6 +235,10 @@ class MemoryStore:
         self._check_open()
         return {each: self._ids[each] for each in ids if self._ids.get(each, -1) >= self.begin}
 
+    def ids_between(self, start: str, stop: str, *, limit: int) -> dict[str, int]:
+        ids = sorted(each for each in self._ids if start <= each < stop)
+        return dict(list(self.find_ids(ids).items())[:limit])
+
     def last_id(self, start: str, stop: str, *, size: int) -> tuple[str, int] | None:
         self._check_open()
         found = [(each, at) for each, at in self._ids.items() if start <= each < stop and self.begin <= at < size]

@@ -11,14 +11,12 @@ from enum import StrEnum
 from hashlib import sha256
 from itertools import pairwise
 from typing import NamedTuple
-from urllib.parse import quote
 
 from replicad.client.ids import PROCESS_IDS
 from replicad.config.principals import TOKEN_PREFIX
 from replicad.log.record import MAX_HEADER_VALUE_BYTES, MAX_ID_BYTES
+from replicad.log.source_ids import HASH_CHARS, name_of
 
-KEY_CHARS = 96  # of an id, before its hash
-HASH_CHARS = 24
 LAST_SUBSTITUTE = 4  # ID~2 to ID~4 are tried after a conflict
 CUT_BYTES = 1024  # a part ends at white space if there is some in so many bytes before its limit
 
@@ -27,7 +25,6 @@ TRUNCATED = "truncated"
 UNRECOGNIZED = "unrecognized"
 OWN_HEADERS = (PART, TRUNCATED, UNRECOGNIZED)
 
-_IS_PLAIN = re.compile("[A-Za-z0-9/_.=@~-]*").fullmatch
 _TOKEN = re.compile(TOKEN_PREFIX.encode() + b"[A-Za-z0-9_-]{43,}")
 _ENCODE = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=False, check_circular=False).encode
 
@@ -124,8 +121,7 @@ def id_of(entry: Entry, sender: Sender) -> str:
     for pair in sorted(headers.items()):
         texts += pair
     digest = _hash(b"\xff".join(map(str.encode, texts)) + b"\xfe" + payload, sender.id_key)  # UTF-8 has neither byte
-    name = key if _IS_PLAIN(key) else quote(key[:KEY_CHARS], safe="/=@")  # without ":", which reserved ids have
-    return f"{name[:KEY_CHARS]}~{digest}"
+    return f"{name_of(key)}~{digest}"
 
 
 def _hash(content: bytes, id_key: bytes | None) -> str:

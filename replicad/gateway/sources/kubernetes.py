@@ -10,9 +10,10 @@ from collections.abc import Iterator
 
 from replicad.gateway.sources import KUBERNETES
 from replicad.gateway.sources.batch import Selection, marked
-from replicad.gateway.sources.entry import HASH_CHARS, TRUNCATED, Entry, Flaw
+from replicad.gateway.sources.entry import TRUNCATED, Entry, Flaw
 from replicad.gateway.sources.json_stream import elements_at
 from replicad.gateway.sources.stream import Stream
+from replicad.log.source_ids import HASH_CHARS
 
 _SELECTION = Selection([("stageTimestamp",), ("auditID",)], {"user": ("user", "username"), "verb": ("verb",)})
 

@@ -16,10 +16,11 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 
 from replicad.errors import ServiceError
-from replicad.gateway.sources.entry import HASH_CHARS, Entry, Flaw, canonical_json, short_text
+from replicad.gateway.sources.entry import Entry, Flaw, canonical_json, short_text
 from replicad.gateway.sources.json_stream import check_one_value, elements_at, value_at
 from replicad.gateway.sources.stream import Stream, Work
 from replicad.log.parsing import fields_in, parse_request
+from replicad.log.source_ids import HASH_CHARS
 from replicad.wire.v1 import otlp_pb2 as pb
 
 MAX_FIELDS = 50_000  # of a record, a resource or a scope that is decoded: each takes time and memory

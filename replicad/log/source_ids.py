@@ -1,0 +1,43 @@
+"""The ids of records from sources: ``NAME~HASH``, then ``.1`` for a part, and ``~2`` after a conflict.
+
+A sender knows only its own id of an event, the key. NAME is made from the key alone, so the records of a key are
+neighbors in the index of ids (docs/understand/formats.md).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from urllib.parse import quote
+
+KEY_CHARS = 96  # of an id, before its hash
+HASH_CHARS = 24
+NAMED_IDS = 5  # in an error, which must fit into gRPC's metadata
+STORED_AS = "a source's event with this id is stored as"
+
+_IS_PLAIN = re.compile("[A-Za-z0-9/_.=@~-]*").fullmatch
+_SOURCE_ID = re.compile(rf"(?P<name>.+)~[0-9a-f]{{{HASH_CHARS}}}(?:\.[0-9]+)?(?:~[0-9])?")
+
+
+def name_of(key: str) -> str:
+    """Return the part of an id before its hash. It has no ":", which reserved ids have."""
+    key = key[:KEY_CHARS]
+    return key if _IS_PLAIN(key) else quote(key, safe="/=@")[:KEY_CHARS]
+
+
+def has_key(record_id: str, *, key: str) -> bool:
+    """Return whether a source's event with this key can have this id."""
+    parts = _SOURCE_ID.fullmatch(record_id)
+    return parts is not None and parts["name"] == name_of(key)
+
+
+def id_range(key: str) -> tuple[str, str]:
+    """Return the start and stop of a range that has all ids with this key. It can have others, too."""
+    name = name_of(key)
+    return f"{name}~0", f"{name}~g"
+
+
+def stored_as_text(record_ids: Sequence[str], *, has_more: bool = False) -> str:
+    """Return the text of the error for an id that is only the key of these records."""
+    others = " and others" if has_more or len(record_ids) > NAMED_IDS else ""
+    return f"no record has exactly this id: {STORED_AS} {', '.join(record_ids[:NAMED_IDS])}{others}"
