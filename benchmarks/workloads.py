@@ -118,12 +118,12 @@ async def read_all(client: AsyncClient) -> Measured:
 
 async def wait_for_size(client: AsyncClient, size: int) -> None:
     """Wait until the client's node has ``size`` records on disk. The node must listen."""
-    async for _ in client.list(size - 1, limit=1, level="local", min_offset=size - 1):
+    async for _ in client.list(size - 1, limit=1, level="local", min_offset=size - 1, include_system=True):
         pass
 
 
 async def _read(client: AsyncClient, *, limit: int | None) -> int:
     read = 0
-    async for records in client.list_batches(limit=limit):
+    async for records in client.list_batches(limit=limit, include_system=True):
         read += len(records)
     return read

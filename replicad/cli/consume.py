@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 from contextlib import suppress
+from functools import partial
 from itertools import count as attempts
 from pathlib import Path
 from random import Random
@@ -62,7 +63,7 @@ Examples:
     metavar="N",
     help="The most records for one run of the command.",
 )
-@filter_options
+@partial(filter_options, include_system=True)
 @key_file_option(KEY_FILE_HELP)
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for the first answer; after that, consume waits without limit.")
 @common_options

@@ -51,10 +51,14 @@ def dropped_notes(output: Output) -> Callable[[OffsetExpired], None]:
     return lambda error: output.note(f"older records were dropped: {error.message.partition(': ')[2]}")
 
 
-def filter_options(command: Callable[..., None]) -> Callable[..., None]:
+def filter_options(command: Callable[..., None], *, include_system: bool = False) -> Callable[..., None]:
     """Add the filters of ``list`` and ``tail``, under the names of the library's arguments."""
     options = (
-        click.option("--id", metavar="ID", help="Print only the record with this id."),
+        click.option(
+            "--id",
+            metavar="ID",
+            help="Print only the record with this id; if there is none, the records ID~... of a source.",
+        ),
         click.option("--author", metavar="NAME", help="Print only records that this principal posted."),
         header_option("Print only records with this header; can be repeated."),
         click.option(
@@ -72,8 +76,9 @@ def filter_options(command: Callable[..., None]) -> Callable[..., None]:
         click.option("--until", type=timestamp, metavar="TIME", help="Print records before this time."),
         click.option(
             "--include-system/--no-include-system",
-            default=True,
-            help="Whether to print replicad's own records, whose ids begin with replicad:.  [default: print them]",
+            default=include_system,
+            help="Whether to print replicad's own records. A filter on a replicad: id or header, or on a node: author, "
+            f"always prints them.  [default: {'yes' if include_system else 'no'}]",
         ),
     )
     for option in reversed(options):
@@ -110,7 +115,7 @@ Examples:
   # Show the last 10 records
   replicad-cli list -n 10
 
-  # Show offsets 100 to 109
+  # Show 10 records from offset 100 on
   replicad-cli list --from 100 --limit 10
 
   # Show the records of one hour

@@ -32,7 +32,7 @@ from replicad.client.post.messages import (
     reject_single_message,
 )
 from replicad.client.post.poster import Poster
-from replicad.client.reading import OnDropped, OnProgress, list_or_tail, record_at
+from replicad.client.reading import OnDropped, OnProgress, list_or_tail, record_at, record_with_id
 from replicad.client.retry import Route
 from replicad.client.settings import (
     checked_address,
@@ -49,6 +49,7 @@ from replicad.client.types import (
     Filters,
     NewMaster,
     Outcome,
+    Payload,
     Posted,
     PostResult,
     Receipt,
@@ -163,7 +164,7 @@ class AsyncClient:
 
     async def post(
         self,
-        payload: bytes | str,
+        payload: Payload,
         *,
         id: str | None = None,
         headers: Mapping[str, str] | None = None,
@@ -178,7 +179,7 @@ class AsyncClient:
 
         **Parameters:**
 
-        * **payload** - The message. Text is encoded as UTF-8.
+        * **payload** - The message. Text is encoded as UTF-8, and a dict as JSON with sorted keys.
         * **id** - A unique id of 1 to 128 characters of printable ASCII. If the log has the message with this id
           already, the result has its offset, and ``duplicate`` is true. Default: a new UUIDv7.
         * **headers** - Keys and values that are stored with the message.
@@ -315,6 +316,17 @@ class AsyncClient:
 
     # --- read -------------------------------------------------------------------------------------------------------
 
+    async def get(self, id: str) -> Record:
+        """Return the committed record with exactly this id, decrypted as by :meth:`list`.
+
+        Raises:
+            NotFound: The master confirms that there is no such record. If a source has sent an event with this id,
+                the error names its records, and ``list(id=id)`` returns them.
+            ServiceError: As for :meth:`list`.
+        """
+        record = await record_with_id(_checked_key(id), self._nodes.page)
+        return record if self._encryption is None else self._encryption.open(record)
+
     def list(
         self,
         from_offset: int | None = None,
@@ -345,12 +357,15 @@ class AsyncClient:
         * **before_offset** - Only records below this offset.
         * **newest_first** - Begin at the end, or below ``before_offset``, and go down to ``from_offset``.
         * **scan** - Read all records instead of using the node's search index. Much slower.
-        * **id**, **author** - Only records with this id, or of this author.
+        * **id** - Only the record with this id. If there is none, the records ``ID~...`` of a source's event.
+        * **author** - Only records of this author.
         * **headers** - Only records that have all these headers, with exactly these values.
         * **text** - Only records whose payload contains this text as whole words, in any ASCII case; or each of several
           texts. An encrypted payload has no words.
-        * **since**, **until** - Only records from this time on, and before this time: a datetime with a time zone.
-        * **include_system** - False omits replicad's own records, whose ids begin with "replicad:".
+        * **since**, **until** - Only records from this time on, and before this time: a datetime with a time zone,
+          or a text as on the command line, such as "1h" (ago) or "2027-01-31".
+        * **include_system** - Also return replicad's own records; without them, offsets have gaps. A filter on a
+          "replicad:" id or header, or on a "node:" author, always includes them.
 
         ``last`` and ``limit`` count the records that match.
 
@@ -395,6 +410,7 @@ class AsyncClient:
         During a search, ``progress`` is called with the part that is done, from 0 to 1. If there is no
         ``from_offset``, and records that might have matched were dropped, ``dropped`` is called with the node's error.
         """
+        filters.setdefault("include_system", False)
         wanted = Range(
             checked_number("from_offset", from_offset) or 0,
             checked_level(level, LEVELS),
@@ -452,6 +468,7 @@ class AsyncClient:
         """
         offset, from_begin = checked_number("from_offset", from_offset) or 0, from_offset is None or last is not None
         level, last = checked_level(level, LEVELS[:2]), checked_last(last, offset)
+        filters.setdefault("include_system", False)
         wanted = Range(offset, level, Filter.of(**filters), follow=True, from_begin=from_begin)
         return self._decrypted(list_or_tail(self._nodes, wanted, last=last, waits=waits, dropped=dropped))
 
@@ -503,6 +520,7 @@ class AsyncClient:
         * **waits** - As for :meth:`tail_batches`.
         * **id**, **author**, **headers**, **text**, **since**, **until**, **include_system** - Filters, as for
           :meth:`list`. The position also moves past the records that do not match. Position records never match.
+          ``include_system`` is true by default.
 
         Raises NotFound for an unknown name; Forbidden; IdConflict if another instance has committed or an admin has
         reset the consumer; and the errors of :meth:`tail`.
@@ -637,7 +655,8 @@ class AsyncClient:
 
         **Parameters:**
 
-        * **id**, **offset** - The record; give one of them. After a post, use the id.
+        * **id**, **offset** - The record; give one of them. After a post, use the id. It must be exact, as for
+          :meth:`get`.
         * **cosigners** - How many nodes must cosign. Default: as many as ``policy`` requires, else a majority.
         * **all_voters** - Also wait for the other voters, for up to 2 s. Use it for a receipt that you store.
         * **bare** - Leave out the salt. The receipt then proves neither payload nor headers.
@@ -649,7 +668,7 @@ class AsyncClient:
             raise BadRequest("give either id or offset")
         trusted = None if policy is None else parse_policy(policy)
         request = pb.ReceiptRequest(
-            id=None if id is None else checked_id(id),
+            id=None if id is None else _checked_key(id),
             offset=checked_number("offset", offset),
             cosigners=proofs.checked_cosigners(cosigners, trusted),
             all_voters=all_voters,
@@ -738,6 +757,13 @@ class AsyncClient:
 
     def _timeout(self, timeout_s: float | None) -> float:
         return self._settings.timeout_s if timeout_s is None else checked_timeout(timeout_s)
+
+
+def _checked_key(key: str) -> str:
+    """Return an id to look up, which can be any text: a source's own ids are not restricted. Raises BadRequest."""
+    if not isinstance(key, str) or not key:
+        raise BadRequest(f"id is {key!r}; give a str that is not empty")
+    return Filter.of(id=key).id
 
 
 async def _flatten(batches: RecordBatches) -> AsyncGenerator[Record, None]:

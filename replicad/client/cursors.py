@@ -75,9 +75,10 @@ class Cursor(ABC):
     def take(self, data: bytes) -> list[list[Record]]:
         """Return the wanted records of a response. Raises PeerError if it is malformed, or skips or repeats one."""
         wanted, before, taken = self.wanted, self.next_offset, []
-        for records in self._advance(data):
-            if wanted.filter != ALL_RECORDS or self.next_offset > wanted.end:
-                records[:] = [each for each in records if each.offset < wanted.end and wanted.filter.matches(each)]
+        for received in self._advance(data):
+            records = wanted.filter.select(received)
+            if self.next_offset > wanted.end:
+                records = [record for record in records if record.offset < wanted.end]
             if self.left is not None:
                 del records[self.left :]
                 self.left -= len(records)
@@ -121,6 +122,8 @@ class Scan(Cursor):
         self.method = TAIL_STORED if wanted.follow else LIST_STORED
         self.response = log_pb2.ListResponse
         self.commit_size = 0  # the largest that a node has reported
+        self._received = 0  # records, in all calls
+        self._requested = MAX_INT64  # at this value of _received, the node ends the call because of its limit
 
     def request(self) -> bytes:
         wanted, offset = self.wanted, self.next_offset
@@ -129,8 +132,12 @@ class Scan(Cursor):
         request = log_pb2.ListRequest(from_offset=offset, level=wanted.level, min_offset=wanted.min_offset)
         if wanted.end < MAX_INT64:
             request.limit = wanted.end - offset
-        elif self.left and wanted.filter.include_system:  # the node would count those that the filter drops
-            request.limit = self.left
+        elif wanted.limit and self.left:
+            # The node also counts its own records, which the filter may omit. Asking for as many more as were omitted
+            # gets past a long run of them in few calls.
+            omitted = self._received - (wanted.limit - self.left)
+            request.limit = min(self.left + omitted, MAX_INT64)
+            self._requested = self._received + request.limit
         if wanted.filter.has_times:
             request.since_ms, request.until_ms = wanted.filter.since_ms, wanted.filter.until_ms
         if self.commit_size > offset and wanted.level == "committed":
@@ -145,11 +152,12 @@ class Scan(Cursor):
         for records in filter(None, bodies):
             self._check_next(records[0].offset, may_skip=self.wanted.filter.has_times)
             self.next_offset = records[-1].offset + 1
+            self._received += len(records)
         return bodies
 
     def call_ended(self, address: str) -> None:
         super().call_ended(address)
-        self._has_more = False
+        self._has_more = self._received >= self._requested
 
 
 class Search(Cursor):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
@@ -12,11 +12,13 @@ from replicad.client.connection import STATUS
 from replicad.client.cursors import Range, Scan, Search, SearchBackwards
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.types import Record, RecordBatches
-from replicad.errors import OffsetExpired
+from replicad.errors import NotFound, OffsetExpired
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer
+from replicad.log.source_ids import NAMED_IDS, stored_as_text
 from replicad.v1 import log_pb2 as public
 from replicad.wire.filters import ALL_RECORDS
+from replicad.wire.public import record_of
 from replicad.wire.v1 import log_pb2
 
 #: Called with the part of a search that is done, from 0 to 1.
@@ -43,7 +45,7 @@ async def list_or_tail(
         limit = min(each for each in (last, wanted.limit, MAX_INT64) if each is not None)
         if last is None or wanted.newest_first:
             wanted = replace(known, limit=limit)
-        elif wanted.filter == ALL_RECORDS:
+        elif wanted.filter == ALL_RECORDS or last == 0:
             wanted = replace(wanted, from_offset=max(0, known.end - last))
             wanted = wanted if wanted.follow else replace(wanted, limit=limit, min_offset=known.min_offset)
         else:
@@ -99,6 +101,25 @@ async def record_at(nodes: Nodes, offset: int | None) -> Record | None:
                 async for records in batches:
                     return records[0]
     return None
+
+
+async def record_with_id(
+    record_id: str, read_page: Callable[[public.ListRequest], Awaitable[public.ListResponse]]
+) -> Record:
+    """Return the committed record with exactly this id. Raises NotFound, and the errors of ``read_page``."""
+    match = public.Filter(id=record_id, include_system=True)
+    page = public.ListResponse()
+    for level in (public.LEVEL_COMMITTED, public.LEVEL_LINEARIZABLE):  # the node may be behind the master
+        page = await read_page(public.ListRequest(level=level, filter=match, limit=NAMED_IDS + 1))
+        if page.has_more and not page.records:  # an oversized record comes only at the start of a page
+            page = await read_page(public.ListRequest(level=level, filter=match, limit=1, from_offset=page.next_offset))
+        for record in page.records:
+            if record.id == record_id:
+                return record_of(record)
+    if page.records:
+        raise NotFound(stored_as_text([record.id for record in page.records], has_more=page.has_more))
+    kept = f" from offset {page.begin} on, and older ones were dropped" if page.begin else ""
+    raise NotFound(f"the log has no committed record with this id{kept}; a post that is on its way may still add it")
 
 
 def _is_search(wanted: Range) -> bool:

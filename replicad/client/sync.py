@@ -160,6 +160,7 @@ class Client:
 
     # --- read -------------------------------------------------------------------------------------------------------
 
+    get = _blocking(AsyncClient.get)
     list = _each_record(AsyncClient.list, AsyncClient.list_batches)
     list_batches = _each_batch(AsyncClient.list_batches)
     tail = _each_record(AsyncClient.tail, AsyncClient.tail_batches)

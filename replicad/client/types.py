@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from datetime import datetime
-from typing import NamedTuple, TypedDict
+from typing import Any, NamedTuple, TypedDict
 
 from replicad.core.health import Problem
 from replicad.errors import ServiceError
@@ -13,6 +13,7 @@ from replicad.wire.records import Record
 
 __all__ = ["NewMessage", "NodeKey", "NodeStatus", "Outcome", "Posted", "Problem", "Record", "RecordBatches", "Status"]
 
+Payload = bytes | str | Mapping[str, Any]  # text is stored as UTF-8, a mapping as JSON
 RecordBatches = AsyncGenerator[list[Record], None]  # lists of records, in order
 
 
@@ -23,15 +24,15 @@ class Filters(TypedDict, total=False):
     author: str | None
     headers: Mapping[str, str] | None
     text: str | Sequence[str] | None
-    since: datetime | None
-    until: datetime | None
+    since: datetime | str | None
+    until: datetime | str | None
     include_system: bool
 
 
 class NewMessage(NamedTuple):
     """A message with an id or headers, for :meth:`AsyncClient.post_many`."""
 
-    payload: bytes | str
+    payload: Payload
     id: str | None = None  # 1 to 128 characters of printable ASCII; None creates a UUIDv7
     headers: Mapping[str, str] | None = None
 

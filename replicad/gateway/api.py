@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing
+from functools import partial
 from importlib.resources import files
 from itertools import chain
 
@@ -13,6 +14,7 @@ from aiohttp import web
 
 from replicad import __version__
 from replicad.client.cursors import Search
+from replicad.client.reading import record_with_id
 from replicad.config.principals import Role
 from replicad.core.settings import READ_BYTES
 from replicad.errors import (
@@ -203,17 +205,9 @@ class Api:
         requests.no_query(request)
         if not (wanted := requests.percent_decoded(request.rel_url.raw_path.removeprefix(_RECORD))):
             raise BadRequest("the id is empty; use /v1/records/ID")
-        begin = 0
         async with self._limits.admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
-            for level in (pb.LEVEL_COMMITTED, pb.LEVEL_LINEARIZABLE):  # the node may be behind the master
-                query = pb.ListRequest(level=level, filter=pb.Filter(id=wanted, include_system=True))
-                for record in (page := await self._cluster.list_records(token, query)).records:
-                    return await self._limits.turn(token).run(_send_json(request, record_parts(record_of(record))))
-                begin = page.begin
-        kept = f" from offset {begin} on, and older ones were dropped" if begin else ""
-        raise NotFound(
-            f"the log has no committed record with this id{kept}; a post that is on its way may still add it"
-        )
+            record = await record_with_id(wanted, partial(self._cluster.list_records, token))
+            return await self._limits.turn(token).run(_send_json(request, record_parts(record)))
 
     async def _stream(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         token, cursor = requests.token_of(request), Search(requests.tail_range(request))

@@ -232,7 +232,8 @@ paths:
     get:
       operationId: get
       summary: Read the committed record with this id
-      description: Needs the role reader. Finds every message that a majority has acknowledged; otherwise answers 404.
+      description: Needs the role reader. Finds every message that a majority has acknowledged; otherwise answers 404,
+        which names the records ID~... of a source.
       parameters:
         - {name: id, in: path, required: true, schema: {type: string, minLength: 1}, example: order-17}
       responses:
@@ -476,7 +477,7 @@ components:
       in: query
       description: The first offset; by default the oldest one. If it was dropped, the answer is 410 with the begin as `offset`.
       schema: {$ref: "#/components/schemas/Offset"}
-    id: {name: id, in: query, description: Only the record with this id., schema: {type: string, minLength: 1}}
+    id: {name: id, in: query, description: The record with this id; otherwise the records ID~... of a source., schema: {type: string, minLength: 1}}
     author: {name: author, in: query, description: Only records of this author., schema: {type: string, minLength: 1}}
     header:
       name: header
@@ -506,6 +507,7 @@ components:
       name: include_system
       in: query
       description: Also return each new master's first record, and audit records. Without these, the offsets have gaps.
+        A filter on a `replicad:` id or header, or on a `node:` author, always includes them.
       schema: {type: boolean, default: false}
     consumer: {name: name, in: path, required: true, schema: {type: string, pattern: "^[a-z0-9][a-z0-9._-]{0,63}$"}}
     owner: {name: owner, in: query, description: A principal with the role reader that may commit., schema: {type: string}}

@@ -9,9 +9,11 @@ from typing import Self
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from replicad.config.units import parse_filter_time
 from replicad.errors import BadRequest
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import MAX_HEADERS
+from replicad.log.record import MAX_HEADERS, RESERVED_HEADER_PREFIX, RESERVED_ID_PREFIX
+from replicad.log.source_ids import has_key
 from replicad.log.words import has_texts, words_in
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.records import Record
@@ -23,7 +25,10 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """The conditions that a record must all meet. The defaults match every record. Times are ms since 1970."""
+    """The conditions that a record must all meet. The defaults match every record. Times are ms since 1970.
+
+    ``id`` also matches the records that have it as a source's key. A node leaves these out if it has the exact id.
+    """
 
     id: str = ""
     author: str = ""
@@ -41,8 +46,8 @@ class Filter:
         author: str | None = None,
         headers: Mapping[str, str] | None = None,
         text: str | Sequence[str] | None = None,
-        since: datetime | None = None,
-        until: datetime | None = None,
+        since: datetime | str | None = None,
+        until: datetime | str | None = None,
         include_system: bool = True,
     ) -> Self:
         """Return the filter for a caller's arguments. Raises BadRequest."""
@@ -50,13 +55,21 @@ class Filter:
             raise BadRequest(f"the filter {'id' if id == '' else 'author'} is empty; give a value, or omit it")
         if not isinstance(include_system, bool):
             raise BadRequest(f"include_system is {include_system!r}; give True or False")
-        start, end = _timestamp("since", since), _timestamp("until", until)
+        now = datetime.now(UTC)
+        since = _time_of("since", since, now=now)
+        until = _time_of("until", until, now=now)
         if since and until and since > until:  # as with "since 1h, until 2h"; it would match no record
             raise BadRequest(f"since ({since.isoformat()}) is later than until ({until.isoformat()}); swap them")
         texts = [text] if isinstance(text, str) else text
         try:
             message = pb.Filter(
-                id=id, text=texts, author=author, headers=headers, since=start, until=end, include_system=include_system
+                id=id,
+                text=texts,
+                author=author,
+                headers=headers,
+                since=_timestamp(since),
+                until=_timestamp(until),
+                include_system=include_system,
             )
         except (TypeError, ValueError, AttributeError) as exc:
             raise BadRequest("a filter is invalid; id, author and text must be text, headers a dict of texts") from exc
@@ -71,7 +84,8 @@ class Filter:
         since_ms = ms_rounded_up(message.since)
         until_ms = ms_rounded_up(message.until) if message.HasField("until") else MAX_INT64
         headers, texts = dict(message.headers), tuple(message.text)
-        return cls(message.id, message.author, headers, since_ms, until_ms, message.include_system, texts)
+        include_system = message.include_system or _names_system_records(message)
+        return cls(message.id, message.author, headers, since_ms, until_ms, include_system, texts)
 
     def encode(self) -> pb.Filter:
         """Return the filter for a request."""
@@ -87,9 +101,17 @@ class Filter:
     def has_times(self) -> bool:
         return (self.since_ms, self.until_ms) != (0, MAX_INT64)
 
+    def select(self, records: list[Record]) -> list[Record]:
+        """Return the records that match. The two default filters are fast."""
+        if self == ALL_RECORDS:
+            return records
+        if self == _WITHOUT_SYSTEM:
+            return [record for record in records if not record.id.startswith(RESERVED_ID_PREFIX)]
+        return list(filter(self.matches, records))
+
     def matches(self, record: Record) -> bool:
         return (
-            self.id in ("", record.id)
+            (self.id in ("", record.id) or has_key(record.id, key=self.id))
             and self.author in ("", record.author)
             and self.headers.items() <= record.headers.items()
             and self.since_ms <= record.time_ms < self.until_ms
@@ -99,6 +121,15 @@ class Filter:
 
 
 ALL_RECORDS = Filter()
+_WITHOUT_SYSTEM = Filter(include_system=False)
+
+
+def _names_system_records(message: pb.Filter) -> bool:
+    return (
+        message.id.startswith(RESERVED_ID_PREFIX)
+        or message.author.startswith("node:")
+        or any(key.startswith(RESERVED_HEADER_PREFIX) for key in message.headers)
+    )
 
 
 def _check_texts(texts: Sequence[str]) -> None:
@@ -117,11 +148,20 @@ def timestamp_of(time_ms: int) -> Timestamp:
     return Timestamp(seconds=time_ms // 1000, nanos=time_ms % 1000 * 1_000_000)
 
 
-def _timestamp(name: str, time: datetime | None) -> Timestamp | None:
+def _time_of(name: str, time: datetime | str | None, *, now: datetime) -> datetime | None:
+    if isinstance(time, str):
+        try:
+            return parse_filter_time(time, now=now)
+        except ValueError as exc:
+            raise BadRequest(f"{name} is {time!r}; {exc}") from exc
+    if time is not None and (not isinstance(time, datetime) or time.utcoffset() is None):
+        raise BadRequest(f"{name} is {time!r}; give a datetime with a time zone, such as datetime.now(UTC)")
+    return time
+
+
+def _timestamp(time: datetime | None) -> Timestamp | None:
     if time is None:
         return None
-    if not isinstance(time, datetime) or time.utcoffset() is None:
-        raise BadRequest(f"{name} is {time!r}; give a datetime with a time zone, such as datetime.now(UTC)")
     seconds, rest = divmod(time - _EPOCH, timedelta(seconds=1))
     return Timestamp(seconds=seconds, nanos=rest.microseconds * 1000)
 

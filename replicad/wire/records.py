@@ -5,6 +5,7 @@ A reader decodes whole lists at a time, because a Python step for each record wo
 
 from __future__ import annotations
 
+import json
 import struct
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -62,6 +63,19 @@ class Record(NamedTuple):
             return self.payload.decode("utf-8")
         except UnicodeDecodeError:
             return None
+
+    def json(self) -> Any:
+        """Return the payload, parsed as JSON.
+
+        Raises:
+            ValueError: The payload is not JSON, or is still encrypted.
+        """
+        if self.encrypted and not self.decrypted:
+            raise ValueError(f"the record at offset {self.offset} is encrypted; give the client its key")
+        try:
+            return json.loads(self.payload)
+        except (ValueError, RecursionError) as exc:
+            raise ValueError(f"the record at offset {self.offset} is not JSON: {exc}") from exc
 
     @property
     def is_system(self) -> bool:

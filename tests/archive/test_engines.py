@@ -71,7 +71,9 @@ def test_the_engines_count_what_list_counts_in_two_clusters(
             post_numbers(own, 2000)
             archive_program(each, tmp_path, minio.env).good("run", "--once", TARGET)
             end = own.consumer("archive").position
-            listed += CommandLine.of(each).objects("list", "--level=linearizable", f"--before={end}")
+            listed += CommandLine.of(each).objects(
+                "list", "--include-system", "--level=linearizable", f"--before={end}"
+            )
             (tmp_path / f"policy-{index}").write_text(own.policy())
     verified = archive_program(None, tmp_path, minio.env).objects(
         "verify", TARGET, "--policy=policy-0", "--policy=policy-1"
@@ -93,7 +95,7 @@ def test_the_engines_count_what_list_counts_in_two_clusters(
 def test_spark_answers_the_questions_and_computes_the_root(cluster: DevCluster, client: Client, tmp_path: Path) -> None:
     cli, program = CommandLine.of(cluster), archive_program(cluster, tmp_path)
     first = post_audit_events(client)
-    times_ms = [each.time_ms for each in client.list(first, level="linearizable")]
+    times_ms = [each.time_ms for each in client.list(first, level="linearizable", include_system=True)]
     program.good("run", "--once", "archive")
     post_numbers(client, 5000)
     (tmp_path / "policy").write_text(client.policy())

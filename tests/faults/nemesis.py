@@ -273,7 +273,7 @@ async def flipped_bit(nemesis: Nemesis) -> str:
     if offset is not None:
         async with cluster.client(name, timeout_s=START_S) as client:
             while cluster.log_text(name).count("event=repaired") == repairs:
-                _ = [record async for record in client.list(offset, limit=1)]
+                _ = [record async for record in client.list(offset, limit=1, include_system=True)]
                 await asyncio.sleep(0.1)
     return f"{name} at offset {offset}"
 

@@ -97,7 +97,7 @@ class Workload:
     async def _tail(self, client: AsyncClient) -> None:
         """Follow the log from the beginning and check that there are no gaps."""
         expected = 0
-        async for record in client.tail(0):
+        async for record in client.tail(0, include_system=True):
             if record.offset != expected:
                 raise Violation(f"a tail went on at {record.offset}, after {expected - 1}")
             self.history.read(record.offset, record.id)
@@ -133,7 +133,7 @@ class Workload:
             name = self._rng.choice(list(own))
             start = max(0, self.history.commit_sizes.get((name, self._cluster.disk_numbers[name]), 0) - 30)
             try:
-                async for record in own[name].list(start, limit=100):
+                async for record in own[name].list(start, limit=100, include_system=True):
                     self.history.read(record.offset, record.id)
             except ServiceError:
                 pass  # it is not reached, or is damaged there

@@ -84,7 +84,7 @@ class Audited:
         """Return the committed audit records."""
         addresses = [self.cluster.node(name).address for name in self.cluster.running()]
         with Client(addresses, token=TOKEN, ca=self.cluster.layout.ca_file, timeout_s=PATIENCE_S) as client:
-            found = list(client.list(level="linearizable"))
+            found = list(client.list(level="linearizable", include_system=True))
         return [record for record in found if record.headers.get("replicad:type") == "audit"]
 
     def payloads(self, event: str, node: str) -> list[dict[str, Any]]:

@@ -85,7 +85,7 @@ def restore_on(nodes: Sequence[DevNode], file: str, cli: CommandLine) -> None:
 
 def ids_of(cluster: DevCluster, node: int) -> dict[str, int]:
     address = cluster.nodes[node].address
-    found = CommandLine.of(cluster).objects("list", "--address", address, "--level", "local")
+    found = CommandLine.of(cluster).objects("list", "--include-system", "--address", address, "--level", "local")
     return {record["id"]: record["offset"] for record in found}
 
 

@@ -82,8 +82,8 @@ def test_json_has_every_field(cli: CommandLine) -> None:
 def test_output_and_address_may_stand_before_or_after_the_command(cli: CommandLine, cluster: DevCluster) -> None:
     nowhere = cli.but(REPLICAD_ADDRESS="")
     address = cluster.nodes[0].address
-    before = nowhere.good("--address", address, "--output", "json", "list", "--limit", "1")
-    after = nowhere.good("list", "--limit", "1", "--output", "json", "--address", address)
+    before = nowhere.good("--address", address, "--output", "json", "list", "--include-system", "--limit", "1")
+    after = nowhere.good("list", "--include-system", "--limit", "1", "--output", "json", "--address", address)
     assert before == after
     assert before.objects[0]["id"] == "replicad:epoch:1"
 
@@ -110,19 +110,20 @@ def test_a_repeated_post_is_a_duplicate_and_not_an_error(cli: CommandLine) -> No
 def test_list_takes_ranges_of_offsets_and_of_times(cli: CommandLine) -> None:
     cli.good("post", "one")
     cli.good("post", "two")
-    records = cli.objects("list")
+    records = cli.objects("list", "--include-system")
     offsets = [record["offset"] for record in records]
     assert offsets == list(range(len(offsets)))
 
-    assert [each["offset"] for each in cli.objects("list", "--from", "1", "--limit", "1")] == [1]
+    assert [each["offset"] for each in cli.objects("list", "--include-system", "--from", "1", "--limit", "1")] == [1]
     time = records[-1]["time"]
-    since = cli.objects("list", "--since", time)
+    since = cli.objects("list", "--include-system", "--since", time)
     assert [each["offset"] for each in since] == [each["offset"] for each in records if each["time"] >= time]
-    until = cli.objects("list", "--until", time)
+    until = cli.objects("list", "--include-system", "--until", time)
     assert [each["offset"] for each in until] == [each["offset"] for each in records if each["time"] < time]
     assert cli.objects("list", "--from", str(len(offsets))) == []
     assert cli.objects("list", "--limit", "0") == []
     assert cli.objects("list", "-n", "2") == records[-2:]
+    assert cli.objects("list") == [record for record in records if not record["id"].startswith("replicad:")]
 
 
 def test_a_client_reads_its_own_write_on_any_node(cli: CommandLine, cluster: DevCluster) -> None:
@@ -145,7 +146,7 @@ def test_uncommitted_records_are_listed_and_marked_only_at_level_local(cli: Comm
         cluster.send_signal(name, signal.SIGSTOP)
     [posted] = cli.objects("post", "-w", "1", "alone")
     master = ("--address", cluster.master.address)
-    assert cli.objects("list", *master)[-1]["offset"] < posted["offset"]
+    assert cli.objects("list", "--include-system", *master)[-1]["offset"] < posted["offset"]
     assert [each["committed"] for each in cli.objects("list", *master, "--level", "local", "-n", "1")] == [False]
     assert "\tuncommitted\t" in cli.good("list", *master, "--level", "local").out.splitlines()[-1]
     [outcome] = cli.objects("outcome", posted["id"], *master)
@@ -200,8 +201,8 @@ def test_tail_from_the_end_prints_only_new_records(cli: CommandLine) -> None:
 
 def test_tail_resumes_after_its_node_restarts(cli: CommandLine, cluster: DevCluster) -> None:
     node = cluster.nodes[1]
-    size = len(cli.good("list").out.splitlines())
-    with cli.started("tail", "--address", node.address) as tail:
+    size = len(cli.good("list", "--include-system").out.splitlines())
+    with cli.started("tail", "--include-system", "--address", node.address) as tail:
         lines = lines_from(tail.stdout, size)
         cluster.kill(node.name)
         for number in range(5):
@@ -214,7 +215,7 @@ def test_tail_resumes_after_its_node_restarts(cli: CommandLine, cluster: DevClus
 
 
 def test_tail_ends_silently_when_its_pipe_is_closed(cli: CommandLine) -> None:
-    with cli.started("tail") as tail:
+    with cli.started("tail", "--include-system") as tail:
         lines_from(tail.stdout, 1)
         assert tail.stdout
         tail.stdout.close()
@@ -234,7 +235,7 @@ def readable(process: subprocess.Popen[bytes]) -> bool:
 
 def test_status_shows_all_nodes_whichever_is_asked(cli: CommandLine, cluster: DevCluster) -> None:
     cli.good("post", "-w", "all", "x")
-    size = len(cli.good("list").out.splitlines())
+    size = len(cli.good("list", "--include-system").out.splitlines())
     for node in cluster.nodes:
         alone = cli.but(REPLICAD_ADDRESS=node.address)
 
@@ -374,7 +375,9 @@ def test_list_into_head_is_silent(cli: CommandLine) -> None:
 
 def test_a_full_disk_under_standard_output_is_an_error(cli: CommandLine) -> None:
     with Path("/dev/full").open("wb") as full:
-        done = subprocess.run([*PROGRAM, "list"], env=cli.env, stdout=full, stderr=subprocess.PIPE, check=False)
+        done = subprocess.run(
+            [*PROGRAM, "list", "--include-system"], env=cli.env, stdout=full, stderr=subprocess.PIPE, check=False
+        )
     assert done.returncode == 11
     assert done.stderr == b"error: standard output cannot be written: No space left on device\n"
 

@@ -14,7 +14,18 @@ from typing import Any
 import pytest
 
 from replicad import __version__
-from replicad.client import Applied, AsyncClient, Client, Encryption, IdConflict, NewMessage, Record, SizeMismatch
+from replicad.client import (
+    Applied,
+    AsyncClient,
+    BadRequest,
+    Client,
+    Encryption,
+    IdConflict,
+    NewMessage,
+    Posted,
+    Record,
+    SizeMismatch,
+)
 from replicad.dev import DevCluster
 from replicad.errors import NotFound, TooLarge
 from replicad.transport.searching import SLICE_RECORDS
@@ -61,7 +72,9 @@ async def listed(client: AsyncClient, **options: Any) -> list[Record]:
 
 
 async def test_each_filter_returns_the_matching_records(client: AsyncClient) -> None:
-    everything = await listed(client)
+    with_system = await listed(client, include_system=True)
+    everything = [each for each in with_system if not each.is_system]
+    first = with_system[0]
     middle = everything[COUNT // 2]
     time = datetime.fromisoformat(time_text(middle.time_ms))
     cases: list[tuple[dict[str, Any], list[Record]]] = [
@@ -72,7 +85,12 @@ async def test_each_filter_returns_the_matching_records(client: AsyncClient) -> 
         ({"since": time}, [each for each in everything if each.time_ms >= middle.time_ms]),
         ({"until": time}, [each for each in everything if each.time_ms < middle.time_ms]),
         ({"until": datetime(1960, 1, 1, tzinfo=UTC)}, []),
-        ({"include_system": False}, [each for each in everything if not each.is_system]),
+        ({"since": "1h"}, everything),
+        ({"until": "1h"}, []),
+        ({}, everything),
+        ({"include_system": True}, with_system),
+        ({"id": first.id}, [first]),
+        ({"author": first.author}, [each for each in with_system if each.author == first.author]),
     ]
     for filters, wanted in cases:
         assert await listed(client, **filters) == wanted, filters
@@ -141,3 +159,23 @@ async def test_errors_of_a_message_and_of_a_frame_keep_their_class(client: Async
     assert (conflict.value.offset, conflict.value.applied) == (1, Applied.NO)
     with pytest.raises(TooLarge, match=r"limits\.payload"):
         await client.post(bytes(2 << 20))
+
+
+async def test_dicts_are_stored_as_json_and_found_by_id(client: AsyncClient) -> None:
+    posted = await client.post({"b": "ü", "a": [1]})
+    assert (await client.post({"a": [1], "b": "ü"}, id=posted.id)).duplicate
+    assert (await client.get(posted.id)).text == '{"a":[1],"b":"ü"}'
+
+    def reused_dict() -> Iterator[dict[str, object]]:
+        event: dict[str, object] = {}
+        for value in (1, {"a set"}, 3):
+            event["n"] = value
+            yield event
+
+    results = [result async for results in client.post_many(reused_dict()) for result in results]
+    assert list(map(type, results)) == [Posted, BadRequest, Posted]
+    assert [(await client.get(str(result.id))).json() for result in results[::2]] == [{"n": 1}, {"n": 3}]
+    with pytest.raises(NotFound, match="no committed record"):
+        await client.get(new_id())
+    with pytest.raises(ValueError, match="is not JSON"):
+        (await client.get((await client.post("text")).id)).json()

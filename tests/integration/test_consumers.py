@@ -108,7 +108,7 @@ def test_only_admins_and_the_owner_move_a_position(
 
 def test_a_consumer_is_added_reset_and_removed(admin: Client, name: str) -> None:
     [older, newer] = [admin.post(each).offset for each in ("older", "newer")]
-    times = [each.time_ms for each in admin.list(older, min_offset=newer)]
+    times = [each.time_ms for each in admin.list(older, min_offset=newer, include_system=True)]
     at = datetime.fromtimestamp(times[1] / 1000, UTC)
     assert admin.reset_consumer(name, at).position == (newer if times[0] < times[1] else older)
     assert admin.reset_consumer(name, older).position == older

@@ -106,7 +106,7 @@ def client_of(cluster: DevCluster, *names: str) -> AsyncClient:
 
 async def payload_on(node: DevNode, offset: int) -> bytes:
     async with AsyncClient(node.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
-        async for record in client.list(offset, limit=1, level="local"):
+        async for record in client.list(offset, limit=1, level="local", include_system=True):
             return record.payload
     raise AssertionError(f"{node.name} has nothing at {offset}")
 
@@ -153,7 +153,9 @@ async def test_a_reader_gets_no_damaged_record_and_continues_on_another_node(clu
     assert re.match(told, reported.message)
     assert reported.offset is not None
     async with client_of(cluster, "node-2") as client:
-        behind = [record.offset async for record in client.list(reported.offset, level="local", limit=1)]
+        behind = [
+            record.offset async for record in client.list(reported.offset, level="local", limit=1, include_system=True)
+        ]
         assert behind == [reported.offset]
         assert 0 < len(got) < 1001
         assert set(got) <= {scene.payload(number) for number in offsets}

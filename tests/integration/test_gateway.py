@@ -97,7 +97,7 @@ async def test_records_match_those_of_the_cli(http: Http, cluster: DevCluster) -
         last = (await client.post("secret")).offset
     for start, limit in ((0, 1), (last - 1, 2)):
         options = ("--from", str(start), "--limit", str(limit), "--min-offset", str(last))
-        printed = await asyncio.to_thread(CommandLine.of(cluster).objects, "list", *options)
+        printed = await asyncio.to_thread(CommandLine.of(cluster).objects, "list", "--include-system", *options)
         page = await http.get(f"/v1/records?from={start}&limit={limit}&min_offset={last}&include_system=true")
         assert json.dumps(page.json["records"]) == json.dumps(printed)
         assert page.json["records"][-1]["encrypted"] is (start > 0)

@@ -20,7 +20,7 @@ import pytest
 import zstandard
 from yarl import URL
 
-from replicad.client import Client, Record
+from replicad.client import Client, NotFound, Record
 from replicad.config.principals import Role
 from replicad.dev import DevCluster
 from replicad.gateway.sources.entry import Entry, Flaw, Sender, id_of
@@ -28,6 +28,7 @@ from replicad.security import tokens_file
 from replicad.security.id_key import generate_id_key
 from tests.packaging.user import readme_block
 from tests.support.bodies import COMPRESSIONS, ENCODINGS, FRAMINGS
+from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, Gateway, Http, add_token, running_gateway
 from tests.support.nodes import PATIENT, edit, reload, running_cluster
 from tests.support.scraping import get, samples_in
@@ -114,6 +115,35 @@ async def test_recorded_requests_are_stored_once_for_each_sender(stage: Stage, g
     assert found['gateway_records_total{result="duplicate",source="kubernetes"}'] == 3
     assert found['gateway_entries_without_id_total{source="otlp"}'] == 9
     assert found['gateway_last_entry_timestamp_seconds{principal="other"}'] > 0
+
+
+async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: Http) -> None:
+    client = stage.client
+    own_token = await stage.token("finder")
+    keys = ["ev-1", "urn:ü " * 30]
+    for token, sent in ((own_token, keys), (TOKEN, [*keys, "ev-10"])):
+        headers = {"Authorization": f"Bearer {token}"}
+        async with http.session.post(BATCH, json=[{"id": key} for key in sent], headers=headers) as response:
+            assert response.status == 200
+
+    with Client(stage.cluster.node("node-2").address, token=own_token, timeout_s=PATIENCE_S) as writer:
+        for key in keys:
+            own, foreign = client.list(id=key, level="linearizable")
+            for call in (client.get, client.receipt):
+                with pytest.raises(NotFound, match=f"stored as {own.id}, {foreign.id}$"):
+                    call(key)
+            with pytest.raises(NotFound, match=f"stored as {own.id}$"):
+                writer.receipt(key)
+            assert writer.receipt(own.id).record == client.get(own.id)
+        with pytest.raises(NotFound, match=r"is not in the log$"):
+            writer.receipt("ev-10")
+
+    [record] = client.list(id="ev-10", level="linearizable")
+    for path in ("/v1/records?id=ev-10&level=linearizable", "/v1/records/ev-10", "/v1/receipts/ev-10"):
+        assert record.id in json.dumps((await http.get(path)).json)
+    assert "use the whole id" in CommandLine.of(stage.cluster).fails(5, "receipt", "ev-10")["remedy"]
+    client.post({"exact": True}, id="ev-10")
+    assert list(client.list(id="ev-10", level="linearizable")) == [client.get("ev-10")]
 
 
 async def test_without_an_id_key_an_event_that_an_older_gateway_stored_is_a_duplicate(

@@ -52,7 +52,7 @@ def is_level(cluster: DevCluster, cli: CommandLine) -> bool:
 
 
 def ids(cli: CommandLine) -> Counter[str]:
-    return Counter(record["id"] for record in cli.objects("list"))
+    return Counter(record["id"] for record in cli.objects("list", "--include-system"))
 
 
 def test_a_damaged_entry_is_reported_and_not_resubmitted(left: DevCluster) -> None:

@@ -78,7 +78,7 @@ class Terminal:
     def run_block(self, block: Block) -> None:
         if block.language == "python":
             (self.directory / "example.py").write_text(self._on_real_ports(block.text))
-            self._run_line(f"{sys.executable} example.py", block, at_work=lambda said: "hello, log" in said)
+            self._run_line(f"{sys.executable} example.py", block, at_work=lambda said: '"action":"login"' in said)
             return
         for line in block.text.splitlines():
             self._run_line(line, block, at_work=self._at_work(line))

@@ -82,16 +82,25 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
 
 def test_readers_without_an_offset_begin_at_the_begin_and_others_get_an_error(story: Story) -> None:
     client, cli, begin = story.client, story.cli, story.begin
-    assert client.status().begin == next(client.list()).offset == next(client.tail()).offset == begin
-    assert [each.offset for each in client.list(newest_first=True)][-1] == next(client.list(last=10**6)).offset == begin
-    assert [each.text for each in client.list(text="7", include_system=False)] == ["new 7"]
+    assert (
+        client.status().begin
+        == next(client.list(include_system=True)).offset
+        == next(client.tail(include_system=True)).offset
+        == begin
+    )
+    assert (
+        [each.offset for each in client.list(newest_first=True, include_system=True)][-1]
+        == next(client.list(last=10**6, include_system=True)).offset
+        == begin
+    )
+    assert [each.text for each in client.list(text="7")] == ["new 7"]
     for read in (client.list(0), client.tail(begin - 1), client.list(0, text="7"), client.list(0, newest_first=True)):
         with pytest.raises(OffsetExpired, match=f"the log begins at offset {begin}") as caught:
             next(read)
         assert caught.value.offset == begin
     with pytest.raises(NotFound, match=f"from offset {begin} on"):
         client.outcome("old-7")
-    ran = cli.run("list", "--text", "old", "--no-include-system")
+    ran = cli.run("list", "--text", "old")
     assert (ran.code, ran.out) == (0, "")
     assert ran.err == f"note: older records were dropped: the log begins at offset {begin}\n"
     cli.good("list", "--text", "new", "-n", "3")

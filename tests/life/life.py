@@ -249,7 +249,7 @@ class Life:
         file = self.rng.choice(files)
         client = self._cluster.client
         released = max(client.status().begin, client.consumer("archive").released or 0)
-        kept = {record.id for record in client.list(released)}
+        kept = {record.id for record in client.list(released, include_system=True)}
         self._excused |= {row["id"] for row in _rows_of(file)} - kept
         self._is_touched = True
         before = file.stat()
@@ -330,7 +330,7 @@ class Life:
         state = [(file, file.stat().st_ctime_ns) for file in self._files()], self._is_touched
         if state != self._verified:
             self._archived = {row["id"] for file in self._files() for row in _rows_of(file)}
-        kept = {record.id for record in client.list(level="linearizable")}
+        kept = {record.id for record in client.list(level="linearizable", include_system=True)}
         lost = {each for _, each in self._history.records} - kept - self._archived - self._excused
         require(not lost, "A", f"lost: {sorted(lost)}")
         if state != self._verified:

@@ -110,7 +110,9 @@ async def check(fleet: Fleet, directory: Path) -> str:
     logs: dict[str, dict[int, str]] = {}
     for address in fleet.addresses:
         async with fleet.client(address) as client:
-            logs[address] = {each.offset: each.id async for each in client.list(min_offset=answers[-1].offset)}
+            logs[address] = {
+                each.offset: each.id async for each in client.list(min_offset=answers[-1].offset, include_system=True)
+            }
     for address, log in logs.items():
         if found := list(faults(answers, log)):
             raise Failed(f"{address}: {len(found)} faults, the first: {found[0]}")

@@ -24,7 +24,7 @@ def test_an_upgrade_from_the_previous_release_keeps_the_log_and_the_configuratio
     host.ssh("DEBIAN_FRONTEND=noninteractive apt-get install --yes replicad")
     text = start_one_node(host)
     host.ssh("seq 1000 | replicad-cli post --lines")
-    before = host.output("replicad-cli list"), host.output("replicad --version")
+    before = host.output("replicad-cli list | grep -v replicad:"), host.output("replicad --version")
 
     repository.publish_release()
     host.ssh("apt-get update && apt-get upgrade --yes </dev/null")  # no question about the changed configuration

@@ -19,7 +19,7 @@ def test_duckdb_answers_the_questions_of_the_docs(tmp_path: Path, monkeypatch: p
         client.add_consumer("archive", "start")
         first = post_audit_events(client)
         archive_program(cluster, tmp_path).good("run", "--once", "archive")
-        records = list(client.list(before_offset=client.consumer("archive").position))
+        records = list(client.list(before_offset=client.consumer("archive").position, include_system=True))
     monkeypatch.chdir(tmp_path)
     with duckdb.connect() as engine:
         _, *answers = [engine.execute(each).fetchall() for each in documented_sql("DuckDB")]

@@ -24,7 +24,7 @@ class Host:
 
     def records(self) -> list[Record]:
         """Return what was posted since the test began."""
-        return [each for each in self._client.list(self._from_offset, level="linearizable") if not each.is_system]
+        return list(self._client.list(self._from_offset, level="linearizable"))
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run Python with these arguments. It must succeed."""

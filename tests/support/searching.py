@@ -35,12 +35,21 @@ class SearchedLog:
         self.index, self.records, self._tree = SearchIndex(data_dir, self.store), list[Record](), Tree()
         self._sealer = Sealer("test", "n1", lambda _: bytes(64), encode_records, bytes)
 
-    def add(self, batch: Sequence[tuple[bytes, dict[str, str]]], *, author: str = "shop", time_ms: int = 1) -> None:
+    def add(
+        self,
+        batch: Sequence[tuple[bytes, dict[str, str]]],
+        *,
+        author: str = "shop",
+        time_ms: int = 1,
+        ids: Sequence[str] = (),
+    ) -> None:
         """Append and commit a batch of payloads with their headers."""
         new = [
             Record(offset, 1, time_ms, f"id-{offset}", author, headers, payload, True, "replicad:encrypted" in headers)
             for offset, (payload, headers) in enumerate(batch, start=len(self.records))
         ]
+        if ids:
+            new = [record._replace(id=own_id) for record, own_id in zip(new, ids, strict=True)]
         encoded = [encode_headers(each.headers) for each in new]
         messages = Messages(
             [each.id for each in new], [each.payload for each in new], encoded if any(encoded) else [], 0

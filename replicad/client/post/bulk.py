@@ -117,8 +117,9 @@ async def post_async_iterable(
     async def read() -> None:
         nonlocal ahead_bytes
         try:
-            async for message in messages:
-                ahead.append(snapshot(message))
+            async for original in messages:
+                message = snapshot(original)
+                ahead.append(message)
                 payload = message.payload if isinstance(message, NewMessage) else message
                 ahead_bytes += len(payload) if isinstance(payload, Sized) else 0  # content_of() refuses other types
                 progress.set()

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, islice
 from typing import NamedTuple, cast
 
 from replicad.client.ids import UuidV7Source
-from replicad.client.types import NewMessage
+from replicad.client.types import NewMessage, Payload
 from replicad.errors import BadRequest
 from replicad.log.record import encode_headers, header_key_fault, id_fault
 
@@ -16,9 +17,10 @@ FRAME_BYTES = 512 << 10  # of payloads and headers; larger frames only delay the
 FRAME_MESSAGES = 4096  # the server needs about 1 us for each message, and other clients wait meanwhile
 FIRST_READ = 64  # messages that are read before their size is known
 
-_BUFFERS = (bytearray, memoryview)
+# Sorted keys: equal dicts must give equal payloads, or a repeated post would be a conflict.
+_to_json = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 
-BulkMessage = bytes | str | NewMessage
+BulkMessage = Payload | NewMessage
 
 
 class Content(NamedTuple):
@@ -34,7 +36,7 @@ Part = Content | BadRequest  # a frame of the input of post_many, or the error o
 
 
 def payload_bytes(payload: object) -> bytes:
-    """Return the payload as bytes. Raises BadRequest if it is neither bytes nor text."""
+    """Return the payload as bytes. Raises BadRequest unless it is bytes, text or a mapping of JSON values."""
     if isinstance(payload, bytes | bytearray | memoryview):
         return bytes(payload)
     if isinstance(payload, str):
@@ -42,7 +44,14 @@ def payload_bytes(payload: object) -> bytes:
             return payload.encode()
         except UnicodeEncodeError as exc:
             raise BadRequest(f"payload can't be encoded as UTF-8: {exc}") from exc
-    raise BadRequest(f"payload is {type(payload).__name__}; give bytes or str")
+    if isinstance(payload, Mapping):
+        try:
+            return _to_json(dict(payload)).encode()
+        except (TypeError, ValueError, RecursionError) as exc:
+            raise BadRequest(f"payload can't be encoded as JSON: {exc}; convert the value, for example to str") from exc
+    if isinstance(payload, BadRequest):  # from snapshot()
+        raise payload
+    raise BadRequest(f"payload is {type(payload).__name__}; give bytes, str or a dict")
 
 
 def checked_id(message_id: str) -> str:
@@ -79,9 +88,19 @@ def snapshot(message: BulkMessage) -> BulkMessage:
         return message
     if isinstance(message, NewMessage):
         payload, message_id, headers = message
-        payload = bytes(payload) if isinstance(payload, _BUFFERS) else payload
+        payload = _frozen(payload)
         return NewMessage(payload, message_id, dict(headers) if isinstance(headers, Mapping) else headers)
-    return bytes(message) if isinstance(message, _BUFFERS) else message
+    return _frozen(message)
+
+
+def _frozen(payload: Payload) -> Payload:
+    """Return a payload that cannot change. An invalid one is replaced by its error, which becomes its result."""
+    if isinstance(payload, (bytes, str)):
+        return payload
+    try:
+        return payload_bytes(payload)
+    except BadRequest as error:
+        return cast(Payload, error)
 
 
 def iter_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Part]:
@@ -152,5 +171,5 @@ def split(content: Content) -> Iterator[Content]:
 
 def reject_single_message(messages: object) -> None:
     """Raise BadRequest if ``messages`` is one message: a text would be posted character by character."""
-    if isinstance(messages, str | bytes | bytearray | memoryview | NewMessage):
+    if isinstance(messages, str | bytes | bytearray | memoryview | Mapping | NewMessage):
         raise BadRequest(f"messages is {type(messages).__name__}; give an iterable of messages, such as a list")

@@ -91,25 +91,25 @@ async def test_last_counts_back_from_the_end_of_the_requested_level(
 ) -> None:
     first, second = log(3, 2)
     a.scripts += [[listing(commit_size=5)], [listing(second, commit_size=5)]]
-    assert await offsets(client.list(last=2, level=level)) == [3, 4]
+    assert await offsets(client.list(last=2, level=level, include_system=True)) == [3, 4]
     assert a.requests == [
         log_pb2.ListRequest(from_offset=MAX_INT64 - 1, level=level),
         log_pb2.ListRequest(from_offset=3, limit=2, level=level, min_offset=4),
     ]
     a.scripts += [[listing(commit_size=3)], [listing(first, commit_size=3)]]
-    assert await offsets(client.list(last=9, limit=2, level=level)) == [0, 1]
+    assert await offsets(client.list(last=9, limit=2, level=level, include_system=True)) == [0, 1]
 
 
 async def test_last_at_level_local_counts_the_records_on_disk(a: ScriptedServer, client: AsyncClient) -> None:
     a.unary = lambda _: log_pb2.StatusResponse(size=5, commit_size=3)
     a.scripts.append([listing(log(3, 2)[1])])
-    assert await offsets(client.list(last=2, level="local")) == [3, 4]
+    assert await offsets(client.list(last=2, level="local", include_system=True)) == [3, 4]
 
 
 async def test_a_tail_begins_with_the_last_records_or_with_none(a: ScriptedServer, client: AsyncClient) -> None:
     second = log(3, 2)[1]
     a.scripts += [[listing(commit_size=5)], [listing(), listing(second)]]
-    assert await first_offsets(client.tail(last=2), 2) == [3, 4]
+    assert await first_offsets(client.tail(last=2, include_system=True), 2) == [3, 4]
     a.scripts += [[listing(commit_size=3)], [listing(), listing(second)]]
     assert await first_offsets(client.tail(last=0), 1) == [3]
     with pytest.raises(BadRequest, match="give only one"):
@@ -508,12 +508,10 @@ async def test_a_search_that_goes_backwards_is_an_error(a: ScriptedServer, clien
 
 
 async def test_a_list_ends_at_its_limit_although_the_node_sends_more(a: ScriptedServer, client: AsyncClient) -> None:
-    """The node cannot apply a limit that does not count replicad's own records."""
-
     async def endless(_: object) -> AsyncIterator[bytes | ServiceError]:
         yield listing(*log(3))
         await forever()
 
     a.scripts.append(endless)
     async with asyncio.timeout(5):  # less than the client's timeout
-        assert await offsets(client.list(limit=2, include_system=False)) == [0, 1]
+        assert await offsets(client.list(limit=2)) == [0, 1]

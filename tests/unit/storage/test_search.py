@@ -245,3 +245,22 @@ def test_the_index_forgets_dropped_records_and_no_search_skips_them(log: Searche
     for offsets in (range(499, 1000), range(499, 1000)[::-1]):
         with pytest.raises(OffsetExpired):
             log.search(RARE, offsets)
+
+
+@pytest.mark.parametrize("key_records", [2, 100], ids=["too many for the index", "by the index"])
+def test_an_id_finds_the_records_of_a_source_unless_one_has_it_exactly(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key_records: int
+) -> None:
+    monkeypatch.setattr(searching, "KEY_RECORDS", key_records)
+    digest = "a" * 24
+    matching = [f"ev-1~{digest}{suffix}" for suffix in ("~2", ".1", "", ".12~3")]
+    others = [f"ev-10~{digest}", f"ev-1~b~{digest}", "ev-1~2"]
+    match = Filter.of(id="ev-1")
+    with closing(SearchedLog(tmp_path / "data")) as log:
+        log.add([(b"", {})] * 7, ids=matching + others)
+        assert log.search(match, limit=1) == [0, 1, 2, 3]
+        assert log.search(match, range(7)[::-1]) == [3, 2, 1, 0]
+        log.add([(b"", {})], ids=["ev-1"])
+        assert log.search(match) == [7]
+        assert log.search(match, range(7)) == []
+        assert log.search(match, scan=True) == [0, 1, 2, 3, 7]
