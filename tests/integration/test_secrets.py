@@ -127,7 +127,12 @@ async def test_no_secret_is_in_any_log_error_status_output_or_command_line(
     key = fernet.read_text().strip()
     for shop in (cli.but(AUTH_TOKEN=made), cli):
         everything.ran(shop.but(FERNET_KEY=key).good("post", "--encrypt", PAYLOAD), "post")
-        for arguments in (("list",), ("status",), ("status", "--output", "json"), ("list", "--output", "json")):
+        for arguments in (
+            ("list",),
+            ("status",),
+            ("status", "--output", "json"),
+            ("list", "--include-system", "--output", "json"),
+        ):
             everything.ran(shop.but(FERNET_KEY=key).good(*arguments), *arguments)
     by_certificate = cli.but(
         AUTH_TOKEN="",
