@@ -100,14 +100,21 @@ def browser(site: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Br
 @pytest.fixture
 def page(browser: Browser, site: Site) -> Iterator[Browser]:
     """The page, signed in. A script error, a violation of its policy, or a token in a URL fails the test."""
-    browser.emulate(width=1200, height=900)
-    browser.driver.get(site.proxy.url)
-    if browser.texts("#sign-in"):
-        browser.enter(TOKEN)
+    sign_in(browser, site.proxy.url)
     browser.wait_for(*WELL)
     yield browser
     assert browser.errors() == []
     assert [url for url in site.proxy.urls if TOKEN in url or not url.startswith(PREFIX)] == []
+
+
+def sign_in(browser: Browser, url: str) -> None:
+    """Open the page, and submit the token unless the tab has it. Keys could be lost before the tab's first frame."""
+    browser.emulate(width=1200, height=900)
+    browser.driver.get(url)
+    browser.wait_for("#sign-in, #board")  # the page's script shows one of them
+    if browser.texts("#sign-in"):
+        browser.value("document.getElementById('token').value = arguments[0]", TOKEN)
+        browser.value("document.getElementById('sign-in').requestSubmit()")
 
 
 def client_of(site: Site, encryption: Encryption | None = None) -> Client:
@@ -353,9 +360,7 @@ def test_the_page_says_where_the_log_begins(browser: Browser, tmp_path: Path) ->
             clocks.advance(1.1)
             clocks.wait_for_begin(begin)
         with running_gateway(tmp_path, clocks.cluster.client_env()) as gateway:
-            browser.emulate(width=1200, height=900)
-            browser.driver.get(f"http://127.0.0.1:{gateway.port}/")
-            browser.enter(TOKEN)
+            sign_in(browser, f"http://127.0.0.1:{gateway.port}/")
             browser.wait_for("#retention", f"the log begins at offset {begin}")
             browser.wait_for(row(kept))
             search(browser, q="order")

@@ -87,10 +87,13 @@ def running_browser(directory: Path) -> Iterator[Browser]:
     for flag in (*_FLAGS, f"--user-data-dir={directory / 'profile'}", *(["--no-sandbox"] if os.geteuid() == 0 else [])):
         options.add_argument(flag)
     options.add_argument("--disable-dev-shm-usage")  # it is small in containers
+    # The page for new tabs loads in the background, and has the focus in the address bar. Both race with a test.
+    options.add_experimental_option("prefs", {"session.restore_on_startup": 4, "session.startup_urls": ["about:blank"]})
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
     options.timeouts = {"script": int(PATIENCE_S * 1000)}
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("no_proxy", "*")
         driver = webdriver.Chrome(options, webdriver.ChromeService(DRIVER))
     with driver:
+        driver.execute_cdp_cmd("Emulation.setFocusEmulationEnabled", {"enabled": True})
         yield Browser(driver)
