@@ -122,6 +122,7 @@ def test_a_backup_under_load_restores_all_earlier_acknowledged_posts(
     assert {report.last_epoch for report in reports} == {made["last_epoch"] + EPOCHS_SKIPPED + 1}
 
 
+@pytest.mark.slow
 def test_a_node_with_records_newer_than_the_backup_is_excluded_and_reported(
     own: DevCluster, cli: CommandLine, tmp_path: Path
 ) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
+import pytest
+
 from benchmarks import wrk
 from replicad.dev import DevCluster, load
 from tests.support.commandline import CommandLine, lines_from
@@ -13,6 +15,7 @@ from tests.support.waiting import PATIENCE_S
 SMALL = ("--seconds", "200ms", "--messages", "2000", "--missed", "2000")
 
 
+@pytest.mark.slow
 def test_every_workload_prints_a_result_and_cleans_up(tmp_path: Path) -> None:
     names = ["W1", "W2", "W3", "W4", "W5", "W6", "W7", *["W8/64"] * wrk.is_installed(), "W9/library", "W9/batch"]
     chosen = [f"--workload={name}" for name in names]

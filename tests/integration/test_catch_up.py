@@ -46,6 +46,7 @@ async def test_an_emptied_worker_gets_the_whole_log_and_it_verifies(cluster: Dev
         assert (report.records, report.root) == (level.size, level.root)
 
 
+@pytest.mark.slow
 async def test_a_worker_catches_up_after_a_long_outage_while_posts_continue(cluster: DevCluster, logs: Logs) -> None:
     await asyncio.to_thread(cluster.kill, "node-3")
     async with AsyncClient(

@@ -10,6 +10,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import pytest
+
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ReplicadError
@@ -109,6 +111,7 @@ def renew_all(ca: Authority) -> list[Entry]:
     return [ca.renew(entry, days=LEAF_DAYS, now=now()) for entry in ca.entries() if entry.kind != "ca"]
 
 
+@pytest.mark.slow
 async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_fails(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", tls=True, settings=POLL | PATIENT) as cluster:
         ca = Authority.open(cluster.layout.pki)

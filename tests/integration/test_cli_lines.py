@@ -34,6 +34,7 @@ def size(cli: CommandLine) -> int:
 
 
 @pytest.mark.parametrize("headers", [[], ["--header", "source=test"]])
+@pytest.mark.slow
 def test_20_000_lines_are_20_000_messages_in_their_order(cli: CommandLine, headers: list[str]) -> None:
     lines = [b"line %d" % number for number in range(20_000)]
     start = size(cli)

@@ -250,6 +250,7 @@ async def test_a_node_with_a_damaged_last_tile_asks_its_peers_before_it_starts(
     assert await payload_on(node, offsets[0]) == scene.payload(0)
 
 
+@pytest.mark.slow
 async def test_a_retry_of_a_damaged_record_ends_as_unknown_without_a_repair(cluster: DevCluster, scene: Scene) -> None:
     offsets = await scene.fill()
     for name in ("node-2", "node-3"):
@@ -297,6 +298,7 @@ def is_broken(path: Path) -> bool:
     return False
 
 
+@pytest.mark.slow
 async def test_a_structurally_damaged_file_is_rebuilt_offline(cluster: DevCluster, scene: Scene) -> None:
     offsets, node = await scene.fill(), cluster.node("node-2")
     await asyncio.to_thread(cluster.stop, "node-2")

@@ -102,6 +102,7 @@ def test_gunicorn_with_preload(host: Host, worker: str) -> None:
                 build_opener(ProxyHandler({})).open(url, timeout=PATIENCE_S).close()
 
 
+@pytest.mark.slow
 def test_celery_with_prefork(host: Host) -> None:
     pytest.importorskip("celery", reason="only in the environment for development")
     (host.directory / "queue").mkdir()

@@ -147,6 +147,7 @@ async def test_a_master_with_a_full_disk_refuses_posts_serves_reads_and_recovers
 
 
 @pytest.mark.parametrize(("reserve", "failover"), [("4MiB", "manual"), ("4MiB", "automatic")])
+@pytest.mark.slow
 async def test_a_master_with_a_full_disk_hands_over_by_command_or_automatically(
     cluster: DevCluster, logs: Logs, failover: str
 ) -> None:

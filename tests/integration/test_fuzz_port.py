@@ -51,6 +51,7 @@ async def _served(cluster: DevCluster) -> set[str]:
     return {each.name for each in services} | {name.rpartition("/")[0][1:] for name in port.METHODS[-1:]}
 
 
+@pytest.mark.slow
 def test_an_attacked_cluster_serves_honest_clients_and_its_logs_verify(tmp_path: Path) -> None:
     told = attacked_cluster(tmp_path, seed=SEED, attacks=ATTACKS)
     print(told)

@@ -8,6 +8,8 @@ from collections import Counter
 from contextlib import aclosing
 from pathlib import Path
 
+import pytest
+
 from replicad.client import AsyncClient
 from replicad.config.principals import Role
 from replicad.dev import DevCluster
@@ -62,6 +64,7 @@ async def test_applied_covers_all_attempts(clusters: SharedClusters, tmp_path: P
             assert (await http.post(headers={"Replicad-Timeout-Ms": "100"})).verdict == "503 UNAVAILABLE no"
 
 
+@pytest.mark.slow
 async def test_posts_and_streams_leave_a_node_that_is_cut_off_or_silent(cluster: DevCluster, tmp_path: Path) -> None:
     master, worker, cut_off = cluster.nodes
     elsewhere = f"127.0.0.1:{free_ports(1)[0]}"

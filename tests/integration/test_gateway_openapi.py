@@ -29,6 +29,7 @@ enabled = false # it never ends
 
 
 @pytest.mark.skipif(find_spec("schemathesis") is None, reason="schemathesis is not installed")
+@pytest.mark.slow
 def test_the_gateway_conforms_to_its_openapi_document(cluster: DevCluster, tmp_path: Path) -> None:
     (tmp_path / "schemathesis.toml").write_text(CONFIG)
     with running_gateway(tmp_path, cluster.client_env(), cluster__TIMEOUT_S=0.2) as gateway:

@@ -113,6 +113,7 @@ async def goes_on(offsets: list[int]) -> None:
 
 
 @pytest.mark.parametrize("name", ["node-1", pytest.param("node-2", marks=pytest.mark.slow)])
+@pytest.mark.slow
 async def test_the_masters_and_a_workers_key_are_replaced_step_by_step_and_no_post_fails(
     cluster: DevCluster, name: str
 ) -> None:

@@ -142,6 +142,7 @@ async def test_one_node_grows_to_three_voters_in_one_change_while_a_client_posts
     assert [records[offset].id for offset in posted.values()] == list(posted)
 
 
+@pytest.mark.slow
 async def test_workers_are_added_and_removed_under_load_without_loss(cluster: DevCluster) -> None:
     async with raw_logs(cluster) as logs:
         async with posting(cluster) as posted:
@@ -198,6 +199,7 @@ async def blocked(log: RawLog) -> str:
     return await eventually(look, what="the master tells what it waits for")
 
 
+@pytest.mark.slow
 async def test_replacing_too_many_nodes_blocks_the_master_until_the_config_is_reverted(
     cluster: DevCluster,
 ) -> None:

@@ -73,6 +73,7 @@ def running_nginx(directory: Path, recipe: str, port: int) -> Iterator[str]:
             process.kill()
 
 
+@pytest.mark.slow
 def test_a_long_stream_of_posts_and_its_records_pass(cluster: DevCluster, tmp_path: Path) -> None:
     with nginx(tmp_path, cluster, [node.address for node in cluster.nodes]) as address:
         cli, line = CommandLine.of(cluster).but(REPLICAD_ADDRESS=address), b"x" * 100_000

@@ -136,6 +136,7 @@ async def kill_the_master_under(directory: Path, cluster: DevCluster, *, example
     return ids
 
 
+@pytest.mark.slow
 async def test_node_js_loses_nothing_and_gets_nothing_twice(project: Path, cluster: DevCluster) -> None:
     ids = await kill_the_master_under(project, cluster, example="node example.mjs", writers="node writers.mjs")
     assert ids == {f"from-node-{n}" for n in range(len(ids))}

@@ -129,6 +129,7 @@ async def upgrade_under_load(old: DevCluster, new: DevCluster, client: AsyncClie
     assert [each.id async for each in client.list(level="linearizable", headers={"kind": "load"})][: len(ids)] == ids
 
 
+@pytest.mark.slow
 async def test_go_and_sigstore_accept_receipts_across_an_upgrade_and_a_failover(tools: Path) -> None:
     if why := previous_release(tools / "previous"):
         pytest.skip(why)

@@ -110,6 +110,7 @@ def test_a_rewrite_of_the_same_size_contradicts_the_checkpoint_even_with_unprove
     assert past.run("verify", file, "--checkpoint", "checkpoint", code=10)["check"] == "root"
 
 
+@pytest.mark.slow
 def test_a_saved_checkpoint_reveals_a_log_that_was_rewritten_with_all_keys_and_a_restore(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", settings=PATIENT) as cluster:
         cli = CommandLine(cluster.client_env(), cwd=tmp_path)

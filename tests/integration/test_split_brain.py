@@ -137,6 +137,7 @@ def test_a_single_restored_node_does_not_disturb_the_cluster(own: DevCluster, tm
     assert history(own) == ["first", "after"]
 
 
+@pytest.mark.slow
 def test_after_a_fork_an_operator_chooses_one_history_and_resubmits_the_other(own: DevCluster) -> None:
     """Two nodes go back to snapshots of their disks, which no node can notice."""
     cli, node = CommandLine.of(own), own.nodes[2]

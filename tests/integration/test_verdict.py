@@ -117,6 +117,7 @@ def test_a_worker_is_ready_only_while_the_default_write_concern_can_be_met(tmp_p
         wait_for_readiness(worker, 200, "ok")
 
 
+@pytest.mark.slow
 async def test_the_verdict_on_a_master_of_the_previous_release_is_correct(tmp_path: Path, previous: Path) -> None:
     with running_cluster(tmp_path / "cluster", nodes=2, metrics=True, settings=SETTINGS, start=["node-2"]) as cluster:
         on_previous_release(cluster, previous).start("node-1", timeout_s=PATIENCE_S)
@@ -126,6 +127,7 @@ async def test_the_verdict_on_a_master_of_the_previous_release_is_correct(tmp_pa
         await assert_critical(cluster, tmp_path, "no_majority", "start node-2")
 
 
+@pytest.mark.slow
 def test_masters_of_both_releases_choose_their_successor_by_priority(tmp_path: Path, previous: Path) -> None:
     with running_cluster(tmp_path, settings=PATIENT, start=()) as cluster:
         first, second, third = yaml.safe_load(cluster.master.config_file.read_text())["nodes"]

@@ -122,15 +122,19 @@ async def test_with_both_workers_down_w1_is_answered_and_w2_waits_until_one_is_b
     assert (await waiting).nodes >= 2
 
 
-async def test_a_thousand_waiting_posts_are_answered_when_the_worker_returns(cluster: DevCluster, logs: Logs) -> None:
+# gRPC cancels a call that the node has not accepted after 30 s. An overloaded machine needs that long for a thousand.
+@pytest.mark.parametrize("count", [200, pytest.param(1000, marks=pytest.mark.slow)])
+async def test_many_waiting_posts_are_answered_when_the_worker_returns(
+    cluster: DevCluster, logs: Logs, count: int
+) -> None:
     master = logs["node-1"]
     await asyncio.to_thread(cluster.kill, "node-3")
-    waiting = [asyncio.create_task(master.post(b"for three", w=3, timeout_s=LONG_S)) for _ in range(1000)]
+    waiting = [asyncio.create_task(master.post(b"for three", w=3, timeout_s=LONG_S)) for _ in range(count)]
     await master.post(b"for one", w=1)
 
     await asyncio.to_thread(cluster.start, "node-3")
     posted = await asyncio.gather(*waiting)
-    assert len({each.offset for each in posted}) == 1000
+    assert len({each.offset for each in posted}) == count
     assert {each.nodes for each in posted} == {3}
     await wait_in_sync(logs)
 
