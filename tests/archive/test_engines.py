@@ -45,7 +45,7 @@ import json, sys
 from pyspark.sql import SparkSession
 spark = SparkSession.builder.getOrCreate()
 answers = [spark.sql(each).collect() for each in json.loads(sys.argv[1])]
-print(json.dumps([spark.sparkContext.defaultParallelism, answers[1:]], default=str))
+print(json.dumps([spark.sparkContext.defaultParallelism, answers[2:]], default=str))
 """
 
 

@@ -22,7 +22,7 @@ def test_duckdb_answers_the_questions_of_the_docs(tmp_path: Path, monkeypatch: p
         records = list(client.list(before_offset=client.consumer("archive").position, include_system=True))
     monkeypatch.chdir(tmp_path)
     with duckdb.connect() as engine:
-        _, *answers = [engine.execute(each).fetchall() for each in documented_sql("DuckDB")]
+        _, _, *answers = [engine.execute(each).fetchall() for each in documented_sql("DuckDB")]
         check_answers(answers, first, [each.time_ms for each in records[first:] if not each.id.startswith("replicad:")])
         columns = "log_offset, epoch, epoch_ms(time), id, author, headers, coalesce(encode(text), data)"
         assert engine.execute(f"select {columns} from log order by 1").fetchall() == [each[:7] for each in records]  # noqa: S608

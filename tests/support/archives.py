@@ -205,15 +205,28 @@ def restore_all_nodes(cluster: DevCluster, backup: Path, *options: str) -> None:
     cluster.start(timeout_s=PATIENCE_S)
 
 
+def sshd_entry(message: str, *, day: int = 1, command: str = "sshd", tag: str = "sshd", uid: int = 0) -> NewMessage:
+    """Return a journal entry from the last minute of a day in March 2025."""
+    time_us = int(datetime(2025, 3, day, 23, 59, tzinfo=UTC).timestamp()) * 10**6
+    fields = {"MESSAGE": message, "_COMM": command, "_UID": str(uid), "__REALTIME_TIMESTAMP": str(time_us)}
+    return NewMessage(json.dumps(fields), None, {"identifier": tag, "host": "web-1"})
+
+
 def post_audit_events(client: Client) -> int:
     """Post the events that the SQL of the docs asks about. Return the offset of the first event of the shop."""
-    lines = [
-        *["Accepted publickey for anna from 192.0.2.7 port 50001 ssh2"] * 2,
-        "Accepted password for bo from 192.0.2.8 port 50002 ssh2",
-        *["Failed password for root from 198.51.100.9 port 40000 ssh2"] * 3,
-        "Failed password for invalid user test from 198.51.100.1 port 40001 ssh2",
+    sshd = [
+        *[sshd_entry("Accepted publickey for anna from 192.0.2.7 port 50001 ssh2")] * 2,
+        # OpenSSH 9.8 and later
+        sshd_entry(
+            "Accepted password for bo from ::1 port 50002 ssh2", day=2, command="sshd-session", tag="sshd-session"
+        ),
+        *[sshd_entry("Failed password for root from 198.51.100.9 port 40000 ssh2")] * 3,
+        # The user name blames another address.
+        sshd_entry("Failed password for invalid user x from 192.0.2.7 port 1 from 198.51.100.1 port 40001 ssh2"),
+        # A user's program with the name sshd, and a container with that tag
+        sshd_entry("Accepted password for forged from 192.0.2.9 port 1 ssh2", uid=1000),
+        sshd_entry("Failed password for forged from 192.0.2.9 port 1 ssh2", command="dockerd"),
     ]
-    sshd = [NewMessage(json.dumps({"MESSAGE": each}), None, {"identifier": "sshd", "host": "web-1"}) for each in lines]
     events = [("bo", "view", 4711), ("anna", "refund", 4711), ("anna", "refund", 47110), ("bo", "refund", 5)]
     shop = [NewMessage(json.dumps({"action": a, "object": f"order/{n}"}), None, {"actor": who}) for who, a, n in events]
     others = [NewMessage(b"\xff\x00 binary", None, {"host": "db-1"}), NewMessage(b"{not JSON"), NewMessage(b"")]
@@ -221,7 +234,7 @@ def post_audit_events(client: Client) -> int:
 
 
 def documented_sql(engine: str) -> list[str]:
-    """Return the statements of docs/use/archive.md for an engine: the view, and five questions."""
+    """Return the statements of docs/use/archive.md for an engine: two views, and five questions."""
     [block] = re.findall(rf"```sql\n(-- {engine}.*?)```", (ROOT / "docs/use/archive.md").read_text(), re.DOTALL)
     return [each.strip() for each in block.split(";\n") if each.strip()]
 
@@ -230,7 +243,7 @@ def check_answers(answers: Iterable[Iterable[Sequence[object]]], first: int, tim
     """Compare the answers to the five questions. ``times_ms`` are those of the events, which are one batch."""
     [day] = {str(datetime.fromtimestamp(each / 1000, UTC).date()) for each in times_ms}
     assert [[[str(value) for value in row] for row in rows] for rows in answers] == [
-        [[day, "anna", "2"], [day, "bo", "1"]],
+        [["2025-03-01", "anna", "2"], ["2025-03-02", "bo", "1"]],
         [["198.51.100.9", "3"], ["198.51.100.1", "1"]],
         [[str(first), "bo", "view"], [str(first + 1), "anna", "refund"]],
         [["anna", "2"], ["bo", "1"]],
