@@ -157,6 +157,17 @@ async def test_without_an_id_key_an_event_that_an_older_gateway_stored_is_a_dupl
     assert "event=no_id_key" in gateway.log_file.read_text()
 
 
+async def test_events_that_an_older_gateway_stored_are_not_stored_again(stage: Stage, http: Http) -> None:
+    """The events have fields that suggest more headers. If this fails, correct the code, not the file."""
+    token = await stage.token("earlier")
+    for request in json.loads((VECTORS / "stored-earlier.json").read_text()):
+        record = request["record"]
+        stage.client.post(record["payload"], id=record["id"], headers=record["headers"])
+        answer = await http.call("POST", URL(request["target"]), token=token, data=request["body"].encode())
+        assert answer.json == {"records": 1, "duplicates": 1}, request
+    assert stage.records("earlier") == []
+
+
 async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path: Path) -> None:
     first_key = generate_id_key(tmp_path / "id.key")
     second_key = generate_id_key(tmp_path / "second.key")
