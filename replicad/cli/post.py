@@ -71,7 +71,7 @@ Examples:
   replicad-cli post --encrypt --fernet-key-file team.key "only for us"
 
   # Post every new line of a log file
-  tail -n 0 -F app.log | replicad-cli post --lines""",
+  tail -n 0 -F app.log | replicad-cli post --lines --line-max 1MiB""",
     ),
 )
 @write_concern_option(
