@@ -107,7 +107,7 @@ test-faults: $(READY)  ## test real nodes under real faults with fixed seeds; ne
 	scripts/apt_install.sh iproute2 iptables e2fsprogs strace faketime
 	$(PY) $(PYTEST) tests/faults $(ARGS)
 
-test-sources: $(READY)  ## test the gateway with real log shippers, while processes are killed; needs root
+test-sources: $(READY)  ## test the gateway with real log shippers, kills and a failing proxy; needs root
 	PYTHON="$(PYTHON)" scripts/install_shippers.sh
 	$(PY) $(PYTEST) tests/sources $(ARGS)
 

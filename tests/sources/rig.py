@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -20,7 +21,7 @@ from tests.packaging.user import readme_block
 from tests.support.gateway import add_token
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.ports import free_ports
-from tests.support.programs import ROOT
+from tests.support.programs import ROOT, programs_env
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 SENDER = "sender"  # the name of the token
@@ -30,6 +31,14 @@ SHIPPERS = ROOT / "build/shippers"
 def program(name: str | Path) -> str:
     """Return the path of a program, or skip the test."""
     return shutil.which(name) or pytest.skip(f"{name} is not installed; run scripts/install_shippers.sh")
+
+
+def replaced(text: str, changes: Mapping[str, str]) -> str:
+    """Return a documented configuration with each key replaced by its value. It must contain all keys."""
+    for old, new in changes.items():
+        assert old in text, f"the page no longer has {old}"
+        text = text.replace(old, new)
+    return text
 
 
 class Service:
@@ -47,6 +56,10 @@ class Service:
         if self.process.poll() is not None:
             self.process = self._start()
 
+    def stop(self) -> None:
+        self.process.terminate()
+        self.process.wait(PATIENCE_S)
+
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
@@ -60,10 +73,12 @@ class Rig:
         self.token = add_token(directory / "tokens.yaml", SENDER, Role.WRITER)
         settings = {"tokens_file": str(directory / "tokens.yaml"), "timeouts": {"failover": "5s", "suspect": "5s"}}
         self.cluster: DevCluster = stack.enter_context(running_cluster(directory / "dev", tls=True, settings=settings))
-        self.ca, self._port = self.cluster.layout.ca_file or "", free_ports(1)[0]
+        self.ca = self.cluster.layout.ca_file or ""
+        [self.gateway_port] = free_ports(1)
+        self.sender_port = self.gateway_port  # or that of a proxy
         addresses, pki = [node.address for node in self.cluster.nodes], self.cluster.layout.pki
         self.client = stack.enter_context(Client(addresses, token=TOKEN, ca=self.ca, timeout_s=PATIENCE_S))
-        command = [sys.executable, "-m", "replicad.gateway", f"--listen=127.0.0.1:{self._port}"]
+        command = [sys.executable, "-m", "replicad.gateway", f"--listen=127.0.0.1:{self.gateway_port}"]
         command += [f"--tls-cert={pki / 'node-1.crt'}", f"--tls-key={pki / 'node-1.key'}"]
         self.gateway = self.start("gateway", command, self.cluster.client_env() | {"PYTHONPATH": str(ROOT)})
         eventually_true(self.gateway_listens, what="the gateway listens")
@@ -80,12 +95,12 @@ class Rig:
 
     def gateway_listens(self) -> bool:
         with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self._port)) == 0
+            return probe.connect_ex(("127.0.0.1", self.gateway_port)) == 0
 
     def documented(self, words: str) -> str:
         """Return the block of the page that has these words, with this gateway, token and CA."""
-        block = readme_block(words, page="docs/use/sources.md").replace("TOKEN", self.token)
-        block = block.replace("gateway.example.org:8443", f"127.0.0.1:{self._port}")
+        block = re.sub("(?<!AUTH_)TOKEN", self.token, readme_block(words, page="docs/use/sources.md"))
+        block = block.replace("gateway.example.org:8443", f"127.0.0.1:{self.sender_port}")
         return block.replace("/etc/ssl/certs/replicad-ca.crt", self.ca)
 
     def kill_the_master(self) -> None:
@@ -101,3 +116,22 @@ class Rig:
         """Return the sender's committed records."""
         self._records += self.client.list(self._records[-1].offset + 1 if self._records else 0, author=SENDER)
         return self._records
+
+    @property
+    def records_seen(self) -> int:
+        """The number of records at the last call of :meth:`records`."""
+        return len(self._records)
+
+    def has_stored(self, text: str) -> bool:
+        """Return whether one of the sender's records contains the text."""
+        return any(text.encode() in record.payload for record in self.records())
+
+    def wait_for(self, text: str) -> None:
+        """Wait until one of the sender's records contains the text."""
+        eventually_true(lambda: self.has_stored(text), what=f"a record has {text!r}")
+
+    def shell(self, script: str) -> str:
+        """Run commands of the page in the rig's directory, with the operator's token. Return their output."""
+        env = programs_env(self.directory / "bin") | self.cluster.client_env()
+        command = ["sh", "-ec", script]
+        return subprocess.check_output(command, cwd=self.directory, env=env, text=True)

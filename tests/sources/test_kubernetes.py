@@ -3,60 +3,12 @@
 from __future__ import annotations
 
 import json
-import ssl
-import subprocess
+import re
 from collections import Counter
-from contextlib import closing, suppress
-from http.client import HTTPSConnection
 
-from tests.sources.rig import SHIPPERS, Rig, program
-from tests.support.ports import free_ports
-from tests.support.waiting import PATIENCE_S, eventually_true
-
-POLICY = """
-apiVersion: audit.k8s.io/v1
-kind: Policy
-rules:
-  - {level: RequestResponse, resources: [{group: "", resources: [configmaps]}]}
-  - {level: Request, resources: [{group: authorization.k8s.io}]}
-  - {level: Metadata, omitStages: [RequestReceived]}
-"""
-
-
-def start_the_api_server(rig: Rig) -> int:
-    """Return its port."""
-    etcd, server = (program(SHIPPERS / "kubernetes/bin" / name) for name in ("etcd", "kube-apiserver"))
-    port, *others = free_ports(3)
-    clients, peers = (f"http://127.0.0.1:{each}" for each in others)
-    urls = [f"--listen-client-urls={clients}", f"--advertise-client-urls={clients}", f"--listen-peer-urls={peers}"]
-    rig.start("etcd", [etcd, *urls])
-    subprocess.run(["openssl", "genrsa", "-out", rig.directory / "accounts.key"], check=True)
-    (rig.directory / "users.csv").write_text("admin-token,anna,1,system:masters\n")
-    (rig.directory / "audit-policy.yaml").write_text(POLICY)
-    (rig.directory / "audit-webhook.yaml").write_text(rig.documented("kind: Config"))
-    options = f"""
-        --etcd-servers={clients} --secure-port={port} --bind-address=127.0.0.1 --advertise-address=127.0.0.1
-        --endpoint-reconciler-type=none --service-cluster-ip-range=10.0.0.0/24 --cert-dir=certs
-        --token-auth-file=users.csv --service-account-key-file=accounts.key --audit-log-path=audit.log
-        --service-account-signing-key-file=accounts.key --service-account-issuer=https://issuer.invalid
-        {rig.documented("--audit-policy-file").replace("/etc/kubernetes/", "")}
-    """
-    rig.start("kube-apiserver", [server, *options.split()])
-    return port
-
-
-def call(port: int, path: str, body: object = None, *, audit_id: str = "") -> int:
-    context = ssl.create_default_context()
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    headers = {"Authorization": "Bearer admin-token", "Content-Type": "application/json", "Audit-ID": audit_id}
-    with (
-        suppress(OSError),
-        closing(HTTPSConnection("127.0.0.1", port, context=context, timeout=PATIENCE_S)) as connection,
-    ):
-        text = body if body is None or isinstance(body, str) else json.dumps(body)
-        connection.request("POST" if body else "GET", path, text, headers)
-        return connection.getresponse().status
-    return 0
+from tests.sources.rig import Rig
+from tests.sources.senders import call, start_syslog_ng, start_the_api_server
+from tests.support.waiting import eventually_true
 
 
 def comparable(event: str) -> str:
@@ -66,7 +18,6 @@ def comparable(event: str) -> str:
 
 def test_every_audit_event_arrives_once_across_a_failover(rig: Rig) -> None:
     port, maps = start_the_api_server(rig), "/api/v1/namespaces/default/configmaps"
-    eventually_true(lambda: call(port, "/api/v1/namespaces/default") == 200, what="the API server is ready")
     for number in range(600):
         assert call(port, maps, {"metadata": {"name": f"map-{number}"}}) == 201
         if number == 200:
@@ -97,7 +48,6 @@ def test_every_audit_event_arrives_once_across_a_failover(rig: Rig) -> None:
 
 def test_a_caller_cannot_push_out_other_events_with_large_requests_of_brackets(rig: Rig) -> None:
     port = start_the_api_server(rig)
-    eventually_true(lambda: call(port, "/api/v1/namespaces/default") == 200, what="the API server is ready")
     fields = {"manager": "x", "operation": "Update", "fieldsType": "FieldsV1", "fieldsV1": {"x": "HERE"}}
     review = {"metadata": {"managedFields": [fields]}, "spec": {"nonResourceAttributes": {"path": "/", "verb": "get"}}}
     body = json.dumps(review).replace('"HERE"', "[" + "[[[[[[[[[]]]]]]]]]," * 150_000 + "1]")
@@ -110,3 +60,22 @@ def test_a_caller_cannot_push_out_other_events_with_large_requests_of_brackets(r
 
     eventually_true(lambda: innocent() == 40, what="the other events have arrived")
     assert sum(len(record.payload) for record in rig.records()) > 39 * 2_850_000
+
+
+def test_both_routes_have_the_same_headers_and_the_query_finds_an_impersonated_user(rig: Rig) -> None:
+    port = start_the_api_server(rig)
+    assert call(port, "/api/v1/namespaces/impersonated", as_user="mira") == 404
+    assert call(port, "/api/v1/namespaces/mira", as_user="mira-ci") == 404
+    rig.wait_for("namespaces/impersonated")
+    rig.wait_for("namespaces/mira")
+    [event] = map(json.loads, rig.shell(rig.documented("impersonatedUser")).splitlines())
+    assert event["requestURI"] == "/api/v1/namespaces/impersonated"
+
+    def headers() -> list[dict[str, str]]:
+        return [dict(record.headers) for record in rig.records() if b"namespaces/impersonated" in record.payload]
+
+    [template] = re.findall(r"body\('.*'\)", rig.documented("use-uniqid"))
+    path = rig.documented("id=/auditID").strip()
+    start_syslog_ng(rig, {"/v1/batch?id=/id&header=host:/host": path, template: "body('$MESSAGE')"})
+    eventually_true(lambda: len(headers()) == 2, what="the event has also arrived from the file")
+    assert headers() == [{"user": "anna", "verb": "get"}] * 2
