@@ -26,6 +26,7 @@ from replicad.log.batch import Batch
 from replicad.log.body import decode_records
 from replicad.log.record import LEAF_HEAD, NO_HEADERS, SALT_BYTES, Messages, Records, decode_headers, encode_headers
 from replicad.log.seal import Part, make_records
+from replicad.log.source_ids import has_key, name_of
 from replicad.log.tree import Tree, leaf_hashes, tree_from_edge
 
 GROUP_RECORDS, GROUP_BYTES = 1 << 17, 64 << 20  # of batches; a row group ends with the batch that reaches either
@@ -198,6 +199,14 @@ class Reader:
         with _refusing_damage():
             chunks = self._file.iter_batches(CHUNK_RECORDS, columns=["id"], use_threads=False)
             return any(pc.any(pc.equal(chunk["id"], record_id)).as_py() for chunk in chunks)
+
+    def ids_with_key(self, key: str) -> list[str]:
+        """Return the ids of a source's records with this key. It reads as :meth:`has_id` does."""
+        record_ids: list[str] = []
+        with _refusing_damage():
+            for chunk in self._file.iter_batches(CHUNK_RECORDS, columns=["id"], use_threads=False):
+                record_ids += chunk["id"].filter(pc.starts_with(chunk["id"], f"{name_of(key)}~")).to_pylist()
+        return [record_id for record_id in record_ids if has_key(record_id, key=key)]
 
     def batches(self) -> Iterator[Archived]:
         """Yield all batches. Only the end shows that they are those of the footer's checkpoint."""

@@ -20,6 +20,7 @@ from replicad.log.body import encode_records
 from replicad.log.checkpoint import Consistency
 from replicad.log.receipt import RecordProof
 from replicad.log.record import Records
+from replicad.log.source_ids import NAMED_IDS, stored_as_text
 from replicad.log.tree import Hashes, hashes_after, inclusion_beyond, leaf_hashes
 from replicad.wire.records import Record, stored_records
 
@@ -63,9 +64,7 @@ def receipt_of(reader: ArchiveReader, wanted: str | int, warn: Callable[[str], N
     if failures and not proved:
         raise failures[0]
     if not proved:
-        what = f"offset {wanted}" if isinstance(wanted, int) else f"the id {wanted!r}"
-        remedy = "ask the cluster for a newer record; `replicad-archive verify` shows whether files are missing"
-        raise CommandRefused(f"no file of the archive has {what}", remedy=remedy, exit_code=ExitCode.NOT_FOUND)
+        raise _not_found(reader, wanted)
     if len(proved) > 1:
         places = ", ".join(f"offset {match.offset} of {match.file.name.folder}" for _, match in proved.values())
         remedy = "give --offset, or the --policy of only one log"
@@ -73,6 +72,26 @@ def receipt_of(reader: ArchiveReader, wanted: str | int, warn: Callable[[str], N
     [(proof, match)] = proved.values()
     [record] = stored_records(encode_records(match.records), proof.checkpoint.size)(slice(1))
     return proof, record
+
+
+def _not_found(reader: ArchiveReader, wanted: str | int) -> CommandRefused:
+    """Return the error for a record that no file has. It names the records that a source has sent with that id."""
+    if isinstance(wanted, str) and (record_ids := _ids_with_key(reader, wanted)):
+        remedy = "use the whole id of a record"
+        return CommandRefused(stored_as_text(wanted, record_ids), remedy=remedy, exit_code=ExitCode.NOT_FOUND)
+    what = f"offset {wanted}" if isinstance(wanted, int) else f"the id {wanted!r}"
+    remedy = "ask the cluster for a newer record; `replicad-archive verify` shows whether files are missing"
+    return CommandRefused(f"no file of the archive has {what}", remedy=remedy, exit_code=ExitCode.NOT_FOUND)
+
+
+def _ids_with_key(reader: ArchiveReader, key: str) -> list[str]:
+    record_ids: set[str] = set()
+    for file in _candidates(reader, key):
+        with reader.target.open(file.name.path, file.version) as content:
+            record_ids.update(parquet.Reader(content, file.name).ids_with_key(key))
+        if len(record_ids) > NAMED_IDS:
+            break
+    return sorted(record_ids)
 
 
 def _candidates(reader: ArchiveReader, wanted: str | int) -> Iterator[_Version]:

@@ -117,7 +117,7 @@ async def record_with_id(
             if record.id == record_id:
                 return record_of(record)
     if page.records:
-        raise NotFound(stored_as_text([record.id for record in page.records], has_more=page.has_more))
+        raise NotFound(stored_as_text(record_id, [record.id for record in page.records], has_more=page.has_more))
     kept = f" from offset {page.begin} on, and older ones were dropped" if page.begin else ""
     raise NotFound(f"the log has no committed record with this id{kept}; a post that is on its way may still add it")
 

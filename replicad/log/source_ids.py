@@ -25,6 +25,11 @@ def name_of(key: str) -> str:
     return key if _IS_PLAIN(key) else quote(key, safe="/=@")[:KEY_CHARS]
 
 
+def is_cut(key: str) -> bool:
+    """Return whether the name of this key may lack its end, so that other keys can have the same name."""
+    return len(name_of(key)) == KEY_CHARS
+
+
 def has_key(record_id: str, *, key: str) -> bool:
     """Return whether a source's event with this key can have this id."""
     parts = _SOURCE_ID.fullmatch(record_id)
@@ -37,7 +42,8 @@ def id_range(key: str) -> tuple[str, str]:
     return f"{name}~0", f"{name}~g"
 
 
-def stored_as_text(record_ids: Sequence[str], *, has_more: bool = False) -> str:
+def stored_as_text(key: str, record_ids: Sequence[str], *, has_more: bool = False) -> str:
     """Return the text of the error for an id that is only the key of these records."""
     others = " and others" if has_more or len(record_ids) > NAMED_IDS else ""
-    return f"no record has exactly this id: {STORED_AS} {', '.join(record_ids[:NAMED_IDS])}{others}"
+    doubt = f"as far as its first {KEY_CHARS} characters show, " if is_cut(key) else ""
+    return f"no record has exactly this id: {doubt}{STORED_AS} {', '.join(record_ids[:NAMED_IDS])}{others}"

@@ -18,7 +18,6 @@ from replicad.log.body import decode_records, encode_records
 from replicad.log.checkpoint import Checkpoint
 from replicad.log.parsing import parse_request
 from replicad.log.receipt import RecordProof
-from replicad.log.source_ids import stored_as_text
 from replicad.log.tree import Hashes, consistency_proof, inclusion_proof, is_consistent, is_included, root_at
 from replicad.node.runtime import Runtime, origin_at
 from replicad.security.keyring import policy_of
@@ -79,7 +78,7 @@ class ProofMethods:
         if query.WhichOneof("record") is None:
             raise BadRequest("the request names no record; give id or offset")
         if query.HasField("id"):
-            offset = await self._offset_of(query.id, author)
+            offset = (await self._status.find(query.id, author)).offset
         elif offset >= master.log.tip:
             await runtime.confirm_master(deadline - asyncio.get_running_loop().time())
             if offset >= master.log.tip:
@@ -98,16 +97,6 @@ class ProofMethods:
             newer_than=newer_than,
             all_voters=query.all_voters,
         )
-
-    async def _offset_of(self, record_id: str, author: str) -> int:
-        """Return the offset of the record with exactly this id. The error names those that have it as their key."""
-        try:
-            return (await self._status.find(record_id, author)).offset
-        except (NotFound, BadRequest) as error:  # a key need not be a valid id
-            only_own = not self._access.caller_has(Role.READER)
-            if record_ids := await self._status.ids_with_key(record_id, author, only_own=only_own):
-                raise NotFound(stored_as_text(record_ids)) from error
-            raise
 
     async def _receipt(self, query: pb.ReceiptRequest, offset: int, checkpoint: Checkpoint, author: str) -> bytes:
         runtime = self._runtime

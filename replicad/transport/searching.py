@@ -15,7 +15,7 @@ from functools import partial
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.log.batch import Batch
 from replicad.log.parsing import parse_request
-from replicad.log.source_ids import id_range
+from replicad.log.source_ids import KEY_CHARS, id_range, is_cut
 from replicad.log.words import words_in
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
@@ -70,6 +70,8 @@ class Searching:
                 search.candidates = deque(ranges)
         if done := offsets[: abs(search.left.start - offsets.start)]:  # the indexes ignore what was dropped meanwhile
             self._reading.check_kept(min(done[0], done[-1]))
+        if is_cut(match.id):
+            _check_whole_key(page, match.id)
         share.give(-page.ByteSize())
         return search.left
 
@@ -199,3 +201,13 @@ class _Search:
             yield record
             if self.is_paused:
                 return
+
+
+def _check_whole_key(page: Page, key: str) -> None:
+    """Raise BadRequest if a record may be another event, whose key only begins like this one."""
+    for record in page.records:
+        if record.id != key and key.encode() not in record.payload:
+            raise BadRequest(
+                f"the record {record.id} may be another event: its id has only the first {KEY_CHARS} characters of the"
+                " sender's; also search for the end of the id as text, or give the id of the record"
+            )

@@ -89,7 +89,7 @@ class Server:
         self.sockets = Sockets(ports, max_connections(config.limits.sockets), self._gate.callers, self.limit_log)
         self._reading = ReadMethods(runtime, live)
         self._searching = Searching(runtime, self._reading, index)
-        self._status = StatusMethods(runtime, live, node_state)
+        self._status = StatusMethods(runtime, live, node_state, self._gate.access)
         self._forwarder = Forwarder(runtime, live, tls)
         self.consumers = ConsumerMethods(
             runtime,

@@ -11,16 +11,18 @@ from typing import NamedTuple
 
 from replicad import __version__
 from replicad.config.live import LiveConfig
+from replicad.config.principals import Role
 from replicad.core.master import Master
 from replicad.core.progress import Lag
 from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DamagedError, NotFound, ServiceError, Unavailable
 from replicad.log.parsing import parse_request
 from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
-from replicad.log.source_ids import has_key, id_range
+from replicad.log.source_ids import has_key, id_range, stored_as_text
 from replicad.node.reads import read_contents
 from replicad.node.runtime import Runtime, origin_at, role_of
 from replicad.security.keyring import keys_of, public_lines
+from replicad.transport.access import Access
 from replicad.transport.addresses import address_for_caller, address_of
 from replicad.transport.health import why_no_posts
 from replicad.transport.reading import READ_WAIT_S, confirm_master
@@ -52,8 +54,9 @@ class NodeState(NamedTuple):
 class StatusMethods:
     """Handles Status and Outcome."""
 
-    def __init__(self, runtime: Runtime, live: LiveConfig, node_state: Callable[[], NodeState]) -> None:
+    def __init__(self, runtime: Runtime, live: LiveConfig, node_state: Callable[[], NodeState], access: Access) -> None:
         self._runtime, self._live, self._node_state = runtime, live, node_state
+        self._access = access
         self._started = time.monotonic()
 
     async def status(self, request: bytes, author: str) -> bytes:
@@ -139,8 +142,17 @@ class StatusMethods:
         """Return where the message is in the log. Raises ServiceError.
 
         Only a master that a majority has confirmed answers NOT_FOUND: it has every acknowledged
-        record. An id that is missing on another node may still be in the log.
+        record. An id that is missing on another node may still be in the log. The error names the records of a
+        source that have the id as their key.
         """
+        try:
+            return await self._find_exactly(message_id, principal)
+        except (NotFound, BadRequest) as error:  # a key need not be a valid id
+            if record_ids := await self._ids_with_key(message_id, principal):
+                raise NotFound(stored_as_text(message_id, record_ids)) from error
+            raise
+
+    async def _find_exactly(self, message_id: str, principal: str) -> OutcomeResponse:
         if not (1 <= len(message_id) <= MAX_ID_BYTES and message_id.isascii() and message_id.isprintable()):
             raise BadRequest(f"invalid id: an id has 1 to {MAX_ID_BYTES} characters of printable ASCII")
         runtime, machine = self._runtime, self._runtime.machine
@@ -161,7 +173,7 @@ class StatusMethods:
         response.time.FromMilliseconds(leaf.time_ms)
         return response
 
-    async def ids_with_key(self, key: str, principal: str, *, only_own: bool) -> list[str]:
+    async def _ids_with_key(self, key: str, principal: str) -> list[str]:
         """Return some ids of the records that sources have sent with this key, the oldest first."""
         runtime = self._runtime
         offsets = await runtime.read(lambda: runtime.store.ids_between(*id_range(key), limit=_KEY_RECORDS), principal)
@@ -169,7 +181,7 @@ class StatusMethods:
         for record_id in sorted(offsets, key=offsets.__getitem__):
             if not has_key(record_id, key=key):
                 continue
-            if only_own:
+            if not self._access.caller_has(Role.READER):
                 try:
                     leaf = await self._leaf(record_id, offsets[record_id], principal)
                 except ServiceError:  # its text may be about another author's record

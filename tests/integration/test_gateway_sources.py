@@ -23,6 +23,7 @@ from yarl import URL
 from replicad.client import Client, NotFound, Record
 from replicad.config.principals import Role
 from replicad.dev import DevCluster
+from replicad.errors import BadRequest
 from replicad.gateway.sources.entry import Entry, Flaw, Sender, id_of
 from replicad.security import tokens_file
 from replicad.security.id_key import generate_id_key
@@ -120,7 +121,7 @@ async def test_recorded_requests_are_stored_once_for_each_sender(stage: Stage, g
 async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: Http) -> None:
     client = stage.client
     own_token = await stage.token("finder")
-    keys = ["ev-1", "urn:ü " * 30]
+    keys = ["ev-1", "urn:x " * 30]
     for token, sent in ((own_token, keys), (TOKEN, [*keys, "ev-10"])):
         headers = {"Authorization": f"Bearer {token}"}
         async with http.session.post(BATCH, json=[{"id": key} for key in sent], headers=headers) as response:
@@ -137,6 +138,12 @@ async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: Http) 
             assert writer.receipt(own.id).record == client.get(own.id)
         with pytest.raises(NotFound, match=r"is not in the log$"):
             writer.receipt("ev-10")
+        with pytest.raises(NotFound, match=r"stored as ev-1~\w+$"):
+            writer.outcome("ev-1")
+
+    with pytest.raises(BadRequest, match="may be another event"):
+        list(client.list(id=keys[1] + "never-sent", level="linearizable"))
+    assert list(client.list(id=keys[1] + "never-sent", text="never-sent")) == []
 
     [record] = client.list(id="ev-10", level="linearizable")
     for path in ("/v1/records?id=ev-10&level=linearizable", "/v1/records/ev-10", "/v1/receipts/ev-10"):

@@ -19,6 +19,7 @@ from replicad.archive.reading import ArchiveReader, verify
 from replicad.archive.receipt import receipt_of
 from replicad.archive.target import Directory
 from replicad.archive.verify import Wanted
+from replicad.errors import CommandRefused
 from replicad.log.receipt import verify_receipt
 from replicad.log.record import ENCRYPTION_HEADER
 from replicad.log.seal import Part
@@ -82,3 +83,11 @@ def test_each_record_has_a_receipt_for_the_old_and_the_new_keys(counts: list[int
             proof, record = receipt_of(reader, wanted, pytest.fail)
             verified = verify_receipt(proof.encode(), policy_for(generation=generation), payload=record.payload)
             assert (verified.offset, record.text) == (offset, f"payload of m-{offset:06}")
+
+
+def test_a_receipt_for_the_id_of_a_sender_is_refused_with_the_ids_of_its_records(tmp_path: Path) -> None:
+    log = LogBuilder()
+    log.add_messages(messages(f"ev-1~{'a' * 24}", f"ev-10~{'b' * 24}", "ev-1~other"))
+    write_file(tmp_path, log, 0)
+    with pytest.raises(CommandRefused, match=r"stored as ev-1~a{24}$"):
+        receipt_of(ArchiveReader(Directory(tmp_path), Wanted(trusting())), "ev-1", pytest.fail)
