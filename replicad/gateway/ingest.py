@@ -104,7 +104,11 @@ class Ingest:
         except Exception as exc:
             error = RequestTimeout(exc.message) if isinstance(exc, IncompleteBody) else service_error(exc)
             self._meter.refused(source.name, error, request, peer, principal)
-            return problem(error_for_sender(error) if token else error)
+            response = problem(error_for_sender(error) if token else error)
+            if source is OTLP and response.status == Unavailable.code:
+                # The SDKs would obey it, and use up their six attempts in seconds. Their own pauses grow.
+                del response.headers["Retry-After"]
+            return response
         if delivery.warning:
             self._meter.unrecognized(source.name, delivery.warning, peer, principal)
         return _response(source, request, delivery)
@@ -127,6 +131,8 @@ def _parser(source: Source, request: web.BaseRequest) -> Parser:
     if source is KUBERNETES:  # the API server replaces the query with its own
         return parse_events
     if source in (BATCH, FILE):
+        if request.content_type == "multipart/form-data":
+            raise UnsupportedEncoding("the body is a form; send the file itself, with curl --data-binary @FILE")
         return requests.batch_parser(request)
     requests.no_query(request)
     if source is JOURNAL:
@@ -167,7 +173,8 @@ async def _transfer(source: Source, body: Body, parse: Parser, delivery: _Delive
                     pause_at = time.monotonic() + WORK_S
         except ValueError as exc:
             await delivery.flush()
-            raise BadRequest(f"the body is not {source.format}: {exc}") from exc
+            stored = f"; {delivery.records} records before that are stored" if delivery.records else ""
+            raise BadRequest(f"the body is not {source.format}: {exc}{stored}") from exc
         await delivery.flush()
         if not _bytes_to_reserve(source, body, open_bytes):  # the sender may take long for the next part
             memory.close()

@@ -558,7 +558,7 @@ components:
                 properties:
                   entry: {type: integer, description: "Its number in the body, from 1."}
                   id: {type: string, description: The id of its first record.}
-                  reason: {type: string, enum: [binary, not_json, no_array, no_id]}
+                  reason: {type: string, enum: [binary, not_json, no_array, no_id, too_large]}
                   detail: {type: string, description: The cause and the remedy.}
     Refused:
       description: >-

@@ -40,10 +40,17 @@ class UnsupportedEncoding(BadRequest):
 
 def service_error(exc: Exception) -> ServiceError:
     """Return the error to answer with. An unexpected one is logged, and its text is not for the caller."""
-    if isinstance(exc, ServiceError):
-        return exc
-    _log.error("call_failed", f"{type(exc).__name__} while handling a request", exc=exc)
-    return InternalError("internal error of the gateway; see its log")
+    if not isinstance(exc, ServiceError):
+        _log.error("call_failed", f"{type(exc).__name__} while handling a request", exc=exc)
+    _forget_frames(exc)
+    return exc if isinstance(exc, ServiceError) else InternalError("internal error of the gateway; see its log")
+
+
+def _forget_frames(exc: BaseException | None) -> None:
+    """Free the request's buffers now. Frames that refer to their exception would keep them until a rare collection."""
+    while exc is not None:
+        exc.__traceback__ = None
+        exc = exc.__context__
 
 
 def json_response(text: str, *, status: int = 200, content_type: str = "application/json") -> web.Response:

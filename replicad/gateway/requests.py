@@ -115,6 +115,8 @@ def batch_parser(request: web.BaseRequest) -> Parser:
     each = _pointer("each", options["each"]) if options.get("each") else ()
     if "file" in options and not 0 < len(options["file"].encode()) <= FILE_NAME_BYTES:
         raise BadRequest(f"file is empty or has more than {FILE_NAME_BYTES} bytes; give a name that no other file has")
+    if "\ufffd" in options.get("file", ""):  # two such names could be taken for one
+        raise BadRequest("file is not UTF-8; rename the file")
     return partial(parse_batch, selection=selection, each=each, file=options.get("file", ""))
 
 

@@ -22,7 +22,7 @@ from replicad.node.runtime import Runtime
 from replicad.storage.search import SearchIndex, Wanted, part_within
 from replicad.transport.reading import ReadMethods
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.filters import ms_rounded_up, timestamp_of
+from replicad.wire.filters import Filter, ms_rounded_up, timestamp_of
 from replicad.wire.public import DEFAULT_BUCKETS, MAX_BUCKETS, Page, Query, fill_page
 from replicad.wire.records import Record, stored_records
 
@@ -58,7 +58,7 @@ class Searching:
             if search.candidates:
                 await self._read(search, share, commit_size)
             elif match.id and not query.scan:
-                look_up = partial(self._candidates_for_id, match.id, offsets, commit_size)
+                look_up = partial(self._candidates_for_id, match, offsets, commit_size)
                 ranges = await runtime.read(look_up, share.principal)
                 search.candidates, search.rest = deque(ranges), range(offsets.stop, offsets.stop, offsets.step)
             elif query.scan or wanted == _ANYTHING:
@@ -75,15 +75,18 @@ class Searching:
         share.give(-page.ByteSize())
         return search.left
 
-    def _candidates_for_id(self, wanted_id: str, offsets: range, commit_size: int) -> list[range]:
-        """Return where the record with this id is or, if the log has none, the records that have it as their key."""
+    def _candidates_for_id(self, match: Filter, offsets: range, commit_size: int) -> list[range]:
+        """Return where the record with the id is, and where the records are that have the id as their key.
+
+        The former hides the latter, unless another condition could reject it: any writer can post such a record.
+        """
         store = self._runtime.store
-        exact = store.find_ids([wanted_id]).get(wanted_id)
-        if exact is not None and (exact < commit_size or exact in offsets):
-            candidates = [exact]
-        else:
-            candidates = sorted(store.ids_between(*id_range(wanted_id), limit=KEY_RECORDS).values())
-        if len(candidates) == KEY_RECORDS:
+        exact = store.find_ids([match.id]).values()
+        candidates = [offset for offset in exact if offset < commit_size or offset in offsets]
+        if not candidates or match.author or match.headers or match.texts or match.has_times:
+            candidates += store.ids_between(*id_range(match.id), limit=KEY_RECORDS).values()
+            candidates.sort()
+        if len(candidates) >= KEY_RECORDS:
             # The index is not in the order of offsets, so each page would have to read all of these ids.
             return [offsets]
         step = offsets.step

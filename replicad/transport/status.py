@@ -18,7 +18,7 @@ from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DamagedError, NotFound, ServiceError, Unavailable
 from replicad.log.parsing import parse_request
 from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
-from replicad.log.source_ids import has_key, id_range, stored_as_text
+from replicad.log.source_ids import STORED_AS, has_key, id_range, stored_as_text
 from replicad.node.reads import read_contents
 from replicad.node.runtime import Runtime, origin_at, role_of
 from replicad.security.keyring import keys_of, public_lines
@@ -174,7 +174,7 @@ class StatusMethods:
         return response
 
     async def _ids_with_key(self, key: str, principal: str) -> list[str]:
-        """Return some ids of the records that sources have sent with this key, the oldest first."""
+        """Return some ids of the records that sources have sent with this key, the oldest first. Raises NotFound."""
         runtime = self._runtime
         offsets = await runtime.read(lambda: runtime.store.ids_between(*id_range(key), limit=_KEY_RECORDS), principal)
         record_ids = []
@@ -189,6 +189,8 @@ class StatusMethods:
                 if leaf.author != principal:
                     continue
             record_ids.append(record_id)
+        if not record_ids and len(offsets) == _KEY_RECORDS:
+            raise NotFound(f"no record has exactly this id, and {STORED_AS} too many records to look for yours")
         return record_ids
 
     async def _offset(self, message_id: str, principal: str) -> int | None:

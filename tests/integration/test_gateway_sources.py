@@ -138,8 +138,13 @@ async def test_a_sender_finds_its_event_by_its_own_id(stage: Stage, http: Http) 
             assert writer.receipt(own.id).record == client.get(own.id)
         with pytest.raises(NotFound, match=r"is not in the log$"):
             writer.receipt("ev-10")
-        with pytest.raises(NotFound, match=r"stored as ev-1~\w+$"):
-            writer.outcome("ev-1")
+        with pytest.raises(NotFound, match=r"stored as ev-10~\w+$"):
+            client.outcome("ev-10")
+        client.post("hides the event", id="ev-1")
+        assert len(list(client.list(id="ev-1", author="finder", level="linearizable"))) == 1
+        await http.call("POST", BATCH, data=json.dumps([{"id": "ev-2", "n": number} for number in range(40)]))
+        with pytest.raises(NotFound, match="too many records"):
+            writer.receipt("ev-2")
 
     with pytest.raises(BadRequest, match="may be another event"):
         list(client.list(id=keys[1] + "never-sent", level="linearizable"))
@@ -268,7 +273,7 @@ async def test_the_recipe_imports_each_entry_of_each_file_once(stage: Stage, gat
     plain.write_text('{"user": "mira", "login": "failed"}\n')
     assert run_recipe().returncode == 0
 
-    plain.with_suffix(".log.zst").write_bytes(zstandard.compress(plain.read_bytes()))
+    plain.with_name("current").symlink_to(plain)
     assert run_recipe().returncode == 0
     assert [record.headers for record in stage.records("recipe")] == [{"user": "mira"}] * 3 + [
         {"event": "DeleteBucket"}
@@ -343,6 +348,8 @@ async def test_each_refusal_has_its_status_and_is_logged_and_counted(
         ("/v1/batch", bomb, 413, "batch too_large"),
         ("/v1/batch", {"data": zstandard.compress(bytes(17 << 20))}, 413, "batch too_large"),
         ("/v1/batch", {"data": gzip.compress(b"a\nb\n")[:-1]}, 400, "batch malformed"),
+        ("/v1/batch", {"headers": {"Content-Type": "multipart/form-data"}}, 415, "batch malformed"),
+        ("/v1/batch?file=%FC.log", {}, 400, "batch malformed"),
         ("/v1/batch?file=", {}, 400, "batch malformed"),
         (f"/upload/{reader}", {}, 404, "other path"),
         ("/", {}, 405, "other path"),
@@ -354,6 +361,7 @@ async def test_each_refusal_has_its_status_and_is_logged_and_counted(
         assert (answer.status, "Retry-After" in answer.headers) == (status, status in (429, 503)), answer
         assert refusals(gateway) - before == {counted: 1}
         assert "event=source_refused source={} reason={} ".format(*counted.split()) in gateway.log_file.read_text()
+    assert "Retry-After" not in (await http.call("POST", "/v1/logs", token=reader)).headers
     assert reader[:16] not in gateway.log_file.read_text()
     assert (await http.get("/metrics", token=reader)).verdict == "403 FORBIDDEN -"
 
@@ -403,6 +411,14 @@ async def test_the_memory_of_the_gateway_is_bounded(stage: Stage, tmp_path: Path
                 await endless.drain()
             assert fast.transport.get_write_buffer_size() > 80 << 20
             assert metrics(gateway)["process_resident_memory_bytes"] - before < 40 << 20
+
+
+async def test_a_refused_body_leaves_no_memory_in_use(gateway: Gateway, http: Http) -> None:
+    cut_off = zstandard.compress(b"a" * (15 << 20))[:-4]
+    before = metrics(gateway)["process_resident_memory_bytes"]
+    for _ in range(15):
+        assert (await http.call("POST", BATCH, data=cut_off)).status == 400
+    assert metrics(gateway)["process_resident_memory_bytes"] - before < 100 << 20
 
 
 async def test_an_upload_waits_for_the_cluster_and_other_senders_get_503(stage: Stage, tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ class Source(NamedTuple):
 
 
 BATCH = Source("batch", "JSON or lines", 16 << 20)
-FILE = Source("batch", "a file of events", 16 << 20, is_streamed=True)  # the same route, with `file=`
+FILE = Source("batch", "a complete file of events", 16 << 20, is_streamed=True)  # the same route, with `file=`
 OTLP = Source("otlp", "an OTLP request with logs", 16 << 20)
 KUBERNETES = Source("kubernetes", "an EventList of audit.k8s.io", 16 << 20, is_streamed=True)
 JOURNAL = Source("journal", "in the Journal Export Format", 4 << 20, is_streamed=True)  # as JSON, up to 8 times as much

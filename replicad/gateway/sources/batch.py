@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from replicad.gateway.sources import FILE
-from replicad.gateway.sources.entry import UNRECOGNIZED, Entry, Flaw, key_of, short_text
+from replicad.gateway.sources.entry import Entry, Flaw, key_of, marked, short_text
 from replicad.gateway.sources.framing import Frame, Framer, Kind
 from replicad.gateway.sources.json_stream import Pointer, decoded, index_of, is_small, value_at
 from replicad.gateway.sources.lookahead import Lookahead
@@ -54,7 +54,7 @@ def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = (), fil
             get the name and their position as one. Without a name, any body is accepted, and it is read first.
 
     Raises:
-        ValueError: A file has an entry that is too large, or its first entry shows that it is the wrong file.
+        ValueError: A file is cut off, or its first entry shows that it is the wrong file.
     """
     body = Lookahead(stream)
     yield from body.detect_encoding()
@@ -63,7 +63,7 @@ def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = (), fil
     framer = Framer(
         body,
         each=each,
-        events_are_arrays=any(index_of(pointer[0]) is not None for pointer in selection.pointers),
+        events_are_arrays=any(index_of(pointer[0]) is not None for pointer in selection.key or selection.pointers),
         max_bytes=FILE.max_bytes if file else sys.maxsize,
     )
     is_first = True
@@ -71,7 +71,10 @@ def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = (), fil
         if frame is None:
             yield None
             continue
-        entry = yield from selection.entry(frame.content, frame.document)
+        if frame.kind is Kind.PIECE:
+            entry = Entry(None, frame.content, {})
+        else:
+            entry = yield from selection.entry(frame.content, frame.document)
         if flaw := _flaw_of(frame, entry, selection, each):
             if file and is_first:
                 _check_first_entry(flaw)
@@ -80,6 +83,8 @@ def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = (), fil
             entry = entry._replace(key=f"{file}/{frame.position:012}")
         is_first = False
         yield entry
+    if file and framer.ends_in_array:
+        raise ValueError("it ends inside an array; export it again")
 
 
 def _flaw_of(frame: Frame, entry: Entry, selection: Selection, each: Pointer) -> Flaw | None:
@@ -87,6 +92,8 @@ def _flaw_of(frame: Frame, entry: Entry, selection: Selection, each: Pointer) ->
     if entry.key is None:
         if frame.kind is Kind.BINARY:
             return Flaw.BINARY
+        if frame.kind is Kind.PIECE:
+            return Flaw.TOO_LARGE
         must_be_json = bool(selection.pointers) or frame.kind is not Kind.LINE
         if must_be_json and not _is_json(frame):
             return Flaw.NOT_JSON
@@ -105,19 +112,16 @@ def _is_json(frame: Frame) -> bool:
     return frame.kind in (Kind.SELECTED, Kind.JSON)
 
 
-def marked(entry: Entry, flaw: Flaw) -> Entry:
-    """Return the entry with its flaw; if it has no key, also as a header."""
-    if entry.key is not None:  # headers are a part of the id, which must not depend on the request
-        return entry._replace(flaw=flaw)
-    return entry._replace(flaw=flaw, headers={**entry.headers, UNRECOGNIZED: flaw.value})
-
-
 def _check_first_entry(flaw: Flaw) -> None:
     """Refuse a file before it leaves records that nobody can delete. Unlike a shipper's batch, a file is not lost."""
     if flaw is Flaw.BINARY:
-        raise ValueError("it is binary, and neither gzip nor zstd; unpack it first")
+        raise ValueError(
+            "it begins with binary data that is neither gzip nor zstd; unpack it first, or remove that data"
+        )
+    if flaw is Flaw.TOO_LARGE:
+        raise ValueError(f"its first entry has more than {FILE.max_bytes} bytes; name its array of events with each=")
     if flaw is Flaw.NO_ARRAY:
-        raise ValueError("its first document has no array at each=; correct or omit that parameter")
+        raise ValueError("its first document has no array at each=; correct that parameter, or leave out this file")
 
 
 def _text_at(value: Any, pointer: Pointer) -> str:

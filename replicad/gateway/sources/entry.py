@@ -36,16 +36,18 @@ class Flaw(StrEnum):
     NOT_JSON = "not_json"
     NO_ARRAY = "no_array"
     NO_ID = "no_id"
+    TOO_LARGE = "too_large"
     UNDECODED = "undecoded"
 
     @property
     def detail(self) -> str:
         """The cause and the remedy, for the sender."""
         return {
-            Flaw.BINARY: "it is binary data; send text, also with gzip, deflate or zstd",
+            Flaw.BINARY: "it is binary, or changes the encoding; send text, also with gzip, deflate or zstd",
             Flaw.NOT_JSON: "it is not valid JSON; correct the sender's format",
             Flaw.NO_ARRAY: "it has no array at each=; correct that pointer",
             Flaw.NO_ID: "it lacks a value that identifies it; check the event, and the pointers of id=",
+            Flaw.TOO_LARGE: "it is a piece of a line that is too long; check the file",
             Flaw.UNDECODED: "it is no valid log record, or too complex; see its field `undecoded`",
         }[self]
 
@@ -91,6 +93,13 @@ def short_text(text: str) -> str:
 def key_of(values: Sequence[str]) -> str | None:
     """Return the key that consists of these values; None if there are none, or one is missing, which is ""."""
     return short_text("/".join(values)) if values and all(values) else None
+
+
+def marked(entry: Entry, flaw: Flaw) -> Entry:
+    """Return the entry with its flaw; if it has no key, also as a header."""
+    if entry.key is not None:  # headers are a part of the id, which must not depend on the request
+        return entry._replace(flaw=flaw)
+    return entry._replace(flaw=flaw, headers={**entry.headers, UNRECOGNIZED: flaw.value})
 
 
 def canonical_json(value: object) -> bytes:

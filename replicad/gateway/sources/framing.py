@@ -16,6 +16,7 @@ the frames is dropped, and what surrounds an array of events.
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from functools import partial
@@ -26,10 +27,9 @@ from replicad.gateway.sources.json_stream import DECODED_BYTES, Pointer, decoded
 from replicad.gateway.sources.lookahead import MATCH_BYTES, Lookahead
 from replicad.gateway.sources.stream import WINDOW_BYTES, Stream, Work
 
-#: Attempts that fail may read so many bytes, and so many more for each byte of progress. Without a limit, each of a
-#: million lines could open a bracket, and be followed to the end of the body.
-WASTED_BYTES = 64 << 20
-WASTED_PER_BYTE = 8
+#: Attempts that fail may read the body so many times. Without a limit, each of a million lines could open a bracket,
+#: and be followed to the end of the body.
+WASTED_PASSES = 8
 FIRST_WINDOW_BYTES = 1024  # of an attempt; most events are shorter
 MAX_INDENT = 32  # deeper indentation counts as this much, because each depth has its own pattern
 SAMPLE_BYTES = 256  # that decide whether data is binary
@@ -38,15 +38,19 @@ SAMPLE_BYTES = 256  # that decide whether data is binary
 #: and the byte order marks of joined files.
 _GAP = re.compile(rb"(?:[\s\0\x1a\x1e]+|\xef\xbb\xbf)*")
 _OBJECT = re.compile(rb'\{[ \t\r]*(?:["}\n]|\Z)')
-_NEXT_VALUE = rb"[ \t\r\f\v,]*(?:\n|\Z|(?=[\0\x1a\x1e{]|\xef\xbb\xbf|\[\s*[{\]]))"
-_AFTER_VALUE = re.compile(_NEXT_VALUE)
-_ARRAY_OF_OBJECTS = re.compile(rb'\[\s*(?:\{\s*"|\]' + _NEXT_VALUE + b")")
-_ARRAY_OF_ARRAYS = re.compile(rb"\[\s*[\[\]]")
+_AFTER_VALUE = re.compile(rb'[ \t\r\f\v,]*(?:\n|\Z|(?=[\0\x1a\x1e]|\xef\xbb\xbf|\{\s*(?:["}]|\Z)|\[\s*[{\]]))')
+_ARRAY_OF_OBJECTS = re.compile(rb'\[\s*\{\s*"')
+_EMPTY_PAGE = re.compile(rb"\[\s*\]")
+_EMPTY_FIRST_PAGE = re.compile(rb"\[\s*\]\s*\[\s*[{\]]")
+_NESTED_ARRAY = re.compile(rb"\[\s*[\[\]{]")
 _LINE_END = re.compile(b"\n")
 #: In JSON, only a comma, a colon or a bracket precedes an object. After anything else, it is the next event.
 _NEXT_EVENT = re.compile(rb"\n(?<![,:\[ \t\n]\n)(?<![,:\[ \t\n\r]\r\n)\s*\{")
 _NEXT_TEXT = re.compile(rb'(?<=\n)(?:[ \t]*\{[ \t]*"[ -~]{3}|[\t -~]{24})')
 _CONTROL = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f]")  # without those that terminals use
+#: On Windows, programs append to a file in their own encoding.
+_UTF16_TEXT = re.compile(rb"(?:\xff\xfe)?(?:[^\0\n][\0\x03-\x06]){4}")
+_ASCII_LINE = re.compile(rb"[ -~]\r\n|[ -~]{16}\n(?!\0)")
 #: Files that can contain lines of text, or look like text: zip, bzip2, xz, lz4, Parquet, Avro, SQLite, the journal,
 #: Windows event logs, PDF and tar.
 _BINARY_FILE = re.compile(
@@ -63,6 +67,7 @@ class Kind(Enum):
     DAMAGED = auto()
     BINARY = auto()
     LINE = auto()
+    PIECE = auto()  # of a line that is too long
 
 
 class Frame(NamedTuple):
@@ -116,13 +121,18 @@ class Framer:
         self._wasted_bytes = 0
         self._gap = b""  # the end of the space before the next frame
         self._is_first = True
+        self._has_arrays = False
+        self._is_in_long_line = False
+        self.ends_in_array = False
 
     def frames(self) -> Iterator[Frame | None]:
-        """Yield the frames, and None for a pause. Raises ValueError if one is larger than ``max_bytes``."""
+        """Yield the frames, and None for a pause."""
         if (yield from self._body.match(_BINARY_FILE)):
             yield from self._binary_file()
         while (yield from self._skip_gap()):
             yield from self._next_frames()
+            while self._is_in_long_line:
+                yield (yield from self._take_lines(Kind.PIECE, _LINE_END))
             self._is_first = False
             yield None
             if self._body.is_at_line_start and not self._each:
@@ -160,15 +170,20 @@ class Framer:
             return self._take(Kind.JSON, size_bytes, end)
         self._wasted_bytes += size_bytes
         indent = min(len(self._indentation()), MAX_INDENT)
-        end = yield from self._end_of_frame(re.compile(rb"\n(?![ \t]{%d}|[ \t]*[}\]])" % (indent + 1)))
-        frame = self._take(Kind.DAMAGED, end, end + 1)
-        return frame._replace(content=frame.content.rstrip())
+        # It ends before a line that is neither indented more nor closes a bracket, and before one of JSON lines.
+        not_indented = re.compile(rb'\n(?![ \t]{%d}|[ \t]*[}\]])|\n[ \t]*\{"' % (indent + 1))
+        frame = yield from self._take_lines(Kind.DAMAGED, not_indented)
+        return frame if frame.kind is Kind.PIECE else frame._replace(content=frame.content.rstrip())
 
     def _is_array_of_events(self) -> Work[bool]:
         body = self._body
-        if not self._events_are_arrays and (yield from body.match(_ARRAY_OF_OBJECTS)):
-            return True
-        if not self._is_first or (self._events_are_arrays and not (yield from body.match(_ARRAY_OF_ARRAYS))):
+        empty_page = _EMPTY_PAGE if self._has_arrays else _EMPTY_FIRST_PAGE
+        looks_like_one = (yield from body.match(_ARRAY_OF_OBJECTS)) or (yield from body.match(empty_page))
+        if looks_like_one and not self._events_are_arrays:
+            # A short array that text follows is the beginning of a line.
+            size_bytes = yield from self._try(json_stream.skip_value, max_bytes=MATCH_BYTES)
+            return not size_bytes or bool((yield from body.match(_AFTER_VALUE, size_bytes)))
+        if not self._is_first or (self._events_are_arrays and not (yield from body.match(_NESTED_ARRAY))):
             return False
         # Any other array must be the whole body: "[1] started" is a line.
         attempt = _Attempt(body, self._max_bytes)
@@ -183,13 +198,15 @@ class Framer:
         """Yield the elements of the array that begins after ``head_bytes``. Stop where it is damaged."""
         body = self._body
         body.skip(head_bytes)
+        self._has_arrays = True
         while (yield from self._skip_gap()) and not body.data.startswith(b"]"):
             end = yield from self._try(json_stream.skip_element)
-            if not end:
+            if not end or body.data[end : end + 1] not in (b",", b"]", b""):
                 return
             has_comma = body.data.startswith(b",", end)
             frame = self._take(Kind.SELECTED if pointer else Kind.JSON, end, end + 1 if has_comma else end)
             yield frame._replace(content=frame.content.rstrip())
+        self.ends_in_array = not body.data
         end = yield from self._try(partial(json_stream.leave_array, pointer=pointer))
         body.skip((yield from body.match(_AFTER_VALUE, end)) or end)
 
@@ -202,8 +219,11 @@ class Framer:
             frame = self._take(Kind.BINARY, end, end)
             return frame._replace(content=before + frame.content)
         before = self._indentation()
-        end = yield from self._end_of_frame(_LINE_END)
-        frame = self._take(Kind.LINE, end, end + 1)
+        frame = yield from self._take_lines(Kind.LINE, _LINE_END)
+        if body.converted_from and frame.kind is Kind.LINE:
+            original = frame.content.decode(errors="replace").encode(body.converted_from)
+            if _ASCII_LINE.search(original):
+                return frame._replace(content=original, kind=Kind.BINARY)
         return frame._replace(content=before + frame.content.removesuffix(b"\r"))
 
     def _binary_file(self) -> Iterator[Frame | None]:
@@ -212,10 +232,12 @@ class Framer:
             yield from body.fill(self._max_bytes + 1)
             yield self._take(Kind.BINARY, self._max_bytes, self._max_bytes)
 
-    def _try(self, read: Callable[[Stream], Work[None]]) -> Work[int]:
+    def _try(self, read: Callable[[Stream], Work[None]], *, max_bytes: int = sys.maxsize) -> Work[int]:
         """Return how many of the next bytes ``read`` parses; 0 if it raises ValueError."""
-        allowed_bytes = WASTED_BYTES + WASTED_PER_BYTE * self._body.position - self._wasted_bytes
-        attempt = _Attempt(self._body, min(allowed_bytes, self._max_bytes))
+        body = self._body
+        if self._wasted_bytes > WASTED_PASSES * (body.position + len(body.data)):
+            max_bytes = FIRST_WINDOW_BYTES
+        attempt = _Attempt(body, min(max_bytes, self._max_bytes))
         try:
             yield from read(attempt)
         except ValueError:
@@ -235,14 +257,13 @@ class Framer:
     def _indentation(self) -> bytes:
         return self._gap[len(self._gap.rstrip(b" \t")) :]
 
-    def _end_of_frame(self, pattern: re.Pattern[bytes]) -> Work[int]:
-        end = yield from self._body.find(pattern, 0, self._max_bytes + 1)
-        if end > self._max_bytes:
-            raise ValueError(
-                f"the entry at byte {self._body.position} has more than {self._max_bytes} bytes; if it contains an"
-                " array of events, name that with each="
-            )
-        return end
+    def _take_lines(self, kind: Kind, line_end: re.Pattern[bytes]) -> Work[Frame]:
+        """Return the bytes up to such an end of a line; a piece of them if they are too many."""
+        end = yield from self._body.find(line_end, 0, self._max_bytes + 1)
+        self._is_in_long_line = end > self._max_bytes
+        if self._is_in_long_line:
+            return self._take(Kind.PIECE, self._max_bytes, self._max_bytes)
+        return self._take(kind, end, end + 1)
 
     def _take(self, kind: Kind, size_bytes: int, end: int) -> Frame:
         """Return the next ``size_bytes`` as a frame, and go on at ``end``."""
@@ -254,6 +275,8 @@ class Framer:
 
 def _begins_with_binary(sample: bytes) -> bool:
     """Return whether the first line is binary data. Text has few kinds of control characters, or is UTF-8."""
+    if _UTF16_TEXT.match(sample):
+        return True
     line = sample.partition(b"\n")[0]
     if not _CONTROL.search(line):
         return False

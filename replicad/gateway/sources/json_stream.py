@@ -112,9 +112,15 @@ def enter_array(stream: Stream, pointer: Pointer) -> Work[None]:
 
 def leave_array(stream: Stream, pointer: Pointer) -> Work[None]:
     """Read from the closing bracket of the array at the pointer to the end of its document."""
-    open_brackets = 1 + len(pointer)
+    if not (yield from _take(stream, b"]")):
+        raise ValueError("] is missing")
+    open_brackets = len(pointer)
     while open_brackets:
-        if (yield from _take(stream, b",")) or (yield from _take(stream, b":")):
+        if (yield from _take(stream, b",")):
+            name = yield from _value(stream, keep_bytes=NAME_BYTES)
+            if name.content.startswith(b'"') and decoded(name.content) == pointer[open_brackets - 1]:
+                raise ValueError("a second member has the same name, and may have more elements")
+        elif (yield from _take(stream, b":")):
             yield from skip_value(stream)
         elif (yield from _take(stream, b"]")) or (yield from _take(stream, b"}")):
             open_brackets -= 1
@@ -129,10 +135,9 @@ def skip_value(stream: Stream) -> Work[None]:
 
 
 def skip_element(stream: Stream) -> Work[None]:
-    """Read the next element of an array, up to the comma or the bracket after it."""
+    """Read the next element of an array, and the white space after it."""
     yield from skip_value(stream)
-    if (yield from _peek(stream)) not in (b",", b"]"):
-        raise ValueError("a comma or ] is missing")
+    yield from _peek(stream)
 
 
 def _go_to(stream: Stream, pointer: Pointer) -> Work[bool]:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from replicad.gateway.sources import KUBERNETES
-from replicad.gateway.sources.batch import Selection, marked
-from replicad.gateway.sources.entry import TRUNCATED, Entry, Flaw
+from replicad.gateway.sources.batch import Selection
+from replicad.gateway.sources.entry import TRUNCATED, Entry, Flaw, marked
 from replicad.gateway.sources.json_stream import elements_at
 from replicad.gateway.sources.stream import Stream
 from replicad.log.source_ids import HASH_CHARS

@@ -30,6 +30,7 @@ class Lookahead:
         self.data = bytearray()
         self.position = 0
         self.is_at_line_start = True
+        self.converted_from = ""  # the encoding, unless it is UTF-8
         self._stream = stream
         self._has_all = False
         self._decoder: codecs.IncrementalDecoder | None = None
@@ -39,6 +40,7 @@ class Lookahead:
         yield from self.fill(MATCH_BYTES)
         for encoding, beginning in _WIDE_ENCODINGS.items():
             if beginning.match(self.data):
+                self.converted_from = encoding
                 self._decoder = codecs.getincrementaldecoder(encoding)(errors="backslashreplace")
                 self.data = bytearray(self._as_utf8(bytes(self.data)))
                 return

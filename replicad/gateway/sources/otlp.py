@@ -16,7 +16,7 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 
 from replicad.errors import ServiceError
-from replicad.gateway.sources.entry import Entry, Flaw, canonical_json, short_text
+from replicad.gateway.sources.entry import Entry, Flaw, canonical_json, marked, short_text
 from replicad.gateway.sources.json_stream import check_one_value, elements_at, value_at
 from replicad.gateway.sources.stream import Stream, Work
 from replicad.log.parsing import fields_in, parse_request
@@ -49,14 +49,19 @@ def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
     """Yield an entry for each log record, with its resource and its scope. Raises ValueError."""
     content = (yield from stream.rest()).removeprefix(BOM_UTF8)
     request_hash, index = sha256(content).hexdigest()[:HASH_CHARS], 0
+    has_unknown_form = False
     for resource_logs in encoding.children(content, "resourceLogs") if content else ():
         yield None
         if resource_logs is None:
             continue
+        first_index = index
         for record in _records(resource_logs, encoding):
             yield None if record is None else _entry(record, request_hash, index)
             index += record is not None
-    if not index and b"".join(content[:64].split()) not in (b"", b"{}", b'{"resourceLogs":[]}'):
+        if index == first_index and b'"body"' in resource_logs:  # JSON with other names, as older drafts of OTLP had
+            has_unknown_form = True
+            yield _entry({UNDECODED: encoding.as_text(resource_logs)}, request_hash, index)
+    if not (index or has_unknown_form) and b"".join(content[:64].split()) not in (b"", b"{}", b'{"resourceLogs":[]}'):
         raise ValueError("it has no logRecords in resourceLogs and scopeLogs")  # a success would hide that
 
 
@@ -92,8 +97,11 @@ def _entry(record: Fields, request_hash: str, index: int) -> Entry:
         hash_in_key = request_hash
     resource = record.get("resource", {})
     headers = {name: short_text(resource[name]) for name in HEADERS if isinstance(resource.get(name), str)}
+    if key and "body" in record:  # OTLP says to ignore unknown fields, and the payload of such a record is in its id
+        record.pop(UNDECODED, None)
     is_undecoded = any(UNDECODED in fields for fields in (record, resource, record.get("scope", {})))
-    return Entry(key, canonical_json(record), headers, hash_in_key, Flaw.UNDECODED if is_undecoded else None)
+    entry = Entry(key, canonical_json(record), headers, hash_in_key)
+    return marked(entry, Flaw.UNDECODED) if is_undecoded else entry
 
 
 def _record(*, body: object, time: int, observed_time: int, **others: object) -> Fields:
@@ -227,10 +235,11 @@ def _json_decode(content: bytes, kind: str) -> Fields:
             {name: _string(given.get(name, "")) for name in ("name", "version")} | {"attributes": attributes}
         )
     return _record(
+        undecoded=_text(content) if given.keys() - _JSON_FIELDS else "",
         body=_json_value(given.get("body", {}), 0),
         time=int(given.get("timeUnixNano", 0)),
         observed_time=int(given.get("observedTimeUnixNano", 0)),
-        severity_number=int(given.get("severityNumber", 0)),
+        severity_number=_json_severity(given.get("severityNumber", 0)),
         severity_text=_string(given.get("severityText", "")),
         attributes=attributes,
         dropped_attributes_count=int(given.get("droppedAttributesCount", 0)),
@@ -239,6 +248,11 @@ def _json_decode(content: bytes, kind: str) -> Fields:
         span_id=given.get("spanId", "").lower(),
         event_name=_string(given.get("eventName", "")),
     )
+
+
+def _json_severity(value: Any) -> int:
+    """OTLP requires the number, but protobuf's own JSON has the name."""
+    return _SEVERITIES.index(value) + 1 if value in _SEVERITIES else int(value)
 
 
 def _json_map(pairs: Iterable[Any], depth: int = 0) -> Fields:
@@ -272,6 +286,12 @@ def _string(value: object) -> str:
     return value
 
 
+_SEVERITIES = [
+    f"SEVERITY_NUMBER_{level}{step}"
+    for level in ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
+    for step in ("", "2", "3", "4")
+]
+_JSON_FIELDS = {field.camelcase_name for field in pb.OtlpLogRecord.DESCRIPTOR.fields}
 _JSON_SCALARS: Mapping[str, Callable[[Any], object]] = {
     "stringValue": _string,
     "boolValue": bool,

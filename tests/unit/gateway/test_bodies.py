@@ -15,12 +15,11 @@ import zstandard
 
 from replicad.errors import BadRequest
 from replicad.gateway.compression import STEP_BYTES
-from replicad.gateway.sources import framing
 from replicad.gateway.sources.batch import Selection, parse_batch
 from replicad.gateway.sources.entry import Entry, Flaw
 from replicad.gateway.sources.stream import Stream
 from tests.support.bodies import COMPRESSIONS, decompressed
-from tests.support.sources import BATCH, entries_of, in_parts
+from tests.support.sources import BATCH, OTLP_JSON, entries_of, in_parts
 
 LINES = partial(parse_batch, selection=Selection([], {}))
 EVENTS = b"".join(b'{"id": %d, "noise": "%x"}\n' % (number, Random(number).getrandbits(128)) for number in range(2000))
@@ -43,6 +42,9 @@ def keys_or_payloads(entries: list[Entry]) -> list[str | bytes]:
         (b'[{"id": 1},]', ["1"]),
         (b'{"id": 1} and text\n[{}] started\n{main} too', [b'{"id": 1} and text', b"[{}] started", b"{main} too"]),
         (b'{"id": 1, "a": "two\nlines"}', ["1"]),
+        (b'[{"id": 1}] was sent\n{"id": 2} {main}\n[]', [b'[{"id": 1}] was sent', b'{"id": 2} {main}', b"[]"]),
+        (b'{"id": 1, "a": "cu\n  {"id": 2}', [b'{"id": 1, "a": "cu', "2"]),
+        (b'[][{"id": 1}][]', ["1"]),
         (b'[1, 2]\n{"id": 1}', [b"[1, 2]", "1"]),
         (bytes(3_000_000) + b'{"id": 1}\n' + bytes(5000) + b"a\0b\nJ\xfcrgen", ["1", b"a\0b", b"J\xfcrgen"]),
         ('{"id": 1}\n'.encode("utf-16") + b"{", ["1", rb"\x7b"]),
@@ -58,6 +60,45 @@ def test_an_export_that_is_cut_off_does_not_hide_the_next_one() -> None:
     assert keys_or_payloads(entries_of(partial(BATCH, each=("Records",)), body)) == ["1", b'], "next": "ab', "2"]
 
 
+def test_a_second_array_with_the_same_name_is_kept() -> None:
+    entries = entries_of(partial(BATCH, each=("all",)), b'{"all": [{"id": 1}], "all": [{"id": 2}]}')
+    assert keys_or_payloads(entries) == ["1", b'], "all": [{"id": 2}]}']
+
+
+@pytest.mark.parametrize(("first", "second"), [("utf-16", "ascii"), ("ascii", "utf-16-le"), ("ascii", "utf-16")])
+def test_lines_that_were_appended_in_another_encoding_are_marked(first: str, second: str) -> None:
+    appended = "anna deleted it\r\nbo logged in!\r\n".encode(second)
+    entries = entries_of(LINES, "one\r\n".encode(first) + appended)
+    assert [(entry.payload, entry.flaw) for entry in entries] == [(b"one", None), (appended, Flaw.BINARY)]
+
+
+@pytest.mark.parametrize("body", [b'[{"id": 1}, {"id": 2}', b'[{"id": 1}, {"id": 2},\n'])
+def test_a_file_that_ends_between_two_elements_is_an_error(body: bytes) -> None:
+    assert keys_or_payloads(entries_of(BATCH, body)) == ["1", "2"]
+    with pytest.raises(ValueError, match="ends inside an array"):
+        entries_of(partial(BATCH, file="name"), body)
+
+
+def test_an_import_continues_after_a_line_that_is_too_long() -> None:
+    line = b"x" * (17 << 20)
+    entries = entries_of(partial(LINES, file="name"), b"first\n%b\nlast" % line)
+    assert [entry.flaw for entry in entries] == [None, Flaw.TOO_LARGE, Flaw.TOO_LARGE, None]
+    assert entries[1].payload + entries[2].payload == line
+
+
+@pytest.mark.parametrize(
+    "resource",
+    [
+        b'{"scopeLogs": [{"logRecords": [{"message": "paid"}]}]}',
+        b'{"scope_logs": [{"log_records": [{"body": "paid"}]}]}',
+    ],
+)
+def test_otlp_with_unknown_names_is_kept_and_marked(resource: bytes) -> None:
+    [entry] = entries_of(OTLP_JSON, b'{"resourceLogs": [%b]}' % resource)
+    assert b"paid" in entry.payload
+    assert entry.headers == {"unrecognized": "undecoded"}
+
+
 def test_a_misspelt_each_is_reported_and_changes_no_id() -> None:
     parser = partial(BATCH, each=("records",))
     without_id, with_id = entries_of(parser, b'{"Records": [{"id": 1}]}\n{"id": 7, "Records": []}')
@@ -71,10 +112,18 @@ def test_lines_of_text_are_events_unless_the_sender_has_announced_json() -> None
     assert {entry.flaw for entry in entries_of(BATCH, b"\n".join(lines))} == {Flaw.NOT_JSON}
 
 
-@pytest.mark.parametrize("body", [b'[{"a": 1}, 7]', b'[{"a": 1}, 7]\n' * 2, b'[[{"a": 1}, 7]]'])
-def test_an_array_is_one_event_if_the_pointers_lead_into_it(body: bytes) -> None:
+@pytest.mark.parametrize(
+    ("body", "wanted"),
+    [
+        (b'["a", 7]', [b'["a", 7]']),
+        (b'[["a", 7]]', [b'["a", 7]']),
+        (b'[{"a": 1}, 7]\n' * 2, [b'[{"a": 1}, 7]'] * 2),
+        (b'[{"1": 7}]', [b'{"1": 7}']),
+    ],
+)
+def test_an_array_is_one_event_if_the_pointers_lead_into_it(body: bytes, wanted: list[bytes]) -> None:
     entries = entries_of(partial(parse_batch, selection=Selection([("1",)], {})), body)
-    assert entries == [Entry("7", b'[{"a": 1}, 7]', {})] * body.count(b"7")
+    assert entries == [Entry("7", payload, {}) for payload in wanted]
 
 
 def as_tar(content: bytes) -> bytes:
@@ -125,12 +174,11 @@ def test_a_file_has_the_same_entries_however_it_arrives_and_after_it_has_grown(e
 def test_a_file_is_refused_if_it_needs_another_each() -> None:
     with pytest.raises(ValueError, match="no array at each="):
         entries_of(partial(BATCH, file="name", each=("records",)), b'{"Records": [{"id": 1}]}')
-    with pytest.raises(ValueError, match=r"the entry at byte 2 has more than .* each="):
-        entries_of(partial(BATCH, file="name"), b'a\n{"Records": ["%b"]}' % (b"x" * (16 << 20)))
+    with pytest.raises(ValueError, match=r"its first entry has more than .* each="):
+        entries_of(partial(BATCH, file="name"), b'{"Records": ["%b"]}' % (b"x" * (16 << 20)))
 
 
-def test_lines_that_only_open_brackets_are_not_each_followed_to_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(framing, "WASTED_BYTES", 1 << 20)
+def test_lines_that_only_open_brackets_are_not_each_followed_to_the_end() -> None:
     line = b'{"%b":\n' % (b"a" * 1000)
     steps = list(BATCH(Stream(line * 1000 + b'\n{"id": 1}')))
     assert steps.count(None) < 3000  # a pause for each line, and for each window that is read

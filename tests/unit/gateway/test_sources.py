@@ -265,6 +265,7 @@ def test_both_encodings_of_otlp_give_the_same_entry() -> None:
     }
     [entry] = entries_of(OTLP_PROTOBUF, otlp_protobuf(record.SerializeToString()))
     assert entries_of(OTLP_JSON, otlp_json(same)) == [entry]
+    assert entries_of(OTLP_JSON, otlp_json(same | {"severityNumber": "SEVERITY_NUMBER_INFO", "newer": 1})) == [entry]
     assert entry.key == "u"
     assert json.loads(entry.payload) == {
         "time": "2027-01-15T08:00:00.000000001Z",
