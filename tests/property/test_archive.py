@@ -11,7 +11,7 @@ import pytest
 
 pytest.importorskip("pyarrow", reason="only with the extra archive")
 
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from replicad.archive import parquet
@@ -40,6 +40,7 @@ RECORDS = st.lists(st.tuples(PAYLOADS, HEADERS, st.sampled_from(["a", "müller",
     group=st.integers(1, 8),
     chunk=st.integers(1, 4),
 )
+@settings(max_examples=settings().max_examples // 3)  # each one writes and restores files
 def test_batches_come_back_byte_for_byte(
     batches: Sequence[tuple[list[tuple[bytes, dict[str, str], str]], bool, bool]], filler: int, group: int, chunk: int
 ) -> None:

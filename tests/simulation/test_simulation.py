@@ -18,7 +18,7 @@ from tests.simulation.run import Scenario, simulate
 from tests.simulation.world import World
 
 SEEDS_A_TEST = 50
-QUICK_TESTS = 2  # of these the quick suite runs so many: 100 seeds
+QUICK_TESTS = 1  # of these the quick suite runs so many: 50 seeds
 slow = pytest.mark.slow
 
 

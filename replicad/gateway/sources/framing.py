@@ -201,7 +201,7 @@ class Framer:
         self._has_arrays = True
         while (yield from self._skip_gap()) and not body.data.startswith(b"]"):
             end = yield from self._try(json_stream.skip_element)
-            if not end or body.data[end : end + 1] not in (b",", b"]", b""):
+            if not end or bytes(body.data[end : end + 1]) not in (b",", b"]", b""):
                 return
             has_comma = body.data.startswith(b",", end)
             frame = self._take(Kind.SELECTED if pointer else Kind.JSON, end, end + 1 if has_comma else end)

@@ -92,7 +92,10 @@ def test_appended_data_is_read_back_exactly_also_after_a_restart(opened: Opened,
     assert everything(opened.restart()) == batches_of(appends)
 
 
-@pytest.mark.parametrize("size", [1, 255, 256, 257, 511, 512, 600, 65535, 65536, 65793])
+@pytest.mark.parametrize(
+    "size",
+    [1, 255, 256, 257, 511, 512, 600, 65536, *(pytest.param(size, marks=pytest.mark.slow) for size in (65535, 65793))],
+)
 def test_a_restart_has_the_tree_at_every_kind_of_edge(opened: Opened, log: LogMaker, size: int) -> None:
     first = min(size, 200)
     opened.store.append(log.appends(first), commit_size=0)

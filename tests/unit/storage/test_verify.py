@@ -190,7 +190,7 @@ def test_the_counts_cover_only_the_verified_part(directory: Path) -> None:
     assert (report.records, report.batches, report.epochs, report.last_epoch) == (564, 5, 2, 2)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2))])
 def test_any_flipped_bit_in_any_value_is_found(directory: Path, seed: int) -> None:
     """For each column of each table, flip a random bit in one row."""
     rng = random.Random(seed)

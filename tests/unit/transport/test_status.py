@@ -42,7 +42,9 @@ class Node:
         self.faults: list[BaseException] = []
         self.runtime = worker_runtime(store, fatal=self.faults.append, damaged=self.faults.append)
         config = SimpleNamespace(node="n2", timeouts=SimpleNamespace(read_wait_s=1.0))
-        self.status = StatusMethods(self.runtime, LiveConfig(cast(Any, config)), lambda: NodeState(key_id=""))
+        self.status = StatusMethods(
+            self.runtime, LiveConfig(cast(Any, config)), lambda: NodeState(key_id=""), access=cast(Any, None)
+        )
 
     async def outcome(self) -> pb.OutcomeResponse:
         try:
