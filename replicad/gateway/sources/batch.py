@@ -75,7 +75,8 @@ def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = (), fil
             entry = Entry(None, frame.content, {})
         else:
             entry = yield from selection.entry(frame.content, frame.document)
-        if flaw := _flaw_of(frame, entry, selection, each):
+        is_as_announced = entry.key is not None and not each
+        if not is_as_announced and (flaw := _flaw_of(frame, entry, selection, each)):
             if file and is_first:
                 _check_first_entry(flaw)
             entry = marked(entry, flaw)

@@ -15,6 +15,7 @@ the frames is dropped, and what surrounds an array of events.
 
 from __future__ import annotations
 
+import io
 import re
 import sys
 from collections.abc import Callable, Iterator
@@ -23,7 +24,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from replicad.gateway.sources import json_stream
-from replicad.gateway.sources.json_stream import DECODED_BYTES, Pointer, decoded, is_small
+from replicad.gateway.sources.json_stream import Pointer, decoded, is_small
 from replicad.gateway.sources.lookahead import MATCH_BYTES, Lookahead
 from replicad.gateway.sources.stream import WINDOW_BYTES, Stream, Work
 
@@ -43,6 +44,7 @@ _ARRAY_OF_OBJECTS = re.compile(rb'\[\s*\{\s*"')
 _EMPTY_PAGE = re.compile(rb"\[\s*\]")
 _EMPTY_FIRST_PAGE = re.compile(rb"\[\s*\]\s*\[\s*[{\]]")
 _NESTED_ARRAY = re.compile(rb"\[\s*[\[\]{]")
+_PLAIN_LINE = re.compile(rb"[!-Z\\-z][^\x00-\x08\x0e-\x1f]*")  # it begins with neither a gap nor a bracket
 _LINE_END = re.compile(b"\n")
 #: In JSON, only a comma, a colon or a bracket precedes an object. After anything else, it is the next event.
 _NEXT_EVENT = re.compile(rb"\n(?<![,:\[ \t\n]\n)(?<![,:\[ \t\n\r]\r\n)\s*\{")
@@ -136,7 +138,7 @@ class Framer:
             self._is_first = False
             yield None
             if self._body.is_at_line_start and not self._each:
-                yield from self._json_lines()
+                yield from self._simple_lines()
 
     def _next_frames(self) -> Iterator[Frame | None]:
         body = self._body
@@ -153,16 +155,27 @@ class Framer:
         else:
             yield (yield from self._line_or_binary())
 
-    def _json_lines(self) -> Iterator[Frame]:
-        """Yield the next lines while each is one object. :meth:`_object` gives the same frames, but is slower."""
+    def _simple_lines(self) -> Iterator[Frame]:
+        """Yield the next lines of the window while each is one object, or plain text.
+
+        :meth:`_next_frames` gives the same frames, but takes several times as long.
+        """
         body = self._body
-        while body.data.startswith(b'{"') and (end := body.data.find(b"\n", 0, DECODED_BYTES)) > 0:
-            line = bytes(body.data[:end]).rstrip()
-            document = decoded(line) if is_small(line) else None
-            if document is None:
-                return
-            yield Frame(line, body.position, Kind.JSON, document)
-            body.skip(end + 1)
+        position = body.position
+        whole_lines = body.data[: body.data.rfind(b"\n", 0, WINDOW_BYTES) + 1]
+        for line in io.BytesIO(whole_lines):
+            if line.startswith(b"{"):
+                content = line.rstrip()
+                document = decoded(content) if is_small(content) else None
+                if document is None:
+                    break
+                yield Frame(content, position, Kind.JSON, document)
+            elif _PLAIN_LINE.fullmatch(line) and not body.converted_from:
+                yield Frame(line[:-1].removesuffix(b"\r"), position, Kind.LINE)
+            else:
+                break
+            position += len(line)
+        body.skip(position - body.position)
 
     def _object(self) -> Work[Frame]:
         size_bytes = yield from self._try(json_stream.skip_value)

@@ -42,7 +42,7 @@ _WORD = re.compile(rb"[-+.0-9A-Za-z]*").match
 _IS_SCALAR = re.compile(rb"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?|true|false|null").fullmatch
 _IS_INDEX = re.compile("0|[1-9][0-9]{0,8}").fullmatch
 #: Numbers stay as they were written: a float would round a large id.
-_DECODE = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str, strict=False).decode
+_DECODE = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str, strict=False).raw_decode
 
 
 class Value(NamedTuple):
@@ -74,10 +74,12 @@ def is_small(text: bytes) -> bool:
 
 def decoded(text: bytes) -> Any:
     """Return the value of a JSON text, with its numbers as strings; None if it is not JSON."""
+    stripped = text.decode(errors="replace").strip(" \t\r\n")
     try:
-        return _DECODE(text.decode(errors="replace"))
+        value, end = _DECODE(stripped)  # decode() would look for the white space with two slower patterns
     except ValueError:
         return None
+    return value if end == len(stripped) else None
 
 
 def value_at(content: bytes, pointer: Pointer) -> Work[bytes | None]:

@@ -6,10 +6,12 @@ from codecs import BOM_UTF8
 from collections.abc import Iterable
 from functools import partial
 from itertools import islice
+from unittest.mock import patch
 
 from replicad.errors import BadRequest
 from replicad.gateway.compression import STEP_BYTES
 from replicad.gateway.sources.entry import Entry, Sender, messages_of
+from replicad.gateway.sources.framing import Framer
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.json_stream import parse_pointer
 from replicad.gateway.sources.kubernetes import parse_events
@@ -44,6 +46,8 @@ def check_nothing_lost(body: bytes) -> None:
 
     entries = entries_of(BATCH, body)
     assert without_separators(b"".join(entry.payload for entry in entries)) == without_separators(body)
+    with patch.object(Framer, "_simple_lines", lambda _: ()):  # which is only a shortcut
+        assert entries_of(BATCH, body) == entries
     check_accepted(entries)
 
 
