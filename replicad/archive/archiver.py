@@ -121,7 +121,15 @@ class Archiver:
         if last is None or last.name.folder in self._target.folders():
             return
         if not self._target.list(keys_prefix(self._position.folder)):
+            self._take_back_release(last)
             raise self._wrong_target(last, "which the consumer has archived last")
+
+    def _take_back_release(self, last: Note) -> None:
+        """Hold retention, because the archive may be lost. An archiver that finds it releases the records again."""
+        consumer = self._position.consumer
+        if (consumer.released or 0) > consumer.begin and consumer.origin == self._position.origin:
+            with suppress(IdConflict):  # another archiver works
+                self._position.commit(consumer.position, last, released=0, fault="an archiver has found TARGET empty")
 
     def _check_other_archivers(self, known: Note | None) -> None:
         """Refuse to share the consumer with an archiver of another TARGET: each would mend after the other."""
@@ -397,7 +405,15 @@ class _Round:
             )
 
     def _warn_of_late_start(self) -> None:
-        if self._last is None and self._end and not self._ledger.binding_for(self._end - 1, self._end):
+        if self._last or not self._end:
+            return
+        before = self._ledger.binding_for(self._end - 1, self._end)
+        if before is None:
             self._observer.warn(
                 f"records up to {self._end - 1} are not archived, unless older files have them: they were dropped"
+            )
+        elif before.end == self._consumer.begin and not find(self._target, before.name.path):
+            self._observer.warn(
+                f"{self._target}/{before.name.path} is missing, and the log has dropped its records; if an archiver "
+                "has run with another TARGET, copy its files here"
             )

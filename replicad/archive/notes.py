@@ -58,10 +58,20 @@ class Ledger:
             self.binding = {note for note in self.binding if note.end <= state.position}
             if self.newest and self.newest.end > state.position:
                 self.newest = None
-        elif note := note_of(state):
+        elif (note := note_of(state)) and self._is_possible(note, state):
             self.newest = note
             if state.action == COMMIT:
                 self._add_note(offset, note)
+
+    def _is_possible(self, note: Note, state: Position) -> bool:
+        """Return whether an archiver can have written the note. Whoever has its token can write any text."""
+        if note.end > state.position:
+            return False
+        for earlier in self.of(note.name):
+            is_same_file = earlier.sha256 == note.sha256 or earlier.stamp == note.stamp
+            if earlier.stamp and is_same_file and earlier.end != note.end:
+                return False
+        return True
 
     def _add_note(self, offset: int, note: Note) -> None:
         notes = self._by_name.setdefault(note.name, [])

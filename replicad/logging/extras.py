@@ -9,7 +9,6 @@ message. So a long message carries shorter texts, which the formatter has made f
 
 from __future__ import annotations
 
-import copy
 import json
 import logging
 import math
@@ -76,7 +75,9 @@ def _omissions(extras: Mapping[str, object]) -> Iterator[list[str]]:
 
 def _formatted(record: logging.LogRecord, handler: logging.Handler, omitted: list[str]) -> str | None:
     """Return the formatter's text without these extras; None if it fails."""
-    record = copy.copy(record)  # other handlers get it, too
+    attributes = vars(record)
+    record = object.__new__(type(record))  # a copy, because other handlers get it, too
+    vars(record).update(attributes)
     for key in omitted:
         del vars(record)[key]
     with suppress(Exception):

@@ -139,6 +139,8 @@ class ConsumerMethods:
         state = state._replace(action=CHANGE, warn_after_ms=_checked_ms(request.warn_after_ms) or state.warn_after_ms)
         if request.HasField("owner"):
             state = state._replace(owner=self._checked_owner(request.owner))
+            if state.released:  # the former owner may not deserve trust
+                state = state._replace(released=0)
         if request.HasField("plain"):
             if request.plain and state.released is not None:
                 raise BadRequest(
@@ -180,7 +182,7 @@ class ConsumerMethods:
         wanted = state.moved(COMMIT, position, origin=origin, note=_checked_text("note", request.note))
         is_from_archiver = request.HasField("archive")
         if is_from_archiver:
-            wanted = _with_report(wanted, request.archive)
+            wanted = _with_report(wanted, request.archive, expired=self._expired())
         if request.version != _version(state.number, origin):
             if request.version == _version(state.number - 1, origin) and wanted == state:  # a repeated request
                 return state
@@ -281,14 +283,15 @@ class ConsumerMethods:
         return min([self._expired(), *(other.position if other else 0 for other in others)])
 
 
-def _with_report(state: Position, report: pb.ArchiveReport) -> Position:
+def _with_report(state: Position, report: pb.ArchiveReport, *, expired: int) -> Position:
     """Return the state after an archiver's commit. Nothing else raises ``released``."""
     state = state._replace(released=state.released or 0, plain=False, fault=_checked_text("fault", report.fault))
     if not report.HasField("released"):
         return state
     if report.released > state.position:
         raise BadRequest(f"released is {report.released}; give at most the position, {state.position}")
-    return state._replace(released=report.released, released_ms=_now_ms())
+    # A release in advance would outlast a stolen token. It is no error: a new master can count fewer as expired.
+    return state._replace(released=min(report.released, expired), released_ms=_now_ms())
 
 
 def _checked_text(field: str, text: str) -> str:

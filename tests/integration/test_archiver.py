@@ -102,6 +102,19 @@ def test_the_archiver_continues_at_the_end_of_the_archive_wherever_the_position_
     assert site.problems() == []
 
 
+def test_a_forged_note_or_release_makes_the_archiver_skip_nothing(site: Site) -> None:
+    for more_records in (-1, 2, 99_999):
+        site.archive("archived")
+        site.client.post("waiting")
+        consumer = site.client.consumer("archive")
+        note = consumer.note.replace(f"end:{consumer.position}", f"end:{consumer.position + more_records}")
+        forged = site.client.commit_archive(consumer, consumer.commit_size, note=note, released=consumer.commit_size)
+        assert forged.released == 0  # nothing has expired
+        site.archive("later")
+        assert site.has_each_record_once()
+        assert site.problems() == []
+
+
 def test_a_lost_or_damaged_file_is_written_again_and_kept_aside(site: Site) -> None:
     def empty(path: Path) -> None:
         path.unlink()

@@ -12,7 +12,7 @@ import pytest
 pytest.importorskip("pyarrow", reason="only with the extra archive")
 
 from replicad.client import BadRequest, OffsetExpired, verify_receipt
-from replicad.errors import TargetError
+from replicad.errors import CommandRefused, TargetError
 from tests.support.archives import Round, WatchedDirectory, archive_program, offsets_in
 from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine
@@ -119,6 +119,39 @@ def test_files_are_read_again_before_a_drop_and_a_break_holds_it_until_it_is_giv
         clocks.wait_for_begin(end)
         Round(client, target)
         assert not client.consumer("archive").fault
+
+
+def test_a_release_ends_with_a_new_owner_or_an_empty_target_and_a_gap_is_reported(tmp_path: Path) -> None:
+    settings = {"retention": {"keep": "1d", "wait_for": ["archive", "brake"]}}
+    target = WatchedDirectory(tmp_path / "archive")
+    with running_with_clocks(tmp_path / "cluster", settings, nodes=1) as clocks, clocks.client() as client:
+        client.add_consumer("archive", "start")
+        Round(client, target)
+        shutil.copytree(tmp_path / "archive", tmp_path / "copy")
+        client.post("only in the original")
+        Round(client, target)
+        end = client.consumer("archive").position
+        client.add_consumer("brake", end)  # it holds retention until it is plain
+        clocks.advance(0.1)
+        clocks.advance(1.1)
+        eventually_true(lambda: client.consumer("archive").expired >= end, what="it has expired")
+
+        Round(client, target)
+        assert client.consumer("archive").released == end
+        assert client.reset_consumer("archive", owner="").released == 0
+
+        Round(client, target)
+        with pytest.raises(CommandRefused, match="does not have"):
+            Round(client, WatchedDirectory(tmp_path / "empty"))
+        assert client.consumer("archive").released == 0
+        assert "empty" in client.consumer("archive").fault
+
+        Round(client, target)
+        assert not client.consumer("archive").fault
+        client.reset_consumer("brake", plain=True)
+        clocks.wait_for_begin(end)
+        client.post("new")
+        assert "has run with another TARGET" in Round(client, WatchedDirectory(tmp_path / "copy")).warnings
 
 
 @pytest.mark.slow
