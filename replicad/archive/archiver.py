@@ -269,7 +269,6 @@ class _Round:
         # `verify` accepts a file that was written again only when the archive has its new note.
         while (self._end < stop and is_due(self._consumer)) or self._end <= self._ledger.correction_at:
             if not self._take_file(must_read=False):
-                self._warn_of_late_start()
                 self._write(self._consumer.commit_size)
             if self._consumer.position != self._end:
                 self._commit()
@@ -327,6 +326,7 @@ class _Round:
         return True
 
     def _write(self, stop: int) -> None:
+        self._warn_of_late_start()
         offsets = range(
             self._end, self._inventory.next_file_at(self._end, default=min(stop, self._consumer.commit_size))
         )

@@ -318,7 +318,7 @@ def restore(
 @program.command(
     epilog=epilog(
         """\
-JSON fields: id, offset, headers, receipt.
+JSON fields: id, offset, headers (null with --bare), receipt.
 Exit code 5: no file has the record; 2: several records match; 10: it is not
   proved, or may be in a damaged file; 7: it may be in an unreadable file.""",
         """\
@@ -358,7 +358,7 @@ def receipt(
     policies = _policies(policy_files)
     wanted = _wanted(policies, None, cluster=_cluster_of(policies, None) if policies else "", consumer=consumer)
     proof, record = receipt_of(ArchiveReader(target, wanted), chosen, lambda text: output.note(escape_text(text)))
-    show_receipt(output, proof.encode(bare=bare), record, payload_out)
+    show_receipt(output, proof.encode(bare=bare), record, payload_out, bare=bare)
 
 
 def _policies(files: Sequence[Path]) -> list[Policy]:

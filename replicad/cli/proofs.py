@@ -63,11 +63,12 @@ def chosen_record(message_id: str | None, at: int | None) -> str | int:
     return given[0]
 
 
-def show_receipt(output: Output, text: str, record: Record, payload_out: Path | None) -> None:
+def show_receipt(output: Output, text: str, record: Record, payload_out: Path | None, *, bare: bool) -> None:
     """Print a receipt, and save the payload. Raises OSError."""
     if payload_out is not None:
         write_file(payload_out, record.payload)
-    output.document(text, {"id": record.id, "offset": record.offset, "headers": dict(record.headers), "receipt": text})
+    headers = None if bare else dict(record.headers)
+    output.document(text, {"id": record.id, "offset": record.offset, "headers": headers, "receipt": text})
 
 
 def read_file(path: Path, at_most: int = MAX_TEXT_BYTES) -> bytes:

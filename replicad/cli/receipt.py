@@ -23,7 +23,7 @@ from replicad.client import Receipt
 @click.command(
     "receipt",
     epilog=epilog(
-        "JSON fields: id, offset, headers, receipt.",
+        "JSON fields: id, offset, headers (null with --bare), receipt.",
         """\
 Examples:
   # Save the receipt of a message
@@ -65,4 +65,4 @@ def command(
             )
 
     text, record = run(ask())
-    show_receipt(Output(session), text, record, payload_out)
+    show_receipt(Output(session), text, record, payload_out, bare=bare)

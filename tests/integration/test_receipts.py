@@ -109,6 +109,7 @@ def test_the_command_line_posts_with_a_receipt_and_verifies_it_offline(cluster: 
     cli, offline = CommandLine(cluster.client_env(), cwd=tmp_path), CommandLine({"LC_ALL": "C"}, cwd=tmp_path)
     (tmp_path / "policy").write_text(cli.good("policy").out)
     [posted] = cli.objects("post", "--receipt", "receipt", "--header", "kind=order", "pay 100 EUR")
+    assert cli.objects("receipt", posted["id"], "--bare")[0]["headers"] is None
     verify = ("verify-receipt", "receipt", "--policy", "policy", "--payload", "/dev/stdin")
     lines = offline.good(*verify, stdin=b"pay 100 EUR").out.splitlines()
     assert lines[0].startswith(f"proved: offset {posted['offset']} of replicad/dev/")
