@@ -60,7 +60,7 @@
 
     - name: List the records of every node
       replicad.cluster.cli:
-        arguments: [list, --min-offset, "{{ verify_post.objects[0].offset }}"]
+        arguments: [list, --include-system, --min-offset, "{{ verify_post.objects[0].offset }}"]
         addresses: ["{{ item }}"]
         read_only: true
       loop: "{{ verify_addresses }}"
