@@ -135,6 +135,7 @@ def test_a_worker_is_killed(prometheus: Prometheus, three: DevCluster, client: C
     prometheus.scrape(JOB, targets(three))
 
 
+@pytest.mark.slow
 def test_a_worker_listens_on_a_wrong_port(prometheus: Prometheus, three: DevCluster) -> None:
     edit(three.node("node-3"), tls={"mutual_listen": f"127.0.0.1:{free_ports(1)[0]}"})
     three.kill("node-3")
@@ -143,6 +144,7 @@ def test_a_worker_listens_on_a_wrong_port(prometheus: Prometheus, three: DevClus
     assert alert["labels"]["name"] == "node-3"
 
 
+@pytest.mark.slow
 def test_a_worker_catches_up_too_slowly(prometheus: Prometheus, three: DevCluster, client: Client) -> None:
     three.kill("node-3")
     for _ in range(32):
@@ -177,6 +179,7 @@ def test_one_node_still_accepts_a_revoked_token(prometheus: Prometheus, three: D
     assert "settings_differ" in events(node)
 
 
+@pytest.mark.slow
 def test_a_workers_disk_fills_up(prometheus: Prometheus, three: DevCluster, client: Client) -> None:
     node = three.node("node-2")
     fill(node, left=RESERVE_BYTES * 3 // 2)
@@ -188,6 +191,7 @@ def test_a_workers_disk_fills_up(prometheus: Prometheus, three: DevCluster, clie
     make_room(node)
 
 
+@pytest.mark.slow
 def test_all_nodes_fail_and_the_master_returns_last(prometheus: Prometheus, three: DevCluster, client: Client) -> None:
     three.kill("node-2", "node-3")
     client.post("only node-1 has this", write_concern=1)
@@ -203,6 +207,7 @@ def test_all_nodes_fail_and_the_master_returns_last(prometheus: Prometheus, thre
         file.unlink()
 
 
+@pytest.mark.slow
 def test_the_master_keeps_changing(prometheus: Prometheus, client: Client) -> None:
     def switch_over() -> None:
         if not prometheus.query(f"increase(replicad_master_changes_total[{RANGE}]) > 4"):

@@ -431,6 +431,7 @@ async def stopped_by_itself(cluster: DevCluster, name: str) -> None:
     assert cluster.describe_exit(pid) == "ended with status 0"
 
 
+@pytest.mark.slow
 async def test_sigterm_ends_posts_that_wait_for_a_dead_node_as_unknown(
     clusters: SharedClusters,
 ) -> None:

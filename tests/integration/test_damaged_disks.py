@@ -329,6 +329,7 @@ async def test_a_structurally_damaged_file_is_rebuilt_offline(cluster: DevCluste
 
 
 @pytest.mark.parametrize(("share", "tls"), [pytest.param(0.5, False, marks=pytest.mark.slow), (0.9, True)])
+@pytest.mark.slow
 async def test_a_truncated_file_is_rebuilt_up_to_the_masters_size(
     cluster: DevCluster, scene: Scene, share: float
 ) -> None:

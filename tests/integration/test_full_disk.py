@@ -244,6 +244,7 @@ async def test_no_space_for_the_wal_index_is_not_reported_as_damage(cluster: Dev
 
 
 @pytest.mark.parametrize("reserve", ["4MiB"])
+@pytest.mark.slow
 async def test_records_leave_space_for_promises(cluster: DevCluster, logs: Logs) -> None:
     node, ledger = cluster.node("node-2"), Ledger()
     fill(cluster.master, left=RESERVE_BYTES + LEFT_BYTES)

@@ -298,6 +298,7 @@ async def test_a_key_is_not_activated_until_a_majority_knows_it(cluster: DevClus
         await asyncio.to_thread(cluster.start, name)
 
 
+@pytest.mark.slow
 async def test_kill_9_between_the_steps_loses_nothing(cluster: DevCluster) -> None:
     """The master is killed and restarted after every step. The key file is complete at each start."""
     master = cluster.master

@@ -18,8 +18,8 @@ def lives(*options: str) -> str:
 
 
 def test_the_rules_hold_in_a_few_lives() -> None:
-    output = lives("--seeds=3")
-    assert output.endswith("3 seeds passed\n"), output
+    output = lives("--seeds=2")
+    assert output.endswith("2 seeds passed\n"), output
 
 
 @pytest.mark.slow

@@ -246,6 +246,7 @@ async def test_replacing_too_many_nodes_blocks_the_master_until_the_config_is_re
         assert verified(cluster, node).records > kept.offset
 
 
+@pytest.mark.slow
 async def test_the_last_node_of_three_opens_with_accept_data_loss(cluster: DevCluster) -> None:
     cli = CommandLine.of(cluster)
     async with raw_logs(cluster) as logs:

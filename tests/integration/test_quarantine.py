@@ -55,6 +55,7 @@ def ids(cli: CommandLine) -> Counter[str]:
     return Counter(record["id"] for record in cli.objects("list", "--include-system"))
 
 
+@pytest.mark.slow
 def test_a_damaged_entry_is_reported_and_not_resubmitted(left: DevCluster) -> None:
     cli = CommandLine.of(left)
     node = left.node("node-1")

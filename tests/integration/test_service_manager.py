@@ -269,6 +269,7 @@ def hang_the_loop(cluster: DevCluster, daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize("hang", [hang_the_disk, hang_the_loop])
+@pytest.mark.slow
 async def test_a_hanging_node_is_killed_by_the_watchdog_and_restarts_without_loss(
     idle: DevCluster, hang: Callable[[DevCluster, Daemon], None]
 ) -> None:

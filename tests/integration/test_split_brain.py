@@ -109,6 +109,7 @@ def test_an_emptied_node_does_not_help_to_elect_or_promote_a_node_that_lacks_a_m
     assert history(own) == ["first", "on-two-nodes"]
 
 
+@pytest.mark.slow
 def test_a_single_restored_node_does_not_disturb_the_cluster(own: DevCluster, tmp_path: Path) -> None:
     cli, node, backup = CommandLine.of(own), own.nodes[2], str(tmp_path / "backup")
     cli.good("backup", *config_of(node), "--out", backup)

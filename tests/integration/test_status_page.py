@@ -351,6 +351,7 @@ def test_the_page_reports_an_outage_and_recovers(page: Browser, site: Site) -> N
 
 
 @pytest.mark.skipif(LIBRARY is None, reason="faketime is not installed")
+@pytest.mark.slow
 def test_the_page_says_where_the_log_begins(browser: Browser, tmp_path: Path) -> None:
     with running_with_clocks(tmp_path, {**PATIENT, "retention": {"keep": "1d"}}, nodes=1) as clocks:
         with clocks.client() as client:

@@ -130,6 +130,7 @@ def test_on_a_terminal_the_cluster_stays_up_for_the_readme_until_ctrl_c(cluster:
     assert cluster.running() == {}
 
 
+@pytest.mark.slow
 def test_a_failed_command_ends_the_tour_and_its_exit_code_is_reported(cluster: DevCluster, tmp_path: Path) -> None:
     env = programs_env(tmp_path / "bin")
     head = tmp_path / "bin" / "head"  # by which the tour shows the events

@@ -57,6 +57,7 @@ async def assert_critical(cluster: DevCluster, directory: Path, reason: str, rem
             assert (await http.get("/v1/status")).json.items() >= (verdict | {"accepts_posts": False}).items()
 
 
+@pytest.mark.slow
 async def test_two_voters_with_one_dead_are_critical_everywhere(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", nodes=2, metrics=True, settings=SETTINGS) as cluster:
         master = cluster.master
@@ -76,6 +77,7 @@ async def test_two_voters_with_one_dead_are_critical_everywhere(tmp_path: Path) 
         assert samples_in(get(master.metrics_address, "/metrics")[1])["accepts_posts"] == 0
 
 
+@pytest.mark.slow
 def test_an_idle_cluster_finds_disks_that_hang(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "tests.support.hanging_node"]
     with running_cluster(tmp_path, metrics=True, settings=PATIENT, command=command) as cluster:
