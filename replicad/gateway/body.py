@@ -89,7 +89,11 @@ class Body:
                 layer.add(await self._next_part(outer_layers))
             else:
                 await asyncio.sleep(0)  # a small input can be much work
-            if part := layer.read():
+            part = layer.read()
+            if layer.coding and any(outer.coding is Coding.ZSTD for outer in outer_layers):
+                # Its window could fill while this layer returns nothing, so before the caller has reserved memory.
+                raise UnsupportedEncoding("the zstd body contains compressed data; compress it only once")
+            if part:
                 self._check_size(layer.content_bytes)
                 return part
         return b""

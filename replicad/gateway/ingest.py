@@ -102,7 +102,9 @@ class Ingest:
                 with closing(delivery):
                     await self._limits.turn(token).run(_transfer(source, body, parse, delivery, memory))
         except Exception as exc:
-            error = RequestTimeout(exc.message) if isinstance(exc, IncompleteBody) else service_error(exc)
+            error = service_error(exc)
+            if isinstance(error, IncompleteBody):
+                error = RequestTimeout(error.message)
             self._meter.refused(source.name, error, request, peer, principal)
             response = problem(error_for_sender(error) if token else error)
             if source is OTLP and response.status == Unavailable.code:

@@ -350,6 +350,7 @@ async def test_each_refusal_has_its_status_and_is_logged_and_counted(
         ("/v1/batch", {"data": gzip.compress(b"a\nb\n")[:-1]}, 400, "batch malformed"),
         ("/v1/batch", {"headers": {"Content-Type": "multipart/form-data"}}, 415, "batch malformed"),
         ("/v1/batch?file=%FC.log", {}, 400, "batch malformed"),
+        ("/v1/batch", {"data": zstandard.compress(gzip.compress(b"a"))}, 415, "batch malformed"),
         ("/v1/batch?file=", {}, 400, "batch malformed"),
         (f"/upload/{reader}", {}, 404, "other path"),
         ("/", {}, 405, "other path"),
