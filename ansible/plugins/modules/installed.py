@@ -21,7 +21,7 @@ EXAMPLES = r"""
 - name: Read the state of the packages
   replicad.cluster.installed:
     packages: [python3-replicad, replicad, replicad-cli]
-    wanted: 0.4.0
+    wanted: 0.5.0
   register: here
 """
 RETURN = r"""

@@ -122,7 +122,7 @@ argument_specs:
         type: str
         default: ""
       replicad_package_version:
-        description: Version to install from apt, for example 0.4.0. Default is the newest version.
+        description: Version to install from apt, for example 0.5.0. Default is the newest version.
         type: str
         default: ""
       replicad_package_state:
