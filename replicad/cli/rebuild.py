@@ -18,7 +18,7 @@ from replicad.process.logger import get_logger
 from replicad.security.keyring import keyring_of
 
 if TYPE_CHECKING:
-    from replicad.transport.repair import RepairClient
+    from replicad.services.repair import RepairClient
 
 
 @click.command(
@@ -92,8 +92,8 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
 def repair_client(config: Config) -> RepairClient:
     """Return a client that fetches batches from the other nodes, with this node's credentials."""
     from replicad.config.live import LiveConfig  # noqa: PLC0415 - slow to import
+    from replicad.services.repair import RepairClient  # noqa: PLC0415
     from replicad.transport import tls  # noqa: PLC0415
-    from replicad.transport.repair import RepairClient  # noqa: PLC0415
 
     identity, log = tls.load(config, now_s=time.time()), get_logger("replicad")
     return RepairClient(config, tls=tls.NodeTls(LiveConfig(config), identity, log=log) if identity else None)

@@ -1,4 +1,4 @@
-"""``replicad-cli reset``. :mod:`replicad.node.follow` does the work."""
+"""``replicad-cli reset``. :mod:`replicad.admin.follow` does the work."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def command(session: Session, *, config_file: Path, name: str, key_file: Path | 
     The records that NODE has not committed go to quarantine, and the old file is kept as log.db.replaced-TIME. The node
     then starts empty, gets the log from the master, and has no vote until it is in sync.
     """
-    from replicad.node.follow import follow  # noqa: PLC0415 - slow to import
+    from replicad.admin.follow import follow  # noqa: PLC0415 - slow to import
 
     output, config = Output(session), load_config(config_file, signs=key_file is None)
     others = [node.name for node in config.nodes if node.name != config.node]

@@ -25,6 +25,7 @@ from replicad.core.worker import Worker
 from replicad.core.write_concern import resolve
 from replicad.daemon.metrics.service import Monitoring
 from replicad.daemon.reload import Reloader
+from replicad.daemon.server import Server
 from replicad.daemon.startup import NodeSetup, wait_for_ports
 from replicad.errors import (
     BusyError,
@@ -43,12 +44,9 @@ from replicad.log.seal import Sealer
 from replicad.log.state import StoreState
 from replicad.net import event_loop, listening
 from replicad.node import missing_keys
-from replicad.node.audit.auditor import Auditor
 from replicad.node.damage import Damage
 from replicad.node.fork import ForkMark
-from replicad.node.indexer import Indexer
 from replicad.node.repair import Fetch, repair_and_load, with_remedy
-from replicad.node.retention import Retainer, Sweeper
 from replicad.node.runtime import Machine, RoleChange, Runtime, role_of
 from replicad.node.scrub import Scrubber
 from replicad.process.hangup import Hangup
@@ -56,19 +54,21 @@ from replicad.process.logger import get_logger, set_up_logging
 from replicad.process.systemd import Notifier, Supervision, run_extending_timeout
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
+from replicad.services.audit.auditor import Auditor
+from replicad.services.post.service import append_committed
+from replicad.services.repair import RepairClient
+from replicad.services.retention.retainer import Retainer, Sweeper
+from replicad.services.search.index import SearchIndex
+from replicad.services.search.indexer import Indexer
+from replicad.services.status import NodeState
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, ONE_INSTANCE, check_one_instance
 from replicad.storage.probe import DiskProbe
 from replicad.storage.quarantine import quarantined_records, write_quarantine
-from replicad.storage.search import SearchIndex
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store
 from replicad.transport import tls
 from replicad.transport.listeners import find_loopback_ports
 from replicad.transport.peers import Peers
-from replicad.transport.posting import append_committed
-from replicad.transport.repair import RepairClient
-from replicad.transport.server import Server
-from replicad.transport.status import NodeState
 from replicad.wire.frames import encode_batch
 
 CHECK_S = 1.0  # between checks of the disk and the links

@@ -1,7 +1,7 @@
 """The words of a payload, for the filter ``text`` and for the search index.
 
 A word is a run of letters and digits, with their combining marks, in Unicode's NFC. Everything else separates words,
-also bytes that are not UTF-8. ASCII case does not matter. If this changes, raise FORMAT in storage/search.py.
+also bytes that are not UTF-8. ASCII case does not matter. If this changes, raise FORMAT in services/search/index.py.
 """
 
 from __future__ import annotations

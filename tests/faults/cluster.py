@@ -41,11 +41,11 @@ SETTINGS: dict[str, dict[str, object]] = {
 }
 #: With retention, `keep: 1d` lasts 30 s: longer than a client repeats a post.
 RETENTION_CONSTANTS = {
-    "node.retention.MS_PER_S": 30_000 / 86_400,
-    "node.retention.MARK_S": 2.0,
-    "node.retention.PROPOSE_S": 3.0,
-    "node.retention.SETTLE_S": 0.0,
-    "node.retention.OVERDUE_S": 10**9,
+    "services.retention.retainer.MS_PER_S": 30_000 / 86_400,
+    "services.retention.retainer.MARK_S": 2.0,
+    "services.retention.retainer.PROPOSE_S": 3.0,
+    "services.retention.retainer.SETTLE_S": 0.0,
+    "services.retention.retainer.OVERDUE_S": 10**9,
 }
 
 

@@ -375,7 +375,7 @@ async def test_a_rate_limit_error_has_a_retry_time_and_the_library_waits_for_it(
 ) -> None:
     slow = principal("slow", Role.WRITER, token="slow-token-0", rate=20)
     slowest = principal("slowest", Role.WRITER, token="slowest-token", rate=1)
-    address = one_node(slow, slowest, constants={"transport.posting.BURST_S": 0.5}).address
+    address = one_node(slow, slowest, constants={"services.post.service.BURST_S": 0.5}).address
     async with RawLog(address, token="slowest-token") as log, log.post_stream() as stream:
         await stream.send([new_id() for _ in range(100)])
         assert (await stream.result()).error is None  # one frame beyond the burst is let through, and owed
@@ -400,7 +400,7 @@ async def test_a_rate_limit_error_has_a_retry_time_and_the_library_waits_for_it(
 
 
 async def test_the_total_rate_and_the_byte_rate_are_limited(one_node: Make) -> None:
-    node = one_node(limits={"total_bytes": 100}, constants={"transport.posting.BURST_S": 100.0})
+    node = one_node(limits={"total_bytes": 100}, constants={"services.post.service.BURST_S": 100.0})
     async with RawLog(node.address, token=TOKENS["writer"]) as log:
         await log.post(bytes(9 << 10))
         with pytest.raises(RateLimited, match="bytes per second of all"):
@@ -408,7 +408,7 @@ async def test_the_total_rate_and_the_byte_rate_are_limited(one_node: Make) -> N
 
 
 async def test_ids_and_changes_of_consumers_count_for_the_byte_rate(one_node: Make) -> None:
-    node = one_node(limits={"principal_bytes": 1}, constants={"transport.posting.BURST_S": 1000.0})
+    node = one_node(limits={"principal_bytes": 1}, constants={"services.post.service.BURST_S": 1000.0})
     async with RawLog(node.address, token=TOKENS["writer"]) as log:
         await log.post(b"", id="a" * 128)
         with pytest.raises(RateLimited, match="bytes per second of"):

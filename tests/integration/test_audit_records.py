@@ -16,12 +16,12 @@ from replicad.client import Client, Record
 from replicad.config.principals import Principal, Role
 from replicad.dev import DevCluster
 from replicad.dev.status import status_of
-from replicad.node.audit.queue import FILE_NAME
 from replicad.security import pki, tokens_file
 from replicad.security.roles import hash_of, new_token
-from replicad.transport.auditing import AUDIT
+from replicad.services.audit.events import AuditEvent, AuditRequest, encode_audit_request
+from replicad.services.audit.queue import FILE_NAME
+from replicad.services.audit.service import AUDIT
 from replicad.v1 import log_pb2 as public
-from replicad.wire.audit import AuditEvent, AuditRequest, encode_audit_request
 from replicad.wire.v1 import control_pb2
 from tests.support.certificates import HOSTS, Shown
 from tests.support.commandline import CommandLine
@@ -35,12 +35,12 @@ WORDS = ["master", "nodes", "keys", "tokens", "logins"]
 ALICE = new_token()
 LONG_MS = int(PATIENCE_S * 1000)
 CONSTANTS: dict[str, Any] = READY_AT_ONCE | {
-    "transport.posting.COMMIT_S": 0.0,  # the master appends, but its answer comes too early: nodes must send again
-    "transport.auditing.AUDIT": AUDIT,
-    "transport.auditing.RETRY_S": 0.02,
-    "transport.auditing.RETRY_MAX_S": 0.5,
-    "node.audit.auditor.LOGINS_S": 0.5,
-    "node.audit.queue.MAX_EVENTS": 6,
+    "services.post.service.COMMIT_S": 0.0,  # the master appends, but its answer comes too early: nodes must send again
+    "services.audit.service.AUDIT": AUDIT,
+    "services.audit.service.RETRY_S": 0.02,
+    "services.audit.service.RETRY_MAX_S": 0.5,
+    "services.audit.auditor.LOGINS_S": 0.5,
+    "services.audit.queue.MAX_EVENTS": 6,
 }
 
 
@@ -215,7 +215,7 @@ def _a_lost_answer_and_forgeries(audited: Audited, waited: list[AuditEvent]) -> 
 
 async def _a_master_that_refuses_events(audited: Audited) -> None:
     cluster, node = audited.cluster, audited.cluster.node("node-3")
-    set_constants(node.config_file, CONSTANTS | {"transport.auditing.AUDIT": f"{AUDIT}NotInThisRelease"})
+    set_constants(node.config_file, CONSTANTS | {"services.audit.service.AUDIT": f"{AUDIT}NotInThisRelease"})
     now = datetime.now(UTC)
     authority, _ = pki.Authority.create(cluster.layout.pki, name="unused", days=pki.CA_DAYS, now=now)
     authority.issue(node.name, kind=pki.NODE, hosts=HOSTS, days=pki.LEAF_DAYS, now=now, force=True)
@@ -230,7 +230,7 @@ async def _a_master_that_refuses_events(audited: Audited) -> None:
 
 async def _a_stop_and_audit_switched_off(audited: Audited) -> None:
     cluster, file = audited.cluster, audited.cluster.node("node-3").config_file
-    slow = ("node.audit.auditor.LOGINS_S", "transport.auditing.FLUSH_S", "daemon.node.STOP_S")
+    slow = ("services.audit.auditor.LOGINS_S", "services.audit.service.FLUSH_S", "daemon.node.STOP_S")
     set_constants(file, CONSTANTS | dict.fromkeys(slow, 3600))
     await reload(cluster, "node-3")
     audited.refuse_login("node-3")

@@ -326,7 +326,7 @@ async def test_a_truncation_during_a_read_fails_the_read_and_is_not_reported_as_
 ) -> None:
     """A slow reader reads at level local while a new master makes this node truncate its unreplicated records."""
     for node in cluster.nodes:
-        set_constants(node.config_file, {"transport.reading.READ_BYTES": 65536})
+        set_constants(node.config_file, {"services.reading.READ_BYTES": 65536})
     await reload(cluster, "node-1")
     damages = events(cluster.master).count("damaged")
     posted = await logs["node-1"].post(b"everywhere", w=3)

@@ -20,7 +20,7 @@ from replicad.dev import DevCluster
 from replicad.errors import ServiceError
 from replicad.log.checkpoint import parse_checkpoint, parse_hash
 from replicad.log.policy import parse_policy
-from replicad.transport.cosigning import COSIGN
+from replicad.services.proofs.cosigning import COSIGN
 from replicad.wire.errors import error_of_call
 from replicad.wire.v1.replication_pb2 import CosignRequest
 from tests.support.commandline import CommandLine

@@ -25,7 +25,11 @@ from tests.support.results import all_posted
 from tests.support.small_disk import fill, make_room, small_disk
 from tests.support.waiting import PATIENCE_S, eventually_true
 
-SMALL_FILES = {"storage.search.FILE_RECORDS": 512, "node.indexer.IDLE_S": 0.05, "node.indexer.FAILED_S": 0.1}
+SMALL_FILES = {
+    "services.search.index.FILE_RECORDS": 512,
+    "services.search.indexer.IDLE_S": 0.05,
+    "services.search.indexer.FAILED_S": 0.1,
+}
 
 
 def post(client: Client, count: int) -> list[int]:

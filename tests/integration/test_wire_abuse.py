@@ -45,10 +45,10 @@ CONNECTIONS = 12
 PAYLOAD_BYTES, FRAME_BYTES = 64 << 10, 128 << 10
 LIMITS = {"payload": "64KiB", "connections": CONNECTIONS}
 CONSTANTS = {
-    "transport.posting.FRAME_BYTES": FRAME_BYTES,
-    "transport.server.FRAME_BYTES": FRAME_BYTES,
+    "services.post.service.FRAME_BYTES": FRAME_BYTES,
+    "daemon.server.FRAME_BYTES": FRAME_BYTES,
     "wire.posts.BATCH_RECORDS": 1000,
-    "transport.server.BATCH_RECORDS": 1000,
+    "daemon.server.BATCH_RECORDS": 1000,
     "transport.gate.AUTH_FAILURES": 65536,  # without the delays that test_access_control.py tests
 }
 

@@ -9,7 +9,7 @@ from replicad.errors import ExitCode
 #: By rule: what is replaced, and by what.
 BUGS: dict[str, dict[str, Any]] = {
     # Retention follows the position.
-    "A": {"replicad.storage.retention._allowed_by": lambda state, *_: (state.position, "")},
+    "A": {"replicad.services.retention.expiry._allowed_by": lambda state, *_: (state.position, "")},
     # True rows count in any folder, and any number of times.
     "B": {
         "replicad.archive.verify._unproved": lambda *_: [],

@@ -29,9 +29,9 @@ from replicad.client import Client, ServiceError
 from replicad.daemon import startup
 from replicad.daemon.node import run_node
 from replicad.dev import DevNode, create
-from replicad.node.retention import Retainer
 from replicad.process.hangup import Hangup
 from replicad.process.logger import set_up_logging
+from replicad.services.retention.retainer import Retainer
 from tests.support.commandline import Ran
 from tests.support.nodes import TOKEN
 from tests.support.ports import free_ports
@@ -41,11 +41,11 @@ SETTINGS = {"retention": {"keep": "1d", "wait_for": ["archive"]}, "failover": "m
 NO_WAITS = {
     "archive.service.RETRY_S": 0.001,
     "client.proofs.ASK_AGAIN_S": 0.0,
-    "node.retention.PROPOSE_S": 0.0,
-    "node.retention.SETTLE_S": 0.0,
-    "transport.consumers.PACE_S": 0.0,
-    "transport.cosigning.ROUND_EVERY_S": 0.005,
-    "transport.proofs.FRESH_S": 0.0,
+    "services.retention.retainer.PROPOSE_S": 0.0,
+    "services.retention.retainer.SETTLE_S": 0.0,
+    "services.consumers.service.PACE_S": 0.0,
+    "services.proofs.cosigning.ROUND_EVERY_S": 0.005,
+    "services.proofs.service.FRESH_S": 0.0,
 }
 
 _node_name: ContextVar[str] = ContextVar("node_name")

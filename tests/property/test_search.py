@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from replicad.log.words import words_in
-from replicad.storage import search
-from replicad.transport import searching
+from replicad.services.search import index as search
+from replicad.services.search import searching
 from replicad.wire.filters import Filter
 from tests.support.searching import SearchedLog
 

@@ -40,7 +40,7 @@ from replicad.log.record import Records
 from replicad.log.state import EpochRecord, StoreState
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import VoterList, lists_in_force
-from replicad.storage import retention
+from replicad.services.retention import expiry as retention
 from tests.simulation import disk
 from tests.simulation.cluster import Cluster
 from tests.simulation.disk import TurnWrite

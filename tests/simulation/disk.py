@@ -36,7 +36,7 @@ from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
 from replicad.node.reads import perform_read
-from replicad.storage.retention import Mark
+from replicad.services.retention.expiry import Mark
 from tests.simulation import bases
 from tests.support.memory_store import MemoryStore
 

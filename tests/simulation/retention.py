@@ -1,4 +1,4 @@
-"""Retention in the simulation: what replicad.node.retention does, with the same rules."""
+"""Retention in the simulation: what replicad.services.retention.retainer does, with the same rules."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from replicad.core.effects import Expired, State
 from replicad.core.master import Master
 from replicad.core.worker import Worker
-from replicad.storage import retention
-from replicad.storage.retention import Mark
+from replicad.services.retention import expiry as retention
+from replicad.services.retention.expiry import Mark
 from tests.simulation.disk import DropWrite
 from tests.simulation.history import Attempt
 

@@ -13,10 +13,10 @@ from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
 from replicad.net.quota import Quota
-from replicad.storage.search import SearchIndex
+from replicad.services.reading import ReadMethods
+from replicad.services.search.index import SearchIndex
+from replicad.services.search.searching import Searching
 from replicad.storage.sqlite import SqliteStore
-from replicad.transport.reading import ReadMethods
-from replicad.transport.searching import Searching
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import Query

@@ -16,15 +16,15 @@ from replicad.core.master import Master
 from replicad.core.progress import Health, Phase
 from replicad.core.worker import Worker
 from replicad.daemon.metrics.catalog import METRICS
-from replicad.node.audit.auditor import Auditor
+from replicad.daemon.server import Server
 from replicad.node.runtime import Runtime
 from replicad.process.histogram import Histogram
 from replicad.process.metric import Values
 from replicad.security.roles import REASONS
+from replicad.services.audit.auditor import Auditor
+from replicad.services.post.service import QUEUE_BYTES
+from replicad.services.status import NodeState
 from replicad.storage.last_backup import last_backup_s
-from replicad.transport.posting import QUEUE_BYTES
-from replicad.transport.server import Server
-from replicad.transport.status import NodeState
 from replicad.wire.health import POSTS
 
 TICK_S = 0.25  # between two measurements of the event loop's lag

@@ -15,6 +15,7 @@ from replicad.config.model import Metrics
 from replicad.daemon.metrics.catalog import METRICS
 from replicad.daemon.metrics.http import HttpServer, Request, Response, server_context
 from replicad.daemon.metrics.meter import Meter
+from replicad.daemon.server import Server
 from replicad.errors import NotFound, ServiceError, Unavailable
 from replicad.net.guard import AUTH_DELAY_S
 from replicad.net.listening import listening_socket
@@ -23,7 +24,6 @@ from replicad.process.logger import Logger
 from replicad.process.metric import Values
 from replicad.security.certificates import Identity
 from replicad.security.roles import METRICS_RULE
-from replicad.transport.server import Server
 from replicad.transport.tls import NodeTls
 from replicad.wire.health import POSTS, SYNC
 

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 from replicad.config.live import LiveConfig
 from replicad.daemon.metrics.meter import Meter
-from replicad.node.audit.auditor import Auditor
+from replicad.daemon.server import Server
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
-from replicad.transport.server import Server
-from replicad.transport.status import NodeState
+from replicad.services.audit.auditor import Auditor
+from replicad.services.status import NodeState
 from replicad.transport.tls import NodeTls
 
 if TYPE_CHECKING:

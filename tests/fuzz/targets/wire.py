@@ -34,11 +34,17 @@ from replicad.log.parsing import ParseError, parse, parse_request
 from replicad.log.record import MAX_ID_BYTES, decode_headers, encode_headers, id_fault
 from replicad.log.results import FrameResult, Run
 from replicad.log.splice import bytes_field, integer_field
-from replicad.transport.health import Health
+from replicad.services.audit.events import (
+    AuditEvent,
+    AuditRequest,
+    audit_messages,
+    decode_audit_request,
+    encode_audit_request,
+)
+from replicad.services.health import Health
 from replicad.transport.reflection import Reflection
 from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire import public
-from replicad.wire.audit import AuditEvent, AuditRequest, audit_messages, decode_audit_request, encode_audit_request
 from replicad.wire.errors import error_from_detail, error_from_trailer, error_to_detail, failure
 from replicad.wire.frames import (
     decode_batch,

@@ -11,13 +11,13 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from replicad.admin.follow import FollowResult, follow
 from replicad.config.model import Config, parse
 from replicad.core.messages import InstallBase
 from replicad.errors import DamagedError, DiskFailedError, NotMaster, Unavailable
 from replicad.log.batch import Append, Batch
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.state import NEW_MEMBER, Membership
-from replicad.node.follow import FollowResult, follow
 from replicad.node.rebuild import Rebuilt, rebuild
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
 from replicad.storage.quarantine import quarantined_records, read_manifest, read_quarantine

@@ -20,7 +20,7 @@ from replicad.daemon.metrics.http import HttpServer, Request, Response, server_c
 from replicad.net.listening import listening_socket
 from replicad.process.logger import get_logger
 from replicad.security import certificates
-from replicad.transport.health import Health
+from replicad.services.health import Health
 from tests.support.certificates import new_ca, node_of
 from tests.support.ports import free_ports
 from tests.support.scraping import get

@@ -10,8 +10,8 @@ from replicad.errors import SERVICE_ERRORS, Applied, IdConflict, OutcomeUnknown,
 from replicad.log.results import FrameResult, Run
 from replicad.process import exposition
 from replicad.process.histogram import Histogram
+from replicad.services.post.counts import CODES, PostCounts
 from replicad.storage.last_backup import LAST_BACKUP_NAME, last_backup_s, record_backup
-from replicad.transport.post_counts import CODES, PostCounts
 from scripts.generate_metrics_table import PAGE, with_current_table
 from tests.support.scraping import samples_in
 

@@ -12,12 +12,12 @@ from replicad.errors import NotMaster, OutcomeUnknown, ServiceError, SizeMismatc
 from replicad.log.parsing import parse_request
 from replicad.log.results import FrameResult
 from replicad.node.runtime import Runtime
+from replicad.services.post.service import PostMethods
+from replicad.services.reading import READ_WAIT_S, TAIL_HEARTBEAT_S, ReadMethods, confirm_master
+from replicad.services.search.searching import Searching
+from replicad.services.status import StatusMethods
 from replicad.transport.forwarding import ACCEPTED, RETRY_S, Forwarder
 from replicad.transport.gate import Context
-from replicad.transport.posting import PostMethods
-from replicad.transport.reading import READ_WAIT_S, TAIL_HEARTBEAT_S, ReadMethods, confirm_master
-from replicad.transport.searching import Searching
-from replicad.transport.status import StatusMethods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import public
 from replicad.wire.posts import Admit, PostFrame

@@ -22,10 +22,10 @@ from replicad.log.source_ids import STORED_AS, has_key, id_range, stored_as_text
 from replicad.node.reads import read_contents
 from replicad.node.runtime import Runtime, origin_at, role_of
 from replicad.security.keyring import keys_of, public_lines
+from replicad.services.health import why_no_posts
+from replicad.services.reading import READ_WAIT_S, confirm_master
 from replicad.transport.access import Access
 from replicad.transport.addresses import address_for_caller, address_of
-from replicad.transport.health import why_no_posts
-from replicad.transport.reading import READ_WAIT_S, confirm_master
 from replicad.v1.log_pb2 import Consumer, OutcomeResponse
 from replicad.wire.v1 import log_pb2 as pb
 

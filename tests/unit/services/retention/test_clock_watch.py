@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.node import retention
+from replicad.services.retention import retainer as retention
 
 
 def test_the_wait_after_a_jump_outlasts_a_restart_until_it_has_ended(tmp_path: Path) -> None:

@@ -6,8 +6,8 @@ import pytest
 
 from replicad.log.body import decode_records
 from replicad.log.position import ADD, COMMIT, RESET, Position
-from replicad.storage.positions import Positions
-from replicad.storage.retention import RELEASE_VALID_MS, consent_of
+from replicad.services.consumers.positions import Positions
+from replicad.services.retention.expiry import RELEASE_VALID_MS, consent_of
 from tests.support.builders import LogBuilder
 from tests.support.memory_store import MemoryStore
 

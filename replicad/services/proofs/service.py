@@ -21,15 +21,15 @@ from replicad.log.receipt import RecordProof
 from replicad.log.tree import Hashes, consistency_proof, inclusion_proof, is_consistent, is_included, root_at
 from replicad.node.runtime import Runtime, origin_at
 from replicad.security.keyring import policy_of
+from replicad.services.proofs.cosigning import Checkpoints
+from replicad.services.public import PUBLIC
+from replicad.services.reading import ReadMethods
+from replicad.services.status import StatusMethods
 from replicad.storage.store import Store
 from replicad.transport.access import Access
 from replicad.transport.addresses import redirect
-from replicad.transport.cosigning import Checkpoints
 from replicad.transport.forwarding import RETRY_S, Forwarder
 from replicad.transport.gate import Context
-from replicad.transport.public import PUBLIC
-from replicad.transport.reading import ReadMethods
-from replicad.transport.status import StatusMethods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import set_record
 from replicad.wire.records import Record, stored_records

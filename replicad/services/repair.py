@@ -23,9 +23,9 @@ from replicad.log.parsing import parse_peer, parse_request
 from replicad.net.calls import next_message
 from replicad.node.reads import read_base
 from replicad.node.runtime import Runtime
+from replicad.services.reading import confirm_master
 from replicad.transport.gate import Context
 from replicad.transport.peers import connected, token_metadata
-from replicad.transport.reading import confirm_master
 from replicad.transport.tls import NodeTls
 from replicad.wire.errors import error_of_call
 from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame

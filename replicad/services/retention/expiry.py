@@ -20,9 +20,9 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.position import REMOVE, Position
 from replicad.log.record import epoch_record_id, parse_leaf
 from replicad.log.tree import edge_of, leaf_hashes
+from replicad.services.consumers.positions import Positions
 from replicad.storage import schema
 from replicad.storage.errors import opening
-from replicad.storage.positions import Positions
 from replicad.storage.reader import LogReader, decode_body, intact_state
 from replicad.storage.store import Readable
 from replicad.storage.verify import open_read_only

@@ -19,8 +19,8 @@ from replicad.log.source_ids import KEY_CHARS, id_range, is_cut
 from replicad.log.words import words_in
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
-from replicad.storage.search import SearchIndex, Wanted, part_within
-from replicad.transport.reading import ReadMethods
+from replicad.services.reading import ReadMethods
+from replicad.services.search.index import SearchIndex, Wanted, part_within
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter, ms_rounded_up, timestamp_of
 from replicad.wire.public import DEFAULT_BUCKETS, MAX_BUCKETS, Page, Query, fill_page

@@ -10,7 +10,7 @@ import pytest
 
 from replicad.config.live import LiveConfig
 from replicad.errors import Unavailable
-from replicad.transport.status import NodeState, StatusMethods
+from replicad.services.status import NodeState, StatusMethods
 from replicad.v1 import log_pb2 as pb
 from tests.support.builders import LogBuilder, messages
 from tests.support.memory_store import MemoryStore

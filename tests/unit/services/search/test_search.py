@@ -19,10 +19,10 @@ from replicad.errors import BadRequest, OffsetExpired
 from replicad.log.base import Retain
 from replicad.log.words import words_in
 from replicad.net.quota import Quota
-from replicad.storage import search
-from replicad.storage.retention import base_for
-from replicad.storage.search import Wanted
-from replicad.transport import searching
+from replicad.services.retention.expiry import base_for
+from replicad.services.search import index as search
+from replicad.services.search import searching
+from replicad.services.search.index import Wanted
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter
 from replicad.wire.public import Query

@@ -31,10 +31,10 @@ from replicad.log.record import Messages
 from replicad.log.results import FrameResult
 from replicad.node.rate_limit import BURST_S, Rate, Rates, stored_bytes
 from replicad.node.runtime import Runtime
+from replicad.services.post.counts import PostCounts
+from replicad.services.post.results import PostResults
 from replicad.transport.addresses import redirect
 from replicad.transport.gate import Context, Gate
-from replicad.transport.post_counts import PostCounts
-from replicad.transport.post_results import PostResults
 from replicad.wire.posts import FrameError, PostFrame, decode_post_frame, encode_post_results
 from replicad.wire.public import decode_post
 from replicad.wire.v1 import log_pb2 as pb

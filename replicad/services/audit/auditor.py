@@ -1,6 +1,6 @@
 """Decide what becomes an audit record (docs/operate/audit.md, docs/understand/adr/0037).
 
-Callers never wait for I/O: events go to a queue, and :mod:`replicad.transport.auditing` sends them.
+Callers never wait for I/O: events go to a queue, and :mod:`replicad.services.audit.service` sends them.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from replicad.core.effects import Lead, Promote, State
 from replicad.core.messages import TimeoutNow
 from replicad.core.worker import Worker
 from replicad.errors import ServiceError
-from replicad.node.audit.queue import AuditQueue, Entries, now_text
 from replicad.node.runtime import Machine
 from replicad.process.logger import Logger
 from replicad.security.certificates import Identity, parse_certificates
 from replicad.security.roles import ALL_ROLES, ANONYMOUS, hash_of
 from replicad.security.signing_key import Signer
+from replicad.services.audit.queue import AuditQueue, Entries, now_text
 from replicad.wire.json_text import to_json
 
 CERTIFICATE_CHECK_S = 1.0  # between two checks of the certificate, which changes without a reload

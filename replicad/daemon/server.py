@@ -20,29 +20,30 @@ from replicad.errors import BusyError
 from replicad.log.v1 import body_pb2
 from replicad.net.dial import resolve
 from replicad.net.listening import max_connections
-from replicad.node.audit.auditor import Auditor
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
 from replicad.security.roles import RULES, Rule
 from replicad.security.signing_key import Signer
-from replicad.storage.search import SearchIndex
-from replicad.transport.auditing import Auditing
-from replicad.transport.consumers import REQUESTS, ConsumerMethods
-from replicad.transport.control import ControlMethods
-from replicad.transport.cosigning import Checkpoints, Cosigner
+from replicad.services.audit.auditor import Auditor
+from replicad.services.audit.service import Auditing
+from replicad.services.consumers.service import REQUESTS, ConsumerMethods
+from replicad.services.control import ControlMethods
+from replicad.services.health import Health, checks_of
+from replicad.services.post.service import FRAME_BYTES, PostMethods
+from replicad.services.proofs.cosigning import Checkpoints, Cosigner
+from replicad.services.proofs.service import ProofMethods
+from replicad.services.public import PUBLIC, PublicMethods
+from replicad.services.reading import ReadMethods
+from replicad.services.repair import RepairMethods
+from replicad.services.retention.expiry import last_retain
+from replicad.services.search.index import SearchIndex
+from replicad.services.search.searching import Searching
+from replicad.services.status import NodeState, StatusMethods
 from replicad.transport.forwarding import Forwarder
 from replicad.transport.gate import ErrorEncoder, Gate, StreamingMethod, UnaryMethod, options
-from replicad.transport.health import Health, checks_of
 from replicad.transport.peers import Acceptor
-from replicad.transport.posting import FRAME_BYTES, PostMethods
-from replicad.transport.proofs import ProofMethods
-from replicad.transport.public import PUBLIC, PublicMethods
-from replicad.transport.reading import ReadMethods
 from replicad.transport.reflection import Reflection
-from replicad.transport.repair import RepairMethods
-from replicad.transport.searching import Searching
 from replicad.transport.sockets import Sockets
-from replicad.transport.status import NodeState, StatusMethods
 from replicad.transport.tls import NodeTls, node_names
 from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire.consumers import method_of
@@ -95,6 +96,7 @@ class Server:
             runtime,
             live,
             expired=expired,
+            last_retain=lambda size: last_retain(runtime.store, size=size),
             access=self._gate.access,
             posting=self.posting,
             reading=self._reading,

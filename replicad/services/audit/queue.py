@@ -15,7 +15,7 @@ from typing import Any
 
 from replicad.files import replace_atomically
 from replicad.process.logger import Logger
-from replicad.wire.audit import ID_BYTES, PAYLOAD_BYTES, AuditEvent
+from replicad.services.audit.events import ID_BYTES, PAYLOAD_BYTES, AuditEvent
 from replicad.wire.json_text import time_text, to_json
 
 FILE_NAME = "audit-queue"

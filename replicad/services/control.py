@@ -8,9 +8,9 @@ from replicad.core.master import Master
 from replicad.core.worker import Worker
 from replicad.errors import BadRequest, DiskFullError, Unavailable
 from replicad.log.parsing import parse_request
-from replicad.node.audit.auditor import Auditor
 from replicad.node.runtime import Machine, Runtime
 from replicad.process.logger import Logger
+from replicad.services.audit.auditor import Auditor
 from replicad.transport.addresses import redirect
 from replicad.wire.v1 import control_pb2 as pb
 

@@ -18,10 +18,10 @@ from replicad.log.limits import MAX_INT64
 from replicad.log.state import EpochRecord, Membership
 from replicad.log.tree import consistency_proof, inclusion_proof, is_consistent, is_included
 from replicad.log.voters import EpochLists
-from replicad.storage import retention
+from replicad.services.retention import expiry as retention
+from replicad.services.retention.expiry import Mark
 from replicad.storage.backup import back_up
 from replicad.storage.evidence import Evidence
-from replicad.storage.retention import Mark
 from replicad.storage.signatures import epoch_boundary_batches, last_signed
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store

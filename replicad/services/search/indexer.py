@@ -17,7 +17,7 @@ from replicad.config.units import DAY_S
 from replicad.errors import DamagedError, OffsetExpired
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
-from replicad.storage.search import SearchIndex
+from replicad.services.search.index import SearchIndex
 
 T = TypeVar("T")
 

@@ -14,15 +14,10 @@ from replicad.core.effects import State
 from replicad.core.worker import Worker
 from replicad.errors import BadRequest, Forbidden, IdConflict, ServiceError
 from replicad.net.backoff import backoff_s
-from replicad.node.audit.auditor import Auditor
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
-from replicad.transport.gate import Context
-from replicad.transport.peers import token_metadata
-from replicad.transport.posting import append_committed
-from replicad.transport.repair import PEER_TIMEOUT_S, calling
-from replicad.transport.tls import NodeTls, node_names
-from replicad.wire.audit import (
+from replicad.services.audit.auditor import Auditor
+from replicad.services.audit.events import (
     REQUEST_EVENTS,
     AuditEvent,
     AuditRequest,
@@ -30,6 +25,11 @@ from replicad.wire.audit import (
     decode_audit_request,
     encode_audit_request,
 )
+from replicad.services.post.service import append_committed
+from replicad.services.repair import PEER_TIMEOUT_S, calling
+from replicad.transport.gate import Context
+from replicad.transport.peers import token_metadata
+from replicad.transport.tls import NodeTls, node_names
 
 AUDIT = "/replicad.wire.v1.Replication/Audit"
 FLUSH_S = 1.0  # longest wait of a stopping node; what is left is sent after its next start

@@ -18,12 +18,18 @@ from replicad.config.principals import MAX_PRINCIPALS, Principal, Role
 from replicad.dev import create
 from replicad.errors import BadRequest, Unavailable
 from replicad.log.record import MAX_ID_BYTES, check_encoded_headers, id_fault
-from replicad.node.audit.auditor import Auditor
-from replicad.node.audit.queue import FILE_NAME, AuditQueue
 from replicad.process.logger import get_logger
 from replicad.security.roles import hash_of
 from replicad.security.signing_key import load_signer
-from replicad.wire.audit import AuditEvent, AuditRequest, audit_messages, decode_audit_request, encode_audit_request
+from replicad.services.audit.auditor import Auditor
+from replicad.services.audit.events import (
+    AuditEvent,
+    AuditRequest,
+    audit_messages,
+    decode_audit_request,
+    encode_audit_request,
+)
+from replicad.services.audit.queue import FILE_NAME, AuditQueue
 from tests.support.waiting import eventually
 
 LOG = get_logger("test")
@@ -114,7 +120,7 @@ def test_an_invalid_request_is_refused(events: list[AuditEvent]) -> None:
 async def test_a_restart_keeps_ids_and_the_number_of_dropped_events(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("replicad.node.audit.queue.MAX_EVENTS", 2)
+    monkeypatch.setattr("replicad.services.audit.queue.MAX_EVENTS", 2)
     queue = AuditQueue(tmp_path, log=LOG)
     for name in ("first", "second", "late", "late", "later"):
         queue.add(name, {})
@@ -217,8 +223,8 @@ def test_a_command_is_recorded_with_its_result_even_if_its_caller_leaves(host: H
 
 
 async def test_logins_and_changes_wait_outside_a_crowded_queue(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("replicad.node.audit.queue.MAX_EVENTS", 6)
-    monkeypatch.setattr("replicad.node.audit.auditor.LOGINS_S", 0.0)
+    monkeypatch.setattr("replicad.services.audit.queue.MAX_EVENTS", 6)
+    monkeypatch.setattr("replicad.services.audit.auditor.LOGINS_S", 0.0)
 
     async def is_saved() -> bool:
         return host.queue.is_saved

@@ -24,16 +24,16 @@ from replicad.errors import (
     Unavailable,
     WriteConcernTimeout,
 )
+from replicad.log.base import Retain
 from replicad.log.parsing import parse_request
 from replicad.log.position import ADD, CHANGE, COMMIT, NOTE_CHARS, REMOVE, RESET, Position
 from replicad.node.runtime import Runtime, origin_at
-from replicad.storage.positions import MAX_CONSUMERS, Positions
-from replicad.storage.retention import last_retain
+from replicad.services.consumers.positions import MAX_CONSUMERS, Positions
+from replicad.services.post.service import PostMethods, append_committed
+from replicad.services.reading import ReadMethods
 from replicad.transport.access import Access
 from replicad.transport.forwarding import RETRY_S, Forwarder
 from replicad.transport.gate import UnaryMethod
-from replicad.transport.posting import PostMethods, append_committed
-from replicad.transport.reading import ReadMethods
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Change, Request, checked_name, method_of
 from replicad.wire.filters import ms_rounded_up
@@ -58,6 +58,7 @@ class ConsumerMethods:
         live: LiveConfig,
         *,
         expired: Callable[[], int],
+        last_retain: Callable[[int], Retain | None],
         access: Access,
         posting: PostMethods,
         reading: ReadMethods,
@@ -66,6 +67,7 @@ class ConsumerMethods:
         """``expired`` returns the size below which records have expired on this node."""
         self._live = live
         self._expired = expired
+        self._last_retain = last_retain
         self._runtime, self._positions = runtime, Positions(runtime.store)
         self._access, self._posting, self._reading, self._forwarder = access, posting, reading, forwarder
         self._latest: tuple[int, Sequence[pb.Consumer]] = (0, ())  # with the commit size of its time
@@ -271,7 +273,7 @@ class ConsumerMethods:
 
     def _begin(self, size: int) -> int:
         """Return the oldest offset that all nodes keep: others may have obeyed a retain record before this one."""
-        retain = last_retain(self._runtime.store, size=size)
+        retain = self._last_retain(size)
         return max(self._runtime.store.begin, retain.begin if retain else 0)
 
     def _expired_for(self, state: Position, size: int) -> int:

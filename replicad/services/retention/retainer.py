@@ -36,9 +36,9 @@ from replicad.files import exists, sync_directory
 from replicad.log.record import Messages
 from replicad.node.runtime import Runtime, origin_at
 from replicad.process.logger import Logger
-from replicad.storage import retention
-from replicad.storage.positions import Positions
-from replicad.storage.retention import Consent, Mark
+from replicad.services.consumers.positions import Positions
+from replicad.services.retention import expiry as retention
+from replicad.services.retention.expiry import Consent, Mark
 
 T = TypeVar("T")
 

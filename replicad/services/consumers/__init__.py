@@ -1,0 +1,1 @@
+"""Named readers whose positions are kept in the log."""

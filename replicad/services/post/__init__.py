@@ -1,0 +1,1 @@
+"""Accept messages, and answer when enough nodes have them."""

@@ -1,0 +1,1 @@
+"""Checkpoints, their cosignatures, and receipts."""

@@ -1,0 +1,1 @@
+"""Drop the records that have expired."""

@@ -1,0 +1,1 @@
+"""Find records by author, header, word and time."""
