@@ -1,4 +1,11 @@
-"""The terms in which nodes describe their health: the state of a disk, a node's report, and its problems."""
+"""The terms in which nodes describe their health.
+
+A :class:`Report` is for the other nodes: it travels in each ping, and they use it to choose a master. A
+:class:`Problem` is for the operator: it has a text and a remedy. :mod:`replicad.core.monitor` produces both.
+
+Each node opens its own stream to each other node. "A can call B" means that the stream from A to B works. It says
+nothing about the stream from B to A, because a firewall may block only one direction.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +21,8 @@ SYNCHRONIZE = "timedatectl set-ntp true, or install chrony"
 
 
 class DiskState(StrEnum):
+    """How well a disk works. OK is the empty string, so a state is true exactly if it is a fault."""
+
     OK = ""
     SLOW = "slow"  # synced writes take seconds: posts still commit
     STALLED = "stalled"  # a synced write takes longer than a post waits, or fails
@@ -61,10 +70,10 @@ class Report(NamedTuple):
 
     disk: str = DiskState.OK
     links_down: tuple[str, ...] = ()
-    expired: bool = False
+    expired: bool = False  # whether its certificate has expired
 
 
-_WELL = Report()
+_NO_FAULT = Report()
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,20 +83,27 @@ class Observed:
     reports: Mapping[str, Report] = field(default_factory=dict)
 
     def disk_of(self, node: str) -> str:
-        return self.reports.get(node, _WELL).disk
+        """Return the :class:`DiskState` that ``node`` reports."""
+        return self.reports.get(node, _NO_FAULT).disk
 
     def has_expired(self, node: str) -> bool:
-        return self.reports.get(node, _WELL).expired
+        """Return whether ``node`` reports that its certificate has expired."""
+        return self.reports.get(node, _NO_FAULT).expired
 
     def reached_by(self, node: str, others: Iterable[str]) -> list[str]:
         """Return those of ``others`` that ``node`` can call."""
-        down = self.reports.get(node, _WELL).links_down
-        return [other for other in others if other != node and other not in down]
+        links_down = self.reports.get(node, _NO_FAULT).links_down
+        return [other for other in others if other != node and other not in links_down]
 
     def failed_callers(self, node: str, settings: CoreSettings) -> list[str]:
-        """Return the voters that cannot call ``node``, if the remaining ones are no majority; else none."""
-        failed = [voter for voter in settings.voter_list if node in self.reports.get(voter, _WELL).links_down]
-        return failed if settings.voters - len(failed) < settings.commit_quorum else []
+        """Return the voters that cannot call ``node``, but only if so many fail that the fault must be its own.
+
+        While ``node`` and the voters that can call it are a majority, the result is empty.
+        """
+        failed = [voter for voter in settings.voter_list if node in self.reports.get(voter, _NO_FAULT).links_down]
+        if settings.voters - len(failed) >= settings.commit_quorum:
+            return []
+        return failed
 
     def fault_of(self, node: str, settings: CoreSettings) -> str:
         """Return why ``node`` is a poor master; "" if no reason is known. No client can cause these faults."""
@@ -95,5 +111,6 @@ class Observed:
             return f"its disk is {disk}"
         if self.has_expired(node):
             return "its certificate has expired"
-        failed = self.failed_callers(node, settings)
-        return f"{', '.join(failed)} cannot call it" if failed else ""
+        if callers := self.failed_callers(node, settings):
+            return f"{', '.join(callers)} cannot call it"
+        return ""

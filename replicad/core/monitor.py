@@ -2,14 +2,18 @@
 
 Nothing here depends on posts, so an idle cluster finds its faults too, and no client can cause one:
 
-* The disk gets a small synced write outside the log (:class:`ProbeDisk`).
+* The disk gets a small synced write outside the log (:mod:`replicad.core.disk_watch`).
 * Each other node gets a Ping on the stream that this node has opened. The first Ping of a stream, and every fourth,
   fills a packet of any size, because some links pass only small packets.
 * The transport checks that each other node accepts new connections: most firewalls let established ones pass.
 * Each Ping and each answer carries the sender's :class:`Report`, its time, and digests of its settings.
 
-One :class:`Monitor` lasts as long as the process. The runtime passes each event through it to the machine, which also
-gets an :class:`Observed` when a report changes. All times are multiples of ``CoreSettings.check_s``, one second.
+One :class:`Monitor` lasts as long as the process. The runtime passes each event through it to the machine (the Master
+or Worker), which also gets an :class:`Observed` when a report changes. The monitor does its periodic work in a *check*,
+once in ``CoreSettings.check_s`` (one second), and counts most times in checks.
+
+A stream that this node has opened has the name of the other node. A stream that another node has opened has a name of
+its own, and :class:`Instances` knows which node is behind it.
 """
 
 from __future__ import annotations
@@ -17,7 +21,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
+from replicad.core.disk_watch import DiskWatch
 from replicad.core.effects import (
     CertificateChecked,
     DiskProbed,
@@ -29,7 +35,6 @@ from replicad.core.effects import (
     PeerDown,
     PeerUp,
     PortChecked,
-    ProbeDisk,
     Send,
     Tick,
     Unfit,
@@ -38,14 +43,12 @@ from replicad.core.health import MAX_SKEW_S, SYNCHRONIZE, DiskState, Observed, P
 from replicad.core.instances import Instances
 from replicad.core.messages import Ping
 from replicad.core.ownlog import OwnLog
-from replicad.core.settings import CoreSettings
+from replicad.core.settings import LONG_AGO, NEVER, CoreSettings
 
-NEVER = float("inf")
+LINK_PING = 0  # the number of the monitor's pings; Instances numbers its own from 1 on
 PADDING = bytes(9216)  # more than a jumbo frame
 PADDED_EVERY = 4  # pings
-PROBE_CHECKS = 2  # between two probes of a disk that works; a slow one is probed at each check
-SLOW_CHECKS = 3  # a disk is slow when consecutive writes of more than one check have taken this long together
-QUICK_PROBES = 3  # in a row, until a slow disk counts as working again
+SILENT_CHECKS = 1.5  # a link is not down before it has been silent for this long, however short suspect_s is
 REPORT_CHECKS = 3  # a report is valid for this long
 SETTLE_CHECKS = 2  # nodes notice a restart or a reload at different moments: shorter differences are no problem
 KEPT_SIZES = 16  # of another node's log; it reports two at each check, so these cover more than behind_s
@@ -53,46 +56,35 @@ JUMP_S = 60.0  # NTP does not step the clock of a running host this far
 JUMP_CHECKS = 600  # a node without another clock to compare with reports a jump for this long
 
 
-class DiskWatch:
-    """Judges a disk by the time that its probes take."""
+class _ClockWatch:
+    """Notices jumps of the wall clock. Its *offset* from the monotonic clock changes only if someone sets it."""
 
-    def __init__(self) -> None:
-        self.state, self.detail = DiskState.OK, ""
-        self.began = NEVER  # the probe in progress
-        self._due = 0.0
-        self._slow_s = 0.0  # the sum of consecutive slow probes
-        self._quick = 0  # consecutive quick probes
+    def __init__(self, *, now: float, wall_ms: int) -> None:
+        self._offset_s = wall_ms / 1000 - now
+        self._accepted_offset_s = self._offset_s  # keeps the value from before a jump for JUMP_CHECKS
+        self._jumped_at = LONG_AGO
 
-    def check(self, now: float, settings: CoreSettings) -> list[Effect]:
-        """Start a probe if one is due, or judge the one in progress."""
-        if self.began != NEVER:
-            self._judge(now - self.began, settings, "a synced write has not finished for {:.0f} s")
-        elif now >= self._due:
-            self.began = now
-            return [ProbeDisk()]
+    def check(self, settings: CoreSettings, *, now: float, wall_ms: int) -> list[Effect]:
+        """Return a line for the log if the clock has jumped since the last check."""
+        offset_s = wall_ms / 1000 - now
+        jump_s = offset_s - self._offset_s
+        self._offset_s = offset_s
+        if abs(jump_s) >= JUMP_S:
+            self._jumped_at = now
+            return [Note("warning", "clock_jumped", _jump_text(jump_s))]
+        if now >= self._jumped_at + JUMP_CHECKS * settings.check_s:
+            self._accepted_offset_s = offset_s
         return []
 
-    def probed(self, event: DiskProbed, now: float, settings: CoreSettings) -> None:
-        took_s, self.began, self._due = now - self.began, NEVER, now
-        if event.error:
-            self.state, self.detail, self._quick = DiskState.STALLED, f"a synced write has failed: {event.error}", 0
-            return
-        if self.state is DiskState.STALLED and took_s < settings.stalled_s:
-            self.state = DiskState.SLOW
-        self._judge(took_s, settings, "a synced write has taken {:.1f} s")
-        if took_s >= settings.check_s:
-            self._slow_s, self._quick = self._slow_s + took_s, 0
-            return
-        self._slow_s, self._quick = 0.0, self._quick + 1
-        if self._quick >= QUICK_PROBES:
-            self.state, self._due = DiskState.OK, now + (PROBE_CHECKS - 0.5) * settings.check_s
+    def recent_jump(self) -> str:
+        """Describe a recent jump; "" if there was none, or if the clock was set back to where it was."""
+        jump_s = self._offset_s - self._accepted_offset_s
+        return _jump_text(jump_s) if abs(jump_s) >= JUMP_S else ""
 
-    def _judge(self, took_s: float, settings: CoreSettings, text: str) -> None:
-        is_slow = took_s >= settings.check_s and self._slow_s + took_s >= SLOW_CHECKS * settings.check_s
-        if took_s >= settings.stalled_s:
-            self.state, self.detail = DiskState.STALLED, text.format(took_s)
-        elif is_slow and self.state is not DiskState.STALLED:
-            self.state, self.detail = DiskState.SLOW, text.format(took_s)
+
+class _ReportedSize(NamedTuple):
+    at: float
+    size: int
 
 
 @dataclass(slots=True)
@@ -101,14 +93,14 @@ class _Peer:
 
     silent_since: float  # since when this node has waited for any frame, or for a stream; NEVER if it does not wait
     has_stream: bool = False
-    pings: int = 0  # on this stream
-    is_down: bool = False  # until a ping is answered
+    pings: int = 0  # how many were sent on this stream
+    is_down: bool = False  # it was silent for too long; only the answer to a ping ends that
     is_closed: bool = False  # it accepts no new connection
     is_closed_for_clients: bool = False  # never evidence against a master: clients may take other ways
-    report: Ping | None = None
-    sizes: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=KEPT_SIZES))  # (time, size)
+    report: Ping | None = None  # its latest ping or answer, while that is valid
     reported_at: float = 0.0
-    ahead_s: float | None = None  # the least by which its clock is ahead of this node's
+    sizes: deque[_ReportedSize] = field(default_factory=lambda: deque(maxlen=KEPT_SIZES))  # of its log
+    ahead_s: float | None = None  # by how much its clock is certainly ahead of this node's; negative: behind
 
 
 class Monitor:
@@ -117,15 +109,21 @@ class Monitor:
     def __init__(self, settings: CoreSettings, *, now: float, wall_ms: int) -> None:
         self.observed = Observed()
         self.problems: dict[str, Problem] = {}  # by reason
-        self._settings, self._now, self._wall_ms = settings, now, wall_ms
-        self._instances, self._disk = Instances(), DiskWatch()
-        self._peers = {name: _Peer(silent_since=now) for name in settings.workers}
-        self._is_disk_full = self._has_expired = False
-        self._size = 0  # of this node's log
+        self._found_at: dict[str, float] = {}  # since when each problem exists, also one that has not settled yet
         self._check_at = now + settings.check_s
-        self._found_at: dict[str, float] = {}  # by reason
-        self._clock_s = self._clock_before_s = wall_ms / 1000 - now  # the wall clock less the monotonic one
-        self._jumped_at = -NEVER
+
+        self._instances = Instances()
+        self._disk = DiskWatch()
+        self._clock = _ClockWatch(now=now, wall_ms=wall_ms)
+        self._peers = {name: _Peer(silent_since=now) for name in settings.workers}
+        self._is_disk_full = False
+        self._has_expired = False  # this node's certificate
+
+        # From the arguments of the latest step().
+        self._settings = settings
+        self._now = now
+        self._wall_ms = wall_ms
+        self._log_size = 0
 
     def wake_at(self) -> float:
         """Return when the next :class:`Tick` is due."""
@@ -140,36 +138,61 @@ class Monitor:
 
         The master's heartbeats also report the lag, but they wait behind the batches that cause it.
         """
-        since, sizes = self._now - self._settings.behind_s, self._peers[node].sizes if node in self._peers else ()
-        return stored_size < next((size for at, size in reversed(sizes) if at <= since), 0)
+        if node not in self._peers:
+            return False
+        then = self._now - self._settings.behind_s
+        for reported in reversed(self._peers[node].sizes):
+            if reported.at <= then:
+                return stored_size < reported.size
+        return False
 
     def step(
         self, event: Event, settings: CoreSettings, log: OwnLog, *, now: float, wall_ms: int
     ) -> tuple[list[Effect], list[Event]]:
-        """Return the effects to perform first, and the events for the machine."""
-        self._settings, self._now, self._wall_ms, self._size = settings, now, wall_ms, log.tip
-        if now > self._check_at + settings.check_s / 2:
+        """Look at an event before the machine does.
+
+        Args:
+            event: Any event of the runtime.
+            settings: The machine's current settings.
+            log: The machine's log.
+            now: The monotonic time, in seconds.
+            wall_ms: The wall clock, in milliseconds since 1970.
+
+        Returns:
+            The effects to perform first, and the events to pass to the machine then. These are usually just ``event``.
+            Pings and the results of probes end here.
+        """
+        self._settings = settings
+        self._now = now
+        self._wall_ms = wall_ms
+        self._log_size = log.tip
+        if now > self._check_at + settings.check_s / 2:  # a running process would have got its Tick by now
             self._skip_pause(now - self._check_at)
+
         if isinstance(event, FrameArrived):
-            if isinstance(event.frame, Ping) and not event.frame.number:
+            if isinstance(event.frame, Ping) and event.frame.number == LINK_PING:
                 return self._update(self._ping_arrived(event.peer, event.frame), [])
-            if (peer := self._peers.get(event.peer)) is not None and peer.silent_since != NEVER:
-                peer.silent_since = now
+            peer = self._peers.get(event.peer)
+            if peer is not None and peer.silent_since != NEVER:
+                peer.silent_since = now  # the link works; the ping may just be waiting behind batches
         elif isinstance(event, DiskProbed | PortChecked | CertificateChecked):
             self._take_result(event)
             return self._update([], [])
+
         effects, events = self._instances.step(event, settings, log, now)
         if isinstance(event, PeerUp | PeerDown) and event.peer in self._peers:
             effects += self._stream_changed(event.peer, is_up=isinstance(event, PeerUp))
         elif isinstance(event, Unfit):
             self._is_disk_full = event.no_space
-            effects, observed = self._update(effects, [])
-            return effects, events + observed  # a worker could campaign on the report, before it knows that it is unfit
+            effects, observations = self._update(effects, [])
+            # Unfit comes first. Otherwise a worker could campaign on the new report before it knows that it must not.
+            return effects, events + observations
         elif isinstance(event, Tick) and now >= self._check_at:
             return self._update(effects + self._check(), events)
         return effects, events
 
     def _take_result(self, event: DiskProbed | PortChecked | CertificateChecked) -> None:
+        """Record the result of a test that the runtime or the transport has made."""
         match event:
             case DiskProbed():
                 self._disk.probed(event, self._now, self._settings)
@@ -183,45 +206,77 @@ class Monitor:
     def _skip_pause(self, paused_s: float) -> None:
         """Do not count the time in which this process did not run against the disk or the links."""
         self._check_at = self._now
-        if self._disk.began != NEVER:
-            self._disk.began = min(self._now, self._disk.began + paused_s)
+        self._disk.skip_pause(paused_s, self._now)
         for peer in self._peers.values():
             peer.reported_at += paused_s
             if peer.silent_since != NEVER:
                 peer.silent_since = self._now
 
     def _check(self) -> list[Effect]:
-        settings, now = self._settings, self._now
-        self._check_at = now + settings.check_s
-        effects = self._disk.check(now, settings) + self._check_clock()
+        """Do the periodic work: look at the disk, the clock and each link, and send the next pings."""
+        self._check_at = self._now + self._settings.check_s
+        effects = self._disk.check(self._now, self._settings)
+        effects += self._clock.check(self._settings, now=self._now, wall_ms=self._wall_ms)
         for name, peer in self._peers.items():
-            if now >= peer.reported_at + REPORT_CHECKS * settings.check_s:
-                peer.report = peer.ahead_s = None
-            silent_s = now - peer.silent_since
-            peer.is_down |= silent_s >= max(settings.suspect_s, 1.5 * settings.check_s)
-            if peer.has_stream and peer.is_down and silent_s >= settings.unhealthy_s:
-                peer.has_stream = False
-                effects.append(Hangup(name, f"silent for {silent_s:.1f} s"))
-        return effects + [self._ping(name) for name, peer in self._peers.items() if peer.has_stream]
+            effects += self._check_link(name, peer)
+        for name, peer in self._peers.items():
+            if peer.has_stream:
+                effects.append(self._ping(name))
+        return effects
 
     # --- links -------------------------------------------------------------------------------------
 
+    def _check_link(self, name: str, peer: _Peer) -> list[Effect]:
+        """Forget an old report, and mark a silent link as down. If it stays silent, hang up to get a new stream."""
+        settings = self._settings
+        if self._now >= peer.reported_at + REPORT_CHECKS * settings.check_s:
+            peer.report = None
+            peer.ahead_s = None
+        silent_s = self._now - peer.silent_since
+        if silent_s >= max(settings.suspect_s, SILENT_CHECKS * settings.check_s):
+            peer.is_down = True
+        if peer.has_stream and peer.is_down and silent_s >= settings.unhealthy_s:
+            peer.has_stream = False
+            return [Hangup(name, f"silent for {silent_s:.1f} s")]
+        return []
+
     def _stream_changed(self, name: str, *, is_up: bool) -> list[Effect]:
+        """Note that this node's stream to another one has begun or ended. A new stream gets a ping at once."""
         peer = self._peers[name]
-        peer.has_stream, peer.pings, peer.is_closed, peer.is_closed_for_clients = is_up, 0, False, False
-        peer.silent_since = self._now if is_up and peer.is_down else min(peer.silent_since, self._now)
+        peer.has_stream = is_up
+        peer.pings = 0
+        peer.is_closed = False
+        peer.is_closed_for_clients = False
+        if is_up and peer.is_down:
+            peer.silent_since = self._now  # or the next check would end the new stream for the silence of the old one
+        else:
+            peer.silent_since = min(peer.silent_since, self._now)
         return [self._ping(name)] if is_up else []
 
     def _ping(self, name: str) -> Effect:
+        """Send the next ping, and begin to wait for its answer unless this node waits already."""
         peer = self._peers[name]
-        padding = b"" if peer.pings % PADDED_EVERY else PADDING
-        peer.pings, peer.silent_since = peer.pings + 1, min(peer.silent_since, self._now)
+        padding = PADDING if peer.pings % PADDED_EVERY == 0 else b""
+        peer.pings += 1
+        peer.silent_since = min(peer.silent_since, self._now)
         return Send(name, replace(self._own_ping(), asked_ms=self._settings.uptime_ms(self._now), padding=padding))
 
     def _own_ping(self) -> Ping:
-        report, digests = self._own_report()._asdict(), self._settings.digests
-        closed = tuple(name for name, peer in self._peers.items() if peer.is_closed_for_clients and not peer.is_closed)
-        return Ping(0, **report, digests=digests, time_ms=self._wall_ms, size=self._size, client_ports_closed=closed)
+        """Return what this node says about itself, both in a ping and in an answer."""
+        report = self._own_report()
+        closed_only_for_clients = tuple(
+            name for name, peer in self._peers.items() if peer.is_closed_for_clients and not peer.is_closed
+        )
+        return Ping(
+            LINK_PING,
+            disk=report.disk,
+            links_down=report.links_down,
+            expired=report.expired,
+            digests=self._settings.digests,
+            time_ms=self._wall_ms,
+            size=self._log_size,
+            client_ports_closed=closed_only_for_clients,
+        )
 
     def _own_report(self) -> Report:
         disk = DiskState.FULL if self._is_disk_full else self._disk.state
@@ -231,73 +286,77 @@ class Monitor:
         return tuple(name for name, peer in self._peers.items() if peer.is_down or peer.is_closed)
 
     def _ping_arrived(self, stream: str, ping: Ping) -> list[Effect]:
+        """Keep the sender's report. Answer a ping; learn from an answer that the link works."""
         peer = self._peers.get(self._instances.node_of(stream) or stream)
         if peer is None:  # the stream of a node that was refused
             return []
-        if ping.time_ms:  # a node of release 0.3 answers without a report
-            peer.report, peer.reported_at = ping, self._now
-            peer.sizes.append((self._now, ping.size))
+        peer.report = ping
+        peer.reported_at = self._now
+        peer.sizes.append(_ReportedSize(self._now, ping.size))
         if not ping.is_answer:
             return [Send(stream, replace(self._own_ping(), is_answer=True, asked_ms=ping.asked_ms))]
-        if stream in self._peers and peer.has_stream:
-            peer.silent_since, peer.is_down = NEVER, False
-        if ping.time_ms:  # it has read its clock at some time during the round trip
-            ahead_ms, trip_ms = ping.time_ms - self._wall_ms, self._settings.uptime_ms(self._now) - ping.asked_ms
-            peer.ahead_s = (ahead_ms if ahead_ms > 0 else min(0, ahead_ms + trip_ms)) / 1000
+        is_outgoing = stream in self._peers
+        if is_outgoing and peer.has_stream:
+            peer.silent_since = NEVER
+            peer.is_down = False
+        peer.ahead_s = self._clock_ahead_s(ping)
         return []
 
-    # --- the clock ---------------------------------------------------------------------------------
+    def _clock_ahead_s(self, answer: Ping) -> float:
+        """Return the smallest difference of the clocks that explains an answer; negative if its sender is behind.
 
-    def _check_clock(self) -> list[Effect]:
-        clock_s = self._wall_ms / 1000 - self._now
-        jump_s, self._clock_s = clock_s - self._clock_s, clock_s
-        if abs(jump_s) >= JUMP_S:
-            self._jumped_at = self._now
-            return [Note("warning", "clock_jumped", _jump_text(jump_s))]
-        if self._now >= self._jumped_at + JUMP_CHECKS * self._settings.check_s:
-            self._clock_before_s = clock_s
-        return []
-
-    def _clock_problem(self) -> str:
-        ahead_s = {name: peer.ahead_s for name, peer in self._peers.items() if peer.ahead_s is not None}
-        if not ahead_s:
-            return _jump_text(jump_s) if abs(jump_s := self._clock_s - self._clock_before_s) >= JUMP_S else ""
-        skewed = {name: each for name, each in ahead_s.items() if abs(each) > MAX_SKEW_S}
-        if not _is_outvoted(skewed, among=ahead_s):
-            return ""
-        return f"its clock is {', '.join(f'{skew_text(each)} {name}' for name, each in skewed.items())}"
+        The sender has read its clock at some time during the round trip. So a correct clock can seem to be behind by
+        the length of that trip, but it cannot seem to be ahead.
+        """
+        ahead_ms = answer.time_ms - self._wall_ms
+        if ahead_ms > 0:
+            return ahead_ms / 1000
+        round_trip_ms = self._settings.uptime_ms(self._now) - answer.asked_ms
+        return min(0, ahead_ms + round_trip_ms) / 1000
 
     # --- problems ----------------------------------------------------------------------------------
 
     def _update(self, effects: list[Effect], events: list[Event]) -> tuple[list[Effect], list[Event]]:
         """Add what follows from the latest findings: an event if a report has changed, and lines for the log."""
-        pings = {name: peer.report for name, peer in self._peers.items() if peer.report}
-        reports = {name: Report(ping.disk, ping.links_down, ping.expired) for name, ping in pings.items()}
+        reports = {name: Report(ping.disk, ping.links_down, ping.expired) for name, ping in self._last_pings().items()}
         reports[self._settings.node] = self._own_report()
         if reports != self.observed.reports:
             self.observed = Observed(reports)
             events.insert(0, self.observed)
         return effects + self._note_problems(), events
 
+    def _last_pings(self) -> dict[str, Ping]:
+        """Return the latest ping or answer of each other node that has sent one recently."""
+        return {name: peer.report for name, peer in self._peers.items() if peer.report}
+
     def _note_problems(self) -> list[Effect]:
-        found, former = list(self._find_problems()), self.problems
-        self._found_at = {each.reason: self._found_at.get(each.reason, self._now) for each in found}
-        settled_at = self._now - SETTLE_CHECKS * self._settings.check_s
-        self.problems = {
-            each.reason: each
-            for each in found
-            if self._found_at[each.reason] <= settled_at or each.reason in (Reason.DISK_SLOW, Reason.DISK_STALLED)
-        }
-        begun = (each for each in self.problems.values() if each.reason not in former)
-        ended = (each for each in former.values() if each.reason not in self.problems)
-        return [
-            *(Note("info", "problem_ended", f"no longer: {each.text}", {"reason": each.reason}) for each in ended),
-            *(Note("warning", each.reason, f"{each.text}; {each.remedy}") for each in begun),
-        ]
+        """Update ``problems``, and return a line for the log for each one that has ended or begun."""
+        current = list(self._find_problems())
+        self._found_at = {problem.reason: self._found_at.get(problem.reason, self._now) for problem in current}
+        former = self.problems
+        self.problems = {problem.reason: problem for problem in current if self._has_settled(problem)}
+
+        notes: list[Effect] = []
+        for reason, problem in former.items():
+            if reason not in self.problems:
+                notes.append(Note("info", "problem_ended", f"no longer: {problem.text}", {"reason": reason}))
+        for reason, problem in self.problems.items():
+            if reason not in former:
+                notes.append(Note("warning", reason, f"{problem.text}; {problem.remedy}"))
+        return notes
+
+    def _has_settled(self, problem: Problem) -> bool:
+        """Return whether a problem has lasted long enough to be reported."""
+        if problem.reason in (Reason.DISK_SLOW, Reason.DISK_STALLED):
+            return True  # DiskWatch has waited already
+        return self._found_at[problem.reason] <= self._now - SETTLE_CHECKS * self._settings.check_s
 
     def _find_problems(self) -> Iterator[Problem]:
-        settings, node, disk = self._settings, self._settings.node, self._disk
-        if disk.state:
+        """Yield the problems that this node has at this moment, settled or not."""
+        settings = self._settings
+        node = settings.node
+        disk = self._disk
+        if disk.state is not DiskState.OK:
             reason = Reason.DISK_SLOW if disk.state is DiskState.SLOW else Reason.DISK_STALLED
             remedy = f"check the disk of the data directory on {node}: journalctl -k, iostat -x 1"
             yield Problem(reason.value, f"its disk is {disk.state}: {disk.detail}", remedy)
@@ -308,16 +367,18 @@ class Monitor:
         if callers := self.observed.failed_callers(node, settings):
             remedy = f"open the ports of {node} in the firewalls; replicad-cli doctor on {callers[0]} checks them"
             yield Problem(Reason.NOT_CALLABLE.value, f"{', '.join(callers)} cannot call it", remedy)
-        reports = {name: peer.report for name, peer in self._peers.items() if peer.report}
-        if callers := [name for name, report in reports.items() if node in report.client_ports_closed]:
+        callers = [name for name, ping in self._last_pings().items() if node in ping.client_ports_closed]
+        if callers:
             text = f"its port for clients no longer accepts connections from {', '.join(callers)}"
             remedy = f"check the firewalls of {node}; if only nodes are meant to be locked out, restart the other nodes"
             yield Problem(Reason.CLIENT_PORT_CLOSED.value, text, remedy)
-        if cut := list(filter(self._others_can_call, self._links_down())):
+        # A node that nobody can call is down or has a problem of its own. That is not this node's problem.
+        unreachable = [name for name in self._links_down() if self._others_can_call(name)]
+        if unreachable:
             remedy = (
                 f"check the firewalls, the MTU and the bandwidth between these hosts; run replicad-cli doctor on {node}"
             )
-            yield Problem(Reason.LINK_DOWN.value, f"no connection to {', '.join(cut)}", remedy)
+            yield Problem(Reason.LINK_DOWN.value, f"no connection to {', '.join(unreachable)}", remedy)
         if text := self._settings_problem():
             remedy = (
                 "copy the current config and tokens file to all nodes, then reload or restart them;"
@@ -329,25 +390,50 @@ class Monitor:
 
     def _others_can_call(self, name: str) -> bool:
         """Return whether a third node can call that node, or, without a third node, whether it reports."""
-        others = [each for each in self.observed.reports if each not in (name, self._settings.node)]
-        is_reached = any(self.observed.reached_by(each, [name]) for each in others)
-        return is_reached or (not others and name in self.observed.reports)
+        third_nodes = [node for node in self.observed.reports if node not in (name, self._settings.node)]
+        if not third_nodes:
+            return name in self.observed.reports
+        return any(self.observed.reached_by(node, [name]) for node in third_nodes)
 
     def _settings_problem(self) -> str:
-        theirs = {name: peer.report.digests for name, peer in self._peers.items() if peer.report}
-        keys, nodes = [], set[str]()
-        for own in self._settings.digests:
-            key = own.partition("=")[0]
-            known = [name for name, digests in theirs.items() if any(each.startswith(f"{key}=") for each in digests)]
-            if _is_outvoted(differing := [name for name in known if own not in theirs[name]], among=known):
-                keys.append(key)
+        """Describe the groups of settings in which this node differs from most others; "" if there are none."""
+        pings = self._last_pings()
+        groups: list[str] = []
+        nodes: set[str] = set()
+        for digest in self._settings.digests:
+            group, _, _ = digest.partition("=")
+            # A node of another release may not know this group.
+            comparable = [name for name, ping in pings.items() if _has_digest_of(ping, group)]
+            differing = [name for name in comparable if digest not in pings[name].digests]
+            if _is_outvoted(differing, among=comparable):
+                groups.append(group)
                 nodes.update(differing)
-        return f"its settings differ from those of {', '.join(sorted(nodes))}: {', '.join(keys)}" if keys else ""
+        if not groups:
+            return ""
+        return f"its settings differ from those of {', '.join(sorted(nodes))}: {', '.join(groups)}"
+
+    def _clock_problem(self) -> str:
+        """Describe how this node's clock differs from most others; "" if it does not."""
+        ahead_s = {name: peer.ahead_s for name, peer in self._peers.items() if peer.ahead_s is not None}
+        if not ahead_s:  # without another clock, a jump is the only sign of a wrong time
+            return self._clock.recent_jump()
+        differing = [name for name in ahead_s if abs(ahead_s[name]) > MAX_SKEW_S]
+        if not _is_outvoted(differing, among=ahead_s):
+            return ""
+        differences = ", ".join(f"{skew_text(ahead_s[name])} {name}" for name in differing)
+        return f"its clock is {differences}"
+
+
+def _has_digest_of(ping: Ping, group: str) -> bool:
+    return any(digest.startswith(f"{group}=") for digest in ping.digests)
 
 
 def _is_outvoted(differing: Collection[str], *, among: Collection[str]) -> bool:
-    """Return whether this node and those of the others that agree with it are at most half of all."""
-    return bool(differing) and 2 * len(differing) > len(among)
+    """Return whether this node differs from more than half of the other nodes, which are ``among``.
+
+    Both sides see a difference. By this rule, a side that is the majority does not report it.
+    """
+    return 2 * len(differing) > len(among)
 
 
 def skew_text(ahead_s: float) -> str:

@@ -9,6 +9,10 @@ from functools import cached_property
 from replicad.log.limits import FORMAT
 from replicad.log.voters import VoterList, commit_quorum
 
+# Times in the core are seconds on a monotonic clock. These two stand for "no such time", and work with min() and max().
+NEVER = float("inf")  # a deadline that is not set
+LONG_AGO = float("-inf")  # the last time of something that has not happened yet
+
 BATCH_BYTES = 1 << 20  # a batch is closed at this payload size; larger batches only add delay
 BATCH_RECORDS = 8192  # a batch is closed at this many records; hashing it blocks each node for about 8 ms
 WAITING_FRAMES = 32_000  # posts that wait for their write concern; each makes a garbage collection take longer

@@ -39,7 +39,6 @@ class Nodes:
         self.ahead_s, self.sync_s = dict.fromkeys(names, 0.0), dict.fromkeys(names, 0.0)
         self.disk_error = ""
         self.cut: set[tuple[str, str]] = set()  # (caller, called)
-        self.old: set[str] = set()  # nodes of release 0.3
         self.notes: list[tuple[str, str]] = []
         self.hangups: list[tuple[str, str]] = []
         self._probes: dict[str, float] = {}
@@ -68,10 +67,6 @@ class Nodes:
                     self.hangups.append((name, effect.peer))
 
     def _send(self, name: str, peer: str, frame: Ping | PreVote) -> None:
-        if name in self.old and isinstance(frame, Ping):
-            if not frame.is_answer:
-                return
-            frame = Ping(0, is_answer=True)
         received = decode_master_frame(encode_master_frame(frame))
         if peer.startswith(">"):
             self.feed(peer[1:], FrameArrived(name, received))
@@ -221,9 +216,3 @@ def test_a_single_node_reports_a_jump_of_its_clock_for_ten_minutes() -> None:
     assert nodes.run(590) == {"n1": ["clock_differs"]}
     assert nodes.text("n1") == "its clock has jumped forward by 86400 s"
     assert nodes.run(20) == {}
-
-
-def test_a_node_of_the_previous_release_causes_no_problem(nodes: Nodes) -> None:
-    nodes.old = {"n3"}
-    assert not nodes.run(20).keys() - {"n3"}
-    assert nodes.monitors["n1"].observed.reached_by("n1", ["n3"]) == ["n3"]
