@@ -18,7 +18,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
-import replicad.net.forking  # noqa: F401 - before anything imports gRPC, whose fork handlers would crash psql
+import replicad.net.os_fork  # noqa: F401 - before anything imports gRPC, whose fork handlers would crash psql
 from benchmarks.events import new_events, payload_of
 from benchmarks.others.postgresql import PostgreSql, Server, primary
 from replicad.cli.output import columns_text

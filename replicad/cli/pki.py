@@ -14,7 +14,7 @@ from replicad.cli.output import Output
 from replicad.config.units import DAY_S
 from replicad.errors import OperatorError
 from replicad.security import certificates, pki
-from replicad.security.pki import Authority, Entry
+from replicad.security.pki import Authority, StoredCertificate
 
 DEFAULT_DIR = Path("pki")
 
@@ -270,7 +270,7 @@ def renew(
 
 def _renew_entries(
     authority: Authority, names: Sequence[str], *, within: int | None, days: int, keep_key: bool
-) -> list[Entry]:
+) -> list[StoredCertificate]:
     now = _now()
     entries = [_entry(authority, name) for name in names] or [e for e in authority.entries() if e.kind != pki.CA]
     if within is not None:
@@ -302,7 +302,7 @@ def show(session: Session, directory: Path) -> None:
     _show(Output(session), Authority.open(directory).entries())
 
 
-def _entry(authority: Authority, name: str) -> Entry:
+def _entry(authority: Authority, name: str) -> StoredCertificate:
     entry = authority.find(name)
     if entry is None:
         raise OperatorError(
@@ -311,14 +311,14 @@ def _entry(authority: Authority, name: str) -> Entry:
     return entry
 
 
-def _show(output: Output, entries: list[Entry], *, made: bool | None = None) -> None:
+def _show(output: Output, entries: list[StoredCertificate], *, made: bool | None = None) -> None:
     if made is False:
         output.hint("nothing was changed, because the files already exist")
     more = {} if made is None else {"made": made}
     output.table(_TITLES, [(_cells(entry), _fields(entry) | more) for entry in entries])
 
 
-def _fields(entry: Entry) -> dict[str, object]:
+def _fields(entry: StoredCertificate) -> dict[str, object]:
     return {
         "name": entry.name,
         "kind": entry.kind,
@@ -332,7 +332,7 @@ def _fields(entry: Entry) -> dict[str, object]:
     }
 
 
-def _cells(entry: Entry) -> tuple[str, ...]:
+def _cells(entry: StoredCertificate) -> tuple[str, ...]:
     old = "" if entry.current else " (old)"
     issuer = "itself" if entry.kind == pki.CA else entry.certificate.issuer.rfc4514_string()
     subject, names = entry.certificate.subject.rfc4514_string(), ",".join(entry.names) or "-"

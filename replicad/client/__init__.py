@@ -10,7 +10,7 @@ encryption. The ``applied`` of an error shows whether a posted message is in the
 needs no client.
 """
 
-import replicad.net.forking  # noqa: F401 - before anything imports gRPC
+import replicad.net.os_fork  # noqa: F401 - before anything imports gRPC
 from replicad.client.aio import AsyncClient
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.encryption import Encryption

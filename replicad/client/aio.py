@@ -64,7 +64,7 @@ from replicad.log.limits import LEVELS, MAX_INT64, MAX_PAYLOAD_BYTES, MAX_UINT32
 from replicad.log.parsing import parse_peer
 from replicad.log.policy import parse_policy
 from replicad.log.record import decode_headers
-from replicad.net import forking
+from replicad.net import os_fork
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Consumer, Place, Request, checked_name, place_of
 from replicad.wire.filters import Filter
@@ -132,7 +132,7 @@ class AsyncClient:
         self._tls = ClientTls(settings.tls) if settings.tls else None
         self._closed = False
         self._reset()
-        forking.reset_in_child(self, AsyncClient._reset)
+        os_fork.reset_in_child(self, AsyncClient._reset)
 
     def _reset(self) -> None:
         """Start without connections and waiting posts. In a forked child, the existing ones belong to the parent."""
@@ -309,7 +309,7 @@ class AsyncClient:
         if self._closed:
             raise Unavailable("the client was closed")
         route = Route(self._settings.addresses, self._rng)
-        self._poster = forking.never_free(Poster(route, self._connections, self._availability, self._rng))
+        self._poster = os_fork.never_free(Poster(route, self._connections, self._availability, self._rng))
         if self._encryption is not None:
             self._encrypted = EncryptedPosts(self._encryption, self._poster, self._nodes)
         return self._poster

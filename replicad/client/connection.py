@@ -24,10 +24,9 @@ from replicad.errors import (
     Unauthorized,
     Unavailable,
 )
-from replicad.net.calls import Readable, is_cancelled, next_message
+from replicad.net.calls import StreamingCall, is_cancelled, next_message
 from replicad.net.dial import Dial, first_success, plain
-from replicad.net.forking import never_free
-from replicad.net.tls_errors import is_wrong_port
+from replicad.net.os_fork import never_free
 from replicad.wire.errors import error_of_call
 
 T = TypeVar("T")
@@ -68,7 +67,7 @@ PROMOTE: Final = _CONTROL + "Promote"
 SWITCHOVER: Final = _CONTROL + "Switchover"
 
 
-class ResponseStream(Readable, Protocol):
+class ResponseStream(StreamingCall, Protocol):
     """A grpc.aio call that streams responses."""
 
     def cancel(self) -> bool: ...
@@ -139,7 +138,7 @@ class Connection:
         with suppress(ConnectionError):
             self._channel = await dial.connect()  # calls on the old channel continue
         self._last_obstacle = dial.obstacle
-        if is_wrong_port(dial.obstacle):
+        if dial.is_wrong_port:
             self._next_attempt_at = loop.time() + WRONG_PORT_S
         return dial.obstacle
 

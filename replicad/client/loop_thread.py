@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from replicad.errors import Applied, Unavailable
-from replicad.net import forking, threads
+from replicad.net import os_fork, threads
 
 T = TypeVar("T")
 
@@ -131,7 +131,7 @@ class LoopThread:
         self._id, self._serves = threads.current_id(), True
         try:
             logging.getLogger("asyncio").addFilter(_is_no_needless_wakeup)
-            loop = forking.never_free(_Loop())
+            loop = os_fork.never_free(_Loop())
             loop.set_default_executor(_Executor())
             self._loop = loop
             loop.call_soon(self._take_calls)

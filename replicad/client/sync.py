@@ -20,7 +20,7 @@ from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import BulkMessage, reject_single_message
 from replicad.client.types import NewMessage, PostResult, Record, RecordBatches
 from replicad.errors import Unavailable
-from replicad.net import forking
+from replicad.net import os_fork
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -48,7 +48,7 @@ def _each_batch(
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> RecordLists:
-        return self._read(forking.never_free(_Prefetcher(method(self._client, *args, **kwargs))), os.getpid())
+        return self._read(os_fork.never_free(_Prefetcher(method(self._client, *args, **kwargs))), os.getpid())
 
     return call
 
@@ -72,7 +72,7 @@ def _subscribing(
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Subscription:
-        return Subscription(self, forking.never_free(method(self._client, *args, **kwargs)))
+        return Subscription(self, os_fork.never_free(method(self._client, *args, **kwargs)))
 
     return call
 
@@ -111,7 +111,7 @@ class Client:
             encryption=encryption,
         )
         self._thread, self._process = LoopThread(self._client.close, is_closed=False), os.getpid()
-        forking.reset_in_child(self, Client._reset)
+        os_fork.reset_in_child(self, Client._reset)
 
     def _reset(self) -> None:
         """Start without a thread. In a forked child, the existing one belongs to the parent."""

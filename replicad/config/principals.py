@@ -10,7 +10,7 @@ from enum import StrEnum
 from typing import Annotated, Any
 
 from replicad.config.limits import MAX_RATE
-from replicad.config.sections import Fault, InvalidError, Path, Reader, Sections, build, path_text
+from replicad.config.sections import Fault, InvalidError, Path, SectionReader, Sections, build, path_text
 from replicad.config.units import parse_time
 from replicad.config.values import BadValue, Count, Key, Name, Size, Text, any_of, did_you_mean, shown
 
@@ -171,7 +171,7 @@ def parse_tokens(mapping: object, *, nodes: Iterable[str] = ()) -> tuple[Princip
     """
     if not isinstance(mapping, Mapping):
         raise InvalidError([Fault((), "is not a mapping of keys to values", "start with `principals:`")])
-    reader = Reader(TokensFile, refused={"token": _NO_TOKEN})
+    reader = SectionReader(TokensFile, refused={"token": _NO_TOKEN})
     draft = reader.section(TokensFile, mapping, ())
     entries = draft.get("principals") or []
     if faults := [*reader.faults, *_rules(entries, frozenset(nodes))]:

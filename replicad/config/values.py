@@ -117,7 +117,7 @@ class Fingerprint(Text):
         return "sha256: and 16 hex digits"
 
 
-class FilePath(Text):
+class PathText(Text):
     """The path of a file or directory, relative to the directory of the config file."""
 
     def read(self, value: object) -> str:
@@ -213,7 +213,7 @@ class Quorum(Key):
         return f"{numbers}, majority or all"
 
 
-class Flag(Key):
+class Boolean(Key):
     """true or false."""
 
     def read(self, value: object) -> bool:
@@ -229,7 +229,7 @@ class Flag(Key):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Range(Key):
+class BoundedNumber(Key):
     """A number from ``at_least`` to ``at_most``."""
 
     at_least: float = 1
@@ -254,7 +254,7 @@ class Range(Key):
         return f"a {self.what} from {self.show(self.at_least)} to {self.show(self.at_most)}"
 
 
-class Count(Range):
+class Count(BoundedNumber):
     """A whole number."""
 
     what = "whole number"
@@ -280,7 +280,7 @@ class Offset(Count):
         return "an offset, 0 or more"
 
 
-class Size(Range):
+class Size(BoundedNumber):
     """A number of bytes: see :func:`replicad.config.units.parse_size`."""
 
     what = "size"
@@ -296,7 +296,7 @@ class Size(Range):
         return f"{value // factor}{unit}"
 
 
-class Duration(Range):
+class Duration(BoundedNumber):
     """A number of seconds: see :func:`replicad.config.units.parse_duration`."""
 
     what = "duration"

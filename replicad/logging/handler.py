@@ -28,7 +28,7 @@ from replicad.logging.extras import deliver, message_of
 from replicad.logging.jobs import Jobs
 from replicad.logging.sender import Sender
 from replicad.logging.spool import LogMessage, Spool
-from replicad.net import forking, threads
+from replicad.net import os_fork, threads
 
 LOGGER_NAME = "replicad.logging"
 CLOSE_TIMEOUT_S = 2.0  # how long close() waits; this can delay a program's exit
@@ -113,7 +113,7 @@ class AuditHandler(logging.Handler):
         self._directory = _make_directory(Path(spool).absolute()) if spool else None
         super().__init__(level)
         self._reset()
-        forking.reset_in_child(self, AuditHandler._reset)
+        os_fork.reset_in_child(self, AuditHandler._reset)
         _handlers.add(self)
         if self._directory is not None:
             self._open_sender(self._directory).wake()

@@ -23,7 +23,7 @@ from replicad.client import NewMessage
 from replicad.client.ids import PROCESS_IDS
 from replicad.errors import SpoolError
 from replicad.files import sync_directory
-from replicad.net import forking, threads
+from replicad.net import os_fork, threads
 
 SUFFIX = ".spool"
 READ_BYTES = 256 << 10  # of entries that are posted together
@@ -68,10 +68,10 @@ class SpoolFile:
     def __init__(self, path: Path, flags: int) -> None:
         self.path = path
         self.sent_bytes = 0
-        with forking.NO_FORK:  # a child shares the lock until it closes the descriptor
+        with os_fork.NO_FORK:  # a child shares the lock until it closes the descriptor
             descriptor = os.open(path, flags | os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
             self._file = io.FileIO(descriptor, "r+")  # os.fdopen imports, which fails while the interpreter shuts down
-            forking.reset_in_child(self, SpoolFile.close)
+            os_fork.reset_in_child(self, SpoolFile.close)
 
     @classmethod
     def create(cls, directory: Path) -> Self:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable
 from typing import Protocol
 
 
-class Readable(Protocol):
+class StreamingCall(Protocol):
     """A gRPC call that streams responses."""
 
     def read(self) -> Awaitable[object]: ...
@@ -23,7 +23,7 @@ def is_cancelled() -> bool:
     return task is not None and task.cancelling() > 0
 
 
-async def next_message(call: Readable) -> object:
+async def next_message(call: StreamingCall) -> object:
     """Return the next message of a call. Raises CancelledError whenever this task is cancelled.
 
     If the call ends at the same moment, gRPC 1.51 raises the end of the call instead (UnboundLocalError after

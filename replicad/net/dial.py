@@ -21,8 +21,8 @@ import grpc
 from grpc import aio
 
 from replicad.address import canonical_host, join_address, split_address
-from replicad.net.forking import never_free
-from replicad.net.tls_errors import explain, is_wrong_port
+from replicad.net.os_fork import never_free
+from replicad.net.tls_errors import explain
 from replicad.wire.health import CHECK
 
 STAGGER_S = 0.25  # RFC 8305, section 5: then the next address is tried as well
@@ -53,10 +53,17 @@ _lookups: dict[str, Future[list[str]]] = {}  # the latest
 _answers: dict[str, list[str]] = {}  # IP addresses
 
 
+class _WrongPortError(ConnectionError):
+    """The port serves another protocol."""
+
+
 class Dial:
     """One attempt to connect to HOST:PORT.
 
-    1. ``obstacle`` is the reason why there is no connection yet, also if the caller stops waiting; "" once connected.
+    Attributes:
+        obstacle: Why there is no connection yet; "" once there is one. It is set before each step, so that a caller
+            who stops waiting can report which step got no answer.
+        is_wrong_port: Whether the attempt has failed because the port serves another protocol.
     """
 
     def __init__(
@@ -77,6 +84,7 @@ class Dial:
             name = join_address(canonical_host(split[0]), split[1])
         self._options = (*_OPTIONS, *options, ("grpc.default_authority", name or address))
         self.obstacle = unresolved(address, "no answer")
+        self.is_wrong_port = False
 
     async def connect(self) -> aio.Channel:
         """Return a connected channel. Raises ConnectionError with the reason."""
@@ -86,6 +94,7 @@ class Dial:
             channel = await first_success([partial(self._connect, target) for target in targets])
         except ConnectionError as exc:
             self.obstacle = str(exc)
+            self.is_wrong_port = isinstance(exc, _WrongPortError)
             raise
         self.obstacle = ""
         return channel
@@ -116,10 +125,11 @@ class Dial:
             if exc.code() is not grpc.StatusCode.UNAVAILABLE:
                 return
             details = exc.details() or exc.code().name
-            meaning = explain(details, secure=self._credentials is not None, certificate=self._shows_certificate)
-            if is_wrong_port(meaning):
-                raise ConnectionError(f"{self._address}: {meaning}") from exc  # gRPC's text points at certificates
-            reason = f"{meaning} ({details})" if meaning else plain(details)
+            failure = explain(details, secure=self._credentials is not None, certificate=self._shows_certificate)
+            if failure is not None and failure.is_wrong_port:
+                # gRPC's own text is left out, because it would point the user at the certificates.
+                raise _WrongPortError(f"{self._address}: {failure.meaning}") from exc
+            reason = plain(details) if failure is None else f"{failure.meaning} ({details})"
             raise ConnectionError(f"{self._address}: {reason}") from exc
 
 

@@ -1,7 +1,7 @@
 """Settings of gRPC's C core, which reads them from the environment at import.
 
 Call this before anything imports gRPC; later it has no effect. Only the programs do so: the client library leaves the
-environment of its host program unchanged. See also :mod:`replicad.net.forking`.
+environment of its host program unchanged. See also :mod:`replicad.net.os_fork`.
 """
 
 from __future__ import annotations

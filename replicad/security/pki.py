@@ -53,7 +53,7 @@ _HOST = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class StoredCertificate:
     """A certificate in the directory."""
 
     name: str  # of the node, server or client, or the common name of a CA
@@ -183,7 +183,7 @@ class Authority:
 
     def issue(
         self, name: str, *, kind: str, hosts: Sequence[str], days: int, now: datetime, force: bool
-    ) -> tuple[Entry, bool]:
+    ) -> tuple[StoredCertificate, bool]:
         """Issue a certificate with a new key for ``name`` unless it exists. Returns it, and whether it is new.
 
         Replaces a certificate with other properties only if ``force`` is set.
@@ -202,7 +202,7 @@ class Authority:
             )
         return self._make(name, kind, names, days=days, now=now, keep_key=old is None), True
 
-    def renew(self, entry: Entry, *, days: int, now: datetime, keep_key: bool = False) -> Entry:
+    def renew(self, entry: StoredCertificate, *, days: int, now: datetime, keep_key: bool = False) -> StoredCertificate:
         """Issue a certificate with the same names and kind by the newest CA, with a new key unless ``keep_key``.
 
         Raises OperatorError if the certificate has no names.
@@ -212,7 +212,7 @@ class Authority:
         san = entry.certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         return self._make(entry.name, entry.kind, list(san), days=days, now=now, keep_key=keep_key)
 
-    def find(self, name: str) -> Entry | None:
+    def find(self, name: str) -> StoredCertificate | None:
         """Return the certificate of ``name``, or None. Raises OperatorError if its file is not valid."""
         file = self.directory / f"{name}.crt"
         if not exists(file):
@@ -222,12 +222,12 @@ class Authority:
         except (OSError, ValueError, IndexError) as exc:
             raise OperatorError(f"{file}: is not a certificate, or is damaged; move the file away") from exc
         current = certificates.path_of([certificate], self.bundle[:1]) != []
-        return Entry(name, _kind(certificate), certificate, file, current)
+        return StoredCertificate(name, _kind(certificate), certificate, file, current)
 
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[StoredCertificate]:
         """Return all certificates in the directory, CAs first."""
         cas = [
-            Entry(_common_name(each), CA, each, self.directory / "ca.crt", each is self.bundle[0])
+            StoredCertificate(_common_name(each), CA, each, self.directory / "ca.crt", each is self.bundle[0])
             for each in self.bundle
         ]
         names = sorted(file.stem for file in self.directory.glob("*.crt") if file.stem != CA)
@@ -235,14 +235,14 @@ class Authority:
 
     def _make(
         self, name: str, kind: str, names: list[x509.GeneralName], *, days: int, now: datetime, keep_key: bool
-    ) -> Entry:
+    ) -> StoredCertificate:
         key_file, file = self.directory / f"{name}.key", self.directory / f"{name}.crt"
         key = _leftover_key(key_file) if keep_key and exists(key_file) else ec.generate_private_key(ec.SECP256R1())
         certificate = self._sign(name, kind, names, key, days=days, now=now)
         key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         _replace(key_file, key_pem, 0o600)
         _replace(file, _pem(certificate), 0o644)
-        return Entry(name, kind, certificate, file, current=True)
+        return StoredCertificate(name, kind, certificate, file, current=True)
 
     def _sign(
         self,

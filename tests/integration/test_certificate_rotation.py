@@ -15,7 +15,7 @@ import pytest
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ReplicadError
-from replicad.security.pki import CA_DAYS, LEAF_DAYS, Authority, Entry
+from replicad.security.pki import CA_DAYS, LEAF_DAYS, Authority, StoredCertificate
 from tests.support.certificates import Shown, certificate_at, client_of, files_of, new_ca, now, refusal
 from tests.support.daemon import Daemon
 from tests.support.nodes import TOKEN, log_lines, running_cluster
@@ -81,7 +81,7 @@ def event_lines(node: DevNode, event: str, *, peer: str = "") -> list[str]:
     return [line for line in lines if not peer or f" peer={peer} " in line]
 
 
-async def all_have(cluster: DevCluster, entries: list[Entry]) -> None:
+async def all_have(cluster: DevCluster, entries: list[StoredCertificate]) -> None:
     """Wait until each node presents its new certificate."""
     wanted = {entry.name: entry.certificate for entry in entries}
 
@@ -107,7 +107,7 @@ def last_status(daemon: Daemon) -> str:
     return [value for name, value in daemon.told if name == "STATUS"][-1]
 
 
-def renew_all(ca: Authority) -> list[Entry]:
+def renew_all(ca: Authority) -> list[StoredCertificate]:
     return [ca.renew(entry, days=LEAF_DAYS, now=now()) for entry in ca.entries() if entry.kind != "ca"]
 
 

@@ -26,7 +26,7 @@ from replicad.client.connection import Connection, Connections, DuplexStream, cl
 from replicad.client.fork.link import Link
 from replicad.client.tls import ClientTls
 from replicad.errors import ServiceError, Unavailable
-from replicad.net import forking, grpc_tuning
+from replicad.net import grpc_tuning, os_fork
 
 RESTART_S = 1.0  # between two starts, so that a helper that can't run does not take all processor time
 GRACE_S = 0.5  # for the helper to report the timeout of a call itself
@@ -53,7 +53,7 @@ class Helper:
         """Start the process. Raises OSError."""
         env = {**os.environ, grpc_tuning.FORK_SUPPORT: "0"}
         grpc_tuning.tune(env)
-        with forking.NO_FORK:
+        with os_fork.NO_FORK:
             ours, theirs = socket.socketpair()
             with theirs:
                 try:
@@ -71,14 +71,14 @@ class Helper:
                 except OSError:
                     ours.close()
                     raise
-            forking.reset_in_child(ours, _close_in_child)
+            os_fork.reset_in_child(ours, _close_in_child)
         self.ended = ""
         self.has_answered = False
         self._waiters: dict[int, asyncio.Future[Any]] = {}
         self._link = Link(self._answered, self._lost)
         loop = asyncio.get_running_loop()
         self._opening = loop.create_task(loop.create_unix_connection(lambda: self._link, sock=ours))
-        forking.never_free(self)
+        os_fork.never_free(self)
 
     def send(self, name: str, *arguments: object) -> int:
         """Send a request without waiting for its answer, and return its number."""
@@ -266,7 +266,7 @@ class RelayedConnections(Connections):
         return self.helper
 
     def _is_outdated(self) -> bool:
-        if not self._relays and forking.needs_helper():  # a program can be patched after its first call
+        if not self._relays and os_fork.needs_helper():  # a program can be patched after its first call
             self._relays = True
             return True
         return super()._is_outdated()

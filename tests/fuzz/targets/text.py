@@ -118,7 +118,7 @@ def environment(data: bytes) -> None:
 
 _KINDS = (
     values.Name(""),
-    values.FilePath(""),
+    values.PathText(""),
     values.Address(""),
     values.PublicKey(""),
     values.Choice("", words=("text", "json")),
@@ -126,7 +126,7 @@ _KINDS = (
     values.Count("", at_most=1000),
     values.Size("", at_most=1 << 30),
     values.Duration("", at_least=0.001, at_most=3600),
-    values.Flag(""),
+    values.Boolean(""),
 )
 
 

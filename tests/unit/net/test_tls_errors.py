@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from replicad.net.tls_errors import _MEANINGS, explain, remedy
+from replicad.net.tls_errors import _GRPC_TEXTS, explain, remedy
 
 FAILED = "failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:1: "
 CLOSED = "failed to connect to all addresses; last error: UNAVAILABLE: ipv4:127.0.0.1:1: Socket closed"
+
+
+def meaning_of(details: str, *, secure: bool, certificate: bool) -> str:
+    failure = explain(details, secure=secure, certificate=certificate)
+    assert failure is not None
+    return failure.meaning
 
 
 @pytest.mark.parametrize(
@@ -30,26 +36,26 @@ CLOSED = "failed to connect to all addresses; last error: UNAVAILABLE: ipv4:127.
     ],
 )  # fmt: skip
 def test_a_tls_error_of_the_peer_is_explained(details: str, meaning: str) -> None:
-    assert meaning in explain(details, secure=True, certificate=False)
+    assert meaning in meaning_of(details, secure=True, certificate=False)
 
 
 def test_a_closed_connection_is_explained_by_the_client_credentials() -> None:
-    assert "may require TLS" in explain(CLOSED, secure=False, certificate=False)
-    assert "requires a client certificate" in explain(CLOSED, secure=True, certificate=False)
-    assert "refuses our certificate" in explain(CLOSED, secure=True, certificate=True)
+    assert "may require TLS" in meaning_of(CLOSED, secure=False, certificate=False)
+    assert "requires a client certificate" in meaning_of(CLOSED, secure=True, certificate=False)
+    assert "refuses our certificate" in meaning_of(CLOSED, secure=True, certificate=True)
 
 
 @pytest.mark.parametrize("details", ["", "Socket closed", f"{FAILED}Failed to connect to remote host: refused"])
 def test_non_tls_errors_are_unchanged(details: str) -> None:
-    assert explain(details, secure=True, certificate=True) == ""
+    assert explain(details, secure=True, certificate=True) is None
 
 
 @pytest.mark.parametrize("came_with", [(False, False), (True, False), (True, True)])
 def test_each_tls_error_has_a_remedy(came_with: tuple[bool, bool]) -> None:
     secure, certificate = came_with
-    said = [CLOSED, *(f"{FAILED}{sign}" for signs, _ in _MEANINGS for sign in signs)]
+    said = [CLOSED, *(f"{FAILED}{sign}" for signs in _GRPC_TEXTS.values() for sign in signs)]
     for details in said:
-        meaning = explain(details, secure=secure, certificate=certificate)
+        meaning = meaning_of(details, secure=secure, certificate=certificate)
         assert meaning
         assert remedy(f"127.0.0.1:1: {meaning} ({details})")
     assert remedy("127.0.0.1:1: Connection refused") == ""

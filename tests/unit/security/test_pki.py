@@ -17,7 +17,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from replicad.errors import OperatorError
 from replicad.files import take_lock
 from replicad.security import certificates, pki
-from replicad.security.pki import CLIENT, NODE, Authority, Entry
+from replicad.security.pki import CLIENT, NODE, Authority, StoredCertificate
 from replicad.security.signing_key import generate
 from tests.support.certificates import now
 
@@ -32,7 +32,9 @@ def ca(directory: Path) -> Authority:
     return Authority.create(directory, name="test CA", days=100, now=now())[0]
 
 
-def issue(ca: Authority, name: str = "node-1", *, kind: str = NODE, hosts: tuple[str, ...] = ("h",)) -> Entry:
+def issue(
+    ca: Authority, name: str = "node-1", *, kind: str = NODE, hosts: tuple[str, ...] = ("h",)
+) -> StoredCertificate:
     return ca.issue(name, kind=kind, hosts=hosts, days=30, now=now(), force=False)[0]
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from replicad.config.file import load_config
 from replicad.config.live import LiveConfig
-from replicad.config.model import Audit, Config, FormerKey, Retention
+from replicad.config.model import Audit, Config, FormerKeyEntry, Retention
 from replicad.config.principals import MAX_PRINCIPALS, Principal, Role
 from replicad.dev import create
 from replicad.errors import BadRequest, Unavailable
@@ -186,7 +186,7 @@ def test_a_replaced_token_is_recorded_without_its_hash(host: Host) -> None:
 async def test_changes_while_the_node_was_stopped_are_recorded_once_even_if_audit_is_off(host: Host) -> None:
     await host.auditor.close()
     own, other = host.live.config.nodes
-    nodes = (replace(own, former_keys=(FormerKey("old", 7),)), replace(other, voter=False))
+    nodes = (replace(own, former_keys=(FormerKeyEntry("old", 7),)), replace(other, voter=False))
     edited = replace(host.live.config, nodes=nodes, principals=(), audit=Audit())
     host = Host(edited)
     was = {"name": "node-2", "address": "127.0.0.1:2", "voter": True, "priority": 1}
