@@ -178,7 +178,6 @@ class Lead:
     bootstrap: bool = False  # for the first epoch of a new cluster
     accept_data_loss: bool = False
     log_id: int | None = None  # a node without records adopts this log id
-    is_upgraded: bool = False  # all nodes have reported the current format
     gave_way_at: float = field(default=float("-inf"), compare=False)  # when this process last gave way as master
 
     @property

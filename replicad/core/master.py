@@ -140,7 +140,6 @@ class Master:
         self._now, self._wall_ms = 0.0, 0
         self._began = self._check_at = 0.0
         self._committed_at = 0.0  # when the commit size last rose, or all records were committed
-        self._reopen_at = float("inf")  # when the epoch ends for the upgrade, even if posts still wait
         self._has_ended = False
         self._handlers: dict[type, Callable[..., list[Effect]]] = {
             Submit: self._submit,
@@ -198,8 +197,6 @@ class Master:
             effects += self._advance_switchover(self._switchover)
         elif self._next_voters:
             effects += self._take_next_voters()
-        elif not self.log.history:
-            effects += self._begin_history()
         return effects
 
     def wake_at(self) -> float:
@@ -371,10 +368,7 @@ class Master:
 
     def _append(self, parts: list[Part], lists: EpochLists | None = None) -> list[Effect]:
         log = self.log
-        version = 2 if (lists.history if lists else log.history) else 1
-        append = self._sealer.seal(
-            parts, tree=log.tree, epoch=self.epoch, time_ms=self._wall_ms, lists=lists, version=version
-        )
+        append = self._sealer.seal(parts, tree=log.tree, epoch=self.epoch, time_ms=self._wall_ms, lists=lists)
         log.appended(append, log.tree)
         self._replication.appended(self._now)
         if not self._unstored:
@@ -571,22 +565,7 @@ class Master:
 
     @property
     def not_upgraded(self) -> list[str]:
-        """The nodes for which the log's first history waits, and with it receipts."""
-        return [] if self.log.history else self._replication.not_upgraded
-
-    def _begin_history(self) -> list[Effect]:
-        """Open one more epoch when all nodes have the current format, as soon as the posts in flight are answered."""
-        effects: list[Effect] = []
-        if self.state is State.OPEN and not self.not_upgraded and self.has_majority and not self._is_disk_full:
-            self._reopen_at = self._now + self.settings.failover_s
-            effects += self._set_state(State.HANDING_OVER, "all nodes are upgraded; the next epoch has receipts")
-        if self.state is not State.HANDING_OVER:
-            return effects
-        effects += self._refuse_queued(Unavailable(self.detail, retry_after_s=0.02))
-        sizes = [self.log.commit_size, *(worker.acked_size for worker in self._replication.voting if worker.is_ready)]
-        if min(sizes) < self.log.tip and self._now < self._reopen_at:
-            return effects
-        return effects + self._step_down(self.detail, Lead(self.epoch, self.settings.voter_list, is_upgraded=True))
+        return []
 
     def _step_down(self, text: str, role_change: Follow | Lead) -> list[Effect]:
         """End this machine and answer all posts. The outcome of those that are in a batch is unknown."""

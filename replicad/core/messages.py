@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from replicad.log.base import Base
 from replicad.log.batch import Batch
+from replicad.log.limits import FORMAT
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +116,7 @@ class Promise:
     root: bytes
     commit_size: int
     partial: bool = False
-    format: int = 0
+    format: int = FORMAT
     begin: int = 0
 
 

@@ -331,7 +331,7 @@ class Opening:
         """Return the epoch's history. All committed logs of one history are prefixes of one log."""
         log, replication = self._log, self._replication
         if not log.history:
-            return self._new_history() if self.lead.is_upgraded or not replication.not_upgraded else ""
+            return self._new_history()
         is_restored = replication.epoch - log.last_epoch >= EPOCHS_SKIPPED
         return self._new_history() if may_lose_records or is_restored else log.history
 

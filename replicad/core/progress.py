@@ -82,7 +82,6 @@ class Progress:
     whole_size: int = 0  # to become whole, a partial worker must have this many records
     whole_probe: int = 0  # and a majority must have answered this probe
     declared_whole: bool = False  # in this session
-    format: int = 0  # from its latest promise
     unfit: bool = False  # it cannot become the master now
     disk: str = DiskState.OK  # as the worker reports it
     expired: bool = False  # its certificate, as it reports

@@ -51,12 +51,6 @@ class Replication:
         """Return when a majority was last heard, for a cluster of at least two voters."""
         return sorted((worker.heard_at for worker in self.voting), reverse=True)[self.settings.commit_quorum - 2]
 
-    @property
-    def not_upgraded(self) -> list[str]:
-        """The nodes, also those without a vote, that have not reported the current format to this master."""
-        formats = {self.settings.node: self.settings.format} | {name: w.format for name, w in self.workers.items()}
-        return [name for name, each in formats.items() if each < FORMAT]
-
     # --- progress ----------------------------------------------------------------------------------
 
     def appended(self, now: float) -> None:
@@ -141,6 +135,10 @@ class Replication:
             worker.fault = f"node {promise.node} answers at the address of {worker.name}; correct nodes in the config"
             note = Note("error", "wrong_peer_address", worker.fault, {"peer": worker.name})
             return [note, Hangup(worker.name, "misplaced")]
+        if promise.format < FORMAT:  # it would refuse this epoch's records as malformed
+            worker.fault = f"{worker.name} runs release 0.3 or older; upgrade it to 0.4 first"
+            note = Note("error", "refused", worker.fault, {"peer": worker.name, "reason": "format"})
+            return [note, Hangup(worker.name, "format")]
         effects: list[Effect] = []
         if promise.size < worker.acked_size:
             text = (
@@ -152,7 +150,6 @@ class Replication:
         if effects or worker.partial or promise.partial:  # the acknowledgements may be those of another disk
             worker.acked_size = 0
         worker.promise, worker.phase, worker.partial = promise, Phase.HELD, promise.partial
-        worker.format = promise.format
         return effects + (self._begin_session(worker) if self.log.last_epoch == self.epoch else [])
 
     def feed(self) -> list[Effect]:

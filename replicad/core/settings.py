@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from replicad.log.limits import FORMAT
 from replicad.log.voters import VoterList, commit_quorum
 
 # Times in the core are seconds on a monotonic clock. These two stand for "no such time", and work with min() and max().
@@ -50,7 +49,6 @@ class CoreSettings:
     check_s: float = 1.0  # between two checks of the disk and the links; the limits of health are multiples of it
     give_way_s: float = 60.0  # a master gives way at most once in this time
     digests: tuple[str, ...] = ()  # NAME=DIGEST for each group of settings that must be equal on all nodes
-    format: int = FORMAT  # the newest that this node reads and writes
 
     @property
     def behind_s(self) -> float:

@@ -88,6 +88,7 @@ from replicad.errors import BadRequest, PeerError, ServiceError, Unavailable, in
 from replicad.log.base import check_base
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
+from replicad.log.limits import FORMAT
 from replicad.log.results import FrameResult
 from replicad.log.state import Membership, StoreState
 
@@ -124,7 +125,7 @@ class Worker:
         self._expired_size: int | None = None  # None until the runtime has computed it
         self._membership = start.membership  # the latest value, which may not be on disk yet
         self.last_heard = 0.0
-        self.master_can_commit = True  # from the latest heartbeat; always True with a master of release 0.3
+        self.master_can_commit = True  # from the latest heartbeat
         self._keeps_up = False  # by the latest heartbeat of this session
         self._has_caught_up = False  # in this session
         self._now = 0.0
@@ -295,7 +296,7 @@ class Worker:
         self._promise_sent = True
         log = self.log
         position = (log.last_epoch, log.tip, log.tree.root(), log.commit_size)
-        promise = Promise(self.settings.node, *position, log.membership.partial, self.settings.format, log.begin)
+        promise = Promise(self.settings.node, *position, log.membership.partial, FORMAT, log.begin)
         self.state, self._detail = State.FOLLOWING, f"connected to master {self.master}, epoch {self.epoch}"
         fields: dict[str, object] = {"peer": self.master, "epoch": self.epoch, "size": log.tip}
         return [

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from typing import NamedTuple
 
-LEAF_VERSIONS = (1, 2)  # a master writes 2 if its epoch has a history; release 0.3 knows only 1
+LEAF_VERSIONS = (1, 2)  # a master writes 2; leaves of version 1 stay in the trees of logs that began before 0.5
 SALT_BYTES = 16  # per record, so that a short payload cannot be guessed from its digest
 MAX_ID_BYTES = 128
 MAX_AUTHOR_BYTES = 255  # one length byte

@@ -38,12 +38,12 @@ class Sealer:
         epoch: int,
         time_ms: int,
         lists: EpochLists | None = None,
-        version: int = 1,
+        version: int = 2,
     ) -> Append:
         """Return the next batch, with the parts' messages from offset ``tree.size`` on. Appends them to ``tree``.
 
         ``lists`` are the lists of voters in the batch's first record, if that is an epoch's first record.
-        ``version`` is that of the leaves.
+        ``version`` is that of the leaves. A master always uses the default.
         """
         first_offset = tree.size
         count = sum(len(part.messages) for part in parts)

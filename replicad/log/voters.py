@@ -44,7 +44,7 @@ class EpochLists:
     voters: VoterList  # those of the epoch's master
     prior: tuple[VoterList, ...] = ()  # earlier lists that may still have been in force when the epoch began
     waived: tuple[VoterList, ...] = ()  # the same, but without a quorum: an operator accepted data loss
-    history: str = ""  # 16 hex digits, new whenever committed records may be lost; "" while a node runs release 0.3
+    history: str = ""  # 16 hex digits, new whenever committed records may be lost; "" only in epochs from before 0.5
 
     def encode(self) -> bytes:
         """Return the record's payload: compact ASCII JSON with the keys in this order, without empty lists."""

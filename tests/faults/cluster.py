@@ -100,7 +100,7 @@ class FaultCluster:
             token=TOKEN,
             settings=settings,
             mark=False,
-            with_id_key=False,  # the previous release must accept the configs
+            with_id_key=False,  # so a gateway needs no --id-key
         )
         now = datetime.now(UTC)
         authority, _ = pki.Authority.create(self.directory / layout.PKI, name="", days=1, now=now)
@@ -260,5 +260,4 @@ class FaultCluster:
 
     def stalls(self) -> int:
         """Return how often nodes stood still. On an overloaded machine, this changes the master without a fault."""
-        events = ("process_paused", "stood_still")  # the second is its name in release 0.3
-        return sum(self.log_text(name).count(f"event={event}") for name in self.names for event in events)
+        return sum(self.log_text(name).count("event=process_paused") for name in self.names)

@@ -109,8 +109,8 @@ class Workload:
         while not self._over.is_set():
             await asyncio.sleep(PROVE_S)
             try:
-                if not (history.safe and (policy or (await client.status()).origin)):
-                    continue  # a node still runs release 0.3
+                if not history.safe:
+                    continue
                 policy = policy or await client.policy()
                 message_id = self._rng.choice([next(reversed(history.safe)), self._rng.choice(list(history.safe))])
                 text, record = await client.receipt(message_id, policy=policy)

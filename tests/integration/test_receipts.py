@@ -20,12 +20,14 @@ from replicad.dev import DevCluster
 from replicad.errors import ServiceError
 from replicad.log.checkpoint import parse_checkpoint, parse_hash
 from replicad.log.policy import parse_policy
+from replicad.log.receipt import parse_receipt
 from replicad.services.proofs.cosigning import COSIGN
 from replicad.wire.errors import error_of_call
 from replicad.wire.v1.replication_pb2 import CosignRequest
 from tests.support.commandline import CommandLine
 from tests.support.gateway import add_token, running_gateway
 from tests.support.nodes import PATIENT, TOKEN, edit, events, reload, running_cluster
+from tests.support.old_records import OLD_HEADERS, OLD_ID, OLD_PAYLOAD, write_old_records
 from tests.support.rawlog import RawLog, new_id
 from tests.support.results import all_posted_async
 from tests.support.waiting import PATIENCE_S, eventually
@@ -225,3 +227,17 @@ async def test_a_node_with_a_flipped_bit_in_its_tree_signs_and_proves_nothing_wr
             edit(cluster.node(name), limits={"scrub_rate": "10MiB"})
         await reload(cluster, "node-1", "node-2")
         await client.receipt(offset=1, cosigners=3)  # the scrub has repaired both
+
+
+async def test_records_from_before_the_first_history_are_replicated_read_and_proved(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, nodes=2, settings=PATIENT, start=[]) as cluster:
+        write_old_records(cluster)
+        await asyncio.to_thread(cluster.start, timeout_s=PATIENCE_S)
+        async with client_of(cluster) as client:
+            assert (await client.post(OLD_PAYLOAD, id=OLD_ID, headers=OLD_HEADERS, write_concern="all")).duplicate
+            new = await client.post("new")
+            assert [record.id async for record in client.list(level="linearizable")] == [OLD_ID, new.id]
+            policy = await client.policy()
+            texts = [(await client.receipt(offset=offset, policy=policy)).text for offset in (0, 1, new.offset)]
+    assert [parse_receipt(text).leaf[0] for text in texts] == [1, 1, 2]
+    assert verify_receipt(texts[1], policy, payload=OLD_PAYLOAD, headers=OLD_HEADERS).offset == 1

@@ -1,4 +1,4 @@
-"""Other people's libraries accept receipts and checkpoints: after an upgrade from 0.3, and after a failover."""
+"""Other people's libraries accept receipts and checkpoints: of old records, after an upgrade, and after a failover."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from tests.support.old_records import OLD_HEADERS, OLD_ID, OLD_PAYLOAD, write_old_records
 
-from replicad.client import AsyncClient, Receipt, Unavailable
+from replicad import __version__
+from replicad.client import AsyncClient, Receipt
 from replicad.dev import DevCluster
 from replicad.log.checkpoint import parse_checkpoint
 from replicad.log.policy import parse_policy
@@ -19,7 +21,7 @@ from tests.faults.release import on_previous_release, previous_release
 from tests.support.gateway import running_gateway
 from tests.support.nodes import PATIENT, TOKEN, running_cluster
 from tests.support.programs import ROOT
-from tests.support.waiting import PATIENCE_S, eventually
+from tests.support.waiting import PATIENCE_S
 
 SIGSTORE = "@sigstore/verify@3.1.1"  # the program calls its internal modules
 #: Usage: POLICY RECEIPT
@@ -114,15 +116,6 @@ async def upgrade_under_load(old: DevCluster, new: DevCluster, client: AsyncClie
             await client.post("all nodes store this", write_concern="all")
         await asyncio.to_thread(old.stop, "node-3")
         await client.post("node-3 is down")
-        async with AsyncClient(new.master.address, token=TOKEN, timeout_s=1) as impatient:
-
-            async def names_node_3() -> bool:
-                with pytest.raises(Unavailable) as caught:
-                    await impatient.policy()
-                return caught.value.message.endswith("the master waits for node-3")
-
-            await eventually(names_node_3, what="the error names the node that is not upgraded")
-        assert not (await client.status()).origin
         await asyncio.to_thread(new.start, "node-3", timeout_s=PATIENCE_S)
         await client.policy()
         loading.cancel()
@@ -135,14 +128,17 @@ async def test_go_and_sigstore_accept_receipts_across_an_upgrade_and_a_failover(
         pytest.skip(why)
     with running_cluster(tools / "cluster", settings=PATIENT, start=[]) as cluster:
         old = await asyncio.to_thread(on_previous_release, cluster, tools / "previous")
+        write_old_records(cluster)
         await asyncio.to_thread(old.start, timeout_s=PATIENCE_S)
         async with AsyncClient([node.address for node in cluster.nodes], token=TOKEN, timeout_s=PATIENCE_S) as client:
-            first = await client.post("by 0.3", headers={"a": "b"}, write_concern="all")
-            assert (await client.status()).version.startswith("0.3")
+            assert (await client.status()).version != __version__
+            first = await client.post(OLD_PAYLOAD, id=OLD_ID, headers=OLD_HEADERS, write_concern="all")
+            former_policy = await client.policy()
             await upgrade_under_load(old, cluster, client)
-            assert (await client.post("by 0.3", id=first.id, headers={"a": "b"})).duplicate
+            assert (await client.post(OLD_PAYLOAD, id=OLD_ID, headers=OLD_HEADERS)).duplicate
+            assert await client.policy() == former_policy
             (tools / "policy").write_text(policy := await client.policy())
-            receipts = [await client.receipt(first.id), await client.receipt((await client.post("by 0.4")).id)]
+            receipts = [await client.receipt(first.id), await client.receipt((await client.post("new")).id)]
             (tools / "old").write_text((before := await client.checkpoint()).note)
             await asyncio.to_thread(cluster.kill, (await client.status()).master)
             receipts += [

@@ -183,7 +183,7 @@ async def test_a_compromised_worker_signs_only_as_itself_and_changes_no_committe
 
         await promote_master(own)
         await asyncio.to_thread(own.start, STOLEN)
-        # The thief's epoch names no history, so the master opens one more epoch; the command waits for that.
+        # The thief's epoch names no history, so the master must begin a new one for checkpoints.
         await asyncio.to_thread(CommandLine.of(own).good, "checkpoint", "--timeout", f"{PATIENCE_S}s")
         await logs[MASTER].post(b"afterwards", w="all", timeout_s=PATIENCE_S)
         await wait_in_sync(logs)

@@ -1,4 +1,4 @@
-"""All tools give the same verdict on a cluster, and the master chooses its successor; also beside release 0.3."""
+"""All tools give the same verdict on a cluster, and the master chooses its successor; also in mixed releases."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def test_masters_of_both_releases_choose_their_successor_by_priority(tmp_path: P
         on_previous_release(cluster, previous).start("node-1", timeout_s=PATIENCE_S)
         cli = CommandLine.of(cluster)
 
-        assert cli.objects("switchover", "--dry-run")[0]["node"] is None
+        eventually_true(lambda: cli.objects("switchover", "--dry-run")[0]["node"] == "node-3", what="node-3 is next")
         assert cli.objects("switchover")[0]["node"] == "node-3"
         cluster.wait_open(whole=True, timeout_s=PATIENCE_S)
         eventually_true(lambda: cli.objects("switchover", "--dry-run")[0]["node"] == "node-2", what="node-2 is next")

@@ -45,6 +45,7 @@ def test_batches_come_back_byte_for_byte(
     batches: Sequence[tuple[list[tuple[bytes, dict[str, str], str]], bool, bool]], filler: int, group: int, chunk: int
 ) -> None:
     log, firsts = LogBuilder(), [0]
+    log.version = 1  # until the first new epoch, as in a log that began before release 0.4
     log.add(filler)
     for records, is_new_epoch, is_new_file in batches:
         firsts += [log.size] * is_new_file

@@ -41,7 +41,7 @@ def test_a_node_with_a_high_epoch_and_a_short_log_does_not_block_the_last_master
 def test_a_high_epoch_with_a_short_log_does_not_block_a_change_of_voters() -> None:
     """databendlabs/openraft#1796: a high term and a long log blocked each other while the voters changed."""
     cluster = TimedCluster(4, non_voters=frozenset({"n4"}))
-    assert cluster.after(1.5) == {"n1": 2}
+    assert cluster.after(1.5) == {"n1": 1}
     cluster.kill("n3")
     assert cluster.post("kept")
     cluster.kill("n1")
@@ -49,7 +49,7 @@ def test_a_high_epoch_with_a_short_log_does_not_block_a_change_of_voters() -> No
     cluster.changes["non_voters"] = frozenset({"n1"})
     cluster.start("n2", "n4")
     assert cluster.after(3) == {}
-    assert cluster["n2"].machine.epoch == cluster["n4"].machine.epoch == 2, "the former voters have granted no pre-vote"
+    assert cluster["n2"].machine.epoch == cluster["n4"].machine.epoch == 1, "the former voters have granted no pre-vote"
     cluster.start("n3")
     assert list(cluster.after(2).values()) == [10]
     assert "n3" in cluster.holders("kept")

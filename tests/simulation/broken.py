@@ -672,11 +672,6 @@ def the_history_is_copied_before_the_fetch() -> list[Replacement]:
     ]
 
 
-@breakage(within_seeds=300, seed=42)
-def a_history_begins_before_all_nodes_are_upgraded() -> list[Replacement]:
-    return [edited(Replication, "not_upgraded", "w.format for", "w.format if w.promise else FORMAT for")]
-
-
 # --- retention --------------------------------------------------------------------------------------------------
 
 

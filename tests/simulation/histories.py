@@ -1,4 +1,4 @@
-"""The upgrade from release 0.3, and invariant 29: all committed sizes of one origin are prefixes of one log."""
+"""Invariant 29: all committed sizes of one origin are prefixes of one log."""
 
 from __future__ import annotations
 
@@ -7,39 +7,27 @@ from typing import TYPE_CHECKING
 
 from replicad.log.batch import Batch
 from replicad.log.body import decode_records
-from replicad.log.limits import FORMAT
 from replicad.log.voters import parse_lists
 
 if TYPE_CHECKING:
     from tests.simulation.node import Node
     from tests.simulation.world import World
 
-UPGRADE_SHARE = 0.25  # of the runs without a drill
-
 
 class Histories:
-    """Knows which nodes still run release 0.3, and the committed log of each origin."""
+    """Knows the committed log of each origin."""
 
-    def __init__(self, world: World, names: list[str], *, may_upgrade: bool) -> None:
-        self._world, self.rng = world, Random(f"histories {world.seed}")
-        self.old = set(names) if may_upgrade and self.rng.random() < UPGRADE_SHARE else set()
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self.rng = Random(f"histories {world.seed}")
         self.data_loss_accepted = False
         self._roots: dict[tuple[int, str], dict[int, bytes]] = {}  # by origin: of each batch, by its first offset
 
-    def format_of(self, name: str) -> int:
-        return 0 if name in self.old else FORMAT
-
-    def starts(self, node: Node) -> None:
-        """A process starts, perhaps of the new release."""
-        if node.life and (node.cluster.calm or self.rng.random() < 0.7):
-            self.old.discard(node.name)
-
-    def began(self, node: Node, batch: Batch, before: list[Batch]) -> None:
-        """A master has sealed the first record of its epoch. Release 0.3 would refuse a history."""
-        is_first = not before or decode_records(before[-1].body).leaves[0][0] == 1
-        lists, old = parse_lists(decode_records(batch.body).payloads[0]), self.old & set(node.running.settings.workers)
-        if is_first and lists and lists.history and old:
-            self._fail(f"{node.name} begins a history, and {sorted(old)} run release 0.3")
+    def began(self, node: Node, batch: Batch) -> None:
+        """A master has sealed the first record of its epoch."""
+        lists = parse_lists(decode_records(batch.body).payloads[0])
+        if lists is None or not lists.history:
+            self._fail(f"{node.name} begins epoch {batch.epoch} without a history")
 
     def committed(self, node: Node, batches: list[Batch]) -> None:
         """A node's commit size has risen; ``batches`` is its log on disk. It could now cosign that size."""
@@ -50,11 +38,7 @@ class Histories:
         if origin not in self._roots and node.running.epoch != log.last_epoch:
             return  # it catches up through an earlier epoch, and cosigns only in its own
         if self._roots and origin not in self._roots and not self.data_loss_accepted:
-            longest = max(max(roots) for roots in self._roots.values())
-            if log.history or log.commit_size > longest:
-                self._fail(f"the origin has changed from {[*self._roots]} to {origin} without data loss")
-        if not log.history:
-            return
+            self._fail(f"the origin has changed from {[*self._roots]} to {origin} without data loss")
         roots = self._roots.setdefault(origin, {})
         for batch in (each for each in reversed(batches) if each.end <= log.commit_size):
             if batch.first_offset in roots:

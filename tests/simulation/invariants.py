@@ -327,7 +327,7 @@ class Checker:
     def _began(self, node: Node, batch: Batch) -> None:
         """A master begins its epoch: every record that was committed in an earlier one is in its log."""
         log = self.log_of(node)
-        self.histories.began(node, batch, log.batches)
+        self.histories.began(node, batch)
         if log.promise != (batch.epoch, node.name):
             self.fail(7, f"{node.name} begins epoch {batch.epoch}, has promised {log.promise}")
         self.moved = self.moved or any(name != node.name for name in self.epoch_masters.values())

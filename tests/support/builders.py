@@ -26,6 +26,8 @@ from replicad.security.signing_key import Signer
 CLUSTER = "test"
 NODES = ("n1", "n2", "n3", "n4", "n5")
 WALL_MS = 1_700_000_000_000
+HISTORY = "0123456789abcdef"
+LISTS = EpochLists(NODES[:3], history=HISTORY)
 
 
 @cache
@@ -81,7 +83,7 @@ class LogBuilder:
         self.appends: list[Append] = []
         self.time_ms = WALL_MS
         self.generation = 1  # of the key that signs
-        self.version = 1  # of the leaves
+        self.version = 2  # of the leaves; 1 for records from before release 0.4
         self._cluster, self._seed = cluster, seed
         self._sealers: dict[tuple[str, int], Sealer] = {}
 
@@ -111,8 +113,8 @@ class LogBuilder:
         self.appends.append(append)
         return append
 
-    def add_epoch(self, epoch: int, *, node: str | None = None, lists: EpochLists | None = None) -> Append:
-        """Begin a new epoch with its first record, under ``node`` if given; without ``lists`` as release 0.1 did."""
+    def add_epoch(self, epoch: int, *, node: str | None = None, lists: EpochLists | None = LISTS) -> Append:
+        """Begin a new epoch with its first record, under ``node`` if given. ``lists=None`` is as in release 0.1."""
         self.epoch, self.node = epoch, node or self.node
         payload = lists.encode() if lists else b""
         first = messages(f"replicad:epoch:{epoch}", payloads=[payload])

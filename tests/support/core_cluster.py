@@ -244,9 +244,7 @@ class ManualCluster(CoreCluster[Script]):
         if node == self.master_name:
             self._generation += 1  # the seed of the salts: no two runs of a master make the same ones
             # A real new cluster waits for the promises of all voters, which report their format.
-            self.master = MasterScript(
-                node=node, voters=voters, store=store, adjust=adjust, seed=self._generation, is_upgraded=True
-            )
+            self.master = MasterScript(node=node, voters=voters, store=store, adjust=adjust, seed=self._generation)
             self.nodes[node] = self.master
             self._out(node, self.master.start())
         else:

@@ -39,7 +39,7 @@ def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: 
                 payloads = [each.replace(b" 100 ", b" 900 ") for each in records.payloads]
                 parts = [Part(Messages([leaf.id for leaf in leaves], payloads, [], 0), leaves[0].author)]
                 sealer = Sealer(CLUSTER, signer.name, signer.sign, encode_records, os.urandom)
-                sealed = sealer.seal(parts, tree=tree, epoch=batch.epoch, time_ms=batch.time_ms, version=2)
+                sealed = sealer.seal(parts, tree=tree, epoch=batch.epoch, time_ms=batch.time_ms)
                 batch, tiles = sealed.batch, list(sealed.tiles)
             head = (batch.first_offset, batch.count, batch.epoch, batch.time_ms, batch.root, batch.signer)
             row = (*head, batch.signature, batch.body, schema.checksum_of(batch))

@@ -74,7 +74,7 @@ def running_cluster(
         token=TOKEN,
         settings=keys,
         mark=mark,
-        with_id_key=False,  # so a gateway needs no --id-key, and the previous release accepts the configs
+        with_id_key=False,  # so a gateway needs no --id-key
     )
     cluster = DevCluster(made, command=command)
     for node in cluster.nodes:

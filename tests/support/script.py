@@ -206,12 +206,11 @@ class MasterScript(Script):
         adjust: Callable[[CoreSettings], CoreSettings] = lambda settings: settings,
         seed: int = 100,
         accept_data_loss: bool = False,
-        is_upgraded: bool = False,
         above_epoch: int = 0,
     ) -> None:
         store = store or stored()
         own = adjust(settings(node, voters=voters))
-        lead = Lead(above_epoch, own.voter_list, accept_data_loss=accept_data_loss, is_upgraded=is_upgraded)
+        lead = Lead(above_epoch, own.voter_list, accept_data_loss=accept_data_loss)
         machine = Master(own, store.load(), lead, sealer=sealer(node, seed=seed), keyring=keyring())
         super().__init__(machine, store)
         self._tickets = 0

@@ -15,37 +15,6 @@
     - name: Start a client
       ansible.builtin.include_tasks: ../shared/tasks/load_start.yml
 
-- name: Refuse keys that the previous release ignores
-  hosts: replicad
-  gather_facts: false
-  tasks:
-    - name: Add two such keys on the host that is upgraded last
-      ansible.builtin.lineinfile:
-        path: /etc/replicad.yaml
-        line: &removed_keys "limits: {batch: 2MiB, queue: 8MiB}"
-      when: inventory_hostname == 'log-1'
-
-    - name: Upgrade
-      ansible.builtin.include_tasks: ../shared/tasks/playbook.yml
-      vars:
-        playbook: upgrade
-        playbook_fails: true
-
-    - name: Check that both keys are reported and no host was changed
-      ansible.builtin.assert:
-        that:
-          - "played.words is search('fatal: .log-1.*Nothing was changed: the configuration has keys that the new release refuses')"
-          - "'limits.batch' in played.words and 'limits.queue' in played.words"
-          - played.changes == [0, 0, 0]
-        fail_msg: "{{ played.text }}"
-        quiet: true
-
-    - name: Remove the keys
-      ansible.builtin.lineinfile:
-        path: /etc/replicad.yaml
-        line: *removed_keys
-        state: absent
-
 - name: Run the upgrade in check mode
   hosts: replicad
   gather_facts: false

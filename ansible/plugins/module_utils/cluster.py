@@ -6,7 +6,6 @@ import json
 import time
 
 from .host import CA, ModuleError
-from .release_0_3 import complete_0_3
 
 POLL_S = 0.2  # between two calls, each of which starts a process
 ACCESS = {
@@ -19,7 +18,10 @@ class Status:
     """The output of `replicad-cli status`: ``nodes``, or the message ``error`` if no node answers."""
 
     def __init__(self, nodes, error=""):
-        self.nodes, self.error = complete_0_3(nodes), error
+        if nodes and "verdict" not in nodes[0]:
+            raise ModuleError("This host has replicad 0.3 or older. Upgrade to 0.4 first, with the collection of 0.4")
+        self.nodes = nodes
+        self.error = error
         masters = [node for node in self.nodes if node["reachable"] and node["role"] == "master"]
         self.master = max(masters, key=lambda node: node["epoch"], default={})
         self.has_master = bool(self.master.get("in_sync"))

@@ -3,14 +3,14 @@
 
 from __future__ import annotations
 
-from ..module_utils.host import CONFIG, RUNNING, ModuleError, run_module
+from ..module_utils.host import RUNNING, ModuleError, run_module
 
 DOCUMENTATION = r"""
 module: installed
 short_description: Check what an upgrade must do on a host
 description:
   - Detects an interrupted installation, a missing restart and a stopped node. Changes nothing.
-  - Fails if replicad is not installed, if the wanted version is older, or if it would refuse the configuration.
+  - Fails if replicad is not installed, if the wanted version is older, or if the installed one is too old to upgrade.
 options:
   packages: {description: "The packages, which must have the same version.", type: list, elements: str, required: true}
   wanted: {description: The wanted version. Default is the newest version in apt., type: str, default: ""}
@@ -36,6 +36,7 @@ OPTIONS = {
     "wanted": {"type": "str", "default": ""},
     "downgrade": {"type": "bool", "default": False},
 }
+OLDEST_UPGRADABLE = "0.4"
 LISTS = "/var/lib/dpkg/info"  # dpkg writes a package's file list after unpacking it
 JOURNAL = "/var/lib/dpkg/updates"  # not empty after an interrupted dpkg run
 
@@ -51,8 +52,7 @@ def installed(host, *, packages, wanted, downgrade):
                 f"This host has replicad {version}, and {wanted} is older. An older version may be unable to read the"
                 " data. If CHANGELOG.md says that it can, add -e replicad_downgrade=true"
             )
-    if versions != [wanted]:
-        _check_config(host)
+    _check_upgradable(host, versions)
     whole = [name for name, (status, _) in found.items() if status == "installed"]
     complete = len(versions) == 1 and len(whole) == len(packages) and not any(host.path(JOURNAL).iterdir())
     unit, lists = host.unit(), [host.path(f"{LISTS}/{name}.list") for name in whole]
@@ -74,14 +74,14 @@ def _candidate(host):
     return next((row[1] for row in rows if row[:1] == ["Candidate:"] and row[1] != "(none)"), "")
 
 
-def _check_config(host):
-    """Refuse keys that release 0.3 ignores: 0.4 would not start. A node with other errors may need the upgrade."""
-    lines = host.run("replicad", "--config", CONFIG, "--check-config").stderr.splitlines()
-    if removed := [line for line in lines if "is no longer a config key" in line]:
-        raise ModuleError(
-            "Nothing was changed: the configuration has keys that the new release refuses. Remove them from"
-            f" replicad_limits and replicad_timeouts, and run replicad.cluster.deploy first. {'. '.join(removed)}"
-        )
+def _check_upgradable(host, versions):
+    """Refuse to skip a release: the new one would not open the data directory."""
+    for version in versions:
+        if host.run("dpkg", "--compare-versions", version, "lt", OLDEST_UPGRADABLE).returncode == 0:
+            raise ModuleError(
+                f"Nothing was changed: this host has replicad {version}. Upgrade to {OLDEST_UPGRADABLE} first, with the"
+                " collection of that release"
+            )
 
 
 if __name__ == "__main__":

@@ -84,7 +84,6 @@ class Archive(NamedTuple):
 @pytest.fixture
 def archive(tmp_path: Path) -> Archive:
     log, notes = LogBuilder(), list[Note]()
-    log.version = 2
     for number in range(3):
         first = log.size
         if notes:

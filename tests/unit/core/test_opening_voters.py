@@ -7,11 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from replicad.core.effects import Promote, State
+from replicad.core.effects import Hangup, Promote, State
 from replicad.core.messages import RootAnswer, Supply
-from replicad.log.limits import EPOCHS_SKIPPED, FORMAT
+from replicad.log.body import decode_records
+from replicad.log.limits import EPOCHS_SKIPPED
 from replicad.log.voters import MAX_PRIOR, EpochLists, VoterList, parse_lists
-from tests.support.builders import LogBuilder, messages
+from tests.support.builders import HISTORY, LogBuilder, messages
 from tests.support.memory_store import MemoryStore
 from tests.support.script import MasterScript, adjusted, promise, promise_up_to, stored
 
@@ -21,7 +22,7 @@ OLD, NEW = ("n1", "n2", "n3"), ("n1", "n4", "n5")
 def log_of(voters: VoterList = OLD, *, prior: tuple[VoterList, ...] = (), epoch: int = 1) -> LogBuilder:
     """A log whose last epoch began with these lists, and a record in it."""
     log = LogBuilder("n1")
-    log.add_epoch(epoch, lists=EpochLists(voters, prior))
+    log.add_epoch(epoch, lists=EpochLists(voters, prior, history=HISTORY))
     log.add()
     return log
 
@@ -49,12 +50,19 @@ def all_promise(script: MasterScript, *names: str) -> list[str]:
     return lines + script.confirm_promises()
 
 
-def began(script: MasterScript) -> EpochLists | None:
-    """Write the epoch's first record to disk, and return its lists."""
+def first_record(script: MasterScript) -> EpochLists:
+    """Write the epoch's first record to disk, and return its content."""
     script.settle()
     record = script.store.load().epoch_record
     assert record
-    return parse_lists(record.payload)
+    lists = parse_lists(record.payload)
+    assert lists
+    return lists
+
+
+def began(script: MasterScript) -> EpochLists:
+    """Return the lists of the epoch's first record, without the history, which may be random."""
+    return replace(first_record(script), history="")
 
 
 def test_the_first_record_of_an_epoch_names_its_voters() -> None:
@@ -65,7 +73,7 @@ def test_the_first_record_of_an_epoch_names_its_voters() -> None:
 
 def test_a_release_0_1_log_names_no_voters_and_opens_with_the_configured_list() -> None:
     log = LogBuilder("n1")
-    log.add_epoch(1)
+    log.add_epoch(1, lists=None)
     script = opening(stored(log, commit_size=1), nodes=NEW)
     all_promise(script, "n4")
     assert began(script) == EpochLists(NEW)
@@ -302,8 +310,6 @@ def test_a_master_that_can_commit_waives_nothing() -> None:
 
 # --- the history ------------------------------------------------------------------------------------------------
 
-HISTORY = "0123456789abcdef"
-
 
 def with_history(promised_epoch: int = 1) -> MemoryStore:
     log = LogBuilder("n1")
@@ -317,19 +323,25 @@ def with_history(promised_epoch: int = 1) -> MemoryStore:
 def test_the_history_is_kept_unless_the_log_was_restored(promised_epoch: int, is_kept: bool) -> None:
     script = opening(with_history(promised_epoch), nodes=OLD)
     all_promise(script, "n2")
-    lists = began(script)
-    assert lists
+    lists = first_record(script)
     assert (len(lists.history), lists.history == HISTORY) == (16, is_kept)
 
 
-def test_the_first_history_waits_for_all_nodes_and_for_the_posts_in_flight() -> None:
-    script = opening(stored(), nodes=OLD, without_vote=["n3"])
-    script.says("n2", replace(promise("n2"), format=FORMAT))
-    assert began(script) == EpochLists(("n1", "n2"))
-    script.acks("n2", 1)
-    script.post("in flight", w=2)
-    assert (script.machine.state, script.machine.not_upgraded) == (State.OPEN, ["n3"])
-    assert "state handing-over" in script.says("n3", replace(promise("n3"), format=FORMAT))
-    assert script.post("late") == ["answer #2: all UNAVAILABLE applied=no"]
-    script.disk()
-    assert script.acks("n2", 2)[:2] == ["answer #1: [0]@1 new, on 2", "state opening"]
+@pytest.mark.parametrize("lists", [None, EpochLists(OLD)], ids=["empty epoch record", "only voters"])
+def test_an_old_log_gets_a_history_and_new_leaves_without_waiting_for_all_nodes(lists: EpochLists | None) -> None:
+    log = LogBuilder("n1")
+    log.version = 1
+    log.add_epoch(1, lists=lists)
+    script = opening(stored(log), nodes=OLD)
+    all_promise(script, "n2")
+    assert len(first_record(script).history) == 16
+    batches = script.store.read(0, max_bytes=1 << 20)
+    assert [decode_records(batch.body).leaves[0][0] for batch in batches] == [1, 2]
+
+
+def test_a_worker_of_release_0_3_is_refused_with_the_remedy_and_its_promise_does_not_count() -> None:
+    script = opening(stored(), nodes=OLD)
+    script.says("n2", replace(promise("n2"), format=0))
+    assert script.outbox[-1] == Hangup("n2", "format")
+    assert script.machine.workers["n2"].fault == "n2 runs release 0.3 or older; upgrade it to 0.4 first"
+    assert script.machine.log.tip == 0

@@ -31,7 +31,7 @@ GOLDEN_PARTS = [
 
 def test_a_sealed_batch_is_byte_for_byte_the_golden_one() -> None:
     signed: list[bytes] = []
-    append = golden_sealer(signed).seal(GOLDEN_PARTS, tree=Tree(), epoch=3, time_ms=1_700_000_000_000)
+    append = golden_sealer(signed).seal(GOLDEN_PARTS, tree=Tree(), epoch=3, time_ms=1_700_000_000_000, version=1)
     assert list(decode_records(append.batch.body).leaves) == GOLDEN_LEAVES
     assert signed == [GOLDEN_STATEMENT]
     assert append.batch == GOLDEN_BATCH

@@ -51,7 +51,7 @@ def damage(data_dir: Path, statement: str, *values: object) -> None:
 
 
 def without_checksums(data_dir: Path) -> None:
-    """Convert the file to that of release 0.3 with batches from release 0.1, which had no checksum column."""
+    """Convert the file to one with batches from release 0.1, which had no checksum column."""
     with closing(sqlite3.connect(data_dir / "log.db")) as database, database:
         database.execute("ALTER TABLE batches DROP COLUMN checksum")
         database.execute("ALTER TABLE batches ADD COLUMN checksum INTEGER")
@@ -203,14 +203,14 @@ def test_a_log_without_checksums_is_verified_by_its_signatures(data_dir: Path) -
     assert (data_dir / "log.db").read_bytes() == before
 
 
-@pytest.mark.parametrize("version", ["1", "2", "5"])
+@pytest.mark.parametrize("version", ["1", "2", "3", "5"])
 def test_another_schema_version_is_refused_with_the_remedy(data_dir: Path, version: str) -> None:
     log = filled(data_dir)
     damage(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
     before = (data_dir / "log.db").read_bytes()
-    with pytest.raises(DataDirectoryError, match="run the release that wrote it"):
+    with pytest.raises(DataDirectoryError, match=r"run the release that wrote it.*upgrade to 0\.4 first"):
         opened(data_dir)
-    with pytest.raises(DataDirectoryError, match="run the release that wrote it"):
+    with pytest.raises(DataDirectoryError, match=r"run the release that wrote it.*upgrade to 0\.4 first"):
         verify_directory(data_dir, cluster=CLUSTER, keyring=log.key.keyring)
     assert (data_dir / "log.db").read_bytes() == before
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import resource
@@ -153,18 +152,11 @@ def change(data_dir: Path, statement: str, *values: object) -> None:
     connection.close()
 
 
-def test_the_first_start_raises_the_schema_version_of_release_0_3(data_dir: Path) -> None:
-    SqliteStore(data_dir, cluster=CLUSTER, node=NODE).close()
-    change(data_dir, "UPDATE meta SET value = '3' WHERE key = 'schema_version'")
-    with contextlib.closing(SqliteStore(data_dir, cluster=CLUSTER, node=NODE)) as store, store.snapshot() as connection:
-        assert connection.execute("SELECT value FROM meta WHERE key = 'schema_version'").fetchone() == ("4",)
-
-
-@pytest.mark.parametrize("version", ["5", "0", "x"])
+@pytest.mark.parametrize("version", ["3", "5", "0", "x"])
 def test_a_schema_of_another_version_is_refused_naming_both(data_dir: Path, version: str) -> None:
     open_store(data_dir).close()
     change(data_dir, "UPDATE meta SET value = ? WHERE key = 'schema_version'", version)
-    with pytest.raises(DataDirectoryError, match=f"schema version {version}, but this release supports only 3 and 4"):
+    with pytest.raises(DataDirectoryError, match=f"schema version {version}, but this release supports only 4"):
         open_store(data_dir)
 
 

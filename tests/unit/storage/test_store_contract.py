@@ -415,7 +415,7 @@ def test_threads_read_while_one_writes_and_see_whole_batches_only(store: Store, 
 
 def test_the_last_epoch_record_is_known_also_after_a_truncation(opened: Opened) -> None:
     log = LogBuilder("n1")
-    log.add_epoch(1)
+    log.add_epoch(1, lists=None)
     log.add(300)
     log.add_epoch(2, lists=EpochLists(("n1", "n2")))
     log.add(2)

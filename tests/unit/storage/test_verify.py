@@ -284,7 +284,7 @@ def replaced(items: Sequence[bytes], index: int, item: bytes) -> list[bytes]:
         (lambda r: replace(r, payloads=replaced(r.payloads, 7, r.payloads[7][::-1])), "payload"),
         (lambda r: replace(r, salts=r.salts[: 7 * 16] + bytes(16) + r.salts[8 * 16 :]), "payload"),
         (lambda r: replace(r, headers=replaced([b""] * len(r), 7, b"\x01k\x00\x01v")), "headers"),
-        (lambda r: replace(r, leaves=replaced(r.leaves, 7, b"\x02" + r.leaves[7][1:])), "leaf"),
+        (lambda r: replace(r, leaves=replaced(r.leaves, 7, b"\x01" + r.leaves[7][1:])), "leaf"),
         (lambda r: replace(r, leaves=replaced(r.leaves, 7, r.leaves[7] + b"x")), "leaf"),
         (lambda r: replace(r, leaves=replaced(r.leaves, 7, r.leaves[8])), "leaf"),
         (lambda r: replace(r, leaves=replaced(r.leaves, 7, b"")), "leaf"),

@@ -339,7 +339,7 @@ argument_specs:
         default: 0
       replicad_restore_unproved:
         description: >-
-          Let replicad.cluster.restore also restore records that no checkpoint proves, as in all backups of release 0.3.
+          Let replicad.cluster.restore also restore records that no checkpoint proves.
           The restored nodes cosign them.
         type: bool
         default: false

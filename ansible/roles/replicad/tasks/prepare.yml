@@ -6,7 +6,9 @@
 
 # Before the first public key is recorded: from then on, the cluster is not new.
 - name: Create the id key of a new cluster
-  ansible.builtin.include_tasks: create_id_key.yml
+  replicad.cluster.fleet_token:
+    path: "{{ replicad_id_key_file }}"
+    kind: id_key
   when:
     - inventory_hostname == ansible_play_batch | first
     - replicad_key_event is not defined # neither a restore nor an added node
