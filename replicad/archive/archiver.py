@@ -24,7 +24,7 @@ from replicad.archive.layout import FileName, folder_of
 from replicad.archive.notes import Ledger, Note
 from replicad.archive.target import Stored, Target, find, sha256_of
 from replicad.archive.writing import write_file
-from replicad.client import Client, Consumer
+from replicad.client import Client, Consumer, archiving
 from replicad.errors import (
     CommandRefused,
     ExitCode,
@@ -182,7 +182,9 @@ class _Position:
     def commit(self, position: int, note: Note | None, *, released: int | None = None, fault: str = "") -> None:
         """Write a position record. Raises IdConflict if the consumer has changed."""
         text = note.encode() if note else ""
-        self.consumer = self._client.commit_archive(self.consumer, position, note=text, released=released, fault=fault)
+        self.consumer = archiving.commit_archive(
+            self._client, self.consumer, position, note=text, released=released, fault=fault
+        )
         if self.consumer.released is None:
             raise Unavailable(_OLD_MASTER)
         self._read_notes()

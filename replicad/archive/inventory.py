@@ -20,7 +20,7 @@ from replicad.archive.layout import FileName, cluster_in, day_of, day_prefix, fo
 from replicad.archive.notes import Ledger, Note
 from replicad.archive.target import Stored, Target, sha256_of
 from replicad.archive.writing import batches_of
-from replicad.client import Client, Consumer
+from replicad.client import Client, Consumer, archiving
 from replicad.errors import ColdFileError, UnreadableFileError, VerificationError
 from replicad.log.policy import parse_policy
 
@@ -61,7 +61,7 @@ class Inventory:
     def _files_near(self, offset: int) -> dict[FileName, Stored]:
         """Return the files of the day of a record."""
         if offset not in self._day_at:
-            batches, _ = self._client.stored_batches(offset)
+            batches, _ = archiving.stored_batches(self._client, offset)
             self._day_at[offset] = day_of(batches[0].time_ms)
         day = self._day_at[offset]
         if day not in self._days:
@@ -159,5 +159,5 @@ class Inventory:
             return reader.footer.end
         if end > start:
             return end
-        _, edge = self._client.stored_batches(start, with_edge=True)
+        _, edge = archiving.stored_batches(self._client, start, with_edge=True)
         return end if end > 0 and list(edge) == list(reader.footer.edge) else None

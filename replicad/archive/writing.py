@@ -11,7 +11,7 @@ from replicad.archive import parquet
 from replicad.archive.layout import FileName, Footer, day_of
 from replicad.archive.notes import Note
 from replicad.archive.target import Target, find, scratch_file, sha256_of
-from replicad.client import Client
+from replicad.client import Client, archiving
 from replicad.errors import PeerError, TargetError, UnreadableFileError, VerificationError
 from replicad.log.batch import Batch, signed_bytes
 
@@ -22,7 +22,7 @@ FILE_RECORDS = FILE_GROUPS * parquet.GROUP_RECORDS
 def batches_of(client: Client, start: int, stop: int, known: Sequence[Batch] = ()) -> Iterator[Batch]:
     """Yield the batches from the one with ``start`` to the last that begins below ``stop``; ``known`` are the first."""
     while start < stop:
-        for batch in known or client.stored_batches(start)[0]:
+        for batch in known or archiving.stored_batches(client, start).batches:
             if start < stop:
                 yield batch
                 start = batch.end
@@ -36,7 +36,7 @@ def write_file(
 
     Return None if a file of that name exists. Raises TargetError, ServiceError and PeerError.
     """
-    known, edge = client.stored_batches(offsets.start, with_edge=True)
+    known, edge = archiving.stored_batches(client, offsets.start, with_edge=True)
     last = known[0]
     name = FileName(last.first_offset, folder, day_of(last.time_ms))
     heads = hashlib.sha256()
@@ -49,7 +49,7 @@ def write_file(
                 heads.update(_signed(batch))
                 last = batch
                 progress(batch.end)
-            writer.finish(Footer(name.first, last.root, edge, client.consistency(last.end)))
+            writer.finish(Footer(name.first, last.root, edge, archiving.consistency(client, last.end)))
         _check_draft(draft, name, heads.digest())  # first, because a locked file cannot be taken back
         sha256 = sha256_of(draft)
         if not target.create(name.path, draft):

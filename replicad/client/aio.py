@@ -12,7 +12,7 @@ from typing import Self, Unpack
 
 from replicad.client import consumers, control, proofs
 from replicad.client.availability import Availability
-from replicad.client.connection import BATCHES, OUTCOME, STATUS
+from replicad.client.connection import OUTCOME, STATUS
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.cursors import Range
 from replicad.client.encryption import Encryption
@@ -57,9 +57,8 @@ from replicad.client.types import (
     RecordBatches,
     Status,
 )
-from replicad.errors import BadRequest, IdConflict, NotMaster, PeerError, ServiceError, TooLarge, Unavailable
-from replicad.log.batch import Batch
-from replicad.log.checkpoint import Checkpoint, Consistency, parse_checkpoint
+from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
+from replicad.log.checkpoint import Checkpoint, parse_checkpoint
 from replicad.log.limits import LEVELS, MAX_INT64, MAX_PAYLOAD_BYTES, MAX_UINT32
 from replicad.log.parsing import parse_peer
 from replicad.log.policy import parse_policy
@@ -68,8 +67,6 @@ from replicad.net import os_fork
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Consumer, Place, Request, checked_name, place_of
 from replicad.wire.filters import Filter
-from replicad.wire.frames import decode_batch
-from replicad.wire.v1 import log_pb2 as internal
 
 Results = list[PostResult]  # named here, because inside the class `list` is the method
 Consumers = list[Consumer]
@@ -204,7 +201,7 @@ class AsyncClient:
             send = partial(self._post_if, checked_number("expected_size", expected_size))
         if self._encrypted is not None:
             send = partial(self._encrypted.add, send)
-        key = self.lane_key(write_concern, timeout_s)
+        key = self._lane_key(write_concern, timeout_s)
         return await send(key, "" if id is None else checked_id(id), encoded, encoded_headers)
 
     async def _post_if(self, size: int, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
@@ -237,7 +234,7 @@ class AsyncClient:
         if record.decrypted:
             raise BadRequest(f"record {record.id!r} was decrypted; read it with a client without encryption")
         poster = self._poster or self._start_poster()
-        key = self.lane_key(write_concern, timeout_s)
+        key = self._lane_key(write_concern, timeout_s)
         payload, encoded = payload_bytes(record.payload), record_headers_bytes(record.headers)
         try:
             return await poster.add(key, checked_id(record.id), payload, encoded)
@@ -276,7 +273,7 @@ class AsyncClient:
         still posted. Any other error is also raised after its list; later messages may then be in the log.
         """
         reject_single_message(messages)
-        submit = partial(self._submit, self.lane_key(write_concern, timeout_s))
+        submit = partial(self._submit, self._lane_key(write_concern, timeout_s))
         if isinstance(messages, Iterable):
             return post_iterable(messages, submit, UnreadWarning())
         return post_async_iterable(messages, submit, UnreadWarning())
@@ -288,11 +285,11 @@ class AsyncClient:
         """
         return None if self._poster is None else self._poster.delay_reason()
 
-    async def post_part(self, part: Part, key: LaneKey) -> Results:
+    async def _post_part(self, part: Part, key: LaneKey) -> Results:
         """Post a frame, for the post_many of the blocking client."""
         return await self._submit(key, part)
 
-    def lane_key(self, write_concern: str | int | None, timeout_s: float | None) -> LaneKey:
+    def _lane_key(self, write_concern: str | int | None, timeout_s: float | None) -> LaneKey:
         """Return the write concern and timeout of a post. Raises ValueError, BadRequest."""
         concern = self._settings.write_concern if write_concern is None else checked_concern(write_concern)
         return concern, self._timeout(timeout_s)
@@ -606,36 +603,6 @@ class AsyncClient:
 
     async def _consumer(self, request: Request) -> Consumer:
         return (await consumers.ask(self._nodes, request))[0]
-
-    # --- for replicad-archive ---------------------------------------------------------------------------------------
-
-    async def commit_archive(
-        self, consumer: Consumer, position: int, *, note: str, released: int | None = None, fault: str = ""
-    ) -> Consumer:
-        """As :meth:`commit_consumer`, with the ArchiveReport of log.proto. The position may move back."""
-        request = pb.CommitConsumerRequest(
-            name=consumer.name,
-            version=consumer.version,
-            position=position,
-            note=note,
-            archive=pb.ArchiveReport(released=released, fault=fault),
-        )
-        return await self._consumer(request)
-
-    async def stored_batches(
-        self, from_offset: int, *, with_edge: bool = False
-    ) -> tuple[Sequence[Batch], Sequence[bytes]]:
-        """Return unverified committed batches from the one with this offset on, and the tree's edge before them."""
-        request = internal.StoredRequest(from_offset=from_offset, with_edge=with_edge).SerializeToString()
-        response = parse_peer(internal.StoredResponse, await self._nodes.query(BATCHES, request))
-        batches = tuple(map(decode_batch, response.batches))
-        if not batches or not batches[0].first_offset <= from_offset < batches[0].end:
-            raise PeerError("gap", f"the node did not send the batch with offset {from_offset}")
-        return batches, tuple(response.edge)
-
-    async def consistency(self, old_size: int) -> Consistency:
-        """Return a new checkpoint of all voters that answer, with its proof from this size, both unverified."""
-        return await proofs.consistency(self._nodes, pb.CheckpointRequest(old_size=old_size, all_voters=True))
 
     # --- prove ------------------------------------------------------------------------------------------------------
 

@@ -15,6 +15,7 @@ from replicad.client.aio import AsyncClient
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.encryption import Encryption
 from replicad.client.loop_thread import Call, LoopThread
+from replicad.client.nodes import Nodes
 from replicad.client.post.bulk import UnreadWarning, check_results, submitted
 from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import BulkMessage, reject_single_message
@@ -146,12 +147,12 @@ class Client:
         ``messages`` is read in the thread of the caller. If it blocks, messages read before can wait, too.
         """
         reject_single_message(messages)
-        return self._post_many(messages, self._client.lane_key(write_concern, timeout_s), UnreadWarning())
+        return self._post_many(messages, self._client._lane_key(write_concern, timeout_s), UnreadWarning())
 
     def _post_many(self, messages: Iterable[BulkMessage], key: LaneKey, unread: UnreadWarning) -> ResultLists:
         unread.dismiss()
         process = os.getpid()
-        with closing(submitted(messages, lambda each: self._start(self._client.post_part(each, key)))) as waiters:
+        with closing(submitted(messages, lambda each: self._start(self._client._post_part(each, key)))) as waiters:
             for waiter in waiters:
                 results = waiter.result()
                 yield results
@@ -175,12 +176,6 @@ class Client:
     reset_consumer = _blocking(AsyncClient.reset_consumer)
     remove_consumer = _blocking(AsyncClient.remove_consumer)
     commit_consumer = _blocking(AsyncClient.commit_consumer)
-
-    # --- for replicad-archive ---------------------------------------------------------------------------------------
-
-    commit_archive = _blocking(AsyncClient.commit_archive)
-    stored_batches = _blocking(AsyncClient.stored_batches)
-    consistency = _blocking(AsyncClient.consistency)
 
     # --- prove ------------------------------------------------------------------------------------------------------
 
@@ -267,6 +262,11 @@ class Subscription:
 def post_within(client: Client, message: NewMessage, wait_s: float | None) -> None:
     """Post, but wait at most ``wait_s``, even if the client's thread is blocked and cannot end the call itself."""
     client._start(client._client.post(message.payload, id=message.id, headers=message.headers)).result(wait_s)
+
+
+def run_with_nodes(client: Client, work: Callable[[Nodes], Coroutine[object, object, T]]) -> T:
+    """Run ``work`` in the client's thread and return its result, for calls that are not part of the public API."""
+    return client._start(work(client._client._nodes)).result()
 
 
 class _Prefetcher:

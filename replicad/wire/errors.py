@@ -14,24 +14,21 @@ from replicad.errors import SERVICE_ERRORS, Applied, InternalError, OutcomeUnkno
 from replicad.log.limits import MAX_UINT32
 from replicad.log.parsing import ParseError, parse
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.v1 import log_pb2, raw_pb2
+from replicad.wire.v1 import raw_pb2
 
 STATUS_TRAILER = "grpc-status-details-bin"
 #: The longest error message. Trailers contain it three times, encoded in up to three times its length, and gRPC drops
 #: trailers of more than 8 KiB.
 TEXT_BYTES = 1000
 
-AnyDetail = pb.ErrorDetail | log_pb2.ErrorDetail  # the second one comes from nodes of release 0.3
-
-_DETAILS: dict[str, type[AnyDetail]] = {
-    f"type.googleapis.com/{kind.DESCRIPTOR.full_name}": kind for kind in (pb.ErrorDetail, log_pb2.ErrorDetail)
-}
-_APPLIED = {
+_DETAIL_TYPE_URL = f"type.googleapis.com/{pb.ErrorDetail.DESCRIPTOR.full_name}"
+_APPLIED_NUMBERS = {
     Applied.NOT_A_POST: pb.APPLIED_UNSPECIFIED,
     Applied.NO: pb.APPLIED_NO,
     Applied.YES: pb.APPLIED_YES,
     Applied.UNKNOWN: pb.APPLIED_UNKNOWN,
 }
+_APPLIED_BY_NUMBER = {number: applied for applied, number in _APPLIED_NUMBERS.items()}
 
 
 class Failure(NamedTuple):
@@ -48,7 +45,7 @@ def error_to_detail(error: ServiceError) -> pb.ErrorDetail:
     return pb.ErrorDetail(
         code=error.code,
         name=error.name,
-        applied=_APPLIED[error.applied],
+        applied=_APPLIED_NUMBERS[error.applied],
         message=_shortened(error.message),
         offset=error.offset,
         nodes=error.nodes,
@@ -58,7 +55,7 @@ def error_to_detail(error: ServiceError) -> pb.ErrorDetail:
     )
 
 
-def error_from_detail(detail: AnyDetail) -> ServiceError:
+def error_from_detail(detail: pb.ErrorDetail) -> ServiceError:
     """Return the error that the detail describes.
 
     A name that this release does not know becomes an InternalError that quotes it. ``applied`` is always the sender's.
@@ -73,7 +70,7 @@ def error_from_detail(detail: AnyDetail) -> ServiceError:
         master_address=detail.master_address,
         retry_after_s=detail.retry_after_ms / 1000 if detail.retry_after_ms else None,
     )
-    error.applied = next((pair[0] for pair in _APPLIED.items() if detail.applied in pair), Applied.UNKNOWN)
+    error.applied = _APPLIED_BY_NUMBER.get(detail.applied, Applied.UNKNOWN)
     error.from_node = True
     return error
 
@@ -82,8 +79,8 @@ def error_from_trailer(trailer: bytes) -> ServiceError | None:
     """Return the error in a google.rpc.Status, or None if there is no valid ErrorDetail in it."""
     with suppress(ParseError):
         for detail in parse(raw_pb2.RpcStatus, trailer).details:
-            if kind := _DETAILS.get(detail.type_url):
-                return error_from_detail(parse(kind, detail.value))
+            if detail.type_url == _DETAIL_TYPE_URL:
+                return error_from_detail(parse(pb.ErrorDetail, detail.value))
     return None
 
 

@@ -170,16 +170,16 @@ def decode_post_results(data: bytes) -> list[FrameResult]:
 def _decode_result(message: pb.PostFrameResult) -> FrameResult:
     runs = tuple(Run(run.first_index, run.count, run.first_offset, run.duplicate) for run in message.runs)
     errors = tuple((each.index, _error_of(each)) for each in message.errors)
-    error = _error_of(message) if message.HasField("failure") else None
+    error = _error_of(message) if message.HasField("error") else None
     if error is not None and (runs or errors):
         raise malformed(f"the result of frame {message.sequence} has an error for the whole frame and other results")
     return FrameResult(message.sequence, runs, errors, error, message.nodes)
 
 
 def _error_of(message: pb.PostFrameResult | pb.PostMessageError) -> ServiceError:
-    if not message.HasField("failure"):
+    if not message.HasField("error"):
         raise malformed("the error of a message is empty")
-    return error_from_detail(message.error if message.HasField("error") else message.error_0_3)
+    return error_from_detail(message.error)
 
 
 def _check(

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
-from replicad.client import Client, IdConflict
+from replicad.client import Client, IdConflict, archiving
 from replicad.dev import DevCluster
 from tests.archive.minio import BUCKET, TARGET, Minio, running_minio
 from tests.support.archives import archive_program, offsets_in, restore_all_nodes, rewrite
@@ -42,7 +42,7 @@ def test_all_nodes_are_restored_from_the_bucket(
     [made] = program.objects("restore", TARGET, "--config", str(cluster.master.config_file), "--out=log.backup")
     assert (made["size"], made["root"]) == (checkpoint.size, checkpoint.root.hex())
     restore_all_nodes(cluster, tmp_path / "log.backup")
-    assert client.consistency(checkpoint.size).covers(checkpoint.root)
+    assert archiving.consistency(client, checkpoint.size).covers(checkpoint.root)
     assert client.post(b"0 \xff", id=posted[0].id)[1:3] == (posted[0].offset, True)
     with pytest.raises(IdConflict):
         client.post(b"other", id=posted[-1].id)

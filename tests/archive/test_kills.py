@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from replicad.client import Client
+from replicad.client import Client, archiving
 from replicad.dev import DevCluster
 from replicad.security import signing_key
 from tests.archive.minio import TARGET, Minio
@@ -29,9 +29,9 @@ from tests.support.waiting import PATIENCE_S, eventually_true
 KILLS = 50
 #: An archiver that dies with a stored file, before it moves the position.
 DYING = (
-    "import os, sys; from replicad.archive.command import main; import replicad.client as c;"
-    "commit = c.Client.commit_archive;"
-    "c.Client.commit_archive = lambda *a, **k: os._exit(9) if k.get('note') else commit(*a, **k); sys.exit(main())"
+    "import os, sys; from replicad.archive.command import main; import replicad.client.archiving as c;"
+    "commit = c.commit_archive;"
+    "c.commit_archive = lambda *a, **k: os._exit(9) if k.get('note') else commit(*a, **k); sys.exit(main())"
 )
 
 
@@ -95,7 +95,7 @@ def test_killed_archivers_and_masters_leave_no_gap_and_no_overlap(minio: Minio, 
             client.consumer("archive").position,
             0,
         )
-        assert client.consistency(found["size"]).covers(bytes.fromhex(found["root"]))
+        assert archiving.consistency(client, found["size"]).covers(bytes.fromhex(found["root"]))
     directory = minio.download(tmp_path) if kind == "bucket" else tmp_path / "archive"
     assert offsets_in(directory) == list(range(found["size"]))
     assert len(list(directory.glob("*/day=*"))) >= 2

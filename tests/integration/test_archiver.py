@@ -10,6 +10,8 @@ from typing import Any, NamedTuple
 import pytest
 import yaml
 
+from replicad.client import archiving
+
 pytest.importorskip("pyarrow", reason="only with the extra archive")
 
 from replicad.archive.layout import folder_of
@@ -108,7 +110,9 @@ def test_a_forged_note_or_release_makes_the_archiver_skip_nothing(site: Site) ->
         site.client.post("waiting")
         consumer = site.client.consumer("archive")
         note = consumer.note.replace(f"end:{consumer.position}", f"end:{consumer.position + more_records}")
-        forged = site.client.commit_archive(consumer, consumer.commit_size, note=note, released=consumer.commit_size)
+        forged = archiving.commit_archive(
+            site.client, consumer, consumer.commit_size, note=note, released=consumer.commit_size
+        )
         assert forged.released == 0  # nothing has expired
         site.archive("later")
         assert site.has_each_record_once()

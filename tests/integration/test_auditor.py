@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.client import Client, OutdatedPolicyError, VerificationError, verify_receipt
+from replicad.client import Client, OutdatedPolicyError, VerificationError, archiving, verify_receipt
 from replicad.dev import DevCluster
 from replicad.log.checkpoint import parse_checkpoint
 from replicad.log.policy import parse_policy, policy_text
@@ -54,7 +54,7 @@ def test_the_proofs_of_archives_and_backups_have_all_cosignatures(cluster: DevCl
         strict = parse_policy(client.policy(cosigners=3))
         for _ in range(5):
             size = client.post("for the next file", write_concern="all").offset + 1
-            assert len(strict.verify(client.consistency(size).checkpoint).cosigners) == 3
+            assert len(strict.verify(archiving.consistency(client, size).checkpoint).cosigners) == 3
         client.post("for the backup", write_concern="all")
     [made] = CommandLine.of(cluster).objects("backup", f"--config={cluster.master.config_file}", f"--out={tmp_path}")
     assert len(strict.verify(parse_checkpoint(made["checkpoint"])).cosigners) == 3

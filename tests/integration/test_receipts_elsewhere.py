@@ -9,7 +9,6 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.support.old_records import OLD_HEADERS, OLD_ID, OLD_PAYLOAD, write_old_records
 
 from replicad import __version__
 from replicad.client import AsyncClient, Receipt
@@ -20,6 +19,7 @@ from replicad.log.receipt import parse_receipt
 from tests.faults.release import on_previous_release, previous_release
 from tests.support.gateway import running_gateway
 from tests.support.nodes import PATIENT, TOKEN, running_cluster
+from tests.support.old_records import OLD_HEADERS, OLD_ID, OLD_PAYLOAD, write_old_records
 from tests.support.programs import ROOT
 from tests.support.waiting import PATIENCE_S
 

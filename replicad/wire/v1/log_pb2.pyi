@@ -7,28 +7,6 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
-class ErrorDetail(_message.Message):
-    __slots__ = ["applied", "code", "master", "master_address", "message", "name", "nodes", "offset", "retry_after_ms"]
-    APPLIED_FIELD_NUMBER: _ClassVar[int]
-    CODE_FIELD_NUMBER: _ClassVar[int]
-    MASTER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
-    MASTER_FIELD_NUMBER: _ClassVar[int]
-    MESSAGE_FIELD_NUMBER: _ClassVar[int]
-    NAME_FIELD_NUMBER: _ClassVar[int]
-    NODES_FIELD_NUMBER: _ClassVar[int]
-    OFFSET_FIELD_NUMBER: _ClassVar[int]
-    RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
-    applied: str
-    code: int
-    master: str
-    master_address: str
-    message: str
-    name: str
-    nodes: int
-    offset: int
-    retry_after_ms: int
-    def __init__(self, code: _Optional[int] = ..., name: _Optional[str] = ..., applied: _Optional[str] = ..., message: _Optional[str] = ..., offset: _Optional[int] = ..., nodes: _Optional[int] = ..., master: _Optional[str] = ..., master_address: _Optional[str] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
-
 class ListRequest(_message.Message):
     __slots__ = ["from_offset", "level", "limit", "min_offset", "since_ms", "until_ms"]
     FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -112,20 +90,18 @@ class PostFrame(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., ids: _Optional[_Iterable[str]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., headers: _Optional[_Iterable[bytes]] = ..., write_concern: _Optional[str] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class PostFrameResult(_message.Message):
-    __slots__ = ["error", "error_0_3", "errors", "nodes", "runs", "sequence"]
+    __slots__ = ["error", "errors", "nodes", "runs", "sequence"]
     ERRORS_FIELD_NUMBER: _ClassVar[int]
-    ERROR_0_3_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     RUNS_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     error: _log_pb2.ErrorDetail
-    error_0_3: ErrorDetail
     errors: _containers.RepeatedCompositeFieldContainer[PostMessageError]
     nodes: int
     runs: _containers.RepeatedCompositeFieldContainer[PostRun]
     sequence: int
-    def __init__(self, sequence: _Optional[int] = ..., runs: _Optional[_Iterable[_Union[PostRun, _Mapping]]] = ..., errors: _Optional[_Iterable[_Union[PostMessageError, _Mapping]]] = ..., nodes: _Optional[int] = ..., error: _Optional[_Union[_log_pb2.ErrorDetail, _Mapping]] = ..., error_0_3: _Optional[_Union[ErrorDetail, _Mapping]] = ...) -> None: ...
+    def __init__(self, sequence: _Optional[int] = ..., runs: _Optional[_Iterable[_Union[PostRun, _Mapping]]] = ..., errors: _Optional[_Iterable[_Union[PostMessageError, _Mapping]]] = ..., nodes: _Optional[int] = ..., error: _Optional[_Union[_log_pb2.ErrorDetail, _Mapping]] = ...) -> None: ...
 
 class PostFrameResults(_message.Message):
     __slots__ = ["epoch", "results"]
@@ -136,14 +112,12 @@ class PostFrameResults(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[PostFrameResult, _Mapping]]] = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class PostMessageError(_message.Message):
-    __slots__ = ["error", "error_0_3", "index"]
-    ERROR_0_3_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ["error", "index"]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     error: _log_pb2.ErrorDetail
-    error_0_3: ErrorDetail
     index: int
-    def __init__(self, index: _Optional[int] = ..., error: _Optional[_Union[_log_pb2.ErrorDetail, _Mapping]] = ..., error_0_3: _Optional[_Union[ErrorDetail, _Mapping]] = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., error: _Optional[_Union[_log_pb2.ErrorDetail, _Mapping]] = ...) -> None: ...
 
 class PostRun(_message.Message):
     __slots__ = ["count", "duplicate", "first_index", "first_offset"]

@@ -197,9 +197,9 @@ def error_trailer(data: bytes) -> None:
 
 
 def error_detail(data: bytes) -> None:
-    for detail in parse(public_pb2.ErrorDetail, data), parse(log_pb2.ErrorDetail, data):
-        error = error_from_detail(error_to_detail(error_from_detail(detail)))  # encoding cuts a long message
-        assert _error_facts(error_from_detail(error_to_detail(error))) == _error_facts(error)
+    detail = parse(public_pb2.ErrorDetail, data)
+    error = error_from_detail(error_to_detail(error_from_detail(detail)))  # encoding cuts a long message
+    assert _error_facts(error_from_detail(error_to_detail(error))) == _error_facts(error)
 
 
 def splice(data: bytes) -> None:

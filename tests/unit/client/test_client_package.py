@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Collection
 
 import pytest
 
@@ -20,14 +19,10 @@ def test_every_documented_exception_is_exported(of: type) -> None:
     assert named <= set(client.__all__)
 
 
-#: What the blocking client is made of.
-ASYNC_ALONE = {"post_part", "lane_key"}
-
-
-def parameters(of: type, but: Collection[str] = ()) -> dict[str, list[str]]:
+def parameters(of: type) -> dict[str, list[str]]:
     public = {name: each for name, each in vars(of).items() if callable(each) and not name.startswith("_")}
-    return {name: list(inspect.signature(each).parameters) for name, each in public.items() if name not in but}
+    return {name: list(inspect.signature(each).parameters) for name, each in public.items()}
 
 
 def test_the_blocking_and_async_clients_have_the_same_signatures() -> None:
-    assert parameters(client.Client) == parameters(client.AsyncClient, but=ASYNC_ALONE)
+    assert parameters(client.Client) == parameters(client.AsyncClient)

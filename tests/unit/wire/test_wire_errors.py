@@ -16,7 +16,7 @@ from replicad.wire.errors import (
     error_to_detail,
     failure,
 )
-from replicad.wire.v1 import log_pb2, raw_pb2
+from replicad.wire.v1 import raw_pb2
 
 
 def facts(error: ServiceError) -> tuple[object, ...]:
@@ -41,16 +41,6 @@ def test_every_error_round_trips_through_the_detail_and_the_trailer(kind: type[S
     assert facts(received) == facts(error)
 
 
-def test_the_trailer_of_release_0_3_is_read() -> None:
-    fields: dict[str, typing.Any] = {"offset": 7, "nodes": 2, "master": "b", "master_address": "127.0.0.1:5"}
-    packed = Any()
-    detail = log_pb2.ErrorDetail(name="UNAVAILABLE", applied="no", message="why", retry_after_ms=1500, **fields)
-    packed.Pack(detail)
-    received = error_from_trailer(raw_pb2.RpcStatus(details=[packed]).SerializeToString())
-    assert received is not None
-    assert facts(received) == (Unavailable, "why", Applied.NO, *fields.values(), 1.5)
-
-
 def test_an_unknown_offset_is_not_offset_0() -> None:
     assert error_from_detail(error_to_detail(Unavailable())).offset is None
 
@@ -73,8 +63,14 @@ def test_an_unknown_error_code_keeps_its_applied_state() -> None:
 
 
 def test_the_applied_state_of_a_known_error_comes_from_the_sender() -> None:
-    assert error_from_detail(log_pb2.ErrorDetail(name="UNAVAILABLE", applied="unknown")).applied is Applied.UNKNOWN
-    assert error_from_detail(log_pb2.ErrorDetail(name="UNAVAILABLE", applied="maybe")).applied is Applied.UNKNOWN
+    assert (
+        error_from_detail(public.ErrorDetail(name="UNAVAILABLE", applied=public.APPLIED_UNKNOWN)).applied
+        is Applied.UNKNOWN
+    )
+    of_a_later_release: typing.Any = 99
+    assert (
+        error_from_detail(public.ErrorDetail(name="UNAVAILABLE", applied=of_a_later_release)).applied is Applied.UNKNOWN
+    )
     assert Unavailable.applied is Applied.NO
 
 
@@ -96,7 +92,7 @@ def test_a_message_that_is_not_encodable_as_utf8_is_still_sent() -> None:
         b"\xff\xff",
         raw_pb2.RpcStatus(details=[Any(type_url="type.googleapis.com/google.rpc.RetryInfo")]).SerializeToString(),
         raw_pb2.RpcStatus(
-            details=[Any(type_url="type.googleapis.com/replicad.wire.v1.ErrorDetail", value=b"\xff")]
+            details=[Any(type_url="type.googleapis.com/replicad.v1.ErrorDetail", value=b"\xff")]
         ).SerializeToString(),
     ],
 )
