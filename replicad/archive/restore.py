@@ -13,15 +13,14 @@ from replicad.archive.model import Archive, History, Link
 from replicad.archive.reading import ArchiveReader, Progress
 from replicad.archive.target import Target
 from replicad.errors import CommandRefused, ExitCode, PeerError, TargetError, UnreadableFileError, VerificationError
-from replicad.log.base import Base, Retain, check_base
-from replicad.log.batch import Append, Batch
-from replicad.log.body import decode_records, encode_records
-from replicad.log.check import check_batch
+from replicad.log.base import Base, Retain
+from replicad.log.batch import Batch
+from replicad.log.body import encode_records, leaf_hashes_of
 from replicad.log.keyring import NoKeyring
 from replicad.log.state import Membership
-from replicad.log.tree import Tree, leaf_hashes, tree_from_edge
-from replicad.storage.backup import STEP_BYTES, new_backup
-from replicad.storage.store import Store
+from replicad.log.tree import Tree, tree_from_edge
+from replicad.storage.backup import new_backup
+from replicad.storage.copying import LogCopy
 from replicad.wire.json_text import time_text
 
 # --- read no more than is needed --------------------------------------------------------------------------------------
@@ -167,71 +166,40 @@ def write_backup(
     first = links[0].file
     last = history.last
     with target.open(first.name.path, first.version) as content:
-        tree = tree_from_edge(first.name.first, parquet.Reader(content, first.name).footer.edge)
+        # The tree over the records below the begin. The first file may have some of them, which are added below.
+        dropped = tree_from_edge(first.name.first, parquet.Reader(content, first.name).footer.edge)
     with new_backup(out, cluster=last.name.cluster, node="archive", note=last.consistency.text) as store:
-        copy = _Copy(store, tree, history.retain, last.name.cluster)
+        copy = LogCopy(store, cluster=last.name.cluster, keyring=NoKeyring())  # `keys` checks the signatures
+        last_signer = ""
         for link in links:
             proved_size = archive.proofs.size(link.file)
             try:
-                for batch in _batches(target, link):
-                    if batch.first_offset < history.begin:
-                        copy.skip(batch)
+                for archived in _batches(target, link):
+                    if archived.first_offset < history.begin:
+                        dropped.append(leaf_hashes_of(archived))
+                        continue
+                    batch = keys.signed(archived, is_proved=archived.end <= proved_size)
+                    if history.retain and not store.begin:
+                        copy.begin_at(_base_before(batch, history.retain, dropped), batch)
                     else:
-                        copy.add(keys.signed(batch, is_proved=batch.end <= proved_size))
+                        copy.add(batch)
+                    last_signer = batch.signer
             except (PeerError, VerificationError) as exc:
                 check = exc.reason if isinstance(exc, PeerError) else exc.check
                 raise VerificationError(check, f"{link.file.name.path}: {exc}") from exc
             progress((link.stop - history.begin) / (history.size - history.begin))
         if (copy.tree.size, copy.tree.root()) != last.end:
             raise VerificationError("root", "the archive has changed while it was read")
-        copy.finish(last.name.log_id)
+        copy.flush()
+        store.set_commit_size(copy.tree.size)
+        store.set_promise(copy.last_epoch, last_signer, Membership(last.name.log_id))
 
 
-class _Copy:
-    """Checks consecutive batches as a worker does, except for their signatures, and stores them. Raises PeerError."""
-
-    def __init__(self, store: Store, tree: Tree, retain: Retain | None, cluster: str) -> None:
-        self.tree = tree
-        self._store = store
-        self._retain = retain
-        self._cluster = cluster
-        self._epoch = 0  # this and the next: of the last batch
-        self._signer = ""
-        self._unwritten = list[Append]()
-        self._unwritten_bytes = 0
-
-    def skip(self, batch: Batch) -> None:
-        """Pass a batch below the begin."""
-        self.tree.append(leaf_hashes(decode_records(batch.body).leaves))
-
-    def add(self, batch: Batch) -> None:
-        if self._retain and not self._store.begin:
-            if batch.first_offset != self._retain.begin:
-                raise PeerError("gap", f"no batch begins at the retained offset {self._retain.begin}")
-            base = Base(self._retain, self.tree.edge())
-            append, self.tree = check_base(base, batch, cluster=self._cluster, keyring=NoKeyring())
-            self._store.install(base, append)
-        else:
-            append, self.tree = check_batch(
-                batch, tree=self.tree, last_epoch=self._epoch, cluster=self._cluster, keyring=NoKeyring()
-            )
-            self._unwritten.append(append)
-            self._unwritten_bytes += len(batch.body)
-        self._epoch = batch.epoch
-        self._signer = batch.signer
-        if self._unwritten_bytes >= STEP_BYTES:
-            self._write()
-
-    def finish(self, log_id: int) -> None:
-        if self._unwritten:
-            self._write()
-        self._store.set_commit_size(self.tree.size)
-        self._store.set_promise(self._epoch, self._signer, Membership(log_id))
-
-    def _write(self) -> None:
-        self._store.append(self._unwritten, commit_size=self.tree.size)
-        self._unwritten = []
-        self._unwritten_bytes = 0
+def _base_before(first: Batch, retain: Retain, dropped: Tree) -> Base:
+    """Return the base that stands for the dropped records before the first kept batch. Raises PeerError."""
+    if first.first_offset != retain.begin:
+        raise PeerError("gap", f"no batch begins at the retained offset {retain.begin}")
+    return Base(retain, dropped.edge())
 
 
 def _batches(target: Target, link: Link) -> Iterator[Batch]:

@@ -8,9 +8,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from replicad.errors import DamagedError, PeerError
+from replicad.log.batch import Batch
 from replicad.log.parsing import malformed, parse_peer
 from replicad.log.record import SALT_BYTES, Records
 from replicad.log.splice import field_bytes
+from replicad.log.tree import leaf_hashes
 from replicad.log.v1 import body_pb2
 
 
@@ -39,6 +42,33 @@ def decode_records(body: bytes) -> Records:
     if len(body) != length:
         raise malformed(f"a body has {len(body)} bytes, its records need {length}")
     return Records(leaves, salts, payloads, headers)
+
+
+def decode_body(batch: Batch) -> Records:
+    """Return the records of a stored batch. It was checked before it was stored, so an error is DamagedError."""
+    try:
+        records = decode_records(batch.body)
+    except PeerError as exc:
+        text = f"the batch at offset {batch.first_offset} cannot be decoded: {exc}"
+        raise DamagedError(text, offset=batch.first_offset) from exc
+    if len(records) != batch.count:
+        text = f"the batch at offset {batch.first_offset} has {len(records)} records, not {batch.count}"
+        raise DamagedError(text, offset=batch.first_offset)
+    return records
+
+
+def leaf_hashes_of(batch: Batch) -> list[bytes]:
+    """Return the hashes that a stored batch adds to the Merkle tree. Raises DamagedError."""
+    return leaf_hashes(decode_body(batch).leaves)
+
+
+def cut_body(batch: Batch, start: int, end: int) -> bytes:
+    """Return a body with the batch's records from offset ``start`` up to ``end``: its own if that is all of them."""
+    if start == batch.first_offset and end == batch.end:
+        return batch.body
+    if start >= end:
+        return b""
+    return encode_records(decode_records(batch.body).cut(start - batch.first_offset, end - batch.first_offset))
 
 
 def _list_bytes(values: Sequence[bytes]) -> int:

@@ -29,6 +29,10 @@ MAX_HEADER_VALUE_BYTES = 4096
 LEAF_HEAD = struct.Struct(">BQQQI32s32sBB")
 #: The first fields of the head: version, epoch, offset, time.
 LEAF_POSITION = struct.Struct(">BQQQ")
+#: The indexes of some fields in a leaf, for loops that are too hot for :func:`parse_leaf`.
+ID_LENGTH_AT = LEAF_HEAD.size - 2
+AUTHOR_LENGTH_AT = LEAF_HEAD.size - 1
+ID_AT = LEAF_HEAD.size
 
 NO_HEADERS = b""
 NO_HEADERS_DIGEST = sha256(NO_HEADERS).digest()
@@ -202,6 +206,32 @@ class Messages:
         return len(self.ids)
 
 
+class StoredRecord(NamedTuple):
+    """One record with all that a node stores of it. The properties parse the leaf, and raise ValueError."""
+
+    offset: int
+    leaf: bytes
+    salt: bytes
+    headers: bytes  # encoded
+    payload: bytes
+
+    @property
+    def id(self) -> str:
+        return parse_leaf(self.leaf).id
+
+    @property
+    def author(self) -> str:
+        return parse_leaf(self.leaf).author
+
+    @property
+    def epoch(self) -> int:
+        return parse_leaf(self.leaf).epoch
+
+    @property
+    def time_ms(self) -> int:
+        return parse_leaf(self.leaf).time_ms
+
+
 @dataclass(frozen=True, slots=True)
 class Records:
     """Consecutive records as parallel lists: the content of a batch's body.
@@ -217,6 +247,16 @@ class Records:
 
     def __len__(self) -> int:
         return len(self.leaves)
+
+    def at(self, index: int, *, offset: int) -> StoredRecord:
+        """Return the record at this index of the lists, which has this offset in the log."""
+        salt = self.salts[SALT_BYTES * index : SALT_BYTES * (index + 1)]
+        headers = self.headers[index] if self.headers else NO_HEADERS
+        return StoredRecord(offset, self.leaves[index], salt, headers, self.payloads[index])
+
+    def authors(self) -> list[bytes]:
+        """Return the author of each record, in UTF-8."""
+        return [leaf[ID_AT + leaf[ID_LENGTH_AT] :] for leaf in self.leaves]
 
     def cut(self, start: int, stop: int) -> Records:
         """Return the records from index ``start`` up to, but not including, ``stop``."""

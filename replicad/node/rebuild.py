@@ -5,18 +5,17 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from replicad.config.model import Config
 from replicad.core.messages import InstallBase
 from replicad.errors import DamagedError, OffsetExpired, PeerError, ServiceError
-from replicad.log.base import Base, check_base
-from replicad.log.batch import Append, Batch
-from replicad.log.check import check_batch
+from replicad.log.base import Base
+from replicad.log.batch import Batch
 from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
+from replicad.storage.copying import LogCopy
 from replicad.storage.salvage import Salvaged, rebuilding
 from replicad.storage.store import Store
 
@@ -28,8 +27,6 @@ End = Callable[[str, int], Awaitable[int]]
 FetchOfLog = Callable[[str, int, int, int], Awaitable[Sequence[Batch]]]
 #: Return the base of the named node.
 BaseOf = Callable[[str, int], Awaitable[InstallBase]]
-
-_GROUP_BYTES = 8 << 20  # of bodies in one transaction
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +62,7 @@ async def rebuild(
         while work.tree.size < size:
             await work.step(size, drop_older=drop_older)
         work.take_rest()
-        work.flush()
+        work.copy.flush()
         return Rebuilt(old.node, work.tree.size, work.own, work.fetched, work.tree.root(), store.begin)
 
 
@@ -91,20 +88,24 @@ def _others(config: Config) -> list[str]:
 
 
 class _Rebuild:
-    """A rebuild in progress. ``tree`` covers all verified records; those in ``_waiting`` are not in the new log yet."""
+    """A rebuild in progress. It chooses the source of each batch, and ``copy`` checks and writes it."""
 
     def __init__(
         self, config: Config, keyring: Keyring, old: Salvaged, store: Store, *, fetch: FetchOfLog, base_of: BaseOf
     ) -> None:
-        self._config, self._fetch, self._old, self._store = config, fetch, old, store
-        self._base_of, self._check_base = base_of, partial(check_base, cluster=config.cluster, keyring=keyring)
+        self._config = config
+        self._fetch = fetch
+        self._base_of = base_of
+        self._old = old
         self._begins: dict[str, int] = {}  # of the nodes that have dropped the records that are needed next
-        self._check = partial(check_batch, cluster=config.cluster, keyring=keyring)
-        self.tree, self._last_epoch = Tree(), 0
+        self.copy = LogCopy(store, cluster=config.cluster, keyring=keyring)
         self.own = self.fetched = 0
         self._peers_exhausted = False  # no other node has more committed records
-        self._waiting: list[Append] = []
-        self._waiting_bytes = 0
+
+    @property
+    def tree(self) -> Tree:
+        """The tree over the records that the new log has so far."""
+        return self.copy.tree
 
     async def begin(self) -> None:
         """Take the own base, if it is intact. Its first batch may come from another node."""
@@ -129,11 +130,9 @@ class _Rebuild:
         try:
             if first is None or base.begin < self.tree.size:
                 return False
-            append, self.tree = self._check_base(base, first)
+            self.copy.begin_at(base, first)
         except PeerError:
             return False
-        self._waiting, self._waiting_bytes, self._last_epoch = [], 0, first.epoch
-        self._store.install(base, append)
         self.own = self.fetched = 0
         return True
 
@@ -182,7 +181,7 @@ class _Rebuild:
         for name in _others(self._config):
             try:
                 for batch in await self._fetch(name, start, end, self._log_id):
-                    self._take(batch)
+                    self.copy.add(batch)
                     self.fetched += batch.count
             except (ServiceError, PeerError) as exc:
                 reasons.append(f"{name}: {exc}")
@@ -201,22 +200,8 @@ class _Rebuild:
         if batch is None:
             return False
         try:
-            self._take(batch)
+            self.copy.add(batch)
         except PeerError:  # intact by its checksum, but not the continuation of the log
             return False
         self.own += batch.count
         return True
-
-    def _take(self, batch: Batch) -> None:
-        """Verify and queue a batch. Raises PeerError, and then nothing has changed."""
-        append, self.tree = self._check(batch, tree=self.tree, last_epoch=self._last_epoch)
-        self._last_epoch = batch.epoch
-        self._waiting.append(append)
-        self._waiting_bytes += len(batch.body)
-        if self._waiting_bytes >= _GROUP_BYTES:
-            self.flush()
-
-    def flush(self) -> None:
-        """Write the queued batches into the new log."""
-        self._store.append(self._waiting, commit_size=0)
-        self._waiting, self._waiting_bytes = [], 0

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from replicad.config.model import Config
 from replicad.errors import DamagedError, PeerError, PromiseLostError, ServiceError
 from replicad.log.batch import Append, Batch
-from replicad.log.check import check_batch
+from replicad.log.chain import BatchChain
 from replicad.log.keyring import Keyring
 from replicad.log.state import StoreState
 from replicad.log.tree import Tree
@@ -57,14 +57,11 @@ def _verified(
     batches: Sequence[Batch], gap: Gap, tree: Tree, config: Config, keyring: Keyring
 ) -> tuple[list[Append], Tree]:
     """Return the batches as appends, and the tree after them. Raises PeerError if they do not fill the gap."""
-    last_epoch, appends = gap.last_epoch, []
-    for batch in batches:
-        append, tree = check_batch(batch, tree=tree, last_epoch=last_epoch, cluster=config.cluster, keyring=keyring)
-        last_epoch = batch.epoch
-        appends.append(append)
-    if tree.size != gap.end:
-        raise PeerError("gap", f"its committed batches end at offset {tree.size}, not at {gap.end}")
-    return appends, tree
+    chain = BatchChain(cluster=config.cluster, keyring=keyring, tree=tree, last_epoch=gap.last_epoch)
+    appends = [chain.add(batch) for batch in batches]
+    if chain.tree.size != gap.end:
+        raise PeerError("gap", f"its committed batches end at offset {chain.tree.size}, not at {gap.end}")
+    return appends, chain.tree
 
 
 def with_remedy(error: DamagedError) -> DamagedError:
