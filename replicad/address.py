@@ -4,11 +4,19 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from typing import NamedTuple
 
 DEFAULT_ADDRESS = "127.0.0.1:50052"
 
 
-def split_address(text: str) -> tuple[str, int] | None:
+class HostPort(NamedTuple):
+    """The parts of an address."""
+
+    host: str  # a name or an IP address; IPv6 without brackets
+    port: int
+
+
+def split_address(text: str) -> HostPort | None:
     """Return the host (IPv6 without brackets) and the port of HOST:PORT, or None if ``text`` has another form."""
     host, colon, port = text.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
@@ -17,8 +25,14 @@ def split_address(text: str) -> tuple[str, int] | None:
             return None
     elif re.fullmatch(r"[A-Za-z0-9._-]{1,253}", host) is None:
         return None
-    good_port = colon and re.fullmatch(r"[0-9]{1,5}", port) and 1 <= int(port) <= 65535
-    return (host, int(port)) if good_port else None
+    if not colon or not is_port(port):
+        return None
+    return HostPort(host, int(port))
+
+
+def is_port(text: str) -> bool:
+    """Return whether the text is the number of a TCP port."""
+    return re.fullmatch(r"[0-9]{1,5}", text) is not None and 1 <= int(text) <= 65535
 
 
 def join_address(host: str, port: int) -> str:
@@ -39,12 +53,13 @@ def is_loopback(host: str) -> bool:
 
 
 def is_local(address: str) -> bool:
-    """Return whether the address is on this machine."""
+    """Return whether HOST:PORT is valid and has a loopback host."""
     split = split_address(address)
-    return split is not None and is_loopback(split[0])
+    return split is not None and is_loopback(split.host)
 
 
 def _is_ip(text: str, *, version: int) -> bool:
+    """Return whether the text is an IP address of this version, without a scope such as ``%eth0``."""
     try:
         return ipaddress.ip_address(text).version == version and "%" not in text
     except ValueError:

@@ -1,4 +1,8 @@
-"""Replace files atomically, lock them, and read them together with their owner and mode."""
+"""Helpers for files that all programs share.
+
+They test for files without hiding errors, write them atomically, lock them, check who else can access them, and word
+the errors. The last ones know where systemd and ``replicad dev`` keep their files.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +19,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 DEFAULT_CONFIG = "/etc/replicad.yaml"
-CREDENTIAL = "node.key"  # as in LoadCredential= of the unit
+# The names under which systemd hands the signing key and the TLS key to the daemon: LoadCredential= in the unit.
+CREDENTIAL = "node.key"
 TLS_CREDENTIAL = "tls.key"
+
+ROOT_UID = 0
+KEEP_ID = -1  # as the user id or group id of an owner: chown(2) leaves that id as it is
 
 
 def exists(path: Path) -> bool:
@@ -39,6 +47,7 @@ def is_file(path: Path) -> bool:
 
 
 def _file_type(path: Path) -> int | None:
+    """Return the type of the file as one of ``stat.S_IF*``, or None if it certainly does not exist."""
     try:
         return stat.S_IFMT(path.stat().st_mode)
     except ValueError:  # no file has such a name, for example one with a NUL
@@ -52,13 +61,17 @@ def _file_type(path: Path) -> int | None:
 def replace_atomically(
     path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None = None, follow_link: bool = True
 ) -> None:
-    """Replace the file atomically: after a crash or power loss it has either the old or the new content.
+    """Create or replace a file. After a crash or power loss it has either the old or the new content.
 
-    The file has ``mode`` before it has content. If ``path`` is a symbolic link, the file it points to is replaced;
-    without ``follow_link``, the link itself. ``owner`` is the user id and group id of the file, and is ignored if this
-    process may not set it.
+    Args:
+        path: The file.
+        content: Its new content.
+        mode: Its permissions. It has them before it has content, so a secret is never exposed.
+        owner: Its user id and group id. They are ignored if this process may not set them.
+        follow_link: If ``path`` is a symbolic link, whether to replace its target instead of the link itself.
 
-    Raises OSError.
+    Raises:
+        OSError: The file cannot be written.
     """
     path = path.resolve() if follow_link else path
     with _draft(path, content, mode=mode, owner=owner, must_own=False) as draft:
@@ -66,7 +79,12 @@ def replace_atomically(
 
 
 def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = None, mode: int = 0o600) -> None:
-    """Create a new file atomically, with ``mode`` and the user and group ``owner``. Raises OSError."""
+    """Create a new file atomically, with ``mode`` and the user id and group id ``owner``.
+
+    Raises:
+        FileExistsError: The path exists. It is not changed.
+        OSError: The file cannot be written, or cannot be given to ``owner``.
+    """
     if not path.name:  # "." or "/"
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
     with _draft(path, content, mode=mode, owner=owner, must_own=True) as draft:
@@ -75,7 +93,10 @@ def write_new(path: Path, content: bytes, *, owner: tuple[int, int] | None = Non
 
 @contextlib.contextmanager
 def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | None, must_own: bool) -> Iterator[Path]:
-    """Yield a synced temporary file beside ``path``, for the caller to rename or link. Then sync the directory."""
+    """Yield a synced temporary file beside ``path``, for the caller to rename or link. Then sync the directory.
+
+    ``must_own`` says whether it is an error if this process may not give the file to ``owner``.
+    """
     draft = path.with_name(f".{path.name}.{os.getpid()}.new")
     try:
         draft.unlink(missing_ok=True)  # left by a killed process with the same pid
@@ -92,7 +113,8 @@ def _draft(path: Path, content: bytes, *, mode: int, owner: tuple[int, int] | No
             file.flush()
             os.fsync(descriptor)
         yield draft
-    except OSError as exc:  # it names the temporary file, or none
+    except OSError as exc:
+        # The error names the temporary file, or no file. The user knows only ``path``.
         raise OSError(exc.errno, exc.strerror, str(path)) from exc
     finally:
         with contextlib.suppress(OSError):
@@ -110,7 +132,7 @@ def take_lock(path: Path) -> int:
     flags = os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW
     try:
         descriptor = os.open(path, flags | os.O_CREAT | os.O_EXCL, 0o600)
-        if os.geteuid() == 0:  # so that the directory's owner can lock it, too
+        if os.geteuid() == ROOT_UID:  # so that the directory's owner can lock it, too
             directory = path.parent.stat()
             os.fchown(descriptor, directory.st_uid, directory.st_gid)
     except FileExistsError:
@@ -132,19 +154,24 @@ def read_with_stat(path: Path, *, at_most: int) -> tuple[os.stat_result, bytes]:
     """
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)  # does not wait for a writer if it is a FIFO
     try:
-        found = os.fstat(descriptor)
-        return found, os.read(descriptor, at_most) if stat.S_ISREG(found.st_mode) else b""
+        status = os.fstat(descriptor)
+        if not stat.S_ISREG(status.st_mode):
+            return status, b""
+        return status, os.read(descriptor, at_most)
     finally:
         os.close(descriptor)
 
 
-def access_of_others(path: Path, found: os.stat_result) -> int:
+def access_of_others(path: Path, status: os.stat_result) -> int:
     """Return the permission bits that a file gives to other users than its owner, root and the user of this process.
 
     The bits of the group do not count if it is this process's own, as in a volume of Kubernetes with ``fsGroup``.
     """
-    is_private = found.st_mode & stat.S_IRWXG and _is_own_group(found.st_gid) and not _has_acl(path)
-    return found.st_mode & (stat.S_IRWXO if is_private else stat.S_IRWXG | stat.S_IRWXO)
+    of_group = status.st_mode & stat.S_IRWXG
+    of_world = status.st_mode & stat.S_IRWXO
+    if of_group and _is_own_group(status.st_gid) and not _has_acl(path):
+        return of_world
+    return of_group | of_world
 
 
 def _is_own_group(gid: int) -> bool:
@@ -154,12 +181,15 @@ def _is_own_group(gid: int) -> bool:
     """
     try:
         members = grp.getgrgid(gid).gr_mem
-    except KeyError:
+    except KeyError:  # the group has no entry in /etc/group
         members = []
-    users = {each.pw_uid for each in pwd.getpwall() if each.pw_gid == gid or each.pw_name in members}
-    if gid not in (os.getegid(), *os.getgroups()) and not (os.geteuid() == 0 and users):
+    member_uids = {user.pw_uid for user in pwd.getpwall() if user.pw_gid == gid or user.pw_name in members}
+    is_member = gid == os.getegid() or gid in os.getgroups()
+    acts_for_member = os.geteuid() == ROOT_UID and bool(member_uids)
+    if not is_member and not acts_for_member:
         return False
-    return len({*users, os.geteuid()} - {0}) <= 1
+    users_with_access = {*member_uids, os.geteuid()} - {ROOT_UID}
+    return len(users_with_access) <= 1
 
 
 def _has_acl(path: Path) -> bool:
@@ -187,8 +217,9 @@ def unreadable(path: Path, exc: OSError, *, remedy: str) -> str:
 
 def unwritable(path: Path, exc: OSError, *, remedy: str) -> str:
     """Return the text of an error for a file that can't be written. ``remedy`` is used unless the disk is full."""
-    is_full = exc.errno in (errno.ENOSPC, errno.EDQUOT)
-    return f"{path}: cannot be written ({exc.strerror}); {'free some space on its disk' if is_full else remedy}"
+    if exc.errno in (errno.ENOSPC, errno.EDQUOT):
+        remedy = "free some space on its disk"
+    return f"{path}: cannot be written ({exc.strerror}); {remedy}"
 
 
 def our_user() -> str:
@@ -210,10 +241,11 @@ def sync_directory(directory: Path) -> None:
 
 def unit_of(config_file: Path) -> str:
     """Return the package's systemd unit for a config file, replicad or replicad@NAME; "" if there is none."""
-    found = re.fullmatch(r"/etc/replicad(?:/([^/]+))?\.yaml", str(config_file.absolute()))
-    if found is None:
+    match = re.fullmatch(r"/etc/replicad(?:/(?P<instance>[^/]+))?\.yaml", str(config_file.absolute()))
+    if match is None:
         return ""
-    return f"replicad@{found[1]}" if found[1] else "replicad"
+    instance = match["instance"]
+    return f"replicad@{instance}" if instance else "replicad"
 
 
 def has_dev_cluster(directory: Path) -> bool:
@@ -234,7 +266,7 @@ def fill_standard_streams() -> None:
     Otherwise the next file or connection would get the descriptor, and with it what libraries write to standard error.
     ``sys.stdin`` stays None, so that a command can refuse to read a closed standard input.
     """
-    for descriptor in range(3):
+    for descriptor in (0, 1, 2):  # standard input, output and error
         try:
             os.fstat(descriptor)
         except OSError:

@@ -11,12 +11,19 @@ from replicad.config.model import Config
 def digests_of(config: Config) -> tuple[str, ...]:
     """Return NAME=DIGEST for each group of such settings. Only nodes may see them: one covers the shared token.
 
-    Later releases must compute the same digest for a name, or use another name. Addresses may differ by host.
+    Later releases must compute the same digest for a name, or use another name. Addresses are left out,
+    because they may differ from host to host.
     """
     timeouts = config.timeouts
-    keys = [(n.name, n.public_key, [(k.public_key, k.until) for k in n.former_keys]) for n in config.nodes]
-    former_keys = [(n.name, [(k.public_key, k.until) for k in n.keys]) for n in config.former_nodes]
-    principals = [(p.source, p.name, sorted(p.roles), p.expires_at, p.rate, p.rate_bytes) for p in config.principals]
+    keys = [
+        (node.name, node.public_key, [(key.public_key, key.until) for key in node.former_keys]) for node in config.nodes
+    ]
+    former_keys = [(node.name, [(key.public_key, key.until) for key in node.keys]) for node in config.former_nodes]
+    principals = [
+        (entry.source, entry.name, sorted(entry.roles), entry.expires_at, entry.rate, entry.rate_bytes)
+        for entry in config.principals
+    ]
+    # Lists are sorted, so that the order of the entries in a file makes no difference.
     groups: dict[str, object] = {
         "nodes": sorted((node.name, node.voter, node.priority) for node in config.nodes),
         "public keys": [sorted(keys), sorted(former_keys)],
@@ -30,5 +37,11 @@ def digests_of(config: Config) -> tuple[str, ...]:
         "id_key_fingerprint": config.id_key_fingerprint,
     }
     if config.this_node.voter:  # a node without a vote may keep the whole log
-        groups["retention"] = config.retention and [config.retention.keep_s, config.retention.consumers]
-    return tuple(f"{name}={sha256(json.dumps(value).encode()).hexdigest()[:16]}" for name, value in groups.items())
+        retention = config.retention
+        groups["retention"] = None if retention is None else [retention.keep_s, retention.consumers]
+    return tuple(f"{name}={_digest(value)}" for name, value in groups.items())
+
+
+def _digest(value: object) -> str:
+    """Return the first 16 hex digits of the SHA-256 of the value's JSON."""
+    return sha256(json.dumps(value).encode()).hexdigest()[:16]

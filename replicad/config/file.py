@@ -1,6 +1,10 @@
-"""Reads the config file: YAML in which every key and value keeps its line number, for error messages.
+"""Read the config file, and report each of its errors with its line number.
 
-Stricter than YAML: a duplicate key and an alias are errors.
+``yaml.safe_load`` forgets the lines. So :class:`_Document` walks PyYAML's tree of nodes itself. It builds the plain
+values, and notes the line of each *path*, such as ``("nodes", 1, "address")``. The parsers of the config and of the
+tokens file know only paths; :func:`parse_yaml` adds the lines to their errors.
+
+This is stricter than YAML: a duplicate key and an alias are errors.
 """
 
 from __future__ import annotations
@@ -36,11 +40,18 @@ _STANDARD_TAGS = ("tag:yaml.org,2002:map", "tag:yaml.org,2002:seq")
 def load_config(
     path: str | Path, env: Mapping[str, str] = os.environ, *, signs: bool = True, dials: bool = True
 ) -> Config:
-    """Return the config in the file at ``path`` with the overrides in ``env``: see :func:`replicad.config.model.parse`.
+    """Return the config in a file.
 
-    Relative paths in the file start at its directory. A systemd credential replaces ``key`` and ``tls.key``. With
-    ``signs=False`` the file may lack ``key``, with ``dials=False`` it may lack ``tls.key``. Raises ConfigError with all
-    errors in the file, one line each, like ``/etc/replicad.yaml:12: nodes[1].address: what is wrong; the remedy``.
+    Args:
+        path: The file. Relative paths in it start at its directory.
+        env: The environment, with the overrides that :func:`replicad.config.model.parse` describes. If it names key
+            files that systemd provides (credentials), these replace ``key`` and ``tls.key``.
+        signs: False if the caller needs no signing key. The file may then lack ``key``.
+        dials: False if the caller does not connect as this node. The file may then lack ``tls.key``.
+
+    Raises:
+        ConfigError: With all errors in the file, one line each, like ``/etc/replicad.yaml:12: nodes[1].address: what is
+            wrong; the remedy``.
     """
     path = Path(path)
 
@@ -54,41 +65,68 @@ def load_config(
                     " generate NODE`, and put the public line of each node under nodes"
                 ]
             )
-        return model.parse(
-            value,
-            env=env,
-            credential=credential_file(env) or ("" if signs else os.devnull),
-            tls_credential=credential_file(env, TLS_CREDENTIAL) or ("" if dials else os.devnull),
-        )
+        credential = credential_file(env)
+        tls_credential = credential_file(env, TLS_CREDENTIAL)
+        # /dev/null stands in for a key that the caller does not need, so that the parser does not miss it.
+        if not credential and not signs:
+            credential = os.devnull
+        if not tls_credential and not dials:
+            tls_credential = os.devnull
+        return model.parse(value, env=env, credential=credential, tls_credential=tls_credential)
 
-    return _with_absolute_paths(parse_yaml(path, _read(path), parse), path.absolute().parent)
+    config = parse_yaml(path, _read(path), parse)
+    return _with_absolute_paths(config, path.absolute().parent)
 
 
 def load_as_unit(path: Path, unit: str) -> Config:
-    """Return the config with the key files that the unit would get as credentials. Raises ConfigError."""
+    """Return the config as the daemon would see it in a systemd unit, for a tool that runs outside that unit.
+
+    The key files are those that systemd would load as the unit's credentials. ``unit`` is "" if there is none. Raises
+    ConfigError.
+    """
     if not unit:
         return load_config(path)
-    for signs, dials in ((True, True), (False, True), (True, False)):  # the file may lack either key
-        with suppress(ConfigError):
-            config = load_config(path, signs=signs, dials=dials)
-            break
-    else:
-        config = load_config(path, signs=False, dials=False)
-    section = config.tls and replace(config.tls, key_file=_credential(f"{unit}.tls.key") or config.tls.key_file)
-    return replace(config, key_file=_credential(f"{unit}.key") or config.key_file, tls=section)
+    config = _load_with_optional_keys(path)
+    if config.tls is not None and (tls_key_file := _credential(f"{unit}.tls.key")):
+        config = replace(config, tls=replace(config.tls, key_file=tls_key_file))
+    if key_file := _credential(f"{unit}.key"):
+        config = replace(config, key_file=key_file)
+    return config
+
+
+def _load_with_optional_keys(path: Path) -> Config:
+    """Return the config of a file that may lack ``key``, ``tls.key`` or both. Raises ConfigError.
+
+    :func:`load_config` replaces a key that is not required, even if the file has it. So require as many as possible.
+    """
+    with suppress(ConfigError):
+        return load_config(path)
+    with suppress(ConfigError):
+        return load_config(path, signs=False)
+    with suppress(ConfigError):
+        return load_config(path, dials=False)
+    return load_config(path, signs=False, dials=False)
 
 
 def _credential(name: str) -> str:
     """Return the file that systemd loads for a credential; "" if this user sees none."""
-    found = filter(os.path.exists, (f"{store}/{name}" for store in CREDENTIAL_STORES))
-    return next(map(os.path.realpath, found), "")
+    for store in CREDENTIAL_STORES:
+        file = f"{store}/{name}"
+        if os.path.exists(file):  # noqa: PTH110 - a store that this user may not read counts as empty
+            return os.path.realpath(file)
+    return ""
 
 
 def _with_absolute_paths(config: Config, directory: Path) -> Config:
+    """Return the config with its relative paths resolved from ``directory``. Absolute ones do not change."""
     tls = config.tls
     if tls is not None:
-        certificate, key_file, ca = (str(directory / each) for each in (tls.certificate, tls.key_file, tls.ca))
-        tls = replace(tls, certificate=certificate, key_file=key_file, ca=ca)
+        tls = replace(
+            tls,
+            certificate=str(directory / tls.certificate),
+            key_file=str(directory / tls.key_file),
+            ca=str(directory / tls.ca),
+        )
     return replace(
         config,
         data_dir=str(directory / config.data_dir),
@@ -100,12 +138,14 @@ def _with_absolute_paths(config: Config, directory: Path) -> Config:
 
 def _is_example(value: object) -> bool:
     """Return whether all public keys are still placeholders. Other errors are not worth reporting then."""
-    nodes = value.get("nodes") if isinstance(value, Mapping) else None
-    lines = [node.get("public_key") for node in nodes if isinstance(node, Mapping)] if isinstance(nodes, list) else []
-    return bool(lines) and all(isinstance(line, str) and _PLACEHOLDER in line for line in lines)
+    if not isinstance(value, Mapping) or not isinstance(value.get("nodes"), list):
+        return False
+    public_keys = [node.get("public_key") for node in value["nodes"] if isinstance(node, Mapping)]
+    return bool(public_keys) and all(isinstance(key, str) and _PLACEHOLDER in key for key in public_keys)
 
 
 def _read(path: Path) -> str:
+    """Return the text of the config file. Raises ConfigError."""
     try:
         with path.open("rb") as file:
             content = file.read(FILE_BYTES + 1)
@@ -139,13 +179,18 @@ def parse_yaml(path: Path, text: str, parse: Callable[[object], T]) -> T:
         if not faults:
             return result
     except InvalidError as exc:
+        # A value that is not valid YAML looks empty to the parser. One error for it is enough.
         reported = {fault.path for fault in faults}
-        faults = [*faults, *(fault for fault in exc.found if fault.path not in reported)]
-    located = sorted(((_line_of(fault, document.lines), fault) for fault in faults), key=lambda pair: pair[0])
-    raise ConfigError([fault.line("" if fault.variable else f"{path}:{line}") for line, fault in located])
+        faults = faults + [fault for fault in exc.located_faults if fault.path not in reported]
+    messages = []
+    for fault in sorted(faults, key=lambda fault: _line_of(fault, document.lines)):
+        place = "" if fault.variable else f"{path}:{_line_of(fault, document.lines)}"
+        messages.append(fault.line(place))
+    raise ConfigError(messages)
 
 
 def _load(path: Path, text: str) -> _Document:
+    """Return the document in a YAML text. Raises ConfigError if its syntax is wrong."""
     try:
         return _Document(text)
     except yaml.MarkedYAMLError as exc:
@@ -158,20 +203,26 @@ def _load(path: Path, text: str) -> _Document:
 
 
 def _syntax_fault(path: Path, text: str, exc: yaml.MarkedYAMLError) -> str:
+    """Return the message for a syntax error, with the place and the most likely remedy.
+
+    PyYAML has no codes for its errors, so this has to match its texts. It counts lines and columns from 0.
+    """
     context = exc.context or ""
     # The scanner notices an open quote or a missing colon at the end of the text. The error is where the token starts.
-    scanning = exc.context_mark if context.startswith("while scanning") else None
-    mark = scanning or exc.problem_mark or exc.context_mark
+    token_start = exc.context_mark if context.startswith("while scanning") else None
+    mark = token_start or exc.problem_mark or exc.context_mark
     place = f"{path}:{mark.line + 1}:{mark.column + 1}" if mark else str(path)
-    if exc.context_mark and not scanning:
+    if exc.context_mark and not token_start:
         context += f" that starts in line {exc.context_mark.line + 1}"
+    lines = text.split("\n")
     problem = exc.problem or "cannot be read"
     remedy = "check the indentation, colons and quotes there"
     if "\\t" in problem:
         remedy = "indent with spaces, not tabs"
-    elif mark and any(map(_BARE_IPV6.search, text.split("\n")[mark.line : mark.line + 1])):
+    elif mark and mark.line < len(lines) and _BARE_IPV6.search(lines[mark.line]):
         remedy = 'put an IPv6 address in quotes, as in "[::1]:50052"'
-    return f"{place}: not valid YAML: {' '.join((problem, context)).strip()}; {remedy}"
+    description = f"{problem} {context}".strip()
+    return f"{place}: not valid YAML: {description}; {remedy}"
 
 
 def _line_of(fault: Fault, lines: Mapping[sections.Path, int]) -> int:
@@ -185,7 +236,10 @@ def _line_of(fault: Fault, lines: Mapping[sections.Path, int]) -> int:
 
 
 class _Loader(yaml.SafeLoader):
-    """SafeLoader that reads an alias as a value of unknown type: a few can expand to gigabytes, or to a loop."""
+    """A SafeLoader that does not expand aliases, because a few of them can expand to gigabytes, or to a loop.
+
+    An alias becomes a value of an unknown type, which :class:`_Document` then reports with its line.
+    """
 
     def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
         if not self.check_event(yaml.AliasEvent):
@@ -198,13 +252,14 @@ class _Document:
     """The values in a YAML text, the lines of their keys, and the YAML features in it that are not allowed."""
 
     def __init__(self, text: str) -> None:
-        self.lines: dict[sections.Path, int] = {(): 1}
+        self.lines: dict[sections.Path, int] = {(): 1}  # the empty path is the whole document
         self.faults: list[Fault] = []
         self._loader = _Loader(text)  # also checks the characters of the text
         root = self._loader.get_single_node()
         self.value = None if root is None else self._value(root, ())
 
     def _value(self, node: yaml.Node, path: sections.Path) -> object:
+        """Return the plain value of the node at ``path``. Note the lines and faults of all that it contains."""
         if isinstance(node, yaml.ScalarNode):
             return self._scalar(node, path)
         if node.tag not in _STANDARD_TAGS:
@@ -217,10 +272,12 @@ class _Document:
         return [self._value(item, (*path, index)) for index, item in enumerate(node.value)]
 
     def _mapping(self, node: yaml.MappingNode, path: sections.Path) -> dict[str, object]:
+        """Return a mapping as a dict, and report duplicate keys, of which PyYAML would silently keep the last."""
         values: dict[str, object] = {}
         for key_node, value_node in node.value:
             name = path_part(key_node.value) if isinstance(key_node, yaml.ScalarNode) else "?"
-            key_path, line = (*path, name), key_node.start_mark.line + 1
+            key_path = (*path, name)
+            line = key_node.start_mark.line + 1
             if name in values:
                 wrong = f"is already in line {self.lines[key_path]}"
                 self.faults.append(Fault(key_path, wrong, "remove one of the two"))
@@ -229,6 +286,7 @@ class _Document:
         return values
 
     def _scalar(self, node: yaml.ScalarNode, path: sections.Path) -> object:
+        """Return a single value, such as a text or a number. If it is invalid, report it and return None."""
         try:
             return self._loader.construct_object(node)
         except (yaml.YAMLError, ValueError, TypeError, AttributeError, LookupError, ArithmeticError):

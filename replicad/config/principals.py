@@ -1,4 +1,7 @@
-"""Principals, the users and programs that may call a node, and the parser of the tokens file that lists them."""
+"""Principals, the users and programs that may call a node, and the parser of the tokens file that lists them.
+
+The file is parsed like the config: see :mod:`replicad.config.sections`. docs/understand/adr/0019 explains the roles.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +13,9 @@ from enum import StrEnum
 from typing import Annotated, Any
 
 from replicad.config.limits import MAX_RATE
-from replicad.config.sections import Fault, InvalidError, Path, SectionReader, Sections, build, path_text
+from replicad.config.sections import Draft, Fault, InvalidError, Path, SectionReader, Sections, build, path_text
 from replicad.config.units import parse_time
-from replicad.config.values import BadValue, Count, Key, Name, Size, Text, any_of, did_you_mean, shown
+from replicad.config.values import BadValue, Complaint, Count, Key, Name, Size, Text, any_of, did_you_mean, shown
 
 TOKEN_PREFIX = "rpcd_"  # noqa: S105 - people and secret scanners recognize tokens by it
 MAX_PRINCIPALS = 4096  # entries; the file has about 600 KiB then
@@ -72,7 +75,7 @@ class TokenHash(Text):
 
 
 class San(Text):
-    """A DNS name in a certificate."""
+    """A DNS name among the subject alternative names of a certificate."""
 
     def read(self, value: object) -> str:
         text = super().read(value)
@@ -97,7 +100,7 @@ class Time(Key):
             moment = parse_time(value)
         except ValueError as exc:
             raise BadValue(f"is {shown(value)}, not a time", str(exc)) from exc
-        if moment.year < 1971:
+        if moment.year < 1971:  # the start of 1970 would be 0, which means no time at all
             raise BadValue(f"is in the year {moment.year}", "write a time in the future")
         return min(moment.timestamp(), _MAX_TIME_S)
 
@@ -117,7 +120,8 @@ def time_text(seconds: float) -> str:
 class Principal:
     """An entry of the tokens file: a name with its roles, identified by a token or a certificate.
 
-    1. At most one of ``hash`` and ``certificate`` is set, and exactly one in a tokens file. 2. It contains no secret.
+    1. At most one of ``hash`` and ``certificate`` is set, and exactly one in a tokens file.
+    2. It contains no secret.
     """
 
     name: Annotated[
@@ -146,6 +150,7 @@ class Principal:
         return self.hash or self.certificate
 
     def expired(self, now_s: float) -> bool:
+        """Return whether the entry has expired at this time, in seconds since 1970. ``expires_at`` 0 means never."""
         return bool(self.expires_at) and now_s >= self.expires_at
 
 
@@ -174,48 +179,67 @@ def parse_tokens(mapping: object, *, nodes: Iterable[str] = ()) -> tuple[Princip
     reader = SectionReader(TokensFile, refused={"token": _NO_TOKEN})
     draft = reader.section(TokensFile, mapping, ())
     entries = draft.get("principals") or []
-    if faults := [*reader.faults, *_rules(entries, frozenset(nodes))]:
+    if faults := [*reader.faults, *_check_entries(entries, frozenset(nodes))]:
         raise InvalidError(faults)
     principals: tuple[Principal, ...] = build(TokensFile, {"principals": entries}).principals
     return principals
 
 
-_NO_TOKEN = ("a token (not shown) must not be in this file", "create a new one: replicad-cli tokens create")
+_NO_TOKEN = Complaint("a token (not shown) must not be in this file", "create a new one: replicad-cli tokens create")
 
 
-def _rules(entries: list[dict[str, Any]], nodes: frozenset[str]) -> Iterator[Fault]:
-    """Check the rules between the values of an entry, and between entries. Invalid values are absent."""
-    first_with: dict[str, int] = {}
-    first_named: dict[str, int] = {}
+def _check_entries(entries: list[Draft], nodes: frozenset[str]) -> Iterator[Fault]:
+    """Check the rules between the values of an entry, and between entries.
+
+    An entry lacks the keys whose values are invalid. They are reported already, so their rules are skipped.
+    """
+    first_with_credential: dict[str, int] = {}  # the index of the first entry with each hash or certificate
+    first_with_name: dict[str, int] = {}
     for index, entry in enumerate(entries):
         path: Path = ("principals", index)
-        name, roles = entry.get("name"), entry.get("roles", frozenset())
-        if {"hash", "certificate"} <= entry.keys() and bool(entry["hash"]) == bool(entry["certificate"]):
-            wrong = "has a hash and a certificate" if entry["hash"] else "has neither a hash nor a certificate"
-            yield Fault(path, wrong, "set one of them")
+        yield from _check_one_credential(entry, path)
         for key in ("hash", "certificate"):
-            if source := entry.get(key):
-                first = first_with.setdefault(source, index)
+            if credential := entry.get(key):
+                first = first_with_credential.setdefault(credential, index)
                 if first != index:
                     wrong = f"is the same as {path_text(('principals', first, key))}"
                     yield Fault((*path, key), wrong, "remove one of the two entries")
-        if entry.get("certificate") and Role.NODE in roles:
-            remedy = "remove the role: certificates with the name of a node in the config have it without an entry"
-            yield Fault((*path, "roles"), "give the role node to a certificate", remedy)
-        if entry.get("certificate") in nodes:
-            yield Fault(
-                (*path, "certificate"), "is the name of a node in the config", "remove the entry: nodes need none"
-            )
-        if name in RESERVED_NAMES:
-            yield Fault((*path, "name"), f"is {name}, which is reserved", "use another name")
-        if name in nodes and roles - {Role.NODE}:
-            yield Fault((*path, "name"), f"is {name}, the name of a node in the config", "use another name")
-        if name is not None:
-            yield from _same_rate(entries, first_named.setdefault(name, index), index)
+        yield from _check_no_impersonation(entry, path, nodes)
+        if "name" in entry:
+            first = first_with_name.setdefault(entry["name"], index)
+            yield from _check_same_rates(entries, first, index)
 
 
-def _same_rate(entries: list[dict[str, Any]], first: int, index: int) -> Iterator[Fault]:
+def _check_one_credential(entry: Draft, path: Path) -> Iterator[Fault]:
+    """Check that the entry has either the hash of a token or the name in a certificate."""
+    if "hash" not in entry or "certificate" not in entry:
+        return
+    if entry["hash"] and entry["certificate"]:
+        yield Fault(path, "has a hash and a certificate", "set one of them")
+    if not entry["hash"] and not entry["certificate"]:
+        yield Fault(path, "has neither a hash nor a certificate", "set one of them")
+
+
+def _check_no_impersonation(entry: Draft, path: Path, nodes: frozenset[str]) -> Iterator[Fault]:
+    """Check that the entry cannot be mistaken for a node, or for one of the built-in principals."""
+    name = entry.get("name")
+    roles = entry.get("roles", frozenset())
+    certificate = entry.get("certificate")
+    if certificate and Role.NODE in roles:
+        remedy = "remove the role: certificates with the name of a node in the config have it without an entry"
+        yield Fault((*path, "roles"), "give the role node to a certificate", remedy)
+    if certificate in nodes:
+        yield Fault((*path, "certificate"), "is the name of a node in the config", "remove the entry: nodes need none")
+    if name in RESERVED_NAMES:
+        yield Fault((*path, "name"), f"is {name}, which is reserved", "use another name")
+    client_roles = roles - {Role.NODE}
+    if name in nodes and client_roles:
+        yield Fault((*path, "name"), f"is {name}, the name of a node in the config", "use another name")
+
+
+def _check_same_rates(entries: list[Draft], first: int, index: int) -> Iterator[Fault]:
+    """Check that the entry at ``index`` has the rates of the ``first`` one with its name."""
     for key in ("rate", "rate_bytes"):
-        if {key} <= entries[first].keys() & entries[index].keys() and entries[first][key] != entries[index][key]:
+        if key in entries[first] and key in entries[index] and entries[first][key] != entries[index][key]:
             wrong = f"differs from principals[{first}], which has the same name"
             yield Fault(("principals", index, key), wrong, "set the same rate for both: it applies to the name")

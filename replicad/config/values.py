@@ -1,4 +1,12 @@
-"""The types of config values: names, addresses, sizes, durations and the like, with their ranges and error messages."""
+"""The types of config values: names, addresses, sizes, durations and the like, with their ranges and error messages.
+
+Each type is a subclass of :class:`Key`. An instance describes one key, in the annotation of a dataclass field::
+
+    heartbeat_s: Annotated[float, Duration("Interval between heartbeats.", at_least=0.01, at_most=60)] = 0.25
+
+It holds no value. ``read`` checks and converts a value from YAML, ``show`` turns it back into text, and ``form``
+describes the allowed values.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +15,10 @@ import difflib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
 from replicad.address import split_address
-from replicad.config.units import DAY_S, SIZE_UNITS, parse_duration, parse_period, parse_size
+from replicad.config.units import DAY_S, SIZE_UNITS, YEAR_S, parse_duration, parse_period, parse_size
 from replicad.errors import KeyFileError
 from replicad.log.limits import MAX_INT64
 from replicad.log.public_key import parse_vkey
@@ -21,10 +29,17 @@ SHOWN_CHARS = 60  # an error message fits on a terminal line
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]*")
 _PRIVATE_KEY = re.compile(r"PRIVATE[ +]KEY")
-_TYPE_NAMES = ((type(None), "nothing"), (Mapping, "a mapping"), (list | tuple, "a list"))
+_NAME_RULE = f"1 to {NAME_CHARS} of a-z 0-9 . _ -, with a letter or digit first"
 
 
-PRIVATE_KEY_FOUND = (
+class Complaint(NamedTuple):
+    """The two parts of an error message: what is wrong, and what to do."""
+
+    wrong: str
+    remedy: str
+
+
+PRIVATE_KEY_FOUND = Complaint(
     "contains a private key (not shown)",
     "put the key in a file of mode 0600 and set `key` to its path; create a new key if others could read this one",
 )
@@ -35,7 +50,8 @@ class BadValue(Exception):
 
     def __init__(self, wrong: str, remedy: str) -> None:
         super().__init__(wrong, remedy)
-        self.wrong, self.remedy = wrong, remedy
+        self.wrong = wrong
+        self.remedy = remedy
 
 
 @dataclass(frozen=True)
@@ -78,16 +94,16 @@ class Text(Key):
 
 
 class Name(Text):
-    """A name of 1-64 characters that is safe in vkey lines, file names and log lines."""
+    """A name of 1-64 characters that is safe in public keys, file names and log lines."""
 
     def read(self, value: object) -> str:
         text = super().read(value)
         if not is_name(text):
-            raise BadValue(f"{shown(text)} is not a name", f"use {self.form().removeprefix('a name: ')}")
+            raise BadValue(f"{shown(text)} is not a name", f"use {_NAME_RULE}")
         return text
 
     def form(self) -> str:
-        return f"a name: 1 to {NAME_CHARS} of a-z 0-9 . _ -, with a letter or digit first"
+        return f"a name: {_NAME_RULE}"
 
 
 class Names(Key):
@@ -96,7 +112,8 @@ class Names(Key):
     def read(self, value: object) -> Any:
         if not isinstance(value, list | tuple):
             raise BadValue(f"is {shown(value)}, not a list", "write the names in brackets: [archive]")
-        return tuple(sorted(set(map(Name("").read, value))))
+        names = {Name(doc="").read(item) for item in value}
+        return tuple(sorted(names))
 
     def show(self, value: Any) -> str:
         return "none" if value is None else f"[{', '.join(value)}]"
@@ -147,7 +164,7 @@ class Address(Text):
 
 
 class PublicKey(Text):
-    """A public key as a vkey line."""
+    """A public key as one line NAME+ID+KEY, which the C2SP signed-note specification calls a vkey."""
 
     def read(self, value: object) -> str:
         try:
@@ -290,10 +307,13 @@ class Size(BoundedNumber):
         return parse_size(value)
 
     def show(self, value: Any) -> str:
+        """Return the size in the largest unit that divides it."""
         if not value:
             return "0"
-        unit, factor = next((unit, factor) for unit, factor in SIZE_UNITS.items() if value % factor == 0)
-        return f"{value // factor}{unit}"
+        for unit, factor in SIZE_UNITS.items():
+            if value % factor == 0:
+                return f"{value // factor}{unit}"
+        return str(value)
 
 
 class Duration(BoundedNumber):
@@ -306,9 +326,7 @@ class Duration(BoundedNumber):
         return parse_duration(value)
 
     def show(self, value: Any) -> str:
-        if value >= 60 and value % 60 == 0:
-            return f"{int(value // 60)}m"
-        return f"{value:.12g}s" if value >= 1 else f"{value * 1000:.9g}ms"
+        return duration_text(value)
 
 
 class Period(Duration):
@@ -323,7 +341,9 @@ class Period(Duration):
             raise ValueError("write a number with a unit, such as 400d or 7y, up to 30y") from exc
 
     def show(self, value: Any) -> str:
-        return f"{value / DAY_S:.12g}d" if value % (366 * DAY_S) else f"{value // (366 * DAY_S):.0f}y"
+        if value % YEAR_S == 0:
+            return f"{value // YEAR_S:.0f}y"
+        return f"{value / DAY_S:.12g}d"
 
 
 # --- helpers ----------------------------------------------------------------------------------------------------
@@ -355,13 +375,36 @@ def shown(value: object) -> str:
         return "a number of 20 digits or more"
     if isinstance(value, bool | int | float):
         return str(value).lower()
-    return next((name for kind, name in _TYPE_NAMES if isinstance(value, kind)), f"a {type(value).__name__}")
+    return _type_name(value)
+
+
+def _type_name(value: object) -> str:
+    """Return what the author of a YAML file would call the value's type."""
+    if value is None:
+        return "nothing"
+    if isinstance(value, Mapping):
+        return "a mapping"
+    if isinstance(value, list | tuple):
+        return "a list"
+    return f"a {type(value).__name__}"
+
+
+def duration_text(seconds: float) -> str:
+    """Return a duration as one would write it in the config: 2m, 1.5s or 250ms."""
+    if seconds >= 60 and seconds % 60 == 0:
+        return f"{int(seconds // 60)}m"
+    # The limit on the digits hides the rounding errors of floats.
+    if seconds >= 1:
+        return f"{seconds:.12g}s"
+    return f"{seconds * 1000:.9g}ms"
 
 
 def did_you_mean(word: object, known: tuple[str, ...]) -> str:
     """Return a question with the known word that is most like ``word``, or "" if none is."""
-    near = difflib.get_close_matches(word.lower()[:SHOWN_CHARS], known, n=1) if isinstance(word, str) else []
-    return f"did you mean {near[0]}?" if near else ""
+    if not isinstance(word, str):
+        return ""
+    similar = difflib.get_close_matches(word.lower()[:SHOWN_CHARS], known, n=1)
+    return f"did you mean {similar[0]}?" if similar else ""
 
 
 def any_of(words: tuple[str, ...]) -> str:
@@ -370,4 +413,5 @@ def any_of(words: tuple[str, ...]) -> str:
 
 
 def is_whole_number(value: object) -> bool:
+    """Return whether the value is an int. Python also counts True and False as such; we do not."""
     return isinstance(value, int) and not isinstance(value, bool)

@@ -3,6 +3,12 @@
 Names are resolved by getaddrinfo, and gRPC gets IP addresses only. gRPC's own resolver ignores nsswitch.conf, and waits
 more than a minute for DNS if /etc/hosts has no IPv6 address for a name. Its other resolver can only be chosen for a
 whole process before gRPC is imported, which a library cannot do.
+
+A connection takes two steps:
+
+1. :func:`resolve` finds the host's IP addresses. The lookup runs in a thread, and concurrent callers share it.
+2. :func:`first_success` tries these addresses with a short delay between them, and keeps the first connection ("Happy
+   Eyeballs", RFC 8305). So an address that does not answer costs little time.
 """
 
 from __future__ import annotations
@@ -25,11 +31,11 @@ from replicad.net.os_fork import never_free
 from replicad.net.tls_errors import explain
 from replicad.wire.health import CHECK
 
-STAGGER_S = 0.25  # RFC 8305, section 5: then the next address is tried as well
+STAGGER_S = 0.25  # after this time the next address is tried as well (RFC 8305, section 5)
 FRESH_ANSWER_S = 0.25  # the longest wait for the resolver if it has answered before
-RESOLVER_S = 12.0  # it waits 5 s for each dead nameserver, and asks at most three: resolv.conf(5)
+RESOLVER_S = 12.0  # the resolver waits 5 s for each dead nameserver, and asks at most three: resolv.conf(5)
 
-_PROBE_S = 1.0  # without a connection it fails at once
+_PROBE_S = 1.0  # timeout of the call in Dial._raise_reason; without a connection, that call fails at once
 
 #: As in "failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:1: Failed to connect to remote host: "
 _GRPC_CONNECT = re.compile(
@@ -39,7 +45,7 @@ _GRPC_CONNECT = re.compile(
 
 _OPTIONS: tuple[tuple[str, int | str], ...] = (
     ("grpc.enable_http_proxy", 0),  # nodes are always dialled directly
-    ("grpc.max_receive_message_length", -1),  # the sender limits its messages
+    ("grpc.max_receive_message_length", -1),  # no limit here: the sender limits its messages
     ("grpc.max_send_message_length", -1),
     ("grpc.use_local_subchannel_pool", 1),  # a new channel dials at once, with no backoff from another one
     ("grpc.keepalive_time_ms", 10_000),  # detects a peer that vanished
@@ -48,9 +54,9 @@ _OPTIONS: tuple[tuple[str, int | str], ...] = (
 
 _Result = TypeVar("_Result")
 
-# By host; hosts come from the configuration and from the nodes, so there are few.
-_lookups: dict[str, Future[list[str]]] = {}  # the latest
-_answers: dict[str, list[str]] = {}  # IP addresses
+# Both are by host. They need no limit: hosts come from the configuration and from the nodes, so there are few.
+_lookups: dict[str, Future[list[str]]] = {}  # the latest lookup, which may still run
+_answers: dict[str, list[str]] = {}  # the IP addresses from the latest lookup that succeeded
 
 
 class _WrongPortError(ConnectionError):
@@ -75,13 +81,22 @@ class Dial:
         shows_certificate: bool = False,
         options: Sequence[tuple[str, int | str]] = (),
     ) -> None:
-        """``name`` is the name that the server's certificate must have; "" for the host of the address. Without
-        ``credentials`` there is no TLS; ``shows_certificate`` is whether they include a client certificate.
+        """Prepare the attempt; :meth:`connect` makes it.
+
+        Args:
+            address: HOST:PORT.
+            name: The name that the server's certificate must have; "" for the host of the address.
+            credentials: None for a connection without TLS.
+            shows_certificate: Whether the credentials include a client certificate. This helps to explain a failure.
+            options: Further options of the gRPC channel.
         """
         self._address = address
-        self._credentials, self._shows_certificate = credentials, shows_certificate
-        if not name and (split := split_address(address)):  # gRPC compares IP addresses in certificates as text
-            name = join_address(canonical_host(split[0]), split[1])
+        self._credentials = credentials
+        self._shows_certificate = shows_certificate
+        if not name and (endpoint := split_address(address)):
+            # gRPC compares IP addresses in certificates as text, so their spelling matters.
+            name = join_address(canonical_host(endpoint.host), endpoint.port)
+        # gRPC connects to an IP address, and learns from this option which name to expect.
         self._options = (*_OPTIONS, *options, ("grpc.default_authority", name or address))
         self.obstacle = unresolved(address, "no answer")
         self.is_wrong_port = False
@@ -100,6 +115,7 @@ class Dial:
         return channel
 
     async def _connect(self, target: str) -> aio.Channel:
+        """Return a channel that is connected to one IP:PORT. Raises ConnectionError."""
         if self._credentials is None:
             channel = aio.insecure_channel(target, options=self._options)
         else:
@@ -145,26 +161,33 @@ async def try_connect(targets: Sequence[str], timeout_s: float) -> None:
 
 
 def plain(details: str) -> str:
-    """Return gRPC's ``details`` of a failed call without its internals."""
+    """Return gRPC's text of a failed call, with plain words in place of its long prefix for a failed connection."""
     return _GRPC_CONNECT.sub("cannot be reached: ", details)
 
 
-async def resolve(address: str) -> list[str]:
-    """Return IP:PORT for each IP address of HOST:PORT, in the system's order of preference. Raises ConnectionError.
+async def resolve(address: str, *, fresh_answer_s: float = FRESH_ANSWER_S) -> list[str]:
+    """Return IP:PORT for each IP address of HOST:PORT, in the system's order of preference.
 
-    Each call asks the resolver. If that is slow or its nameservers are down, the call returns the previous answer, and
-    a later call gets the new one. So a dead nameserver delays only the first connection to a host.
+    Each call asks the resolver. If that takes more than ``fresh_answer_s``, or its nameservers are down, the call
+    returns the previous answer, and a later call gets the new one. So a dead nameserver delays only the first
+    connection to a host.
+
+    Raises:
+        ConnectionError: The name does not resolve.
     """
     host, port = _split(address)
     try:
         lookup = asyncio.wrap_future(_lookup(host))
-        lookup.add_done_callback(asyncio.Future.exception)  # or asyncio logs an error that nobody has waited for
-        await asyncio.wait([lookup], timeout=FRESH_ANSWER_S if host in _answers else None)
-        hosts = _answers.get(host, []) or await asyncio.shield(lookup)
+        # We may stop waiting before the lookup fails. Unless its error is fetched, asyncio would log it.
+        lookup.add_done_callback(asyncio.Future.exception)
+        await asyncio.wait([lookup], timeout=fresh_answer_s if host in _answers else None)
+        ip_addresses = _answers.get(host)
+        if not ip_addresses:
+            ip_addresses = await asyncio.shield(lookup)  # raises the error of the lookup
     except (OSError, RuntimeError) as exc:  # RuntimeError: the system allows no more threads
-        reason = (exc.strerror if isinstance(exc, OSError) else "") or str(exc)
+        reason = exc.strerror if isinstance(exc, OSError) and exc.strerror else str(exc)
         raise ConnectionError(unresolved(address, reason)) from exc
-    return [join_address(each, port) for each in hosts]
+    return [join_address(ip_address, port) for ip_address in ip_addresses]
 
 
 async def resolve_patiently(address: str) -> list[str]:
@@ -183,23 +206,29 @@ def _lookup(host: str) -> Future[list[str]]:
         lookup.set_running_or_notify_cancel()  # callers share it, so none may cancel it
         # In its own thread: with a dead nameserver it takes long, and must block neither the end of the program nor the
         # event loop's threads.
-        Thread(target=_resolve, args=(host, lookup), name="resolve", daemon=True).start()
+        Thread(target=_ask_resolver, args=(host, lookup), name="resolve", daemon=True).start()
         _lookups[host] = lookup
     return lookup
 
 
-def _resolve(host: str, lookup: Future[list[str]]) -> None:
+def _ask_resolver(host: str, lookup: Future[list[str]]) -> None:
+    """Ask the system's resolver, which blocks. Store the answer in ``_answers``, and then complete ``lookup``."""
     numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
+    ip_addresses: list[str] = []
     try:
-        found = socket.getaddrinfo(host.encode(), 0, type=socket.SOCK_STREAM)  # bytes skip the IDNA encoding
-        hosts = [socket.getnameinfo(each[4], numeric)[0] for each in found]  # keeps the scope of a link-local address
-    except Exception as exc:  # the caller waits for any outcome
-        if getattr(exc, "errno", None) != socket.EAI_AGAIN:
-            _answers.pop(host, None)
+        entries = socket.getaddrinfo(host.encode(), 0, type=socket.SOCK_STREAM)  # bytes skip the IDNA encoding
+        for *_, socket_address in entries:
+            ip_address, _ = socket.getnameinfo(socket_address, numeric)  # keeps the scope of a link-local address
+            if ip_address not in ip_addresses:
+                ip_addresses.append(ip_address)
+    except Exception as exc:  # whatever has failed, the callers must not wait forever
+        are_nameservers_down = getattr(exc, "errno", None) == socket.EAI_AGAIN
+        if not are_nameservers_down:
+            _answers.pop(host, None)  # the name may no longer exist
         lookup.set_exception(exc)
     else:
-        _answers[host] = hosts = list(dict.fromkeys(hosts))
-        lookup.set_result(hosts)
+        _answers[host] = ip_addresses
+        lookup.set_result(ip_addresses)
 
 
 def forget_answers() -> None:
@@ -231,18 +260,19 @@ async def first_success(attempts: Sequence[Callable[[], Coroutine[Any, Any, _Res
     all fail.
     """
     tasks: list[asyncio.Task[_Result]] = []
-    left = list(attempts)
+    not_started = list(attempts)
     try:
-        while left or not all(task.done() for task in tasks):
-            if left:
-                tasks.append(asyncio.create_task(left.pop(0)()))
+        while not_started or not all(task.done() for task in tasks):
+            if not_started:
+                attempt = not_started.pop(0)
+                tasks.append(asyncio.create_task(attempt()))
             running = [task for task in tasks if not task.done()]
-            done, _ = await asyncio.wait(
-                running, timeout=STAGGER_S if left else None, return_when=asyncio.FIRST_COMPLETED
-            )
-            if good := [task for task in done if task.exception() is None]:
-                return good[0].result()
-        return tasks[0].result()
+            timeout_s = STAGGER_S if not_started else None
+            ended, _ = await asyncio.wait(running, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+            succeeded = [task for task in ended if task.exception() is None]
+            if succeeded:
+                return succeeded[0].result()
+        return tasks[0].result()  # all have failed, so this raises
     finally:
         for task in tasks:
             task.cancel()

@@ -1,4 +1,7 @@
-"""Make gRPC safe in a process that forks. docs/understand/adr/0033 has the measurements.
+"""Make gRPC safe in a process that calls ``os.fork()``. This has nothing to do with a fork of the log.
+
+gunicorn, Celery and ``multiprocessing`` fork after a program may have used the client library. Three rules follow from
+the measurements in docs/understand/adr/0033:
 
 1. gRPC's own fork handlers crash children, so this module imports gRPC with them turned off. Import it before gRPC.
 2. A child must not call gRPC if it ran in the parent: see :func:`needs_helper`.
@@ -22,23 +25,26 @@ from replicad.net.grpc_tuning import FORK_SUPPORT
 
 T = TypeVar("T")
 
-#: A fork waits for this lock. Hold it while a descriptor is open that a child must not keep, but could not find.
+#: ``os.fork()`` waits for this lock. If a child must close some file descriptor, hold the lock from opening it until
+#: :func:`reset_in_child` has registered it. A child that is forked in between would not know of the descriptor.
 NO_FORK = threads.RLock()
 
 _never_freed: WeakSet[object] = WeakSet()
 _resets: WeakKeyDictionary[Any, Callable[[Any], None]] = WeakKeyDictionary()
 
 
-class _Process:
+class _GrpcState:
     """The state of gRPC in this process. A child inherits it."""
 
     def __init__(self) -> None:
         """Import gRPC, which reads its environment only then, and leave the environment as it was."""
         setting = os.environ.get(FORK_SUPPORT)
+        # If the user has turned gRPC's fork handlers on, gRPC must not run in this process at all.
         self.needs_helper = setting is not None and setting.lower() in ("1", "true", "t", "yes", "y")
-        self._may_crash = setting is None and "grpc" in sys.modules
-        self._had_threads = False
-        if setting is None and not self._may_crash:
+        # If the program has imported gRPC before us, it is too late to turn the handlers off.
+        self._was_imported_early = setting is None and "grpc" in sys.modules
+        self._had_threads = False  # at the latest fork
+        if setting is None and not self._was_imported_early:
             os.environ[FORK_SUPPORT] = "0"
             try:
                 importlib.import_module("grpc")
@@ -46,12 +52,15 @@ class _Process:
                 del os.environ[FORK_SUPPORT]
 
     def before_fork(self) -> None:
+        """Note whether gRPC may be running. The child cannot find that out, because it inherits only one thread."""
         NO_FORK.acquire()
         self._had_threads = _has_threads()
 
     def in_parent(self) -> None:
+        """After a fork, warn if gRPC's fork handlers may have crashed the child."""
         NO_FORK.release()
-        if self._may_crash and self._had_threads and _never_freed and not self.needs_helper:
+        is_library_in_use = bool(_never_freed)
+        if self._was_imported_early and self._had_threads and is_library_in_use and not self.needs_helper:
             warnings.warn(
                 "gRPC can crash the forked process: grpc was imported before replicad.client, so its fork handlers are"
                 f" on; import replicad.client first, or set {FORK_SUPPORT}=0 in the environment",
@@ -60,12 +69,15 @@ class _Process:
             )
 
     def in_child(self) -> None:
+        """After a fork, keep the child from using or freeing what belongs to the parent's gRPC."""
         NO_FORK.release()
-        self.needs_helper |= self._had_threads
-        for each in _never_freed:
-            ctypes.pythonapi.Py_IncRef(ctypes.py_object(each))  # a list would be freed when the interpreter exits
-        for each, reset in list(_resets.items()):
-            reset(each)
+        if self._had_threads:
+            self.needs_helper = True
+        for value in _never_freed:
+            # Leak a reference. A list of the objects would not do: it is freed when the interpreter exits.
+            ctypes.pythonapi.Py_IncRef(ctypes.py_object(value))
+        for value, reset in list(_resets.items()):
+            reset(value)
 
 
 def _has_threads() -> bool:
@@ -73,11 +85,11 @@ def _has_threads() -> bool:
     try:
         return len(list(Path("/proc/self/task").iterdir())) > 1
     except OSError:
-        return True
+        return True  # the safe answer: it only costs a helper process
 
 
-_process = _Process()
-os.register_at_fork(before=_process.before_fork, after_in_parent=_process.in_parent, after_in_child=_process.in_child)
+_state = _GrpcState()
+os.register_at_fork(before=_state.before_fork, after_in_parent=_state.in_parent, after_in_child=_state.in_child)
 
 
 def needs_helper() -> bool:
@@ -87,7 +99,7 @@ def needs_helper() -> bool:
     It also must if the environment turns gRPC's fork handlers on, or if gevent or eventlet has patched the program:
     gRPC's poller would be a greenlet that never yields.
     """
-    return _process.needs_helper or threads.is_patched()
+    return _state.needs_helper or threads.is_patched()
 
 
 def never_free(value: T) -> T:

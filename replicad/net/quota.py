@@ -1,6 +1,8 @@
 """Bound the memory for records that were read but not yet sent.
 
-Each principal has its own quota: a client that does not read its responses only blocks calls of its own principal.
+Each principal (a caller with a name) has its own quota, so a client that does not read its responses only blocks calls
+of its own principal. Each call has a :class:`Share` of that quota. It takes an estimate before it reads, corrects it
+when it knows the real size, and gives the bytes back when they are sent.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ class Memory:
     def __init__(self) -> None:
         self.held_bytes = 0
         self.lock = asyncio.Lock()  # serves waiting calls in order
-        self.changed = asyncio.Event()
+        self.changed = asyncio.Event()  # wakes the first waiting call, which holds the lock
 
 
 class Quota:
@@ -26,6 +28,7 @@ class Quota:
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
+        # An entry disappears with the last share that refers to it.
         self._principals = WeakValueDictionary[str, Memory]()
 
     def share(self, name: str) -> Share:
@@ -37,7 +40,9 @@ class Share:
     """The memory that one call holds."""
 
     def __init__(self, principal: str, memory: Memory, limit_bytes: int) -> None:
-        self.principal, self._memory, self._limit_bytes = principal, memory, limit_bytes
+        self.principal = principal
+        self._memory = memory
+        self._limit_bytes = limit_bytes
         self.held_bytes = 0
         self._closed = False
 
@@ -45,6 +50,7 @@ class Share:
         """Wait for ``size_bytes`` of the quota. Raises CancelledError if the call has ended."""
         memory = self._memory
         async with memory.lock:
+            # If nothing is held, any size is granted. A call that needs more than the limit would wait forever.
             while memory.held_bytes and memory.held_bytes + size_bytes > self._limit_bytes and not self._closed:
                 memory.changed.clear()
                 await memory.changed.wait()

@@ -2,6 +2,14 @@
 
 One caller may have thousands of calls. If they ran in the order of their arrival, other callers and the heartbeats
 would wait for all of them.
+
+An event loop cannot interrupt work, so a caller pays afterwards. Its :class:`Turn` measures each piece of its work, and
+the caller then owes a *rest* in proportion to that time. While it owes more than a small allowance, all its calls wait,
+and the loop is free for others. The debt is stored as the time at which the rest ends, so it shrinks by itself.
+
+Threads are shared more simply: :class:`FairThreads` gives each caller at most one at a time.
+
+A caller is a principal: all calls that have authenticated under one name. See docs/understand/adr/0042.
 """
 
 from __future__ import annotations
@@ -13,46 +21,70 @@ import time
 import types
 from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import Executor, Future
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-BURST_S = 0.01  # of rest that a caller may owe before it waits
-REST = 1.0  # for each second of work while other callers are active, so a caller gets half of the time
-REST_ALONE = 0.1  # the same without other callers: enough for heartbeats and new connections
-LONG_S = 0.03  # work without a break that always needs the full rest; the library's frames take less
-PREEMPTED = 8  # work counts at most so many times its processor time: the process may have been stopped meanwhile
-CROWD = 128  # calls of one caller at a time, from which it also rests for their work in threads
-REFUSAL_S = 0.001  # of rest for a refused call: the node must accept it, and then the calls behind it
-REFUSALS_S = 0.1  # at most so much is owed for them, so that a caller that stops is soon served again
-ACTIVE_S = 1.0  # a caller counts as active for this time after its last work
-MAX_CALLERS = 8192  # that are remembered: twice the largest number of principals
-SLOWED_S = 1.0  # a longer wait for a turn is reported
+MAX_CALLERS = 8192  # the callers that are remembered: twice the largest number of principals
+
+
+@dataclass(frozen=True, slots=True)
+class RestRules:
+    """How long callers rest."""
+
+    #: A caller may owe this much rest before its calls wait.
+    allowance_s: float = 0.01
+    #: Seconds of rest for each second of work while other callers are active. So one caller gets half of the time.
+    full_ratio: float = 1.0
+    #: The same without other callers. It leaves enough time for heartbeats and new connections.
+    alone_ratio: float = 0.1
+    #: A caller counts as active for this time after its last work.
+    active_s: float = 1.0
+    #: Work that takes this long without a break always costs the full rest. The client library's requests take less.
+    long_work_s: float = 0.03
+    #: Work counts for at most this many times its processor time, because the process may have been stopped meanwhile.
+    max_elapsed_per_cpu: float = 8
+    #: A caller with this many calls at a time also rests for their work in threads.
+    crowd_calls: int = 128
+    #: The rest for a refused call. It is not free: the node must accept it before the calls behind it.
+    refusal_s: float = 0.001
+    #: Refused calls add nothing to a debt of this size, so that a caller that stops is soon served again.
+    max_refusal_debt_s: float = 0.1
+    #: A longer wait for a turn is reported.
+    slowed_s: float = 1.0
+
+
+_DEFAULT_RULES = RestRules()
 
 
 class Turns:
     """The turns of all callers on one event loop. ``slowed`` gets the name of a caller that had to wait long."""
 
-    def __init__(self, slowed: Callable[[str], None] = lambda _: None) -> None:
+    def __init__(self, slowed: Callable[[str], None] = lambda _: None, *, rules: RestRules = _DEFAULT_RULES) -> None:
         self.slowed = slowed
+        self.rules = rules
         self._turns: dict[str, Turn] = {}
-        self._last: Turn | None = None
-        self._last_at = self._other_at = -math.inf  # when the last caller worked, and when another one did
+        self._latest: Turn | None = None  # the caller that has worked most recently
+        self._latest_worked_at = -math.inf
+        self._other_worked_at = -math.inf  # when any caller other than that one last worked
 
     def of(self, name: str) -> Turn:
+        """Return the turn that all calls of this caller share."""
         if name not in self._turns:
             if len(self._turns) >= MAX_CALLERS:
-                self._turns.clear()
+                self._turns.clear()  # bounds the memory, and only forgives the current debts
             self._turns[name] = Turn(name, self)
         return self._turns[name]
 
     def worked(self, turn: Turn, now: float) -> bool:
         """Note that this caller has worked. Return whether another one is active."""
-        if turn is not self._last:
-            self._last, self._other_at = turn, self._last_at
-        self._last_at = now
-        return now - self._other_at < ACTIVE_S
+        if turn is not self._latest:
+            self._latest = turn
+            self._other_worked_at = self._latest_worked_at
+        self._latest_worked_at = now
+        return now - self._other_worked_at < self.rules.active_s
 
 
 class Turn:
@@ -62,46 +94,70 @@ class Turn:
     """
 
     def __init__(self, name: str, turns: Turns) -> None:
-        self._name, self._turns = name, turns
-        self._order = asyncio.Lock()
-        self._waiting = self._running = 0
-        self._rested_at = self._began = self._began_cpu = 0.0
-        self._thread_s = self._counted_thread_s = 0.0  # processor time in threads; only they write the first
+        self._name = name
+        self._turns = turns
+        self._rules = turns.rules
+        self._rest_ends_at = 0.0  # by time.monotonic()
+        self._queue = asyncio.Lock()  # a lock wakes its waiters in the order of their arrival
+        self._waiting_calls = 0  # in wait()
+        self._running_calls = 0  # in run()
+        # When the current piece of work began, by the clock and in processor time.
+        self._began = 0.0
+        self._began_cpu = 0.0
+        # The processor time of all work in threads, and how much of it __exit__ has seen. Only the threads write the
+        # first, and only the event loop writes the second, so they need no lock.
+        self._thread_s = 0.0
+        self._counted_thread_s = 0.0
 
     async def wait(self) -> None:
         """Return when the caller may work. Its calls get their turns in order."""
+        rules = self._rules
         began = time.monotonic()
-        if not self._waiting and self._rested_at <= began + BURST_S:
+        if not self._waiting_calls and self._rest_ends_at <= began + rules.allowance_s:
             return
-        self._waiting += 1
+        self._waiting_calls += 1
         try:
-            async with self._order:
-                if (rest_s := self._rested_at - BURST_S - time.monotonic()) > 0:
+            async with self._queue:
+                rest_s = self._rest_ends_at - rules.allowance_s - time.monotonic()
+                if rest_s > 0:
                     await asyncio.sleep(rest_s)
         finally:
-            self._waiting -= 1
-        if time.monotonic() - began >= SLOWED_S:
+            self._waiting_calls -= 1
+        if time.monotonic() - began >= rules.slowed_s:
             self._turns.slowed(self._name)
 
     def __enter__(self) -> None:
-        self._began, self._began_cpu = time.monotonic(), time.thread_time()
+        self._began = time.monotonic()
+        self._began_cpu = time.thread_time()
 
     def __exit__(self, *_: object) -> None:
-        now, used_s = time.monotonic(), time.thread_time() - self._began_cpu
-        owed_s = max(0.0, self._rested_at - self._began)
-        rest = REST if self._turns.worked(self, now) or used_s >= LONG_S else REST_ALONE
-        counted_s, self._counted_thread_s = self._counted_thread_s, self._thread_s
-        if self._running >= CROWD:
-            # gRPC accepts one call in several rounds of the loop, so other callers may be waiting there, unseen.
-            rest = REST
-            owed_s += (1 + rest) * (self._counted_thread_s - counted_s)
-        self._rested_at = now + owed_s + rest * min(now - self._began, PREEMPTED * used_s)
+        """Add the rest for the work that has just ended to the caller's debt."""
+        rules = self._rules
+        now = time.monotonic()
+        cpu_s = time.thread_time() - self._began_cpu
+        work_s = min(now - self._began, rules.max_elapsed_per_cpu * cpu_s)
+        # What the caller owed when the work began, it still owes: time at work is no rest.
+        owed_s = max(0.0, self._rest_ends_at - self._began)
+
+        are_others_active = self._turns.worked(self, now)
+        ratio = rules.full_ratio if are_others_active or cpu_s >= rules.long_work_s else rules.alone_ratio
+
+        thread_s = self._thread_s  # read it once, because a thread may add to it meanwhile
+        new_thread_s = thread_s - self._counted_thread_s
+        self._counted_thread_s = thread_s
+        if self._running_calls >= rules.crowd_calls:
+            # gRPC needs several rounds of the loop to accept one call. So behind a crowd of calls, other callers may be
+            # waiting whom we have not seen yet. The caller owes the time of its threads, and the rest for that time.
+            ratio = rules.full_ratio
+            owed_s += (1 + ratio) * new_thread_s
+
+        self._rest_ends_at = now + owed_s + ratio * work_s
 
     def refused(self) -> None:
         """Count a call that was beyond the caller's limits. Its other calls rest for it."""
         now = time.monotonic()
-        if self._rested_at < now + REFUSALS_S:
-            self._rested_at = max(self._rested_at, now) + REFUSAL_S
+        if self._rest_ends_at < now + self._rules.max_refusal_debt_s:
+            self._rest_ends_at = max(self._rest_ends_at, now) + self._rules.refusal_s
 
     def in_thread(self, function: Callable[[], T]) -> T:
         """Return ``function()``, and note its processor time. Call it in one thread at a time."""
@@ -113,37 +169,48 @@ class Turn:
 
     @types.coroutine
     def run(self, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
-        """Await ``work``, with a turn for each of its steps from one await to the next."""
-        waits: Generator[Any, None, None] | list[Any] = []
-        self._running += 1
+        """Await ``work``, with a turn for each of its steps from one await to the next.
+
+        A plain ``await work`` would let asyncio's task resume the coroutine directly. This generator stands between the
+        two. It runs one step with ``work.send()``, which returns the future that ``work`` waits for, and passes that
+        future on to the task. When the task resumes it, it waits for the caller's turn before it runs the next step.
+        """
+        suspension: Generator[Any, None, None] | list[Any] = []  # nothing to wait for before the first step
+        self._running_calls += 1
         try:
             while True:
                 step: Callable[[], Any] = partial(work.send, None)
                 try:
-                    yield from waits
+                    yield from suspension
                     yield from self.wait().__await__()
                 except BaseException as exc:  # such as a cancellation, which is for ``work`` and must not wait
                     step = partial(work.throw, exc)
                 with self:
-                    waits = _pass_on(step())
-        except StopIteration as end:
+                    suspension = _pass_on(step())
+        except StopIteration as end:  # ``work`` has returned
             result: T = end.value
             return result
         finally:
-            self._running -= 1
+            self._running_calls -= 1
 
 
 def _pass_on(awaited: object) -> Generator[Any, None, None]:
+    """Hand what a coroutine waits for to asyncio's task, and return when the task resumes us."""
     yield awaited
 
 
 class FairThreads:
-    """Runs functions in an executor, one at a time for each caller. The callers take turns."""
+    """Runs functions in an executor, one at a time for each caller. The callers take turns.
+
+    The executor has one job for each caller with work. The job runs one function, and then goes to the end of the
+    executor's queue.
+    """
 
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self._lock = threading.Lock()
-        self._waiting: dict[str, dict[Future[Any], Callable[[], object]]] = {}  # of each caller that has a turn
+        # The functions that have not started, oldest first. A caller has an entry while the executor has its job.
+        self._waiting: dict[str, dict[Future[Any], Callable[[], object]]] = {}
 
     def run(self, caller: str, function: Callable[[], T]) -> asyncio.Future[T]:
         """Return the future of ``function()``. If it is cancelled before it starts, the function is dropped at once."""
@@ -157,13 +224,15 @@ class FairThreads:
         return asyncio.wrap_future(future)
 
     def _forget(self, waiting: dict[Future[Any], Callable[[], object]], future: Future[Any]) -> None:
+        """Remove a cancelled function from its caller's queue, so that it holds no memory until its turn."""
         with self._lock:
             waiting.pop(future, None)
 
     def _run_next(self, caller: str) -> None:
+        """In a thread of the executor: run the caller's oldest function, and queue up again if there are more."""
         with self._lock:
             waiting = self._waiting[caller]
-            future = next(iter(waiting), None)
+            future = next(iter(waiting), None)  # None if all were cancelled
             function = waiting.pop(future) if future else None
         if future and function and future.set_running_or_notify_cancel():
             try:

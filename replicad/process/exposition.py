@@ -20,23 +20,35 @@ _BOOT_S = round(time.time() - time.clock_gettime(time.CLOCK_BOOTTIME))
 
 
 def text_of(metrics: Sequence[Metric], values: Values) -> bytes:
-    """Return ``values``, which has the name of each of the ``metrics``, and the metrics of this process."""
+    """Return the page for Prometheus, with the standard metrics of this process at its end.
+
+    Args:
+        metrics: The descriptions of our own metrics.
+        values: An entry for each of them. A metric whose value is None is left out.
+    """
     registry = CollectorRegistry()
     registry.register(_Snapshot(metrics, values))
-    _Process(registry=registry)
+    _ProcessMetrics(registry=registry)  # registers itself
     return generate_latest(registry)
 
 
-class _Process(ProcessCollector):
-    """The library reports nothing without /proc/stat, which ProcSubset=pid in the systemd unit hides."""
+class _ProcessMetrics(ProcessCollector):
+    """The standard metrics of a process, such as its memory and its start time.
+
+    The library reads the time of the boot from /proc/stat, and reports nothing without that file. ProcSubset=pid in the
+    systemd unit hides it, so we compute the time ourselves.
+    """
 
     def _boot_time(self) -> float:
         return _BOOT_S
 
 
 class _Snapshot(Collector):
+    """Hands values that are already collected to prometheus_client, which only formats them."""
+
     def __init__(self, metrics: Sequence[Metric], values: Values) -> None:
-        self._metrics, self._values = metrics, values
+        self._metrics = metrics
+        self._values = values
 
     def collect(self) -> Iterator[Family]:
         for metric in self._metrics:
@@ -45,11 +57,15 @@ class _Snapshot(Collector):
 
 
 def _family(metric: Metric, by_label: Mapping[str, Value]) -> Family:
+    """Return all samples of a metric. A key of ``by_label`` has the values of its labels, separated by commas."""
     name = PREFIX + metric.name
-    family = Family(name.removesuffix("_total"), metric.help, metric.kind)
+    family = Family(name.removesuffix("_total"), metric.help, metric.kind)  # the library appends it to counters
     for label, value in by_label.items():
-        labels = dict(zip(metric.label.split(","), label.split(","), strict=True)) if metric.label else {}
+        labels = {}
+        if metric.label:
+            labels = dict(zip(metric.label.split(","), label.split(","), strict=True))
         if isinstance(value, Histogram):
+            # In Prometheus, a bucket also counts all buckets below it.
             for bound, count in zip(_BOUNDS, accumulate(value.counts), strict=True):
                 family.add_sample(f"{name}_bucket", labels | {"le": bound}, count)
             family.add_sample(f"{name}_count", labels, sum(value.counts))

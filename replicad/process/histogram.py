@@ -28,5 +28,6 @@ class Histogram:
     def copy(self) -> Histogram:
         """Return a copy that no longer changes."""
         copy = Histogram()
-        copy.counts, copy.sum_s = self.counts.copy(), self.sum_s
+        copy.counts = self.counts.copy()
+        copy.sum_s = self.sum_s
         return copy

@@ -44,10 +44,10 @@ def journal_fields(
     record: logging.LogRecord, message: str, values: Mapping[str, object], program: str = "replicad"
 ) -> list[str]:
     """Return the record as NAME=value texts. ``values`` are the event's own fields, of which None is left out."""
-    event: str = getattr(record, "replicad_event", "library")
+    event: str = getattr(record, "replicad_event", "library")  # only our own Logger sets the attribute
     fields = {
         "MESSAGE": message,
-        "PRIORITY": _CRITICAL if event == "fatal" else _PRIORITIES.get(record.levelname, 3),
+        "PRIORITY": _CRITICAL if event == "fatal" else _PRIORITIES.get(record.levelname, _PRIORITIES["ERROR"]),
         "SYSLOG_IDENTIFIER": program,
         "EVENT": event,
         "LOGGER": record.name,

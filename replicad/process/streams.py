@@ -16,9 +16,11 @@ def say(text: str, stream: TextIO | None = None) -> int:
     try:
         print(text, file=stream, flush=True)
     except OSError as exc:
-        descriptor = os.open(os.devnull, os.O_WRONLY)  # the interpreter flushes again when it exits
+        # The interpreter flushes again when it exits. Send that to /dev/null, so that it does not fail too.
+        descriptor = os.open(os.devnull, os.O_WRONLY)
         os.dup2(descriptor, stream.fileno())
         os.close(descriptor)
+        # A reader that has closed its pipe, as `head` does, is no error.
         if exc.errno != errno.EPIPE and stream is sys.stdout:
             print_error(f"replicad: cannot write to standard output: {exc.strerror}")
             return ExitCode.STORAGE

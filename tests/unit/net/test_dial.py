@@ -117,15 +117,12 @@ async def test_a_slow_resolver_delays_only_the_first_call(monkeypatch: pytest.Mo
     answers.put("192.0.2.2")
 
 
-async def test_an_answer_outlasts_the_nameservers_but_not_the_name(
-    names: Resolved, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("replicad.net.dial.FRESH_ANSWER_S", None)
+async def test_an_answer_outlasts_the_nameservers_but_not_the_name(names: Resolved) -> None:
     for names["log-1"] in ["192.0.2.1"], socket.gaierror(socket.EAI_AGAIN, "Temporary failure"):
-        assert await soon(resolve("log-1:1")) == ["192.0.2.1:1"]
+        assert await soon(resolve("log-1:1", fresh_answer_s=3600)) == ["192.0.2.1:1"]
     names["log-1"] = socket.gaierror(socket.EAI_NONAME, "Name or service not known")
     with pytest.raises(ConnectionError, match="not known"):
-        await soon(resolve("log-1:1"))
+        await soon(resolve("log-1:1", fresh_answer_s=3600))
 
 
 async def test_a_silent_address_is_skipped(names: Resolved, server: ScriptedServer) -> None:

@@ -39,17 +39,14 @@ def test_a_port_is_stuck_when_connections_wait_and_none_is_accepted(samples: Seq
         ),
     ],
 )
-async def test_a_stuck_port_ends_the_watch(
-    family: socket.AddressFamily, host: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(listening, "CHECK_INTERVAL_S", 0)
+async def test_a_stuck_port_ends_the_watch(family: socket.AddressFamily, host: str) -> None:
     with socket.create_server((host, 0), family=family, dualstack_ipv6=family == socket.AF_INET6) as listener:
         port = listener.getsockname()[1]
         with (
             socket.create_connection((host, port)),
             pytest.raises(PortError, match=f"^port {port} no longer") as caught,
         ):
-            await listening.watch(lambda _: None)
+            await listening.watch(lambda _: None, interval_s=0)
     assert caught.value.exit_code is ExitCode.TRY_AGAIN  # the unit starts the node again
 
 

@@ -12,8 +12,7 @@ from typing import Any
 
 import pytest
 
-from replicad.net import turns
-from replicad.net.turns import FairThreads, Turns
+from replicad.net.turns import FairThreads, RestRules, Turns
 
 
 def compute(seconds: float) -> None:
@@ -22,12 +21,9 @@ def compute(seconds: float) -> None:
         pass
 
 
-async def test_many_calls_of_one_caller_let_another_caller_in_and_rest(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(turns, "BURST_S", 0.0)
-    monkeypatch.setattr(turns, "SLOWED_S", 0.01)
-    monkeypatch.setattr(turns, "ACTIVE_S", 1000.0)
+async def test_many_calls_of_one_caller_let_another_caller_in_and_rest() -> None:
     slowed: list[str] = []
-    shared, order = Turns(slowed.append), []
+    shared, order = Turns(slowed.append, rules=RestRules(allowance_s=0.0, slowed_s=0.01, active_s=1000.0)), []
 
     async def call(name: str, seconds: float) -> str:
         compute(seconds)
@@ -46,9 +42,8 @@ async def test_many_calls_of_one_caller_let_another_caller_in_and_rest(monkeypat
     assert set(slowed) == {"flood"}
 
 
-async def test_a_caller_with_a_crowd_of_calls_also_rests_for_its_threads(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(turns, "CROWD", 2)
-    turn, ends = Turns().of("flood"), asyncio.Event()
+async def test_a_caller_with_a_crowd_of_calls_also_rests_for_its_threads() -> None:
+    turn, ends = Turns(rules=RestRules(crowd_calls=2)).of("flood"), asyncio.Event()
 
     async def read() -> float:
         await asyncio.to_thread(turn.in_thread, partial(compute, 0.05))
@@ -74,8 +69,7 @@ async def test_refused_calls_make_the_other_calls_of_their_caller_rest_but_not_f
     assert time.monotonic() - began >= 0.08
 
 
-async def test_a_timeout_reaches_work_that_waits_for_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(turns, "REST_ALONE", 1e6)
+async def test_a_timeout_reaches_work_that_waits_for_its_turn() -> None:
 
     async def work() -> None:
         async with asyncio.timeout(0.01):
@@ -83,7 +77,7 @@ async def test_a_timeout_reaches_work_that_waits_for_its_turn(monkeypatch: pytes
             await asyncio.sleep(0)
 
     with pytest.raises(TimeoutError):
-        await Turns(print).of("flood").run(work())
+        await Turns(print, rules=RestRules(alone_ratio=1e6)).of("flood").run(work())
 
 
 async def test_one_caller_uses_one_thread_and_its_cancelled_work_is_dropped() -> None:
