@@ -2,6 +2,10 @@
 
 A bundle is a line with MAGIC and the SHA-256 of the rest, and then a JSON object with the text of each file. Its keys
 are those of FILES, so a bundle chooses no path, owner or mode.
+
+:func:`create` runs on the operator's machine, and writes a bundle for each host. The operator copies it there, and runs
+:func:`install` as root. That writes the node's config last, so a host without the config has at most an interrupted
+installation, which can be repeated.
 """
 
 from __future__ import annotations
@@ -17,6 +21,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import NamedTuple
 
 from replicad.address import canonical_host, join_address, split_address
 from replicad.admin.new_cluster import (
@@ -30,36 +35,57 @@ from replicad.admin.new_cluster import (
 from replicad.config import model
 from replicad.config.file import parse_yaml
 from replicad.errors import OperatorError
-from replicad.files import exists, is_file, replace_atomically, sync_directory, write_new
+from replicad.files import KEEP_ID, exists, is_file, replace_atomically, sync_directory, write_new
 from replicad.security import id_key
 from replicad.security.pki import SERVER, BadName
 from replicad.storage.bootstrap import mark_new_cluster
 
 MAGIC = b"replicad-bundle-1"
 BUNDLE_BYTES = 1 << 20  # a bundle of a cluster with 31 nodes has about 12 KiB
-PORT, MUTUAL_PORT, GATEWAY_PORT = 50052, 50152, 8443
+PORT = 50052
+MUTUAL_PORT = 50152
+GATEWAY_PORT = 8443
 
-CONFIG, KEY, DATA = "etc/replicad.yaml", "etc/replicad/node.key", "var/lib/replicad"
+# Paths on a host, relative to its root directory.
+CONFIG = "etc/replicad.yaml"
+KEY = "etc/replicad/node.key"
+DATA = "var/lib/replicad"
 GATEWAY_CONFIG = "etc/default/replicad-gateway"
 ID_KEY = "etc/replicad-gateway/id.key"
-DAEMON, GATEWAY = "replicad", "replicad-gateway"
-#: The user that must read each file, and its mode. With 0600 the user owns it, with 0640 the user's group.
+
+# Each is the name of a systemd unit, of its user and of its package.
+DAEMON = "replicad"
+GATEWAY = "replicad-gateway"
+
+_OWNER_READS = 0o600  # the file belongs to its reader
+_GROUP_READS = 0o640  # it belongs to root, and to the reader's group
+_ALL_READ = 0o644  # it belongs to root
+
+
+class FileAccess(NamedTuple):
+    """The user that must be able to read a file, and the file's mode."""
+
+    reader: str
+    mode: int
+
+
 FILES = {
-    KEY: (DAEMON, 0o600),
-    "etc/replicad/tls.key": (DAEMON, 0o600),
-    "etc/replicad/tls.crt": (DAEMON, 0o644),
-    "etc/replicad/ca.crt": (DAEMON, 0o644),
-    "etc/replicad/tokens.yaml": (DAEMON, 0o640),
-    "etc/replicad-gateway/tls.key": (GATEWAY, 0o600),
-    "etc/replicad-gateway/tls.crt": (GATEWAY, 0o644),
-    "etc/replicad-gateway/ca.crt": (GATEWAY, 0o644),
-    ID_KEY: (GATEWAY, 0o600),
-    GATEWAY_CONFIG: (GATEWAY, 0o644),
-    CONFIG: (DAEMON, 0o644),  # last: it marks a complete installation
+    KEY: FileAccess(DAEMON, _OWNER_READS),
+    "etc/replicad/tls.key": FileAccess(DAEMON, _OWNER_READS),
+    "etc/replicad/tls.crt": FileAccess(DAEMON, _ALL_READ),
+    "etc/replicad/ca.crt": FileAccess(DAEMON, _ALL_READ),
+    "etc/replicad/tokens.yaml": FileAccess(DAEMON, _GROUP_READS),
+    "etc/replicad-gateway/tls.key": FileAccess(GATEWAY, _OWNER_READS),
+    "etc/replicad-gateway/tls.crt": FileAccess(GATEWAY, _ALL_READ),
+    "etc/replicad-gateway/ca.crt": FileAccess(GATEWAY, _ALL_READ),
+    ID_KEY: FileAccess(GATEWAY, _OWNER_READS),
+    GATEWAY_CONFIG: FileAccess(GATEWAY, _ALL_READ),
+    CONFIG: FileAccess(DAEMON, _ALL_READ),  # last: it marks a complete installation
 }
 _EXAMPLE = "usr/share/replicad/replicad.yaml"  # the package copies it to CONFIG
-_CREDENTIAL_LINK = "usr/lib/credstore/replicad.key"  # of the package: systemd gives the daemon a copy of KEY
-#: They would replace the bundle's keys or settings, or add a token.
+#: A link to KEY that the package installs. With it, systemd reads the key, and gives the daemon a copy.
+_CREDENTIAL_LINK = "usr/lib/credstore/replicad.key"
+#: Files that the host must not have: they would replace the bundle's keys or settings, or add a token.
 _OVERRIDES = ("etc/credstore/replicad.key", "etc/credstore/replicad.tls.key", "etc/replicad/node.env")
 
 
@@ -76,16 +102,21 @@ class Bundle:
 
     @property
     def host(self) -> str:
-        return (split_address(self.config.this_node.address) or ("", 0))[0]
+        """The name or IP address of the host that the bundle is for."""
+        endpoint = split_address(self.config.this_node.address)
+        return endpoint.host if endpoint else ""
 
     @property
     def services(self) -> list[str]:
         """The systemd units that the bundle is for. Each runs as the user of its name."""
-        return list(dict.fromkeys(FILES[name][0] for name in self.files))
+        return list(dict.fromkeys(FILES[name].reader for name in self.files))
 
 
 def host_settings(*, any_host: str = "0.0.0.0") -> dict[str, object]:  # noqa: S104 - a node serves other hosts
-    """Return the keys of the config of a node whose files are at the paths of FILES."""
+    """Return the keys of the config of a node whose files are at the paths of FILES.
+
+    ``any_host`` is the address to listen on: 0.0.0.0, or :: for IPv6 too.
+    """
     tls = {"certificate": "/etc/replicad/tls.crt", "key": "/etc/replicad/tls.key", "ca": "/etc/replicad/ca.crt"}
     return {
         "listen": join_address(any_host, PORT),
@@ -107,10 +138,18 @@ def tls_files(directory: Path, name: str, *, user: str = DAEMON) -> dict[str, by
 
 
 def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gateway: bool) -> dict[Path, Bundle]:
-    """Create ``directory`` with a CA, an id key, a tokens file, the client's environment, and the returned bundles.
+    """Create the bundles of a new cluster, and return them by their paths.
 
-    ``hosts`` has the names and addresses of each host; its node is called at the first one. The directory appears
-    complete or not at all. Raises OperatorError and OSError.
+    Args:
+        directory: Gets the bundles, a CA, an id key, a tokens file and the client's environment. It must not exist, and
+            appears complete or not at all.
+        cluster: The cluster's name.
+        hosts: For each host, its names and IP addresses. Its node is called at the first one.
+        gateway: Whether each host also runs the HTTP gateway.
+
+    Raises:
+        OperatorError: The directory exists, or a host is not valid.
+        OSError: A file cannot be written.
     """
     if os.path.lexists(directory):
         raise OperatorError(
@@ -118,41 +157,70 @@ def create(directory: Path, *, cluster: str, hosts: Sequence[Sequence[str]], gat
             " or delete it if no host has its bundles; to add a node to a cluster, see docs/operate/nodes.md"
         )
     nodes = {
-        f"node-{number}": [canonical_host(each.strip("[]").lower()) for each in names]
+        f"node-{number}": [canonical_host(host.strip("[]").lower()) for host in names]
         for number, names in enumerate(hosts, 1)
     }
     _check_hosts(nodes, gateway=gateway)
     directory.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=f".{directory.name}.", dir=directory.parent) as temporary:
-        (draft := Path(temporary, "cluster")).mkdir(mode=0o700)
+        draft = Path(temporary, "cluster")  # becomes ``directory`` when it is complete
+        draft.mkdir(mode=0o700)
         issue_certificates(draft / "pki", nodes)
         if gateway:
             issue_certificates(draft / "pki", {f"gateway-{name}": names for name, names in nodes.items()}, kind=SERVER)
         token = create_operator_token(draft / "tokens.yaml")
-        any_host = "::" if any(":" in each for names in nodes.values() for each in names) else "0.0.0.0"  # noqa: S104
-        settings = host_settings(any_host=any_host) | id_key_settings(draft / id_key.FILE_NAME, is_new_cluster=True)
-        members = [  # the signing keys stay only in the bundles
-            Member(name, Path(temporary, name), join_address(host, PORT), join_address(host, MUTUAL_PORT), settings)
-            for name, [host, *_] in nodes.items()
-        ]
-        addresses, made = ",".join(member.address for member in members), {}
-        for name, config in create_configs(cluster, members).items():
-            files = tls_files(draft / "pki", name) | {KEY: Path(temporary, name).read_bytes()}
-            files["etc/replicad/tokens.yaml"] = (draft / "tokens.yaml").read_bytes()
-            files[CONFIG] = f"# replicad.yaml(5) describes all keys.\n{config}".encode()
+        # The signing keys are created outside the draft, so that they remain only in the bundles.
+        members = _members(nodes, key_directory=Path(temporary), id_key_file=draft / id_key.FILE_NAME)
+        configs = create_configs(cluster, members)
+        addresses = ",".join(member.address for member in members)
+
+        bundles = {}
+        for member in members:
+            files = _daemon_files(draft, member, configs[member.name])
             if gateway:
-                files |= tls_files(draft / "pki", f"gateway-{name}", user=GATEWAY)
-                files[ID_KEY] = (draft / id_key.FILE_NAME).read_bytes()
-                files[GATEWAY_CONFIG] = _gateway_config(addresses)
-            content, path = encode_bundle(files), directory / f"{name}.bundle"
-            made[path] = parse_bundle(content)
-            write_new(draft / path.name, content)
+                files |= _gateway_files(draft, member, addresses)
+            content = encode_bundle(files)
+            file_name = f"{member.name}.bundle"
+            bundles[directory / file_name] = parse_bundle(content)  # also checks the config, as the host will
+            write_new(draft / file_name, content)
+
         env = {"REPLICAD_ADDRESS": addresses, "REPLICAD_CA": str(directory.absolute() / "pki/ca.crt")}
-        http = {"REPLICAD_HTTP": f"https://{join_address(nodes['node-1'][0], GATEWAY_PORT)}"} if gateway else {}
-        write_env(draft / "env", env | http | {"AUTH_TOKEN": token})
+        if gateway:
+            first_host = nodes["node-1"][0]
+            env["REPLICAD_HTTP"] = f"https://{join_address(first_host, GATEWAY_PORT)}"
+        env["AUTH_TOKEN"] = token
+        write_env(draft / "env", env)
         draft.rename(directory)
     sync_directory(directory.parent)
-    return made
+    return bundles
+
+
+def _members(nodes: Mapping[str, Sequence[str]], *, key_directory: Path, id_key_file: Path) -> list[Member]:
+    """Create the id key, and return the addresses and settings of each node. ``nodes`` has the names of its host."""
+    has_ipv6 = any(":" in host for hosts in nodes.values() for host in hosts)
+    settings = host_settings(any_host="::") if has_ipv6 else host_settings()
+    settings |= id_key_settings(id_key_file, is_new_cluster=True)
+    return [
+        Member(name, key_directory / name, join_address(hosts[0], PORT), join_address(hosts[0], MUTUAL_PORT), settings)
+        for name, hosts in nodes.items()
+    ]
+
+
+def _daemon_files(directory: Path, member: Member, config: str) -> dict[str, bytes]:
+    """Return the files of a host's node, by their keys in FILES. ``directory`` has the cluster's shared files."""
+    files = tls_files(directory / "pki", member.name)
+    files[KEY] = member.key_file.read_bytes()
+    files["etc/replicad/tokens.yaml"] = (directory / "tokens.yaml").read_bytes()
+    files[CONFIG] = f"# replicad.yaml(5) describes all keys.\n{config}".encode()
+    return files
+
+
+def _gateway_files(directory: Path, member: Member, addresses: str) -> dict[str, bytes]:
+    """Return the files of a host's gateway, by their keys in FILES."""
+    files = tls_files(directory / "pki", f"gateway-{member.name}", user=GATEWAY)
+    files[ID_KEY] = (directory / id_key.FILE_NAME).read_bytes()
+    files[GATEWAY_CONFIG] = _gateway_config(addresses)
+    return files
 
 
 def _check_hosts(nodes: Mapping[str, Sequence[str]], *, gateway: bool) -> None:
@@ -166,7 +234,9 @@ def _check_hosts(nodes: Mapping[str, Sequence[str]], *, gateway: bool) -> None:
                 )
             if hosts.count(host) > 1:
                 raise BadName(f"{host!a} is given twice; each node needs a host of its own")
-            if re.fullmatch(r"node-[0-9]+", host) and (gateway or host != name):  # also a node that is added later
+            # Nodes recognize each other by a DNS name in the certificate, and a host's names go into its certificates.
+            # The pattern also covers nodes that are added later.
+            if re.fullmatch(r"node-[0-9]+", host) and (gateway or host != name):
                 raise BadName(
                     f"the host {host} has the name of a node, so {'its gateway' if gateway else name} could act as"
                     " that node; give the host's full name or its IP address"
@@ -174,6 +244,7 @@ def _check_hosts(nodes: Mapping[str, Sequence[str]], *, gateway: bool) -> None:
 
 
 def _gateway_config(addresses: str) -> bytes:
+    """Return the environment file of the gateway's unit. ``addresses`` are those of the nodes, with commas."""
     return f"""\
 # Settings of replicad-gateway.service; see replicad-gateway(8). After a change, run systemctl restart replicad-gateway.
 REPLICAD_ADDRESS={addresses}
@@ -188,22 +259,28 @@ REPLICAD_GATEWAY_ID_KEY=/{ID_KEY}
 def encode_bundle(files: Mapping[str, bytes]) -> bytes:
     """Return the bundle with these files."""
     body = json.dumps({name: content.decode() for name, content in files.items()}, indent=1).encode() + b"\n"
-    return b"%s %s\n%s" % (MAGIC, hashlib.sha256(body).hexdigest().encode(), body)
+    return _first_line(body) + b"\n" + body
+
+
+def _first_line(body: bytes) -> bytes:
+    """Return the line that precedes the JSON. Its checksum finds damage, not forgery."""
+    return MAGIC + b" " + hashlib.sha256(body).hexdigest().encode()
 
 
 def parse_bundle(content: bytes) -> Bundle:
-    """Return the bundle in ``content``. Raises OperatorError, whose text has no key."""
+    """Return the bundle in ``content``. Raises OperatorError, whose text never contains a private key."""
     head, _, body = content.partition(b"\n")
     if not head.startswith(MAGIC + b" ") or len(content) > BUNDLE_BYTES:
         raise OperatorError("this is not a bundle; use a file NODE.bundle of `replicad-cli bundle create`")
-    if head != b"%s %s" % (MAGIC, hashlib.sha256(body).hexdigest().encode()):
+    if head != _first_line(body):
         raise OperatorError("the bundle is incomplete or damaged: its checksum is wrong; copy it again")
     foreign = OperatorError("the bundle has other contents than `replicad-cli bundle create` writes; do not use it")
     try:
         files = {name: text.encode() for name, text in json.loads(body).items()}
     except (ValueError, AttributeError, RecursionError):
         raise foreign from None
-    if files.keys() not in (FILES.keys(), {name for name, (user, _) in FILES.items() if user == DAEMON}):
+    without_gateway = {name for name, access in FILES.items() if access.reader == DAEMON}
+    if files.keys() != FILES.keys() and files.keys() != without_gateway:
         raise foreign
     config = parse_yaml(Path("the bundle's config"), files[CONFIG].decode(), lambda value: model.parse(value, env={}))
     if config.data_dir != f"/{DATA}":
@@ -219,7 +296,7 @@ def is_this_host(host: str) -> bool:
     with suppress(OSError, UnicodeError):
         for family, kind, _, _, address in socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM):
             with suppress(OSError), socket.socket(family, kind) as probe:
-                probe.bind(address)
+                probe.bind(address)  # fails for the address of another machine
                 return True
     return False
 
@@ -230,23 +307,25 @@ def install(bundle: Bundle, root: Path) -> None:
     It changes nothing on a host that is in use, and completes an interrupted installation of the same bundle. Raises
     OperatorError and OSError.
     """
-    config, owners = bundle.config, {name: owner_of(name) for name in bundle.files}
+    config = bundle.config
+    owners = {name: owner_of(name) for name in bundle.files}
     if (root / _CREDENTIAL_LINK).is_symlink():
-        owners[KEY] = (-1, -1)
+        owners[KEY] = (KEEP_ID, KEEP_ID)  # the daemon gets a copy, so the file can stay root's
     _check_unused(bundle, root)
     umask = os.umask(0o022)  # the daemons must reach their files through each new directory
     try:
         for name, content in bundle.files.items():
-            if name == CONFIG:
+            if name == CONFIG:  # the last file: all else must be complete before it
                 create_data_dir(root / DATA)
                 if config.role == "master":
                     mark_new_cluster(root / DATA, cluster=config.cluster, node=config.node)
-            _write(root / name, content, mode=FILES[name][1], owner=owners[name])
+            _write(root / name, content, mode=FILES[name].mode, owner=owners[name])
     finally:
         os.umask(umask)
 
 
 def _write(path: Path, content: bytes, *, mode: int, owner: tuple[int, int]) -> None:
+    """Write a file atomically. It may exist, as the example of a package or from an interrupted installation."""
     path.parent.mkdir(parents=True, exist_ok=True)
     for draft in path.parent.glob(f".{path.name}.*.new"):  # of an interrupted installation
         draft.unlink()
@@ -257,13 +336,20 @@ def _write(path: Path, content: bytes, *, mode: int, owner: tuple[int, int]) -> 
 
 
 def owner_of(name: str) -> tuple[int, int]:
-    """Return the user id and group id of a file in FILES; -1 for those of root. Raises OperatorError."""
+    """Return the user id and group id for a file in FILES; KEEP_ID for one that stays root's.
+
+    Raises OperatorError if the file's reader is not a user of this host.
+    """
     user, mode = FILES[name]
     try:
-        found = pwd.getpwnam(user)
+        account = pwd.getpwnam(user)
     except KeyError:
         raise OperatorError(f"this host has no user {user}; install the package {user} first") from None
-    return (found.pw_uid if mode == 0o600 else -1, -1 if mode == 0o644 else found.pw_gid)
+    if mode == _OWNER_READS:
+        return account.pw_uid, account.pw_gid
+    if mode == _GROUP_READS:
+        return KEEP_ID, account.pw_gid
+    return KEEP_ID, KEEP_ID
 
 
 def create_data_dir(path: Path) -> None:
@@ -275,26 +361,32 @@ def create_data_dir(path: Path) -> None:
 
 def _check_unused(bundle: Bundle, root: Path) -> None:
     """Raise OperatorError if the host has a key, data or a config, other than from a part of this bundle."""
-    there = [name for name in (*bundle.files, *_OVERRIDES) if os.path.lexists(root / name)]
-    contents = {name: (root / name).read_bytes() for name in there if is_file(root / name)}
-    same = {name for name in contents if contents[name] == bundle.files.get(name)}
-    if same == bundle.files.keys():
+    existing = [name for name in (*bundle.files, *_OVERRIDES) if os.path.lexists(root / name)]
+    contents = {name: (root / name).read_bytes() for name in existing if is_file(root / name)}
+    installed = {name for name in contents if contents[name] == bundle.files.get(name)}
+    if installed == bundle.files.keys():
         raise OperatorError(
             f"this bundle is already installed; to start it: systemctl enable --now {' '.join(bundle.services)}"
         )
-    unused = same - {CONFIG}
+    # We may replace what an interrupted installation has written, and the unedited examples of the packages.
+    replaceable = installed - {CONFIG}
     if exists(root / _EXAMPLE) and contents.get(CONFIG) == (root / _EXAMPLE).read_bytes():
-        unused.add(CONFIG)
-    if all(line.startswith(b"#") for line in contents.get(GATEWAY_CONFIG, b"?").splitlines() if line.strip()):
-        unused.add(GATEWAY_CONFIG)
-    used = [name for name in there if name not in unused]
-    # The mark is written after all other files. Marking the directory again fails if it has records.
-    may_be_marked = same == bundle.files.keys() - {CONFIG} and bundle.config.role == "master"
-    data = {each.name for each in (root / DATA).iterdir()} if exists(root / DATA) else set()
-    if data - {"lost+found"} and not may_be_marked:
+        replaceable.add(CONFIG)
+    if GATEWAY_CONFIG in contents and _has_only_comments(contents[GATEWAY_CONFIG]):
+        replaceable.add(GATEWAY_CONFIG)
+    used = [name for name in existing if name not in replaceable]
+    # On the first master, install() marks the data directory as that of a new cluster just before it writes CONFIG. If
+    # only CONFIG is missing, the data may be that mark. This is safe: marking it again fails if there are records.
+    may_be_marked = installed == bundle.files.keys() - {CONFIG} and bundle.config.role == "master"
+    data_files = {file.name for file in (root / DATA).iterdir()} if exists(root / DATA) else set()
+    if data_files - {"lost+found"} and not may_be_marked:
         used.append(DATA)
     if used:
         raise OperatorError(
             f"this host is in use: it has {', '.join(str(root / name) for name in used)}; nothing was changed; use a"
             " new host, or move these away if no cluster needs them"
         )
+
+
+def _has_only_comments(content: bytes) -> bool:
+    return all(line.startswith(b"#") for line in content.splitlines() if line.strip())

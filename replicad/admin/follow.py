@@ -2,6 +2,9 @@
 
 The node then behaves as if it had a new disk: it gets the log id and the log from the master, and has no vote until it
 is in sync. It keeps no promise, because an epoch may mean different things in the two logs.
+
+A *fork* means that two nodes have different committed records. Those that only this node has are not lost: they go to
+the *quarantine*, a signed copy in the data directory.
 """
 
 from __future__ import annotations
@@ -34,18 +37,29 @@ class FollowResult:
 
 
 async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) -> FollowResult:
-    """Copy the records that node ``name`` has not committed to quarantine, then empty the local log.
+    """Copy the records that another node has not committed to quarantine, then empty the local log.
 
-    Raises ServiceError or PeerError if that node supplies no records, DamagedError if the local records cannot be read,
-    and the errors of :func:`replicad.storage.salvage.emptying`. Then the log is unchanged.
+    After an error, including those of :func:`replicad.storage.salvage.emptying`, the log is unchanged.
+
+    Args:
+        config: The config of this node, which must be stopped.
+        name: The node whose log is kept.
+        fetch: Returns a node's committed batches between two offsets.
+        signer: Signs the quarantine entry.
+
+    Raises:
+        ServiceError, PeerError: That node supplies no records.
+        DamagedError: The local records cannot be read.
     """
     data_dir = Path(config.data_dir)
     with emptying(data_dir, cluster=config.cluster, node=config.node) as old:
         begin = await _begin_on(name, fetch)
         common = await _common_size(old, max(begin, old.begin), name, fetch)
+        # Never give up this log for an empty one.
         if not common and not begin and not await fetch(name, 0, MAX_INT64):
             raise Unavailable(f"{name} has no committed records; choose a node that has the log")
-        first, size = max(common, old.begin), old.size()
+        first = max(common, old.begin)
+        size = old.size()
         with as_owner_of(data_dir):
             manifest = write_quarantine(
                 data_dir,
@@ -57,10 +71,12 @@ async def follow(config: Config, name: str, *, fetch: Fetch, signer: Signing) ->
                 signer=signer,
                 time_ms=time.time_ns() // 1_000_000,
             )
-    return FollowResult(common, size - first, Path(manifest.file).stem if manifest else None, 0 < size <= begin)
+    entry = Path(manifest.file).stem if manifest else None
+    return FollowResult(common=common, quarantined=size - first, entry=entry, are_dropped=0 < size <= begin)
 
 
 async def _begin_on(name: str, fetch: Fetch) -> int:
+    """Return the oldest offset that a node keeps. If it has dropped offset 0, its error names that offset."""
     try:
         await fetch(name, 0, 1)
     except OffsetExpired as error:
@@ -68,22 +84,27 @@ async def _begin_on(name: str, fetch: Fetch) -> int:
     return 0
 
 
-async def _common_size(own: OldLog, begin: int, name: str, fetch: Fetch) -> int:
+async def _common_size(local_log: OldLog, begin: int, name: str, fetch: Fetch) -> int:
     """Return the size of the common prefix of both logs, by binary search: a root covers all records before it.
 
     Return 0 if they have no equal batch from ``begin`` on.
     """
-    common, low, high = 0, begin, own.size()
+    common = 0
+    low = begin
+    high = local_log.size()
     while low < high:
-        batch = own.read((low + high) // 2, max_bytes=1)[0]
-        if any(other.root == batch.root for other in await fetch(name, max(begin, batch.first_offset), batch.end)):
-            common = low = batch.end
+        batch = local_log.read((low + high) // 2, max_bytes=1)[0]  # a read returns at least one batch
+        remote_batches = await fetch(name, max(begin, batch.first_offset), batch.end)
+        if any(remote.root == batch.root for remote in remote_batches):
+            common = batch.end
+            low = batch.end
         else:
             high = batch.first_offset
     return common
 
 
 def _batches(log: OldLog, offset: int) -> Iterator[Batch]:
-    while found := log.read(offset, max_bytes=READ_BYTES):
-        yield from found
-        offset = found[-1].end
+    """Yield the batches from ``offset`` to the end, without holding all in memory."""
+    while batches := log.read(offset, max_bytes=READ_BYTES):
+        yield from batches
+        offset = batches[-1].end

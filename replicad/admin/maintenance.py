@@ -29,21 +29,31 @@ class Maintenance:
         if self.master not in self.in_sync:
             return node == self.master or node in self.unreachable
         if node not in self.voters & self.in_sync:
-            return True
-        remaining = len(self.voters & self.in_sync) - (node != self.master)
+            return True  # it does not count for the majority now
+        remaining = len(self.voters & self.in_sync)
+        if node != self.master:
+            remaining -= 1
         return remaining >= commit_quorum(len(self.voters))
 
     def can_remove(self, node: str) -> bool:
-        """Return whether both the current voters and the voters without ``node`` have a majority that is in sync."""
+        """Return whether both the current voters and the voters without ``node`` have a majority that is in sync.
+
+        A change of the voters needs both majorities: docs/understand/adr/0023.
+        """
         lists = (self.voters, self.voters - {node})
         has_majorities = all(len(voters & self.in_sync) >= commit_quorum(len(voters)) for voters in lists)
         return self.master in self.in_sync and has_majorities
 
 
 async def maintenance_of(ask: Ask, rows: Sequence[Row]) -> Maintenance:
-    """Find the nodes that are in sync: they are healthy and whole, and have all that the master had in the survey.
+    """Find the nodes that are in sync.
 
-    A node that was behind is asked again for CATCH_UP_S.
+    Such a node is healthy, is not still filling a new data directory (partial), and has all records that the master
+    had.
+
+    Args:
+        ask: Fetches a node's status. A node that was behind is asked again for CATCH_UP_S.
+        rows: What a survey of the cluster has found out about each node.
     """
     master = open_master(rows)
     size = master.own.size if master and master.own else 0
@@ -53,10 +63,10 @@ async def maintenance_of(ask: Ask, rows: Sequence[Row]) -> Maintenance:
             return False
         return row.own.size >= size or await reaches_size(ask, row.address, size, within_s=CATCH_UP_S)
 
-    found = await asyncio.gather(*map(is_in_sync, rows))
+    are_in_sync = await asyncio.gather(*map(is_in_sync, rows))
     return Maintenance(
         voters=frozenset(row.name for row in rows if row.voter),
         master=master.name if master else "",
-        in_sync=frozenset(row.name for row, in_sync in zip(rows, found, strict=True) if in_sync),
+        in_sync=frozenset(row.name for row, in_sync in zip(rows, are_in_sync, strict=True) if in_sync),
         unreachable=frozenset(row.name for row in rows if row.own is None),
     )

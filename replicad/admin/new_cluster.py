@@ -42,14 +42,17 @@ def create_configs(cluster: str, members: Sequence[Member]) -> dict[str, str]:
     for member in members:
         if not exists(member.key_file):
             signing_key.generate(member.name, member.key_file)
-        mutual = {"mutual_address": member.mutual_address} if member.mutual_address else {}
-        public_key = signing_key.load_signer(member.key_file, member.name).verifier.line
-        nodes.append({"name": member.name, "address": member.address, **mutual, "public_key": public_key})
-    # Last and indented as in docs/operate/nodes.md, so that an operator can append an entry from there.
-    listed, configs = "nodes:\n" + textwrap.indent(yaml.safe_dump(nodes, sort_keys=False), "  "), {}
+        entry = {"name": member.name, "address": member.address}
+        if member.mutual_address:
+            entry["mutual_address"] = member.mutual_address
+        entry["public_key"] = signing_key.load_signer(member.key_file, member.name).verifier.line
+        nodes.append(entry)
+    # The list comes last and is indented as in docs/operate/nodes.md, so an operator can append an entry from there.
+    nodes_text = "nodes:\n" + textwrap.indent(yaml.safe_dump(nodes, sort_keys=False), "  ")
+    configs = {}
     for member in members:
         config = {"cluster": cluster, "node": member.name, "role": "master" if member is members[0] else "worker"}
-        configs[member.name] = yaml.safe_dump({**config, **member.settings}, sort_keys=False) + listed
+        configs[member.name] = yaml.safe_dump({**config, **member.settings}, sort_keys=False) + nodes_text
     return configs
 
 
@@ -79,11 +82,11 @@ def issue_certificates(directory: Path, hosts: Mapping[str, Sequence[str]], *, k
     now = datetime.now(UTC)
     authority, _ = pki.Authority.create(directory, name="replicad CA", days=pki.CA_DAYS, now=now)
     for name, its_hosts in hosts.items():
-        if (there := authority.find(name)) is None:
+        if (existing := authority.find(name)) is None:
             its_kind = kind if its_hosts else pki.CLIENT
             authority.issue(name, kind=its_kind, hosts=its_hosts, days=pki.LEAF_DAYS, now=now, force=False)
-        elif there.expires_s < (now + RENEW_BEFORE).timestamp():
-            authority.renew(there, days=pki.LEAF_DAYS, now=now)
+        elif existing.expires_s < (now + RENEW_BEFORE).timestamp():
+            authority.renew(existing, days=pki.LEAF_DAYS, now=now)
 
 
 def create_operator_token(path: Path) -> str:

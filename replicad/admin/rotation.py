@@ -1,5 +1,15 @@
 """Replace a node's signing key: the steps of ``replicad-cli keys rotate``, and what to do between them.
 
+Nodes refuse batches that are signed with a key that their config lacks. So the order is (docs/understand/adr/0021):
+
+1. ``prepare`` creates the next key. The operator adds its public key to the config of every node.
+2. ``activate`` checks that the nodes know that key, and moves it into the key file. The operator reloads the node.
+3. ``retire`` finds the offset up to which the old key has signed. The operator writes it into every config as that
+   key's `until`. The old key then still verifies the old records, but no new ones.
+
+No progress is stored. Each step derives it from the key files, the config and the nodes' answers (:class:`KeyView`), so
+each can be repeated. A *line* is a public key as the config has it: NAME+ID+KEY.
+
 :mod:`replicad.security.key_rotation` changes the key files. :mod:`replicad.storage.signatures` finds up to which offset
 a key has signed.
 """
@@ -8,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from enum import StrEnum
 from pathlib import Path
 
 from replicad.admin.status import Ask, ask_all, reaches_size
@@ -18,6 +29,14 @@ from replicad.security.key_rotation import KeyFiles
 from replicad.security.keyring import node_key
 from replicad.security.signing_key import Signer
 from replicad.storage.signatures import last_signed
+
+
+class RotationState(StrEnum):
+    """How far a rotation has come."""
+
+    STEADY = "steady"  # none is under way
+    PREPARED = "prepared"  # the next key exists, but is not in the key file yet
+    ACTIVATED = "activated"  # it is, but an old key still has a file or lacks its `until`
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,13 +63,16 @@ class KeyView:
 
     @property
     def newest(self) -> Signer:
+        """The key with which the node will sign when the rotation is complete."""
         return self.following or self.current
 
     @property
     def signs_with(self) -> str | None:
         """The id of the key that the daemon signs with; None if unknown."""
-        own = self.statuses.get(self.node.name)
-        return own.key_id or None if own else None
+        status = self.statuses.get(self.node.name)
+        if status is None or not status.key_id:
+            return None
+        return status.key_id
 
     @property
     def old_lines(self) -> list[str]:
@@ -63,10 +85,12 @@ class KeyView:
         return [line for line in self.node.signing_keys if line != self.current.verifier.line]
 
     @property
-    def state(self) -> str:
+    def state(self) -> RotationState:
         if self.following:
-            return "prepared"
-        return "activated" if self.old or self.still_valid else "steady"
+            return RotationState.PREPARED
+        if self.old or self.still_valid:
+            return RotationState.ACTIVATED
+        return RotationState.STEADY
 
     @property
     def unaware(self) -> list[str]:
@@ -78,14 +102,17 @@ class KeyView:
         """The nodes that answer, but whose config lacks the `until` of a former key of this node."""
         return self._lacking({(_key_id(former.public_key), former.until) for former in self.node.former_keys})
 
-    def _lacking(self, wanted: set[tuple[str, int | None]]) -> list[str]:
-        """Return the nodes that answer, but whose config lacks one of these keys of this node."""
-        return [
-            name
-            for name, status in self.statuses.items()
-            if not wanted
-            <= {(key.key_id, key.until) for each in status.nodes if each.name == self.node.name for key in each.keys}
-        ]
+    def _lacking(self, keys: set[tuple[str, int | None]]) -> list[str]:
+        """Return the nodes that answer, but whose config lacks one of these keys of this node: (id, until)."""
+        lacking = []
+        for name, status in self.statuses.items():
+            known: set[tuple[str, int | None]] = set()
+            for node in status.nodes:
+                if node.name == self.node.name:
+                    known.update((key.key_id, key.until) for key in node.keys)
+            if not keys.issubset(known):
+                lacking.append(name)
+        return lacking
 
     @property
     def edit_configs(self) -> str:
@@ -103,21 +130,44 @@ class KeyView:
     @property
     def entry(self) -> dict[str, object]:
         """public_key and former_keys for every node's config."""
-        newest, known = self.newest.verifier.line, {each.public_key: each.until for each in self.node.former_keys}
-        former_keys: list[dict[str, object]] = []
-        for line in dict.fromkeys([self.current.verifier.line, *self.old_lines, self.node.public_key, *known]):
-            until = (self.untils or {}).get(line, known.get(line))
-            if line != newest:
-                former_keys.append({"public_key": line} if until is None else {"public_key": line, "until": until})
+        newest = self.newest.verifier.line
+        configured = {key.public_key: key.until for key in self.node.former_keys}
+        untils = {**configured, **(self.untils or {})}
+        # Every key that the files or the config know must stay, because it may have signed records.
+        lines = [self.current.verifier.line, *self.old_lines, self.node.public_key, *configured]
+        former_keys = []
+        for line in dict.fromkeys(lines):  # each once, in this order
+            if line == newest:
+                continue
+            former_key: dict[str, object] = {"public_key": line}
+            if untils.get(line) is not None:
+                former_key["until"] = untils[line]
+            former_keys.append(former_key)
         return {"public_key": newest, "former_keys": former_keys}
 
 
 async def fetch_view(
     config: Config, files: KeyFiles, ask: Ask, addresses: Mapping[str, str], *, options: str, timeout_s: float
 ) -> KeyView:
-    """Read the key files and ask every node; ``addresses`` are by name. Raises a node's refusal of the credentials."""
-    current, following, old = files.current(), files.following(), files.old()
-    answers, statuses, unreachable = await ask_all(ask, addresses.values()), dict[str, Status](), dict[str, str]()
+    """Read the key files, and ask every node which keys it knows.
+
+    Args:
+        config: The config of the node whose key is replaced.
+        files: Its key files.
+        ask: Fetches the status of the node at an address.
+        addresses: The address of each node, by its name.
+        options: The options of the command line, to repeat them in the instructions.
+        timeout_s: How long a step may wait for this node to catch up.
+
+    Raises:
+        Unauthorized, Forbidden: A node refuses the operator's credentials.
+    """
+    current = files.current()
+    following = files.following()
+    old = files.old()
+    answers = await ask_all(ask, addresses.values())
+    statuses = dict[str, Status]()
+    unreachable = dict[str, str]()
     for name, address in addresses.items():
         answer = answers[address]
         if isinstance(answer, Unauthorized | Forbidden):
@@ -138,57 +188,75 @@ async def fetch_view(
 
 def next_step(view: KeyView) -> str:
     """Return the next step for the operator."""
-    name, command = view.node.name, f"replicad-cli keys rotate {{}} {view.options}"
-    activate, retire = command.format("activate"), command.format("retire")
     if view.untils is not None:
-        text = f"{view.edit_configs}; reload every node; then the rotation is complete"
-    elif view.following is not None:
-        if view.following.verifier.line not in view.node.signing_keys:
-            text = f"{view.edit_configs}; reload every node; then run: {activate}"
-        elif unaware := view.unaware:
-            text = f"{view.edit_configs}; reload {_join_names(unaware)}; then run: {activate}"
-        else:
-            text = f"all nodes that answer have the new key; run: {activate}"
-    elif view.state == "activated":
-        if view.signs_with is None:
-            text = f"start {name}; then run: {retire}"
-        elif view.signs_with != view.current.key_id:
-            text = f"reload {name}, or restart it if systemd provides its key as a credential; then run: {retire}"
-        else:
-            text = f"{name} signs with the new key; run: {retire}"
-    elif late := view.lacking_until:
-        text = f"{view.edit_configs}; reload {_join_names(late)}; then the rotation is complete"
-    else:
-        text = f"nothing; to start a rotation, run: {command.format('prepare')}"
-    return text
+        return f"{view.edit_configs}; reload every node; then the rotation is complete"
+    if view.state is RotationState.PREPARED:
+        return _step_before_activate(view)
+    if view.state is RotationState.ACTIVATED:
+        return _step_before_retire(view)
+    if late := view.lacking_until:
+        return f"{view.edit_configs}; reload {_join_names(late)}; then the rotation is complete"
+    return f"nothing; to start a rotation, run: replicad-cli keys rotate prepare {view.options}"
+
+
+def _step_before_activate(view: KeyView) -> str:
+    """Return what the operator must do so that all nodes know the new key."""
+    activate = f"replicad-cli keys rotate activate {view.options}"
+    if view.newest.verifier.line not in view.node.signing_keys:
+        return f"{view.edit_configs}; reload every node; then run: {activate}"
+    if unaware := view.unaware:
+        return f"{view.edit_configs}; reload {_join_names(unaware)}; then run: {activate}"
+    return f"all nodes that answer have the new key; run: {activate}"
+
+
+def _step_before_retire(view: KeyView) -> str:
+    """Return what the operator must do so that the daemon signs with the new key."""
+    name = view.node.name
+    retire = f"replicad-cli keys rotate retire {view.options}"
+    if view.signs_with is None:
+        return f"start {name}; then run: {retire}"
+    if view.signs_with != view.current.key_id:
+        return f"reload {name}, or restart it if systemd provides its key as a credential; then run: {retire}"
+    return f"{name} signs with the new key; run: {retire}"
 
 
 def _key_id(line: str) -> str:
-    return line.split("+")[1]
+    _name, key_id, _key = line.split("+", 2)
+    return key_id
 
 
 def _join_names(names: Sequence[str]) -> str:
-    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
+    """Return ``a, b and c``."""
+    if len(names) == 1:
+        return names[0]
+    return f"{', '.join(names[:-1])} and {names[-1]}"
 
 
 async def _status(view: KeyView) -> KeyView:
-    # After `retire`, the old key file is deleted, but the configs may still lack `until`: show it again.
-    is_retired = view.state == "activated" and not view.old and view.signs_with == view.current.key_id
-    return replace(view, untils=_last_signed(view)) if is_retired and await view.has_all_records() else view
+    """Change nothing. If `retire` has deleted the old key file but the config lacks `until`, find that again."""
+    is_retired = view.state is RotationState.ACTIVATED and not view.old and view.signs_with == view.current.key_id
+    if is_retired and await view.has_all_records():
+        return replace(view, untils=_last_signed(view))
+    return view
 
 
 async def _prepare(view: KeyView) -> KeyView:
-    if view.state == "steady":
+    """Create the next key, unless a rotation is under way."""
+    if view.state is RotationState.STEADY:
         view.files.prepare()
     return view.reloaded()
 
 
 async def _activate(view: KeyView) -> KeyView:
+    """Move the next key into the key file.
+
+    Raises CommandRefused unless all nodes that answer know that key, and a majority of the voters answers.
+    """
     following = view.following
     if following is None:
-        if view.state == "steady":
+        if view.state is RotationState.STEADY:
             raise _refused("there is no next key", f"replicad-cli keys rotate prepare {view.options}")
-        return view
+        return view  # it is activated already
     if following.verifier.line not in view.node.signing_keys:
         raise _refused(f"this node's config does not have the new key {following.key_id}", next_step(view))
     if view.unaware:
@@ -196,7 +264,7 @@ async def _activate(view: KeyView) -> KeyView:
         raise _refused(
             f"the new key {following.key_id}, or an older one, is not in the config of {names}", next_step(view)
         )
-    answering = sum(node.name in view.statuses for node in view.config.nodes if node.voter)
+    answering = sum(1 for node in view.config.nodes if node.voter and node.name in view.statuses)
     if answering < view.config.commit_quorum:
         silent = "; ".join(f"{name}: {reason}" for name, reason in view.unreachable.items())
         raise _refused(
@@ -209,9 +277,10 @@ async def _activate(view: KeyView) -> KeyView:
 
 
 async def _retire(view: KeyView) -> KeyView:
+    """Find the `until` of the old keys. Raises CommandRefused while that offset could still rise."""
     if view.following is not None:
         raise _refused("the next key is not in use yet", f"replicad-cli keys rotate activate {view.options}")
-    if view.state == "steady":
+    if view.state is RotationState.STEADY:
         return view
     if view.signs_with != view.current.key_id:
         raise _refused(f"{view.node.name} may still sign with the old key", next_step(view))

@@ -1,7 +1,11 @@
-"""What an auditor has seen of a log, by the auditor's own clock, and whether that explains the log's drops.
+"""Find out whether a cluster has dropped records earlier than its retention allows. Nothing here does I/O.
 
-If a run saw a log without some record, that record is younger than the run. So a drop is *early* if a run less than
-``keep`` before it saw a size below the new begin. No time of the cluster is used. Nothing here does I/O.
+An auditor checks the log again and again, and trusts no time that the cluster reports. Each run notes, by the auditor's
+own clock, the log's size and its *begin*: the oldest offset that it still keeps.
+
+If a run saw the log without some record, that record is younger than the run. Suppose that the log had 10 records on
+Monday, and begins at 15 on Tuesday. Then the records 10 to 14 were kept for a day at most. If they should have been
+kept longer, the drop is *early*. Otherwise retention *explains* it.
 """
 
 from __future__ import annotations
@@ -10,8 +14,8 @@ import json
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-MARGIN_S = 3600  # by which a drop may seem early, because clocks are corrected
-STEP_S = 3600  # between two sightings that are kept, so that a year of them stays small
+MARGIN_S = 3600  # a drop may seem early by this time, because clocks are corrected
+STEP_S = 3600  # about one sighting is kept for each such time, so that a year of them stays small
 
 
 class Sighting(NamedTuple):
@@ -29,21 +33,28 @@ class Drop(NamedTuple):
 
 
 class EarlyDrop(NamedTuple):
+    """Records that were dropped too early."""
+
     offsets: range
-    age_s: int  # of these records at the most, when they were gone
+    age_s: int  # they were at most this old when they were gone
 
 
 @dataclass(frozen=True, slots=True)
 class Sightings:
-    """1. The drops up to ``begin`` are explained, or were before the first run. 2. Both lists are the oldest first."""
+    """What the auditor remembers between runs.
+
+    1. The drops up to ``begin`` are explained, or were before the first run.
+    2. ``sizes`` and ``drops`` have the oldest entry first.
+    """
 
     begin: int = 0
     sizes: tuple[Sighting, ...] = ()
-    drops: tuple[Drop, ...] = ()  # that are not explained yet
+    drops: tuple[Drop, ...] = ()  # those that are not explained yet
 
     def after(self, sighting: Sighting, drop: Drop) -> Sightings:
-        """Return them with the result of one more run."""
+        """Return a copy with the result of one more run. ``drop`` counts only if the begin has moved."""
         sizes = self.sizes
+        # The new sighting replaces the last one if that proves less (the same size, earlier), or to save space.
         is_unchanged = bool(sizes) and sizes[-1].size == sighting.size
         is_dense = len(sizes) > 1 and sighting.time_s - sizes[-2].time_s < STEP_S
         if is_unchanged or is_dense:
@@ -53,6 +64,7 @@ class Sightings:
 
     @property
     def last_begin(self) -> int:
+        """The highest begin that any run has seen."""
         return self.drops[-1].begin if self.drops else self.begin
 
     def early_drop(self, keep_s: float) -> EarlyDrop | None:
@@ -65,11 +77,12 @@ class Sightings:
         return None
 
     def explained(self) -> Sightings:
-        """Return them with all drops accepted."""
+        """Return a copy with all drops accepted, and without the sightings whose next record is dropped already."""
         begin = self.last_begin
         return Sightings(begin, tuple(sighting for sighting in self.sizes if sighting.size >= begin))
 
     def encode(self) -> bytes:
+        """Return the content of the auditor's file, which :func:`sightings_of` reads."""
         fields = {"begin": self.begin, "sizes": self.sizes, "drops": self.drops}
         return json.dumps(fields, separators=(",", ":")).encode() + b"\n"
 

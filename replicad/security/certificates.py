@@ -1,6 +1,11 @@
-"""Reads and checks the X.509 certificate, private key and CA bundle of a node or client.
+"""Read and check the X.509 certificate, private key and CA bundle of a node or client.
 
-Errors never contain key bytes.
+gRPC does the TLS handshakes. The checks here come before that, so that an error names the file and its remedy, and so
+that a node never replaces good files by bad ones. They also tell whether the certificate of an open connection is still
+trusted, which TLS checks only once (docs/understand/adr/0018).
+
+A *chain* is what a certificate file contains: the owner's certificate, and then intermediates. A *path* is the verified
+sequence from that certificate to a CA of the bundle. Errors never contain key bytes.
 """
 
 from __future__ import annotations
@@ -13,7 +18,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import lru_cache
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InternalError, InvalidSignature, UnsupportedAlgorithm
@@ -38,7 +43,8 @@ warnings.filterwarnings(
     module=r"(replicad\.security\.certificates|cryptography\.x509\.base)",
 )
 
-_BEGIN, _END = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
+_BEGIN = b"-----BEGIN CERTIFICATE-----"
+_END = b"-----END CERTIFICATE-----"
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,8 +60,9 @@ class Files:
 class Identity:
     """A valid certificate with its key, and the trusted CAs.
 
-    1. The key belongs to the certificate. 2. The certificate's chain ends in one of ``cas``, and is valid. 3. The
-    certificate has the expected name as a DNS SAN.
+    1. The key belongs to the certificate.
+    2. The certificate's chain ends in one of ``cas``, and is valid.
+    3. The certificate has the expected name as a DNS name among its subject alternative names.
     """
 
     certificate_pem: bytes
@@ -80,89 +87,124 @@ class Identity:
         return min(map(not_after_s, path))
 
 
-def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.environ) -> Identity:
-    """Read the files, and check that they match each other and the node ``name`` at the time ``now_s``.
+class ClientPems(NamedTuple):
+    """The contents of a client's files."""
 
-    Raises ConfigError with all errors, each with the config key and the file. Raises CertificateDateError if only dates
-    are wrong.
+    ca: bytes
+    certificate: bytes
+    key: bytes
+
+
+class _KeyPair(NamedTuple):
+    """The contents of a certificate file and its key file, and the certificates in the former."""
+
+    certificate_pem: bytes
+    key_pem: bytes
+    chain: tuple[x509.Certificate, ...]
+
+
+def load(files: Files, *, name: str, now_s: float, env: Mapping[str, str] = os.environ) -> Identity:
+    """Read a node's files, and check that they match each other.
+
+    Args:
+        files: Their paths.
+        name: The node's name, which its certificate must have.
+        now_s: The time at which the certificates must be valid, in seconds since 1970.
+        env: The environment, which shows whether the key is a systemd credential.
+
+    Raises:
+        CertificateDateError: Only dates are wrong, which a wrong clock can cause.
+        ConfigError: With all errors, each with the config key and the file.
     """
     faults: list[str] = []
     path: list[x509.Certificate] = []
     remedy = f"create one: replicad-cli pki issue node {name} --host HOST, or have your CA issue one"
-    certificate_pem, key_pem, chain = _own_files("tls.", files, remedy, faults, env)
-    ca_pem, cas = _certificates(
+    certificate_pem, key_pem, chain = _read_key_pair("tls.", files, remedy, faults, env)
+    ca_pem, cas = _read_certificates(
         "tls.ca", files.ca, "copy the CA's certificate there (ca.crt of replicad-cli pki init)", faults
     )
-    at = f"tls.certificate: {files.certificate}"
-    if chain:
-        if name not in dns_names(chain[0]):
-            has = ", ".join(sorted(dns_names(chain[0]))) or "none"
-            faults.append(f"{at}: is not for {name}: its DNS names are {has}; {remedy}")
-        if cas and not (path := path_of(chain, cas)):
+    place = f"tls.certificate: {files.certificate}"
+    if chain and name not in dns_names(chain[0]):
+        its_names = ", ".join(sorted(dns_names(chain[0]))) or "none"
+        faults.append(f"{place}: is not for {name}: its DNS names are {its_names}; {remedy}")
+    if chain and cas:
+        path = path_of(chain, cas)
+        if not path:
             issuer = chain[0].issuer.rfc4514_string()
             faults.append(
-                f"{at}: no CA in the bundle verifies it: its issuer is {issuer!a};"
+                f"{place}: no CA in the bundle verifies it: its issuer is {issuer!a};"
                 " add that CA to the bundle, or use a certificate of a CA in the bundle"
             )
-    dates = [f"{at}: {fault}" for fault in _validity_errors(path, now_s)]
-    if faults or dates:
-        raise (ConfigError if faults else CertificateDateError)([*faults, *dates])
+    date_faults = [f"{place}: {fault}" for fault in _validity_errors(path, now_s)]
+    if faults:
+        raise ConfigError([*faults, *date_faults])
+    if date_faults:
+        raise CertificateDateError(date_faults)
     return Identity(certificate_pem, key_pem, ca_pem, cas, min(map(not_after_s, path)))
 
 
-def load_client(ca: str, certificate: str, key: str, *, now_s: float) -> tuple[bytes, bytes, bytes]:
+def load_client(ca: str, certificate: str, key: str, *, now_s: float) -> ClientPems:
     """Return a client's CA bundle, certificate and key. The latter two are empty if there is no certificate.
 
     Raises ConfigError with all errors. Only the nodes can check whether they trust the certificate's CA.
     """
     faults: list[str] = []
-    certificate_pem, key_pem = b"", b""
-    ca_pem, _ = _certificates("ca", ca, "get ca.crt from the cluster's administrator", faults)
+    certificate_pem = b""
+    key_pem = b""
+    ca_pem, _ = _read_certificates("ca", ca, "get ca.crt from the cluster's administrator", faults)
     if certificate or key:
         remedy = "create one: replicad-cli pki issue client NAME"
-        certificate_pem, key_pem, chain = _own_files("", Files(certificate, key, ca), remedy, faults, os.environ)
+        certificate_pem, key_pem, chain = _read_key_pair("", Files(certificate, key, ca), remedy, faults, os.environ)
         faults += [f"certificate: {certificate}: {fault}" for fault in _validity_errors(chain[:1], now_s)]
     if faults:
         raise ConfigError(faults)
-    return ca_pem, certificate_pem, key_pem
+    return ClientPems(ca_pem, certificate_pem, key_pem)
 
 
-def _own_files(
-    prefix: str, files: Files, remedy: str, faults: list[str], env: Mapping[str, str]
-) -> tuple[bytes, bytes, tuple[x509.Certificate, ...]]:
-    """Return the content of a certificate file and its key file, and the certificates. Add errors to ``faults``."""
-    certificate_pem, chain = _certificates(f"{prefix}certificate", files.certificate, remedy, faults)
+def _read_key_pair(prefix: str, files: Files, remedy: str, faults: list[str], env: Mapping[str, str]) -> _KeyPair:
+    """Read a certificate file and its key file, and check that they belong together.
+
+    Args:
+        prefix: What precedes "certificate" and "key" in the names of their settings, for errors.
+        files: The paths.
+        remedy: What to do if a file is missing.
+        faults: Gets the errors. What cannot be read is empty in the result.
+        env: As for :func:`load`.
+    """
+    certificate_pem, chain = _read_certificates(f"{prefix}certificate", files.certificate, remedy, faults)
     try:
-        key_pem = read_private(
-            Path(files.key), if_missing=remedy, at_most=CERTIFICATES_BYTES, env=env
-        )  # it may hold the chain too
+        # The limit is that for certificates, because the key file may contain the chain too.
+        key_pem = read_private(Path(files.key), if_missing=remedy, at_most=CERTIFICATES_BYTES, env=env)
     except KeyFileError as exc:
         faults.append(f"{prefix}key: {exc}")
-        return certificate_pem, b"", chain
+        return _KeyPair(certificate_pem, b"", chain)
     if chain:
         faults += [f"{prefix}key: {files.key}: {fault}" for fault in _key_faults(files.certificate, chain[0], key_pem)]
-    return certificate_pem, key_pem, chain
+    return _KeyPair(certificate_pem, key_pem, chain)
 
 
 def parse_certificates(pem: bytes) -> tuple[x509.Certificate, ...]:
     """Return the certificates in ``pem``, and ignore text between them. Raises ValueError if one is damaged."""
-    found, position = [], 0
+    certificates = []
+    position = 0
     while (begin := pem.find(_BEGIN, position)) >= 0:
         end = pem.find(_END, begin)
         if end < 0:
             raise ValueError("the last certificate is incomplete")
         position = end + len(_END)
-        found.append(_parsed(pem[begin:position] + b"\n"))
-    return tuple(found)
+        certificates.append(_parsed(pem[begin:position] + b"\n"))
+    return tuple(certificates)
 
 
 def _parsed(pem: bytes) -> x509.Certificate:
     """Return the certificate. Raises ValueError also for invalid names and dates, which cryptography parses late."""
     try:
         certificate = x509.load_pem_x509_certificate(pem)
+        # Read each field once, only to see whether that raises.
         for name in (certificate.subject, certificate.issuer):
             name.rfc4514_string()
-        not_before_s(certificate), not_after_s(certificate)
+        not_before_s(certificate)
+        not_after_s(certificate)
     except Exception as exc:  # InvalidVersion, KeyError and others, depending on the release of cryptography
         raise ValueError("a certificate is not valid") from exc
     return certificate
@@ -197,7 +239,7 @@ def allows(certificate: x509.Certificate, usage: x509.ObjectIdentifier) -> bool:
     except ValueError:
         return False
     if usages is None:
-        return True
+        return True  # without the extension, every use is allowed
     return usage in usages or ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE in usages
 
 
@@ -229,7 +271,7 @@ def day(moment_s: float) -> str:
 def same_key(certificate: x509.Certificate, public_key: object) -> bool:
     """Return whether ``public_key`` is the certificate's key."""
     try:
-        return _spki(certificate.public_key()) == _spki(public_key)
+        return _key_bytes(certificate.public_key()) == _key_bytes(public_key)
     except (ValueError, UnsupportedAlgorithm):  # a type of key that is not supported
         return False
 
@@ -244,22 +286,25 @@ def path_of(chain: Sequence[x509.Certificate], cas: Iterable[x509.Certificate]) 
     anchors = list(cas)
     if chain[0] in anchors:
         return [chain[0]]
-    others = [each for each in chain[1:] if each != chain[0]]
+    unused = [candidate for candidate in chain[1:] if candidate != chain[0]]
+    # A breadth-first search: each incomplete path is extended by the issuers of its last certificate.
     paths = deque([[chain[0]]])
     while paths:
         path = paths.popleft()
         for anchor in anchors:
-            if _issued(anchor, path[-1]):
+            if _has_issued(anchor, path[-1]):
                 return [*path, anchor]
         if len(path) < CHAIN_MAX:
-            # Use each once: certificates that have all issued each other would give an exponential number of paths.
-            issuers = [each for each in others if _issued(each, path[-1])]
-            others = [each for each in others if each not in issuers]
+            # Use each intermediate only once. Certificates that have all issued each other would otherwise give an
+            # exponential number of paths.
+            issuers = [candidate for candidate in unused if _has_issued(candidate, path[-1])]
+            unused = [candidate for candidate in unused if candidate not in issuers]
             paths += [[*path, issuer] for issuer in issuers]
     return []
 
 
 def _validity_errors(path: Iterable[x509.Certificate], now_s: float) -> Iterator[str]:
+    """Yield an error for each certificate that has expired at ``now_s``, or is not valid yet."""
     for certificate in path:
         subject = certificate.subject.rfc4514_string()
         if now_s > not_after_s(certificate):
@@ -269,12 +314,14 @@ def _validity_errors(path: Iterable[x509.Certificate], now_s: float) -> Iterator
             yield f"{subject!a} is not valid before {begins}; if this host's clock is behind, set it: timedatectl"
 
 
-def _issued(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
+def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     """Return whether ``issuer`` is a CA and has signed ``certificate``."""
     if issuer.subject != certificate.issuer or not is_ca(issuer):
         return False
     try:
-        public_key, signature, signed = issuer.public_key(), certificate.signature, certificate.tbs_certificate_bytes
+        public_key = issuer.public_key()
+        signature = certificate.signature
+        signed = certificate.tbs_certificate_bytes
         digest = certificate.signature_hash_algorithm
         if isinstance(public_key, ec.EllipticCurvePublicKey) and digest is not None:
             public_key.verify(signature, signed, ec.ECDSA(digest))
@@ -318,18 +365,20 @@ def _extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extens
         raise ValueError("the extensions are not valid") from exc
 
 
-def _moment(certificate: x509.Certificate, what: str) -> datetime:
+def _moment(certificate: x509.Certificate, attribute: str) -> datetime:
     """Return a date of the certificate in UTC. Older releases of cryptography have it without a time zone."""
-    moment: datetime | None = getattr(certificate, f"{what}_utc", None)
-    return moment if moment is not None else getattr(certificate, what).replace(tzinfo=UTC)
+    moment: datetime | None = getattr(certificate, f"{attribute}_utc", None)
+    return moment if moment is not None else getattr(certificate, attribute).replace(tzinfo=UTC)
 
 
-def _spki(public_key: object) -> bytes:
+def _key_bytes(public_key: object) -> bytes:
+    """Return a public key of any type as bytes that can be compared."""
     encoded: bytes = public_key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)  # type: ignore[attr-defined]
     return encoded
 
 
 def _key_faults(certificate_file: str, certificate: x509.Certificate, key_pem: bytes) -> Iterator[str]:
+    """Yield an error if the private key cannot be used, or is not the certificate's."""
     try:
         private = load_pem_private_key(key_pem, password=None)
     except TypeError:
@@ -341,19 +390,24 @@ def _key_faults(certificate_file: str, certificate: x509.Certificate, key_pem: b
             yield f"does not belong to the certificate in {certificate_file}; use the key that it was issued with"
 
 
-def _certificates(key: str, path: str, remedy: str, faults: list[str]) -> tuple[bytes, tuple[x509.Certificate, ...]]:
-    """Return the content of a file and the certificates in it. Add errors to ``faults``."""
+def _read_certificates(
+    setting: str, path: str, remedy: str, faults: list[str]
+) -> tuple[bytes, tuple[x509.Certificate, ...]]:
+    """Return the content of a file and the certificates in it. Add errors to ``faults``.
+
+    ``setting`` is the name under which the user gave the path, and ``remedy`` says what to do if the file is missing.
+    """
     try:
         _, pem = read_file(
             Path(path), "file", at_most=CERTIFICATES_BYTES, if_missing=remedy, if_denied="chmod a+r {path}"
         )
-        found = parse_certificates(pem)
+        certificates = parse_certificates(pem)
     except KeyFileError as exc:
-        faults.append(f"{key}: {exc}")
+        faults.append(f"{setting}: {exc}")
     except ValueError:
-        faults.append(f"{key}: {path}: a certificate in it is damaged or incomplete; copy the file again")
+        faults.append(f"{setting}: {path}: a certificate in it is damaged or incomplete; copy the file again")
     else:
-        if not found:
-            faults.append(f"{key}: {path}: contains no certificate in PEM (BEGIN CERTIFICATE); check the path")
-        return pem, found
+        if not certificates:
+            faults.append(f"{setting}: {path}: contains no certificate in PEM (BEGIN CERTIFICATE); check the path")
+        return pem, certificates
     return b"", ()

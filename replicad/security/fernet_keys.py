@@ -17,11 +17,12 @@ from replicad.security import key_files
 
 KEY_VARIABLE = "FERNET_KEY"
 FILE_VARIABLE = "REPLICAD_FERNET_KEY_FILE"
-MAKE = "replicad-cli keys generate-fernet"
+MAKE = "replicad-cli keys generate-fernet"  # the command that error messages recommend
 
 MAX_KEYS = 64  # all are tried on a record that none can decrypt; enough for a new key every month for five years
 
-# https://github.com/fernet/spec: 32 bytes in the base64url alphabet, padded
+# https://github.com/fernet/spec: 32 bytes in the base64url alphabet, padded. The last character encodes only four
+# bits, so it is one of 16.
 _KEY = re.compile(r"[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]=")
 
 
@@ -39,16 +40,23 @@ def write_new_file(path: Path, key: str) -> None:
     key_files.write_private(path, f"{key}\n".encode(), if_exists="add the new key to the file as the first line")
 
 
-def checked(given: Iterable[tuple[str, str]]) -> tuple[str, ...]:
-    """Return the keys without duplicates. ``given`` has pairs of a key's place and the key. Raises KeyFileError."""
-    found: dict[str, None] = {}
-    for where, key in given:
+def checked(candidates: Iterable[tuple[str, str]]) -> tuple[str, ...]:
+    """Return the keys in their order, without duplicates.
+
+    Args:
+        candidates: Pairs of a key's place, such as "FILE: line 2", and the key. An error names only the place.
+
+    Raises:
+        KeyFileError: A key is not valid, or there are too many.
+    """
+    keys: dict[str, None] = {}  # a set that keeps its order
+    for where, key in candidates:
         if not isinstance(key, str) or _KEY.fullmatch(key) is None:
             raise KeyFileError(f"{where} is not a Fernet key (44 characters of base64url); create one: {MAKE}")
-        found[key] = None
-    if len(found) > MAX_KEYS:
-        raise KeyFileError(f"there are {len(found)} Fernet keys, more than {MAX_KEYS}; remove the oldest")
-    return tuple(found)
+        keys[key] = None
+    if len(keys) > MAX_KEYS:
+        raise KeyFileError(f"there are {len(keys)} Fernet keys, more than {MAX_KEYS}; remove the oldest")
+    return tuple(keys)
 
 
 def from_file(path: str | Path, *, env: Mapping[str, str] = os.environ) -> tuple[str, ...]:
@@ -58,12 +66,12 @@ def from_file(path: str | Path, *, env: Mapping[str, str] = os.environ) -> tuple
     """
     path = Path(path)
     content = key_files.read_private(path, env=env, if_missing=f"create one: {MAKE} --out {path}")
-    lines = content.decode("latin-1").splitlines()
+    lines = content.decode("latin-1").splitlines()  # latin-1 accepts any bytes
     stripped = [(number, line.partition("#")[0].strip()) for number, line in enumerate(lines, start=1)]
-    found_keys = checked((f"{path}: line {number}", line) for number, line in stripped if line)
-    if not found_keys:
+    keys = checked((f"{path}: line {number}", line) for number, line in stripped if line)
+    if not keys:
         raise KeyFileError(f"{path}: contains no key; create one: {MAKE}")
-    return found_keys
+    return keys
 
 
 def from_text(text: str, where: str) -> tuple[str, ...]:
@@ -79,7 +87,8 @@ def from_environment(env: Mapping[str, str] = os.environ) -> tuple[str, ...]:
 
     Raises KeyFileError if a key is not valid, or if both variables are set.
     """
-    text, path = env.get(KEY_VARIABLE, ""), env.get(FILE_VARIABLE, "")
+    text = env.get(KEY_VARIABLE, "")
+    path = env.get(FILE_VARIABLE, "")
     if text and path:
         raise KeyFileError(f"{KEY_VARIABLE} and {FILE_VARIABLE} are both set; unset one of them")
     if text:

@@ -38,34 +38,45 @@ def read_private(
     can read it. Raises KeyFileError.
     """
     remedy = "chown {user} {path}"
-    found, content = read_file(path, "key file", at_most=at_most, if_missing=if_missing, if_denied=remedy)
-    if access_of_others(path, found) & ~(stat.S_IRGRP if _is_credential(path, env) else 0):
+    status, content = read_file(path, "key file", at_most=at_most, if_missing=if_missing, if_denied=remedy)
+    forbidden_access = access_of_others(path, status)
+    if _is_credential(path, env):
+        forbidden_access &= ~stat.S_IRGRP
+    if forbidden_access:
         raise KeyFileError(
-            f"{path}: group or others have permissions for it (mode {stat.S_IMODE(found.st_mode):04o});"
+            f"{path}: group or others have permissions for it (mode {stat.S_IMODE(status.st_mode):04o});"
             f" chmod 600 {path}, and create a new key if others could read this one"
         )
     return content
 
 
 def read_file(path: Path, what: str, *, at_most: int, if_missing: str, if_denied: str) -> tuple[os.stat_result, bytes]:
-    """Return the status and the content of a file of at most ``at_most`` bytes.
+    """Return the status and the content of a regular file.
 
-    ``what`` is the kind of file, ``if_missing`` the remedy if it does not exist, ``if_denied`` the one if this process
-    may not read it: see :func:`replicad.files.unreadable`. Raises KeyFileError.
+    Args:
+        path: The file.
+        what: Its kind for an error message, such as "key file".
+        at_most: Its largest allowed size, in bytes.
+        if_missing: The remedy if it does not exist.
+        if_denied: The remedy if this process may not read it: see :func:`replicad.files.unreadable`.
+
+    Raises:
+        KeyFileError: The file cannot be read, is not a regular file, or is too large.
     """
     try:
-        found, content = read_with_stat(path, at_most=at_most + 1)
+        status, content = read_with_stat(path, at_most=at_most + 1)  # one more byte shows that it is too long
     except FileNotFoundError as exc:
         raise KeyFileError(f"{path}: no such {what}; {if_missing}") from exc
     except OSError as exc:
         raise KeyFileError(f"{path}: {unreadable(path, exc, remedy=if_denied)}") from exc
-    if not stat.S_ISREG(found.st_mode):
+    if not stat.S_ISREG(status.st_mode):
         raise KeyFileError(f"{path}: is not a regular file; use the path of the file itself")
     if len(content) > at_most:
         raise KeyFileError(f"{path}: has more than {at_most} bytes; is it the right file? If not, {if_missing}")
-    return found, content
+    return status, content
 
 
 def _is_credential(path: Path, env: Mapping[str, str]) -> bool:
+    """Return whether the file is a copy that systemd has made for this service (LoadCredential=)."""
     directory = env.get("CREDENTIALS_DIRECTORY", "")
     return bool(directory) and path.resolve().is_relative_to(Path(directory).resolve())

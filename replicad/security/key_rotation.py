@@ -19,7 +19,8 @@ from replicad.errors import KeyFileError
 from replicad.files import exists, sync_directory
 from replicad.security.signing_key import Signer, generate, load_signer
 
-_NEXT, _OLD = ".next", ".old-"
+_NEXT_SUFFIX = ".next"
+_OLD_SUFFIX = ".old-"
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,9 +32,10 @@ class KeyFiles:
 
     @property
     def next_path(self) -> Path:
-        return self.path.with_name(self.path.name + _NEXT)
+        return self.path.with_name(self.path.name + _NEXT_SUFFIX)
 
     def current(self) -> Signer:
+        """Return the key in the node's key file."""
         return load_signer(self.path, self.name)
 
     def following(self) -> Signer | None:
@@ -43,12 +45,13 @@ class KeyFiles:
     def old(self) -> dict[str, Path]:
         """Return the files of earlier keys by the key id in their names, without the current key."""
         current = self.current().key_id
-        prefix = self.path.name + _OLD
+        prefix = self.path.name + _OLD_SUFFIX
         try:
-            found = sorted(path for path in self.path.parent.iterdir() if path.name.startswith(prefix))
+            old_files = sorted(path for path in self.path.parent.iterdir() if path.name.startswith(prefix))
         except OSError as exc:
             raise _failed("read", self.path.parent, exc) from exc
-        by_id = {path.name.removeprefix(prefix): path for path in found}
+        by_id = {path.name.removeprefix(prefix): path for path in old_files}
+        # After an interrupted activate(), the current key has such a file too.
         return {key_id: path for key_id, path in by_id.items() if key_id != current}
 
     def old_signer(self, path: Path) -> Signer:
@@ -70,9 +73,10 @@ class KeyFiles:
     def activate(self) -> None:
         """Replace the current key by the next one, and keep the current one under its id."""
         current = self.current()
-        old = self.path.with_name(f"{self.path.name}{_OLD}{current.key_id}")
+        old = self.path.with_name(f"{self.path.name}{_OLD_SUFFIX}{current.key_id}")
         try:
             if not exists(old):
+                # A link instead of a rename, so that the node's key file is never missing.
                 os.link(self.path, old, follow_symlinks=True)
                 sync_directory(self.path.parent)
             elif self.old_signer(old).verifier != current.verifier:

@@ -25,8 +25,12 @@ def keys_of(node: Node) -> list[NodeKey]:
 
 def keys_by_node(config: Config) -> dict[str, list[NodeKey]]:
     """Return the keys of the nodes in a config, including former nodes."""
-    left = {node.name: [node_key(each.public_key, each.until) for each in node.keys] for node in config.former_nodes}
-    return left | {node.name: keys_of(node) for node in config.nodes}
+    keys = {}
+    for former_node in config.former_nodes:
+        keys[former_node.name] = [node_key(key.public_key, key.until) for key in former_node.keys]
+    for node in config.nodes:
+        keys[node.name] = keys_of(node)
+    return keys
 
 
 def public_lines(config: Config) -> Iterator[str]:
@@ -34,8 +38,8 @@ def public_lines(config: Config) -> Iterator[str]:
     for node in config.nodes:
         yield node.public_key
         yield from (former.public_key for former in node.former_keys)
-    for left in config.former_nodes:
-        yield from (key.public_key for key in left.keys)
+    for former_node in config.former_nodes:
+        yield from (key.public_key for key in former_node.keys)
 
 
 def keyring_of(config: Config) -> Keyring:
@@ -45,11 +49,18 @@ def keyring_of(config: Config) -> Keyring:
 
 def current_keys(node: Node) -> list[Verifier]:
     """Return the keys with which a node may sign today: more than one during a rotation."""
-    former = [each.public_key for each in node.former_keys if each.until is None]
-    return [parse_vkey(line) for line in (node.public_key, *former)]
+    return [parse_vkey(line) for line in node.signing_keys]
 
 
 def policy_of(config: Config, origin: str, *, voters: VoterList = (), cosigners: int = 0) -> str:
-    """Return the policy for a log of this cluster. By default it requires a majority of the config's voters."""
-    keys = {node.name: current_keys(node) for node in config.nodes if (node.name in voters if voters else node.voter)}
+    """Return the text of a policy: the keys that a verifier trusts, and how many must have signed a checkpoint.
+
+    Args:
+        config: Has the public keys.
+        origin: The name of the log in its checkpoints.
+        voters: The nodes to trust; by default the voters in the config.
+        cosigners: How many of them must have signed; by default a majority.
+    """
+    names = voters or [node.name for node in config.nodes if node.voter]
+    keys = {node.name: current_keys(node) for node in config.nodes if node.name in names}
     return policy_text(origin, config.cluster, keys, cosigners=cosigners or commit_quorum(len(keys)))

@@ -5,6 +5,10 @@ DIR/ca.crt      the CA bundle, newest first: the file `ca` of every node and cli
 DIR/NAME.crt    the certificate of a node, server or client
 DIR/NAME.key    its private key, mode 0600
 DIR/.lock       empty; locked during a change
+
+A CA is replaced without an outage in three steps (docs/understand/adr/0018): :meth:`Authority.add_ca` puts a new one
+beside the old one, :meth:`Authority.renew` issues each certificate again, and :meth:`Authority.drop_old_cas` ends the
+trust in the old one. After each step, the operator copies the files to the hosts.
 """
 
 from __future__ import annotations
@@ -34,22 +38,24 @@ from replicad.errors import ExitCode, OperatorError
 from replicad.files import exists, replace_atomically, take_lock, unwritable
 from replicad.security import certificates
 
-CA_DAYS = 3650  # a new CA needs changes on every node
-LEAF_DAYS = 365  # long enough for a renewal by hand
+CA_DAYS = 3650  # long, because a new CA needs changes on every node
+LEAF_DAYS = 365  # for nodes, servers and clients; long enough for a renewal by hand
 MAX_DAYS = 36_500
 BACKDATED = timedelta(hours=1)  # the clocks of other machines may be behind
 CA_NAME_CHARS = 48  # with a space and 8 hex digits, a common name has at most 64 (RFC 5280, appendix A)
 
+# The kinds of certificates.
 CA = "ca"
-NODE, SERVER, CLIENT = "node", "server", "client"
+NODE = "node"
+SERVER = "server"
+CLIENT = "client"
 _USAGES = {
     NODE: (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),  # a node also connects to others
     SERVER: (ExtendedKeyUsageOID.SERVER_AUTH,),  # a gateway: no node accepts it from a caller
     CLIENT: (ExtendedKeyUsageOID.CLIENT_AUTH,),
 }
-_HOST = re.compile(
-    r"(?=.{1,253}$)[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?)*"
-)
+_LABEL = r"[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?"  # no hyphen at either end
+_HOST = re.compile(rf"(?=.{{1,253}}$){_LABEL}(\.{_LABEL})*")  # labels with dots between them, 253 characters at most
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,15 +85,17 @@ class BadName(OperatorError):
 
 
 class Authority:
-    """The CA in ``directory``. Every method that writes can be repeated after a failure, because files change
-    atomically.
+    """The CA in ``directory``.
 
-    1. ``bundle[0]`` is the certificate of ``_key``.
+    1. ``bundle[0]`` is the certificate of ``_key``. Any others are older CAs that are still trusted.
     2. Methods that write need the lock of :meth:`changing` if other processes may change the directory.
+    3. Every method that writes can be repeated after a failure, because files change atomically.
     """
 
     def __init__(self, directory: Path, key: ec.EllipticCurvePrivateKey, bundle: Sequence[x509.Certificate]) -> None:
-        self.directory, self._key, self.bundle = directory, key, tuple(bundle)
+        self.directory = directory
+        self._key = key
+        self.bundle = tuple(bundle)
 
     @classmethod
     def create(cls, directory: Path, *, name: str, days: int, now: datetime) -> tuple[Authority, bool]:
@@ -105,7 +113,8 @@ class Authority:
                 raise OperatorError(
                     f"{directory}/ca.crt exists, but not its ca.key; restore that file, or use another --dir"
                 )
-            authority = cls(directory, *_new_ca(name, days=days, now=now))
+            key, certificate = _new_ca(name, days=days, now=now)
+            authority = cls(directory, key, [certificate])
             authority._save()
             return authority, True
 
@@ -121,7 +130,8 @@ class Authority:
     @classmethod
     def open(cls, directory: Path) -> Authority:
         """Return the CA in ``directory``. Raises OperatorError if there is none, or if it is damaged."""
-        key_file, bundle_file = directory / "ca.key", directory / "ca.crt"
+        key_file = directory / "ca.key"
+        bundle_file = directory / "ca.crt"
         try:
             pem = key_file.read_bytes()
             bundle_pem = bundle_file.read_bytes() if exists(bundle_file) else b""
@@ -131,29 +141,35 @@ class Authority:
             raise OperatorError(f"{exc.filename}: cannot be read ({exc.strerror}); run this as its owner") from exc
         try:
             key = load_pem_private_key(pem, password=None)
-            [own] = certificates.parse_certificates(pem)
-            others = certificates.parse_certificates(bundle_pem)
+            [newest] = certificates.parse_certificates(pem)
+            bundle = certificates.parse_certificates(bundle_pem)
         except (ValueError, TypeError) as exc:
             raise OperatorError(f"{key_file} or ca.crt beside it is damaged; restore both from a backup") from exc
-        if not isinstance(key, ec.EllipticCurvePrivateKey) or not certificates.same_key(own, key.public_key()):
+        if not isinstance(key, ec.EllipticCurvePrivateKey) or not certificates.same_key(newest, key.public_key()):
             raise OperatorError(f"{key_file}: its key and certificate do not belong together; restore it from a backup")
-        authority = cls(directory, key, [own, *(each for each in others if each != own)])
-        if own not in others:  # a renewal of the CA was interrupted between its two files
+        older = [ca for ca in bundle if ca != newest]
+        authority = cls(directory, key, [newest, *older])
+        if newest not in bundle:  # a renewal of the CA was interrupted between its two files
             authority._save()
         return authority
 
     # --- the CA itself ----------------------------------------------------------------------------------------------
 
     def add_ca(self, *, days: int, now: datetime, force: bool) -> None:
-        """Create a new CA that issues certificates from now on. The old one stays in the bundle."""
+        """Create a new CA that issues certificates from now on. The old one stays in the bundle.
+
+        Raises OperatorError if the previous replacement of the CA is not complete, unless ``force`` is set.
+        """
         if len(self.bundle) > 1 and not force:
             raise OperatorError(
                 f"{self.directory}/ca.crt has {len(self.bundle)} CAs already: renew the certificates of the old one and"
                 " copy them to their hosts, then run replicad-cli pki renew ca --drop-old"
             )
-        name = _common_name(self.bundle[0]).rpartition(" ")[0] or "replicad CA"
-        key, [certificate] = _new_ca(name, days=days, now=now)
-        self._key, self.bundle = key, (certificate, *self.bundle)
+        name, _, _random_suffix = _common_name(self.bundle[0]).rpartition(" ")
+        name = name or "replicad CA"
+        key, certificate = _new_ca(name, days=days, now=now)
+        self._key = key
+        self.bundle = (certificate, *self.bundle)
         self._save()
 
     def drop_old_cas(self, *, force: bool) -> int:
@@ -161,10 +177,10 @@ class Authority:
 
         Raises OperatorError while the directory has certificates of an old CA, unless ``force`` is set.
         """
-        behind = [entry.name for entry in self.entries() if entry.kind != CA and not entry.current]
-        if behind and not force:
+        not_renewed = [entry.name for entry in self.entries() if entry.kind != CA and not entry.current]
+        if not_renewed and not force:
             raise OperatorError(
-                f"an old CA has issued {', '.join(behind)}: renew them with replicad-cli pki renew, copy them to their"
+                f"an old CA has issued {', '.join(not_renewed)}: renew them with replicad-cli pki renew, copy them to their"
                 " hosts, then run this again"
             )
         dropped = len(self.bundle) - 1
@@ -173,10 +189,9 @@ class Authority:
         return dropped
 
     def _save(self) -> None:
+        """Write ca.key and ca.crt. The key comes first: :meth:`open` can complete the bundle from it after a crash."""
         key_pem = self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-        _replace(
-            self.directory / "ca.key", key_pem + _pem(self.bundle[0]), 0o600
-        )  # first, because a bundle without the key is useless
+        _replace(self.directory / "ca.key", key_pem + _pem(self.bundle[0]), 0o600)
         _replace(self.directory / "ca.crt", b"".join(map(_pem, self.bundle)), 0o644)
 
     # --- nodes and clients ------------------------------------------------------------------------------------------
@@ -184,23 +199,37 @@ class Authority:
     def issue(
         self, name: str, *, kind: str, hosts: Sequence[str], days: int, now: datetime, force: bool
     ) -> tuple[StoredCertificate, bool]:
-        """Issue a certificate with a new key for ``name`` unless it exists. Returns it, and whether it is new.
+        """Issue a certificate with a new key, unless the same one exists and is still good.
 
-        Replaces a certificate with other properties only if ``force`` is set.
+        Args:
+            name: The name of its files, and its first DNS name.
+            kind: NODE, SERVER or CLIENT.
+            hosts: Further host names and IP addresses for which it is valid.
+            days: Its lifetime, which ends with that of the CA at the latest.
+            now: The current time.
+            force: Whether to replace an existing certificate in any case.
+
+        Returns:
+            The certificate, and whether it is new.
+
+        Raises:
+            BadName: The name or a host is not valid.
+            OperatorError: A different or outdated certificate exists, or the files cannot be written.
         """
         _check_leaf_name(name)
         names = [x509.DNSName(name), *(_general_name(host) for host in hosts if host.lower() != name)]
-        names = list(dict.fromkeys(names))
+        names = list(dict.fromkeys(names))  # without duplicates
         old = self.find(name)
         if old is not None and not force:
-            wanted = [str(each.value) for each in names]
-            if (old.kind, old.names) == (kind, wanted) and old.expires_s > now.timestamp() and old.current:
+            is_same = old.kind == kind and old.names == [str(alternative.value) for alternative in names]
+            if is_same and old.expires_s > now.timestamp() and old.current:
                 return old, False
             raise OperatorError(
                 f"{old.file} exists: {old.kind}, names {', '.join(old.names)}, expires"
                 f" {certificates.day(old.expires_s)}; renew it with pki renew {name}, or replace it with --force"
             )
-        return self._make(name, kind, names, days=days, now=now, keep_key=old is None), True
+        # A key without a certificate is left from an interrupted call, and is not overwritten.
+        return self._write_certificate(name, kind, names, days=days, now=now, keep_key=old is None), True
 
     def renew(self, entry: StoredCertificate, *, days: int, now: datetime, keep_key: bool = False) -> StoredCertificate:
         """Issue a certificate with the same names and kind by the newest CA, with a new key unless ``keep_key``.
@@ -210,7 +239,7 @@ class Authority:
         if not entry.names:
             raise OperatorError(f"{entry.file} has no subject alternative names; issue a new certificate with --force")
         san = entry.certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        return self._make(entry.name, entry.kind, list(san), days=days, now=now, keep_key=keep_key)
+        return self._write_certificate(entry.name, entry.kind, list(san), days=days, now=now, keep_key=keep_key)
 
     def find(self, name: str) -> StoredCertificate | None:
         """Return the certificate of ``name``, or None. Raises OperatorError if its file is not valid."""
@@ -227,17 +256,19 @@ class Authority:
     def entries(self) -> list[StoredCertificate]:
         """Return all certificates in the directory, CAs first."""
         cas = [
-            StoredCertificate(_common_name(each), CA, each, self.directory / "ca.crt", each is self.bundle[0])
-            for each in self.bundle
+            StoredCertificate(_common_name(ca), CA, ca, self.directory / "ca.crt", ca is self.bundle[0])
+            for ca in self.bundle
         ]
         names = sorted(file.stem for file in self.directory.glob("*.crt") if file.stem != CA)
         return cas + [entry for name in names if (entry := self.find(name)) is not None]
 
-    def _make(
+    def _write_certificate(
         self, name: str, kind: str, names: list[x509.GeneralName], *, days: int, now: datetime, keep_key: bool
     ) -> StoredCertificate:
-        key_file, file = self.directory / f"{name}.key", self.directory / f"{name}.crt"
-        key = _leftover_key(key_file) if keep_key and exists(key_file) else ec.generate_private_key(ec.SECP256R1())
+        """Sign a certificate, and write it and its key. With ``keep_key``, an existing key file is used again."""
+        key_file = self.directory / f"{name}.key"
+        file = self.directory / f"{name}.crt"
+        key = _existing_key(key_file) if keep_key and exists(key_file) else ec.generate_private_key(ec.SECP256R1())
         certificate = self._sign(name, kind, names, key, days=days, now=now)
         key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         _replace(key_file, key_pem, 0o600)
@@ -254,13 +285,14 @@ class Authority:
         days: int,
         now: datetime,
     ) -> x509.Certificate:
+        """Return a certificate for ``key`` from the newest CA. Raises OperatorError if that CA has expired."""
         ca = self.bundle[0]
         ca_end = datetime.fromtimestamp(certificates.not_after_s(ca), UTC)
         if now >= ca_end:
             raise OperatorError(
                 f"the CA expired on {certificates.day(ca_end.timestamp())}; run replicad-cli pki renew ca"
             )
-        ski = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        ca_key_id = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
         builder = (
             _builder(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]), ca.subject, key)
             .not_valid_before(now - BACKDATED)
@@ -268,13 +300,13 @@ class Authority:
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_key_usage("digital_signature"), critical=True)
             .add_extension(x509.ExtendedKeyUsage(_USAGES[kind]), critical=False)
-            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(ski), critical=False)
+            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(ca_key_id), critical=False)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
         )
         return builder.sign(self._key, hashes.SHA256())
 
 
-def _new_ca(name: str, *, days: int, now: datetime) -> tuple[ec.EllipticCurvePrivateKey, list[x509.Certificate]]:
+def _new_ca(name: str, *, days: int, now: datetime) -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
     """Create a key and its self-signed certificate. The name is unique, because verifiers find an issuer by it."""
     key = ec.generate_private_key(ec.SECP256R1())
     unique = f"{name} {os.urandom(4).hex()}"
@@ -286,10 +318,11 @@ def _new_ca(name: str, *, days: int, now: datetime) -> tuple[ec.EllipticCurvePri
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_key_usage("key_cert_sign", "crl_sign"), critical=True)
     )
-    return key, [builder.sign(key, hashes.SHA256())]
+    return key, builder.sign(key, hashes.SHA256())
 
 
 def _builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey) -> x509.CertificateBuilder:
+    """Begin a certificate with the fields that a CA's and all others have in common."""
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -301,14 +334,23 @@ def _builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivate
 
 
 def _key_usage(*granted: str) -> x509.KeyUsage:
+    """Return the extension with only these usages. Its constructor requires a value for every usage."""
     names = (
-        *("digital_signature", "content_commitment", "key_encipherment", "data_encipherment", "key_agreement"),
-        *("key_cert_sign", "crl_sign", "encipher_only", "decipher_only"),
+        "digital_signature",
+        "content_commitment",
+        "key_encipherment",
+        "data_encipherment",
+        "key_agreement",
+        "key_cert_sign",
+        "crl_sign",
+        "encipher_only",
+        "decipher_only",
     )
     return x509.KeyUsage(**{name: name in granted for name in names})
 
 
 def _kind(certificate: x509.Certificate) -> str:
+    """Return NODE, SERVER or CLIENT, by the sides of a TLS connection on which the certificate may be used."""
     if not certificates.may_serve(certificate):
         return CLIENT
     return NODE if certificates.allows(certificate, ExtendedKeyUsageOID.CLIENT_AUTH) else SERVER
@@ -323,8 +365,8 @@ def usages(certificate: x509.Certificate) -> list[str]:
 
 
 def _common_name(certificate: x509.Certificate) -> str:
-    found = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    return str(found[0].value) if found else certificate.subject.rfc4514_string()
+    attributes = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    return str(attributes[0].value) if attributes else certificate.subject.rfc4514_string()
 
 
 def _check_ca_name(name: str) -> None:
@@ -333,6 +375,7 @@ def _check_ca_name(name: str) -> None:
 
 
 def _check_leaf_name(name: str) -> None:
+    """Raise BadName unless a node, server or client may have this name. "ca" would overwrite the CA's files."""
     if not is_name(name) or name == CA:
         raise BadName(
             f"{name!a} is not a valid name; use 1 to 64 of a-z 0-9 . _ -, with a letter or digit first, but not 'ca'"
@@ -340,9 +383,12 @@ def _check_leaf_name(name: str) -> None:
 
 
 def _general_name(host: str) -> x509.GeneralName:
+    """Return a host as a subject alternative name: an IP address or a DNS name. Raises BadName."""
     bare = host[1:-1] if host.startswith("[") and host.endswith("]") else host
     with contextlib.suppress(ValueError):
-        if not ((address := ipaddress.ip_address(bare)).is_unspecified or "%" in bare):
+        address = ipaddress.ip_address(bare)
+        # 0.0.0.0 and :: are the address of no host, and a certificate cannot hold a scope such as %eth0.
+        if not address.is_unspecified and "%" not in bare:
             return x509.IPAddress(address)
     # The last label of a name is not a number (RFC 1123, section 2.1): 10.0.0.256 is a typing error.
     if _HOST.fullmatch(host) is None or host.rpartition(".")[2].isdigit():
@@ -353,8 +399,8 @@ def _general_name(host: str) -> x509.GeneralName:
     return x509.DNSName(host.lower())
 
 
-def _leftover_key(path: Path) -> ec.EllipticCurvePrivateKey:
-    """Return the key of an interrupted issue, which has no certificate yet. Raises OperatorError for another file."""
+def _existing_key(path: Path) -> ec.EllipticCurvePrivateKey:
+    """Return the key in a file. Raises OperatorError if it is not of the type that this CA creates."""
     try:
         key = load_pem_private_key(path.read_bytes(), password=None)
     except (OSError, ValueError, TypeError):
@@ -372,6 +418,7 @@ def _pem(certificate: x509.Certificate) -> bytes:
 
 @contextlib.contextmanager
 def _locked(directory: Path) -> Iterator[None]:
+    """Wait until no other process changes the directory, and keep them out. Raises OperatorError."""
     lock = directory / ".lock"
     try:
         descriptor = take_lock(lock)

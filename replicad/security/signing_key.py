@@ -3,6 +3,8 @@
 The file has an Ed25519 key in PEM (PKCS8), which other tools can read, and only its owner may read it. The public line
 is before the PEM, as explanatory text (RFC 7468, section 2), because a key does not contain the node's name. Errors and
 logs never contain key bytes.
+
+The *public line* is the public key as NAME+ID+KEY, the form in which the config has it.
 """
 
 from __future__ import annotations
@@ -55,11 +57,16 @@ class Signer:
 
 
 def generate(name: str, path: str | Path, *, owner: tuple[int, int] | None = None, mode: int = 0o600) -> str:
-    """Create a key for node ``name``, write the private key to ``path``, and return the public key as a vkey line.
+    """Create a key, write it atomically to a new file, and return its public line.
 
-    The file is created atomically, with ``mode`` and the user and group ``owner`` (default: those of the process).
-    Raises KeyFileError if ``name`` is not a node name, or if the file cannot be written or exists: an overwritten key
-    would be lost.
+    Args:
+        name: The node's name.
+        path: The file. It is never overwritten, because the key in it would be lost.
+        owner: The file's user id and group id; by default those of the process.
+        mode: The file's permissions.
+
+    Raises:
+        KeyFileError: The name is not valid, or the file exists or cannot be written.
     """
     path = Path(path)
     if not is_name(name):
@@ -76,9 +83,10 @@ def load_signer(path: str | Path, name: str | None, *, env: Mapping[str, str] = 
 
     Raises KeyFileError if the file is not valid, or if its group or others have permissions for it.
     """
-    path, create = Path(path), f"replicad-cli keys generate {name or 'NODE'}"
-    pem = read_private(path, env=env, if_missing=f"create one: {create}, or correct `key` in the config")
-    private = _parse_private(path, pem, create)
+    path = Path(path)
+    create_command = f"replicad-cli keys generate {name or 'NODE'}"
+    pem = read_private(path, env=env, if_missing=f"create one: {create_command}, or correct `key` in the config")
+    private = _parse_private(path, pem, create_command)
     return Signer(_name_in(path, pem) if name is None else name, private)
 
 
@@ -101,27 +109,36 @@ def check_matches(signer: Signer, public_keys: Sequence[str]) -> None:
 
 
 def read_on_reload(signer: Signer, path: str | Path, public_keys: Sequence[str]) -> tuple[Signer, KeyFileError | None]:
-    """Return the signer for a node that may sign with ``public_keys`` from now on.
+    """Choose the key with which a node signs after a reload.
 
-    This is the key in the file, or else the current ``signer`` with the error of the file. Raises KeyFileError if the
-    node may sign with neither.
+    Args:
+        signer: The key that the node has used so far.
+        path: Its key file, which a key rotation may have replaced.
+        public_keys: The public lines that the new config allows for the node.
+
+    Returns:
+        The key in the file, and None. If that key cannot be read or is not allowed: ``signer``, and the reason.
+
+    Raises:
+        KeyFileError: The node may sign with neither key.
     """
     try:
-        found = load_signer(path, signer.name)
-        check_matches(found, public_keys)
+        signer_in_file = load_signer(path, signer.name)
+        check_matches(signer_in_file, public_keys)
     except KeyFileError as exc:
         if not _matches(signer, public_keys):
             raise
         return signer, exc
-    return found, None
+    return signer_in_file, None
 
 
 def _matches(signer: Signer, public_keys: Sequence[str]) -> bool:
     return any(parse_vkey(line) == signer.verifier for line in public_keys)
 
 
-def _parse_private(path: Path, pem: bytes, create: str) -> Ed25519PrivateKey:
-    remedy = f"move it away and create a new key: {create}"
+def _parse_private(path: Path, pem: bytes, create_command: str) -> Ed25519PrivateKey:
+    """Return the key in the content of a key file. Raises KeyFileError; the other arguments are for its text."""
+    remedy = f"move it away and create a new key: {create_command}"
     try:
         private = load_pem_private_key(pem, password=None)
     except TypeError as exc:

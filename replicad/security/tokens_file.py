@@ -1,6 +1,10 @@
 """Reads the tokens file for the daemon, and changes it for `replicad-cli tokens`.
 
 The file contains hashes of tokens and no secret, but a user who can write it can give access to the cluster.
+
+Operators also edit the file by hand, and a YAML library would drop their comments. So a change edits the text: it
+appends or deletes the lines of an entry. Then it parses the result. Only if that does not give the expected entries,
+because the layout is unusual, the whole file is written anew.
 """
 
 from __future__ import annotations
@@ -19,7 +23,7 @@ from replicad.config.file import FILE_BYTES, parse_yaml, text_of
 from replicad.config.model import Config
 from replicad.config.principals import Principal, Role, parse_tokens, time_text
 from replicad.errors import ConfigError, KeyFileError, OperatorError
-from replicad.files import access_of_others, exists, replace_atomically, take_lock, unwritable
+from replicad.files import KEEP_ID, ROOT_UID, access_of_others, exists, replace_atomically, take_lock, unwritable
 from replicad.security.key_files import read_file
 
 MODE = 0o640  # root writes it, the daemon's group reads it
@@ -30,6 +34,8 @@ _HEAD = """\
 # and `revoke`, or by hand, and reload the daemon.
 principals:
 """
+_NO_ENTRIES = "  []\n"
+_INDENT = 2  # of the entries in a new file
 
 
 def with_principals(config: Config) -> Config:
@@ -50,27 +56,30 @@ def _parse(path: Path, text: str, nodes: Sequence[str]) -> tuple[Principal, ...]
 
 def _read(path: Path) -> str:
     """Return the file's text after a check of its permissions."""
-    remedies = {
-        "if_missing": f"{_CREATE}, or correct tokens_file",
-        "if_denied": "chgrp {user} {path} && chmod 640 {path}",
-    }
     try:
-        found, content = read_file(path, "tokens file", at_most=FILE_BYTES, **remedies)
+        status, content = read_file(
+            path,
+            "tokens file",
+            at_most=FILE_BYTES,
+            if_missing=f"{_CREATE}, or correct tokens_file",
+            if_denied="chgrp {user} {path} && chmod 640 {path}",
+        )
     except KeyFileError as exc:
         raise ConfigError([str(exc)]) from exc
-    _check_rights(path, found)
+    _check_rights(path, status)
     return text_of(path, content)
 
 
-def _check_rights(path: Path, found: os.stat_result) -> None:
-    if access_of_others(path, found) & _FORBIDDEN:
-        mode = f"{stat.S_IMODE(found.st_mode):04o}"
+def _check_rights(path: Path, status: os.stat_result) -> None:
+    """Raise ConfigError if a user other than root and ours could change the file, or if all users can read it."""
+    if access_of_others(path, status) & _FORBIDDEN:
+        mode = f"{stat.S_IMODE(status.st_mode):04o}"
         raise ConfigError(
             [f"{path}: its group can write it, or others have permissions for it (mode {mode}); chmod 640 {path}"]
         )
-    if found.st_uid not in (0, os.geteuid()):
+    if status.st_uid not in (ROOT_UID, os.geteuid()):
         raise ConfigError(
-            [f"{path}: belongs to user {found.st_uid}, who could give access to others; chown root {path}"]
+            [f"{path}: belongs to user {status.st_uid}, who could give access to others; chown root {path}"]
         )
 
 
@@ -80,57 +89,66 @@ def _check_rights(path: Path, found: os.stat_result) -> None:
 def add(path: Path, principal: Principal) -> None:
     """Add an entry, and create the file if it does not exist. Raises ConfigError if the result is not valid."""
     with _locked(path):
-        text = _read(path) if exists(path) else f"{_HEAD}  []\n"
+        text = _read(path) if exists(path) else _HEAD + _NO_ENTRIES
         _replace(path, _added(path, text, principal))
 
 
 def remove(path: Path, name: str, *, keep_newest: bool = False) -> int:
-    """Remove the entries with that name, except the last one with ``keep_newest``. Returns their number."""
+    """Remove the entries with that name, and return their number.
+
+    ``keep_newest`` keeps the last one, which ends the overlap of an old token with its replacement.
+    """
     with _locked(path):
         text = _read(path)
         entries = _parse(path, text, [])
-        gone = [index for index, entry in enumerate(entries) if entry.name == name]
+        removed = [index for index, entry in enumerate(entries) if entry.name == name]
         if keep_newest:
-            gone = gone[:-1]
-        if gone:
-            _replace(path, _without(path, text, entries, gone))
-        return len(gone)
+            removed = removed[:-1]
+        if removed:
+            _replace(path, _without(path, text, entries, removed))
+        return len(removed)
 
 
 def _added(path: Path, text: str, principal: Principal) -> str:
+    """Return the file's text with one more entry at its end. ``path`` is for error messages."""
     entries = _parse(path, text, [])
-    wanted = (*entries, principal)
-    block = re.sub(r"(?m)^principals:\s*(?:\[\s*\])?[ \t]*$", "principals:", text) if not entries else text
-    indent = " " * (_item_column(text) if entries else 2)
-    edited = f"{block.rstrip()}\n{indent}- {f'{chr(10)}{indent}  '.join(_lines(principal))}\n"
-    return _checked(path, edited, wanted)
+    if entries:
+        indent = _item_column(text)
+    else:
+        indent = _INDENT
+        # No entry can follow "principals: []", so remove the brackets.
+        text = re.sub(r"(?m)^principals:\s*(?:\[\s*\])?[ \t]*$", "principals:", text)
+    edited = text.rstrip() + "\n" + _entry_text(principal, indent)
+    return _checked(path, edited, (*entries, principal))
 
 
-def _without(path: Path, text: str, entries: Sequence[Principal], gone: Sequence[int]) -> str:
-    wanted = tuple(entry for index, entry in enumerate(entries) if index not in gone)
-    lines, items = text.splitlines(keepends=True), _items(text)
-    for index in reversed(gone):
+def _without(path: Path, text: str, entries: Sequence[Principal], removed: Sequence[int]) -> str:
+    """Return the file's text without the entries whose indexes are in ``removed``, in ascending order."""
+    expected = tuple(entry for index, entry in enumerate(entries) if index not in removed)
+    lines = text.splitlines(keepends=True)
+    items = _items(text)
+    for index in reversed(removed):  # from the end, so that the numbers of earlier lines stay valid
         del lines[items[index].start_mark.line : _last_line(items[index]) + 1]
     edited = "".join(lines)
-    if not wanted:
+    if not expected:
         edited = re.sub(r"(?m)^principals:[ \t]*$", "principals: []", edited)
-    return _checked(path, edited, wanted)
+    return _checked(path, edited, expected)
 
 
-def _checked(path: Path, edited: str, wanted: tuple[Principal, ...]) -> str:
-    """Return the edited text if it has the wanted entries. Otherwise, as for an unusual layout, return a new text."""
+def _checked(path: Path, edited: str, expected: tuple[Principal, ...]) -> str:
+    """Return the edited text if it has the expected entries; otherwise a new text in the standard layout."""
     with contextlib.suppress(ConfigError):
-        if _parse(path, edited, []) == wanted:
+        if _parse(path, edited, []) == expected:
             return edited
-    items = "".join(f"  - {f'{chr(10)}    '.join(_lines(each))}\n" for each in wanted)
-    fresh = f"{_HEAD}{items or '  []' + chr(10)}"
-    if _parse(path, fresh, []) != wanted:
+    items = "".join(_entry_text(principal, _INDENT) for principal in expected)
+    fresh = _HEAD + (items or _NO_ENTRIES)
+    if _parse(path, fresh, []) != expected:
         raise OperatorError(f"{path}: cannot be changed automatically; edit the file")
     return fresh
 
 
-def _lines(principal: Principal) -> list[str]:
-    """Return the lines of an entry."""
+def _entry_text(principal: Principal, indent: int) -> str:
+    """Return an entry as an item of a YAML list, with ``indent`` spaces before its dash."""
     lines = [
         f"name: {principal.name}",
         f"roles: [{', '.join(role for role in Role if role in principal.roles)}]",
@@ -142,12 +160,17 @@ def _lines(principal: Principal) -> list[str]:
         lines.append(f"rate: {principal.rate}")
     if principal.rate_bytes:
         lines.append(f"rate_bytes: {principal.rate_bytes}")
-    return lines
+    margin = " " * indent
+    first, *others = lines
+    return f"{margin}- {first}\n" + "".join(f"{margin}  {line}\n" for line in others)
 
 
 def _items(text: str) -> list[yaml.Node]:
+    """Return the YAML node of each entry, which knows its position in the text."""
     root = yaml.compose(text, Loader=yaml.SafeLoader)
-    for key, value in root.value if isinstance(root, yaml.MappingNode) else ():
+    if not isinstance(root, yaml.MappingNode):
+        return []
+    for key, value in root.value:
         if key.value == "principals" and isinstance(value, yaml.SequenceNode):
             return list(value.value)
     return []
@@ -191,10 +214,12 @@ def _replace(path: Path, text: str) -> None:
     """Replace the file's text, and keep its owner, group and mode. A new file gets the group of its directory."""
     try:
         if exists(path):
-            found = path.stat()
-            mode, owner = stat.S_IMODE(found.st_mode), (found.st_uid, found.st_gid)
+            status = path.stat()
+            mode = stat.S_IMODE(status.st_mode)
+            owner = (status.st_uid, status.st_gid)
         else:
-            mode, owner = MODE, (-1, path.parent.stat().st_gid)
+            mode = MODE
+            owner = (KEEP_ID, path.parent.stat().st_gid)
         replace_atomically(path, text.encode(), mode=mode, owner=owner)
     except OSError as exc:
         raise OperatorError(unwritable(path, exc, remedy="run this as the file's owner")) from exc

@@ -34,7 +34,7 @@ def test_buckets_are_cumulative_and_an_absent_value_has_no_sample() -> None:
 
 def test_the_process_is_reported_without_proc_stat(tmp_path: Path) -> None:
     (tmp_path / "self").symlink_to("/proc/self")
-    found = exposition._Process(proc=str(tmp_path), registry=None).collect()
+    found = exposition._ProcessMetrics(proc=str(tmp_path), registry=None).collect()
     assert "process_resident_memory_bytes" in [family.name for family in found]
 
 
