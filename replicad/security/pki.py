@@ -177,10 +177,10 @@ class Authority:
 
         Raises OperatorError while the directory has certificates of an old CA, unless ``force`` is set.
         """
-        not_renewed = [entry.name for entry in self.entries() if entry.kind != CA and not entry.current]
-        if not_renewed and not force:
+        stale = [entry.name for entry in self.entries() if entry.kind != CA and not entry.current]
+        if stale and not force:
             raise OperatorError(
-                f"an old CA has issued {', '.join(not_renewed)}: renew them with replicad-cli pki renew, copy them to their"
+                f"an old CA has issued {', '.join(stale)}: renew them with replicad-cli pki renew, copy them to their"
                 " hosts, then run this again"
             )
         dropped = len(self.bundle) - 1

@@ -150,10 +150,10 @@ def _checked(path: Path, edited: str, expected: tuple[Principal, ...]) -> str:
 def _entry_text(principal: Principal, indent: int) -> str:
     """Return an entry as an item of a YAML list, with ``indent`` spaces before its dash."""
     lines = [
-        f"name: {principal.name}",
+        f"name: {_yaml_text(principal.name)}",
         f"roles: [{', '.join(role for role in Role if role in principal.roles)}]",
     ]
-    lines.append(f"hash: {principal.hash}" if principal.hash else f"certificate: {principal.certificate}")
+    lines.append(f"hash: {principal.hash}" if principal.hash else f"certificate: {_yaml_text(principal.certificate)}")
     if principal.expires_at:
         lines.append(f"expires: {time_text(principal.expires_at)}")
     if principal.rate:
@@ -163,6 +163,11 @@ def _entry_text(principal: Principal, indent: int) -> str:
     margin = " " * indent
     first, *others = lines
     return f"{margin}- {first}\n" + "".join(f"{margin}  {line}\n" for line in others)
+
+
+def _yaml_text(name: str) -> str:
+    """Return a name as YAML, in quotes if it would otherwise not be read as text, like 007 or no."""
+    return yaml.safe_dump(name).removesuffix("...\n").strip()  # PyYAML ends a bare value with the line "..."
 
 
 def _items(text: str) -> list[yaml.Node]:

@@ -32,6 +32,15 @@ def test_added_tokens_are_loaded(tmp_path: Path) -> None:
     assert stat.S_IMODE(path.stat().st_mode) == 0o640
 
 
+@pytest.mark.parametrize("name", ["007", "no", "null", "1.5", "2026-13-45"])
+def test_a_name_that_yaml_reads_as_another_type_can_be_added(tmp_path: Path, name: str) -> None:
+    path = tmp_path / "tokens.yaml"
+    entries = (principal(name), Principal(name, frozenset({Role.READER}), certificate=name))
+    for entry in entries:
+        tokens_file.add(path, entry)
+    assert tokens_file.load(path) == entries
+
+
 def test_adding_and_removing_preserve_comments_order_and_mode(tmp_path: Path) -> None:
     path = tmp_path / "tokens.yaml"
     text = "# ours\nprincipals:\n- name: old  # the first\n  roles: [writer]\n  hash: %s\n# below\n" % hash_of("o")  # noqa: UP031
