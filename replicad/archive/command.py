@@ -16,13 +16,15 @@ from typing import Any
 import click
 
 from replicad import __version__
+from replicad.admin.evidence import config_policy
+from replicad.admin.proof_files import read_checkpoint, read_policy
+from replicad.admin.text import escape_text
 from replicad.archive import report
 from replicad.archive.keys import BatchKeys, policy_keys, stored_keys
 from replicad.archive.target import Directory, Target
-from replicad.archive.verify import Wanted
+from replicad.archive.verify import COLD, UNREADABLE, Problem, Wanted
 from replicad.cli import main as cli_main
 from replicad.cli.errors import TERMINATED, Failure
-from replicad.cli.evidence import config_policy
 from replicad.cli.options import (
     FilePath,
     Group,
@@ -34,14 +36,8 @@ from replicad.cli.options import (
     period,
     timeout_option,
 )
-from replicad.cli.output import Output, ProgressLine, escape_text
-from replicad.cli.proofs import (
-    chosen_record,
-    read_checkpoint,
-    read_policy,
-    record_options,
-    show_receipt,
-)
+from replicad.cli.output import Output, ProgressLine
+from replicad.cli.proofs import chosen_record, record_options, show_receipt
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.config.units import DAY_S, period_text
@@ -246,6 +242,22 @@ def verify(
     with closing(ProgressLine("verifying", output)) as progress:
         result = reading.verify(target, wanted, progress.show)
     report.show(result, target, wanted, output)
+    if result.problems:
+        raise _verification_failure(target, result.problems)
+
+
+def _verification_failure(target: Target, problems: Sequence[Problem]) -> Failure:
+    """Return the error of ``verify``. A file that cannot be read may be intact, so it has another exit code."""
+    lines = "\n  ".join(report.problem_lines(target, problems))
+    facts: dict[str, object] = {"problems": [problem._asdict() for problem in problems]}
+    if all(problem.check in (COLD, UNREADABLE) for problem in problems):
+        return Failure(
+            f"Verification is incomplete:\n  {lines}",
+            exit_code=ExitCode.TRY_AGAIN,
+            remedy="make these files readable, or give --from to pass over old ones in cold storage",
+            facts=facts,
+        )
+    return Failure(f"Verification failed:\n  {lines}", exit_code=ExitCode.VERIFY_FAILED, facts=facts)
 
 
 @program.command(

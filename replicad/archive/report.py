@@ -6,41 +6,28 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from replicad.admin.console import Console
+from replicad.admin.text import cosigners_fields, cosigners_text, count_text, escape_text, second_text
 from replicad.archive.keys import BatchKeys
 from replicad.archive.model import Archive, File, History, Point
 from replicad.archive.target import Target
-from replicad.archive.verify import COLD, UNREADABLE, Problem, Report, Wanted, file_problems, is_needless
-from replicad.cli.errors import Failure
-from replicad.cli.output import Output, count_text, escape_text
-from replicad.cli.proofs import cosigners_fields, cosigners_text, second_text
-from replicad.errors import ExitCode
+from replicad.archive.verify import Problem, Report, Wanted, file_problems, is_needless
 from replicad.wire.json_text import time_text
 
 SHOWN_PROBLEMS = 20
 
 
-def show(report: Report, target: Target, wanted: Wanted, output: Output) -> None:
-    """Print the result for each folder. Raises Failure if there is a problem."""
+def show(report: Report, target: Target, wanted: Wanted, output: Console) -> None:
+    """Print the result for each folder. The caller reports the problems."""
     for remark in remarks(report, wanted):
         output.note(escape_text(remark))
     for archive in report.archives.values():
         for files in archive.by_folder.values():
             folder = _Folder(archive, files, wanted, has_problems=bool(report.problems))
             output.show("\n  ".join(folder.lines()), folder.fields())
-    if report.problems:
-        is_incomplete = all(problem.check in (COLD, UNREADABLE) for problem in report.problems)
-        headline = "Verification is incomplete:" if is_incomplete else "Verification failed:"
-        raise Failure(
-            "\n  ".join([headline, *problem_lines(target, report.problems)]),
-            exit_code=ExitCode.TRY_AGAIN if is_incomplete else ExitCode.VERIFY_FAILED,
-            remedy="make these files readable, or give --from to pass over old ones in cold storage"
-            if is_incomplete
-            else "",
-            facts={"problems": [problem._asdict() for problem in report.problems]},
-        )
 
 
-def note_problems(archive: Archive, history: History, target: Target, wanted: Wanted, output: Output) -> None:
+def note_problems(archive: Archive, history: History, target: Target, wanted: Wanted, output: Console) -> None:
     """Print the problems that a restore has passed over. Older files were not all read, so their proofs are unknown."""
     older = {file.name.path for file in archive.files if file.end.size <= history.begin}
     older |= {folder for folder, files in archive.by_folder.items() if files[-1].name.path in older}
@@ -49,7 +36,7 @@ def note_problems(archive: Archive, history: History, target: Target, wanted: Wa
         output.note(line)
 
 
-def show_restored(out: Path, archive: Archive, history: History, keys: BatchKeys, output: Output) -> None:
+def show_restored(out: Path, archive: Archive, history: History, keys: BatchKeys, output: Console) -> None:
     """Print what a new backup has, and the next steps."""
     if keys.substitutes:
         output.note(

@@ -7,10 +7,11 @@ import time
 from contextlib import closing
 from random import Random
 
+from replicad.admin.console import Console
+from replicad.admin.text import escape_text
 from replicad.archive.archiver import Archiver, Done, is_release_due
 from replicad.archive.target import Target
 from replicad.archive.writing import FILE_RECORDS
-from replicad.cli.output import Output, ProgressLine, escape_text
 from replicad.client import Client, Consumer
 from replicad.client.retry import may_retry
 from replicad.config.units import period_text
@@ -29,7 +30,7 @@ class Service:
     """Archives until it is stopped or, with ``once``, up to the end of the log at its start."""
 
     def __init__(
-        self, client: Client, target: Target, output: Output, *, consumer: str, once: bool, every_s: float
+        self, client: Client, target: Target, output: Console, *, consumer: str, once: bool, every_s: float
     ) -> None:
         self._client = client
         self._name = consumer
@@ -123,11 +124,11 @@ class _Schedule:
 class _Printer:
     """The archiver's observer."""
 
-    def __init__(self, target: Target, output: Output) -> None:
+    def __init__(self, target: Target, output: Console) -> None:
         self.offsets = range(0)  # that wait in this round
         self._target = target
         self._output = output
-        self._line = ProgressLine("archiving", output)
+        self._line = output.progress_line("archiving")
 
     def progress(self, offset: int) -> None:
         if offset in self.offsets:

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import click
 
-from replicad.cli.evidence import config_policy
+from replicad.admin.evidence import config_policy
+from replicad.admin.proof_files import write_file
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output
-from replicad.cli.proofs import write_file
 from replicad.cli.rebuild import repair_client
 from replicad.config.file import load_config
 from replicad.errors import OffsetExpired, ReplicadError, Unavailable

@@ -9,13 +9,15 @@ from pathlib import Path
 
 import click
 
+from replicad.admin.proof_files import read_checkpoint, read_policy
 from replicad.admin.sightings import Drop, Sighting, Sightings, sightings_of
 from replicad.admin.status import ask_all
+from replicad.admin.text import count_text
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, node_addresses, run
 from replicad.cli.errors import Failure, verification_failure
 from replicad.cli.options import FilePath, Session, common_options, epilog, period, timeout_option
-from replicad.cli.output import Output, count_text
-from replicad.cli.proofs import cosigners_option, policy_option, read_checkpoint, read_policy
+from replicad.cli.output import Output
+from replicad.cli.proofs import cosigners_option, policy_option
 from replicad.client import Checkpoint, Status
 from replicad.config.units import DAY_S, period_text
 from replicad.errors import ExitCode, OffsetExpired, OutdatedPolicyError, ServiceError, VerificationError

@@ -8,10 +8,11 @@ from typing import Any, TypeVar
 
 import click
 
+from replicad.admin.text import count_text, escape_text
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
 from replicad.cli.errors import service_failure
 from replicad.cli.options import Group, Session, common_options, epilog, offset, period, timeout_option
-from replicad.cli.output import Output, count_text, escape_text
+from replicad.cli.output import Output
 from replicad.client import AsyncClient, Consumer
 from replicad.config.units import period_text
 from replicad.errors import Forbidden, NotFound, OffsetExpired

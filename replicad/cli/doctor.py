@@ -10,8 +10,9 @@ from pathlib import Path
 import click
 
 from replicad.admin.doctor.finding import Finding, Result
+from replicad.admin.text import count_text, escape_text
 from replicad.cli.options import Session, config_option, epilog, output_option, timeout_option
-from replicad.cli.output import Output, count_text, escape_text
+from replicad.cli.output import Output
 from replicad.errors import ExitCode
 
 _COLORS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red", Result.SKIPPED: "blue"}

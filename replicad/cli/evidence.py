@@ -8,21 +8,12 @@ from typing import Any, TypeVar
 
 import click
 
+from replicad.admin.evidence import config_policy
+from replicad.admin.proof_files import read_checkpoint, read_policy
+from replicad.admin.text import cosigners_fields, cosigners_text, count_text, second_text
 from replicad.cli.options import FilePath
-from replicad.cli.output import count_text
-from replicad.cli.proofs import (
-    cosigners_fields,
-    cosigners_text,
-    policy_option,
-    read_checkpoint,
-    read_policy,
-    second_text,
-)
+from replicad.cli.proofs import policy_option
 from replicad.config.model import Config
-from replicad.errors import VerificationError
-from replicad.log.checkpoint import Checkpoint, cluster_of
-from replicad.log.policy import Policy, parse_policy
-from replicad.security.keyring import policy_of
 from replicad.storage.evidence import Evidence
 from replicad.storage.verify import Report
 
@@ -56,13 +47,6 @@ def evidence_of(config: Config | None, policy_file: Path | None, checkpoint_file
     if kept:
         raise click.UsageError("--checkpoint requires --policy or --config.")
     return Evidence()
-
-
-def config_policy(config: Config, checkpoint: Checkpoint) -> Policy:
-    """Return the policy of the config's current keys for this checkpoint's log. Raises VerificationError."""
-    if cluster_of(checkpoint.origin) != config.cluster:
-        raise VerificationError("origin", f"it is of the log {checkpoint.origin[:200]!r}, not of {config.cluster}")
-    return parse_policy(policy_of(config, checkpoint.origin))
 
 
 def proof_text(report: Report) -> str:

@@ -29,11 +29,12 @@ from typing import cast
 
 import click
 
+from replicad.admin.text import count_text
 from replicad.cli.connect import DEFAULT_TIMEOUT_S, make_client, run_posts
 from replicad.cli.errors import RAISE_LIMIT, Failure, Interrupted, service_failure
 from replicad.cli.input_lines import pieces_of, read_lines
 from replicad.cli.options import Session
-from replicad.cli.output import Output, count_text, posted_json
+from replicad.cli.output import Output, posted_json
 from replicad.client import AsyncClient, Encryption, NewMessage, Posted
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import headers_bytes

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import click
 
+from replicad.admin.text import count_text
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
 from replicad.cli.options import Session, common_options, epilog, timeout_option
-from replicad.cli.output import Output, count_text
+from replicad.cli.output import Output
 from replicad.client import Outcome
 from replicad.wire.json_text import time_text
 

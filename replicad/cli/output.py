@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, TextIO
 
 import click
 
+from replicad.admin.text import count_text, escape_payload, escape_text
 from replicad.cli.errors import Failure, output_failure
 from replicad.cli.options import Session, wants_color
 from replicad.wire.json_text import record_json, time_text, to_json
@@ -31,9 +32,6 @@ COMMA, EQUALS = r"\x2c", r"\x3d"  # `printf %b` decodes them
 
 ENCRYPTED = "(encrypted) "
 PROGRESS_S = 0.5  # work shows its progress after this time
-
-_JOINERS = "\u200c\u200d"  # invisible, but many scripts and emoji need them
-_SHORT_ESCAPES = {"\n": "\\n", "\r": "\\r", "\t": "\\t", "\\": "\\\\"}
 
 
 class OutputClosed(Exception):
@@ -102,6 +100,10 @@ class Output:
         from replicad.cli.progress import spinner  # noqa: PLC0415 - importing rich takes 50 ms
 
         return spinner(text)
+
+    def progress_line(self, work: str) -> ProgressLine:
+        """Return a display for the progress of ``work``, which is a word such as "archiving"."""
+        return ProgressLine(work, self)
 
     def records(self, records: Iterable[Record], *, flush: bool = False) -> None:
         """Print records, one per line."""
@@ -210,11 +212,6 @@ def posted_json(results: Iterable[Posted]) -> str:
     return "".join([f"{to_json(posted_fields(posted))}\n" for posted in results])
 
 
-def count_text(count: int, what: str) -> str:
-    """Return a count with its noun, which is given in the singular."""
-    return f"1 {what}" if count == 1 else f"{count} {what}s"
-
-
 def headers_text(headers: Mapping[str, str]) -> str:
     """Return headers as key=value, separated by commas. Commas, and ``=`` in a key, are escaped for parsers."""
     return ",".join(
@@ -224,31 +221,6 @@ def headers_text(headers: Mapping[str, str]) -> str:
 
 def _escape_comma(text: str) -> str:
     return escape_text(text).replace(",", COMMA)
-
-
-def escape_payload(payload: bytes) -> str:
-    """Return the payload as one line of printable text, from which bash's ``printf %b`` restores the bytes.
-
-    Bytes that are not UTF-8 and characters that are not printable, such as terminal escape sequences, become
-    ``\\xHH``, ``\\n``, ``\\r`` or ``\\t``. A backslash is doubled.
-    """
-    return escape_text(payload.decode(errors="surrogateescape"))
-
-
-def escape_text(text: str) -> str:
-    """Escape text as :func:`escape_payload` does."""
-    if text.isprintable() and "\\" not in text:
-        return text
-    return "".join([_escape(character) for character in text])
-
-
-def _escape(character: str) -> str:
-    short = _SHORT_ESCAPES.get(character)
-    if short is not None:
-        return short
-    if character.isprintable() or character in _JOINERS:
-        return character
-    return "".join([f"\\x{byte:02x}" for byte in character.encode(errors="surrogateescape")])
 
 
 def columns_text(rows: Sequence[Sequence[str]], style: Callable[[str, str], str] = lambda _, padded: padded) -> str:

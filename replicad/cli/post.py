@@ -11,6 +11,7 @@ from typing import TextIO
 
 import click
 
+from replicad.admin.proof_files import write_file
 from replicad.cli.connect import DEFAULT_TIMEOUT_S, find_encryption, make_client, run_posts
 from replicad.cli.errors import (
     NOTHING_APPLIED,
@@ -36,7 +37,7 @@ from replicad.cli.options import (
     write_concern_option,
 )
 from replicad.cli.output import Output, posted_fields, posted_text
-from replicad.cli.proofs import cosigners_option, write_file
+from replicad.cli.proofs import cosigners_option
 from replicad.client import Encryption, Posted
 from replicad.client.ids import PROCESS_IDS
 from replicad.errors import ExitCode, NotFound, ReplicadError, ServiceError, TooLarge, VerificationError

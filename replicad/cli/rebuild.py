@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 
 import click
 
+from replicad.admin.text import count_text
 from replicad.cli.options import Session, config_option, epilog, output_option
-from replicad.cli.output import Output, count_text
+from replicad.cli.output import Output
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.node.missing_keys import require_keys

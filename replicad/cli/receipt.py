@@ -6,17 +6,11 @@ from pathlib import Path
 
 import click
 
+from replicad.admin.proof_files import read_policy
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output
-from replicad.cli.proofs import (
-    chosen_record,
-    cosigners_option,
-    policy_option,
-    read_policy,
-    record_options,
-    show_receipt,
-)
+from replicad.cli.proofs import chosen_record, cosigners_option, policy_option, record_options, show_receipt
 from replicad.client import Receipt
 
 

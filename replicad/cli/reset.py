@@ -8,8 +8,9 @@ from pathlib import Path
 
 import click
 
+from replicad.admin.text import count_text
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
-from replicad.cli.output import Output, count_text
+from replicad.cli.output import Output
 from replicad.cli.rebuild import repair_client
 from replicad.config.file import load_config
 from replicad.security import signing_key

@@ -8,10 +8,11 @@ from collections.abc import Iterable
 from contextlib import suppress
 from itertools import islice
 
+from replicad.admin.text import count_text
 from replicad.cli.connect import fill_from_config, make_client, run
 from replicad.cli.errors import Failure, service_failure
 from replicad.cli.options import Session
-from replicad.cli.output import Output, confirm, count_text
+from replicad.cli.output import Output, confirm
 from replicad.client import AsyncClient, Record
 from replicad.config.model import Config
 from replicad.errors import ExitCode, Forbidden, IdConflict, ServiceError

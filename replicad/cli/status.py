@@ -24,10 +24,11 @@ from replicad.admin.status import (
     survey,
     verdict_of,
 )
+from replicad.admin.text import count_text, escape_text
 from replicad.cli.connect import make_client, node_addresses, run, status_by, use_local_config
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
-from replicad.cli.output import Output, columns_text, count_text, escape_text
+from replicad.cli.output import Output, columns_text
 from replicad.client import Status
 from replicad.client.settings import CERTIFICATE_VARIABLE, TOKEN_VARIABLE
 from replicad.config.units import period_text

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import click
 
+from replicad.admin.text import count_text
 from replicad.cli.errors import Failure
 from replicad.cli.options import FilePath, Group, Session, epilog, output_option, size
-from replicad.cli.output import Output, count_text
+from replicad.cli.output import Output
 from replicad.config.principals import RESERVED_NAMES, Principal, Role, Roles, time_text
 from replicad.config.units import DAY_S
 from replicad.config.values import is_name

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import click
 
+from replicad.admin.proof_files import read_policy
+from replicad.admin.text import count_text, escape_text
 from replicad.cli.errors import Failure
 from replicad.cli.evidence import evidence_of, evidence_options, proof_fields, proof_text
 from replicad.cli.options import FilePath, Session, epilog, offset, output_option
-from replicad.cli.output import Output, count_text, escape_text
-from replicad.cli.proofs import read_policy
+from replicad.cli.output import Output
 from replicad.config.file import load_config
 from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode, KeyFileError

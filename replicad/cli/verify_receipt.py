@@ -7,9 +7,11 @@ from pathlib import Path
 
 import click
 
+from replicad.admin.proof_files import read_file, read_policy
+from replicad.admin.text import cosigners_fields, cosigners_text, escape_text, second_text
 from replicad.cli.options import FilePath, Session, epilog, header_option, output_option
-from replicad.cli.output import Output, escape_text
-from replicad.cli.proofs import cosigners_fields, cosigners_text, policy_option, read_file, read_policy, second_text
+from replicad.cli.output import Output
+from replicad.cli.proofs import policy_option
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.receipt import Verified, verify_receipt
 from replicad.wire.json_text import time_text

@@ -10,17 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from replicad.admin.text import count_text, escape_payload
 from replicad.cli import output as output_module
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session
-from replicad.cli.output import (
-    Output,
-    OutputClosed,
-    columns_text,
-    count_text,
-    escape_payload,
-    headers_text,
-)
+from replicad.cli.output import Output, OutputClosed, columns_text, headers_text
 from replicad.client import Posted, Record
 from replicad.wire.json_text import time_text
 
