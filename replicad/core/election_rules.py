@@ -9,8 +9,14 @@ from replicad.core.settings import CoreSettings
 
 def pre_vote(settings: CoreSettings, log: OwnLog, now: float) -> PreVote:
     """Return this node's PreVote."""
-    uptime_ms, log_id = settings.uptime_ms(now), log.membership.log_id
-    return PreVote(settings.cluster, settings.node, settings.start_id, uptime_ms, log_id, log.tip)
+    return PreVote(
+        cluster=settings.cluster,
+        node=settings.node,
+        start_id=settings.start_id,
+        uptime_ms=settings.uptime_ms(now),
+        log_id=log.membership.log_id,
+        size=log.tip,
+    )
 
 
 def pre_vote_reply(settings: CoreSettings, log: OwnLog, now: float, *, epoch: int, promised_to: str) -> PreVoteReply:
@@ -34,18 +40,25 @@ def caller_refusal(settings: CoreSettings, log: OwnLog, frame: PreVote | Prepare
 
     A node without records belongs to no log yet.
     """
-    caller, has_log = (frame.node, bool(frame.size)) if isinstance(frame, PreVote) else (frame.master, True)
+    if isinstance(frame, PreVote):
+        caller = frame.node
+        caller_has_log = frame.size > 0
+    else:
+        caller = frame.master
+        caller_has_log = True  # a master without records is about to write one
     if frame.cluster != settings.cluster:
-        return Refused("cluster", f"this node belongs to cluster {settings.cluster!r}, not {frame.cluster!r}", 0)
-    if has_log and log.tip and frame.log_id != log.membership.log_id:
+        return Refused(
+            "cluster", f"this node belongs to cluster {settings.cluster!r}, not {frame.cluster!r}", promised_epoch=0
+        )
+    if caller_has_log and log.tip and frame.log_id != log.membership.log_id:
         text = (
             f"{settings.node} has log {log.membership.log_id:016x}, and {caller} has log {frame.log_id:016x}: one of "
             "them was restored or belongs to another cluster; correct the addresses under nodes, or run `replicad-cli "
             "reset --follow NODE` on the node with the wrong log"
         )
-        return Refused("log", text, 0)
+        return Refused("log", text, promised_epoch=0)
     if caller not in settings.workers:
-        return Refused("unknown", f"{caller!r} is not listed under nodes in this node's config", 0)
+        return Refused("unknown", f"{caller!r} is not listed under nodes in this node's config", promised_epoch=0)
     return None
 
 

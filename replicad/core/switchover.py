@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from replicad.core.effects import SwitchoverEnded
-from replicad.core.election import MAX_LAG_RECORDS
 from replicad.core.health import Observed
 from replicad.core.progress import Progress
+from replicad.core.ranking import MAX_LAG_RECORDS
 from replicad.core.settings import CoreSettings
 from replicad.errors import BadRequest, ServiceError, Unavailable
 

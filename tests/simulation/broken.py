@@ -12,11 +12,21 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
 
-from replicad.core import admission, election, election_rules, instances, master, opening, switchover, worker
+from replicad.core import (
+    admission,
+    election_rules,
+    instances,
+    master,
+    opening,
+    ranking,
+    replica,
+    switchover,
+)
 from replicad.core.admission import Posts
 from replicad.core.common_prefix import PrefixSearch
 from replicad.core.effects import Effect, Send
 from replicad.core.election import Election
+from replicad.core.fetching import Fetcher
 from replicad.core.giving_way import GivingWay
 from replicad.core.health import Observed
 from replicad.core.instances import Instances
@@ -24,8 +34,10 @@ from replicad.core.master import Master
 from replicad.core.messages import Ack, AppendBatch, Prepare, TimeoutNow, Truncate
 from replicad.core.opening import Opening
 from replicad.core.ownlog import OwnLog
+from replicad.core.poll import Poll
 from replicad.core.progress import Progress
 from replicad.core.recent_ids import RecentIds
+from replicad.core.replica import Replica
 from replicad.core.replication import Replication
 from replicad.core.settings import CoreSettings
 from replicad.core.switchover import OngoingSwitchover
@@ -115,13 +127,13 @@ def edited(owner: object, name: str, right: str, wrong: str) -> Replacement:
 
 @breakage(within_seeds=20)
 def a_worker_acknowledges_before_it_has_synced() -> list[Replacement]:
-    original = Worker._append
+    original = Replica.append
 
-    def append(self: Worker, frame: AppendBatch) -> list[Effect]:
+    def append(self: Replica, frame: AppendBatch) -> list[Effect]:
         effects = original(self, frame)
-        return [*effects, Send(self._session or "", Ack(self.log.tip, 0))]
+        return [*effects, Send(self.session.stream, Ack(self._log.tip, 0))]
 
-    return [(Worker, "_append", append)]
+    return [(Replica, "append", append)]
 
 
 @breakage(within_seeds=20)
@@ -152,7 +164,7 @@ def a_worker_answers_before_its_promise_is_on_disk() -> list[Replacement]:
     original = Worker._prepare
 
     def prepare(self: Worker, peer: str, frame: Prepare) -> list[Effect]:
-        self._promised = max(self._promised, frame.epoch)
+        self._epoch_on_disk = max(self._epoch_on_disk, frame.epoch)
         return original(self, peer, frame)
 
     return [(Worker, "_prepare", prepare)]
@@ -191,7 +203,7 @@ def a_record_of_an_old_epoch_is_committed_by_count() -> list[Replacement]:
 
 @breakage(within_seeds=50, seed=4, fault_mix="manual-failover")
 def a_restarted_master_gives_way_to_nobody() -> list[Replacement]:
-    return [edited(Election, "_obstacle", "epoch > log.last_epoch", "False")]
+    return [edited(Election, "_replaced_obstacle", "epoch > self._log.last_epoch", "False")]
 
 
 @breakage(within_seeds=150, seed=4, fault_mix="slow-disks")
@@ -304,7 +316,7 @@ def a_worker_does_not_check_the_root() -> list[Replacement]:
         tiles = after.append(leaf_hashes(records.leaves))
         return Append(batch, check_records(batch, records), tiles), after
 
-    return [(worker, "check_batch", check)]
+    return [(replica, "check_batch", check)]
 
 
 # --- lists of voters --------------------------------------------------------------------------------------------
@@ -424,7 +436,7 @@ def a_dead_worker_keeps_its_window() -> list[Replacement]:
 
 @breakage(within_seeds=800, fault_mix="duel")
 def an_epoch_begins_before_what_was_fetched_is_on_disk() -> list[Replacement]:
-    return [edited(Opening, "_is_writing", " or self._log.stored_size < self._log.tip", "")]
+    return [edited(Fetcher, "is_writing", " or self._log.stored_size < self._log.tip", "")]
 
 
 @breakage(within_seeds=300, seed=1, fault_mix="duel")
@@ -454,19 +466,19 @@ def a_root_is_asked_for_beyond_what_is_on_disk() -> list[Replacement]:
 
 @breakage(within_seeds=20, fault_mix="late-frame")
 def a_log_is_truncated_again_in_an_epoch_that_it_agreed_in() -> list[Replacement]:
-    original = Worker._truncate
+    original = Replica.truncate
 
-    def truncate(self: Worker, frame: Truncate) -> list[Effect]:
+    def truncate(self: Replica, frame: Truncate) -> list[Effect]:
         self._agreed_epoch = 0
         return original(self, frame)
 
-    return [(Worker, "_truncate", truncate)]
+    return [(Replica, "truncate", truncate)]
 
 
 @breakage(within_seeds=500, fault_mix="killed-source", nodes=5)
 def an_opening_master_waits_for_a_source_that_is_gone() -> list[Replacement]:
     return [
-        edited(Opening, "step", "self._drop_source()", "pass"),
+        edited(Opening, "step", "self._fetcher.forget_lost_source()", "pass"),
         (Opening, "_skip_stuck_source", lambda *_: []),
         edited(Master, "_deadlines", "settings.unhealthy_s", "1e9"),
     ]
@@ -482,12 +494,12 @@ def a_voter_always_grants_its_pre_vote() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=6, fault_mix="broken-links")
 def one_pre_vote_too_few_is_enough() -> list[Replacement]:
-    return [edited(Election, "_obstacle", "has_majority(each, granted)", "len(granted) >= len(each) // 2")]
+    return [edited(Election, "_obstacle", "has_majority(voter_list, granted)", "len(granted) >= len(voter_list) // 2")]
 
 
 @breakage(within_seeds=200, seed=49, fault_mix="killed-voter", nodes=3)
 def pre_votes_of_ended_streams_count() -> list[Replacement]:
-    return [edited(Election, "down", "self._replies.pop(peer, None)", "pass")]
+    return [edited(Poll, "down", "self._replies.pop(peer, None)", "pass")]
 
 
 @breakage(within_seeds=200, fault_mix="power-cut")
@@ -527,7 +539,7 @@ def a_voter_that_cannot_receive_the_log_counts_as_heard() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=2, fault_mix="two-sites", nodes=5)
 def all_nodes_campaign_after_the_same_delay() -> list[Replacement]:
-    return [(election, "_jitter", lambda own: 0.0), (election, "_yields_after_tie", lambda own, replies: False)]
+    return [(ranking, "_jitter", lambda own: 0.0), (ranking, "_yields_after_tie", lambda own, replies: False)]
 
 
 @breakage(within_seeds=200, seed=3, fault_mix="unknown-key", nodes=5)
@@ -607,7 +619,7 @@ def a_master_that_is_not_open_makes_voters_whole() -> list[Replacement]:
 
 @breakage(within_seeds=200, fault_mix="restored-node")
 def the_log_id_is_ignored() -> list[Replacement]:
-    return [edited(election_rules, "caller_refusal", "if has_log", "if False")]
+    return [edited(election_rules, "caller_refusal", "if caller_has_log", "if False")]
 
 
 @breakage(within_seeds=200, fault_mix="clone")
@@ -726,27 +738,25 @@ def a_wrong_edge_is_accepted() -> list[Replacement]:
         tree, records = base.tree(), decode_records(first.body)
         return Append(first, check_records(first, records), tree.append(leaf_hashes(records.leaves))), tree
 
-    return [(worker, "check_base", check_base)]
+    return [(replica, "check_base", check_base)]
 
 
 @breakage(within_seeds=10, fault_mix="base-arrives-late")
 def a_worker_takes_a_base_below_its_commit_size() -> list[Replacement]:
     return [
-        edited(
-            Worker, "_install_base", " or log.commit_size >= base.begin or (self._agreed and log.tip >= base.begin)", ""
-        ),
-        edited(Worker, "_replace_log", "log.commit_size > (self._expired_size or 0)", "False"),
+        edited(Replica, "install_base", " or needs_no_base", ""),
+        edited(Replica, "replace_log", "log.commit_size > (self._expired_size or 0)", "False"),
     ]
 
 
 @breakage(within_seeds=300, retention=True)
 def a_worker_takes_a_base_without_quarantine() -> list[Replacement]:
-    return [edited(Worker, "_replace_log", "if log.commit_size < log.tip else", "if False else")]
+    return [edited(Replica, "replace_log", "if log.commit_size < log.tip:", "if False:")]
 
 
 @breakage(within_seeds=10, fault_mix="worker-that-keeps-more-returns")
 def a_worker_gives_up_records_that_have_not_expired() -> list[Replacement]:
-    return [edited(Worker, "_replace_log", "log.commit_size > (self._expired_size or 0)", "False")]
+    return [edited(Replica, "replace_log", "log.commit_size > (self._expired_size or 0)", "False")]
 
 
 @breakage(within_seeds=300, seed=10, retention=True, fault_mix="lost-disks")
