@@ -30,33 +30,50 @@ class Decision(NamedTuple):
     to: str
 
 
+class _Evidence(NamedTuple):
+    decision: Decision
+    must_last_s: float
+
+
 class GivingWay:
     """Times the evidence against one master."""
 
     def __init__(self, gave_way_at: float) -> None:
         """``gave_way_at`` is when this process last gave way, in an earlier epoch."""
         self.gave_way_at = gave_way_at
-        self._since: dict[str, float] = {}  # by cause
+        self._since: dict[str, float] = {}  # by kind of evidence: since when it has existed without a break
 
     def decide(
         self, settings: CoreSettings, voting: Sequence[Progress], observed: Observed, now: float
     ) -> Decision | None:
         """Return a decision if the master must give way now. Call this at least once in ``check_s``."""
-        found: dict[str, tuple[Decision, float]] = {}
-        if settings.elects:
-            fault = observed.fault_of(settings.node, settings)
-            if fault and (to := switchover.successor(settings, voting, observed)):
-                found["fault"] = Decision(fault, to), 2 * settings.failover_s
-            if cut := _cut_off_from(settings, voting, observed):
-                # A ping can wait behind a client's large batch. The first ping of a new stream cannot.
-                wait_s = settings.unhealthy_s + 2 * settings.check_s
-                found["links"] = Decision(f"its pings do not reach {', '.join(cut)}", ""), wait_s
-        self._since = {cause: self._since.get(cause, now) for cause in found}
-        for cause, (decision, wait_s) in found.items():
-            if now >= max(self._since[cause] + wait_s, self.gave_way_at + settings.give_way_s):
+        if not settings.elects:  # with manual failover, the master only reports its faults
+            self._since = {}
+            return None
+        evidence_by_kind = _find_evidence(settings, voting, observed)
+        self._since = {kind: self._since.get(kind, now) for kind in evidence_by_kind}
+        if now < self.gave_way_at + settings.give_way_s:
+            return None
+        for kind, evidence in evidence_by_kind.items():
+            if now >= self._since[kind] + evidence.must_last_s:
                 self.gave_way_at = now
-                return decision
+                return evidence.decision
         return None
+
+
+def _find_evidence(settings: CoreSettings, voting: Sequence[Progress], observed: Observed) -> dict[str, _Evidence]:
+    """Return, by kind, what speaks against this master now and would be better with another one."""
+    evidence = {}
+    if fault := observed.fault_of(settings.node, settings):
+        successor = switchover.successor(settings, voting, observed)
+        if successor:
+            evidence["fault"] = _Evidence(Decision(fault, successor), must_last_s=2 * settings.failover_s)
+    if unreachable := _cut_off_from(settings, voting, observed):
+        # A ping can wait behind a client's large batch, but the first ping of a new stream cannot. So wait until the
+        # monitor has replaced the silent stream, and has had two checks for the new one.
+        decision = Decision(f"its pings do not reach {', '.join(unreachable)}", to="")
+        evidence["links"] = _Evidence(decision, must_last_s=settings.unhealthy_s + 2 * settings.check_s)
+    return evidence
 
 
 def _cut_off_from(settings: CoreSettings, voting: Sequence[Progress], observed: Observed) -> list[str]:
@@ -67,6 +84,6 @@ def _cut_off_from(settings: CoreSettings, voting: Sequence[Progress], observed: 
         return []
     reporting = [worker for worker in voting if worker.name in observed.reports]
     working = [worker for worker in reporting if not (worker.disk or worker.partial or worker.unfit)]
-    return (
-        [name for name in names if name not in reached] if switchover.able_to_lead(settings, working, observed) else []
-    )
+    if not switchover.able_to_lead(settings, working, observed):
+        return []
+    return [name for name in names if name not in reached]

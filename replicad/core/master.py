@@ -14,11 +14,19 @@ Two rules keep this safe:
 1. A post is answered only when it is on the disks of as many voters as asked for. This node is always one of them.
 2. The commit size is the size that W voters (a majority, this node included) have on disk, but only once it covers a
    record of this epoch. Records of earlier epochs are committed along with that one (Raft, section 5.4.2).
+
+The epoch ends, and this machine with it, in one of these ways:
+
+* Another node has taken a higher epoch, perhaps because this master asked it to (:mod:`replicad.core.switchover`).
+* The master makes no progress (:mod:`replicad.core.watchdog`), or has a fault (:mod:`replicad.core.giving_way`).
+* The master needs a new epoch itself, for example to change the voters.
+
+A worker is *partial* from the creation of its data directory until it is in sync, and counts in no majority. Then it is
+*whole*. The log's *tip* is its size with the records that are not on disk yet.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -70,17 +78,18 @@ from replicad.core.messages import (
     PreVote,
     PreVoteReply,
     Refused,
-    TimeoutNow,
 )
 from replicad.core.opening import Opening
 from replicad.core.ownlog import OwnLog
+from replicad.core.pending_writes import PendingWrites
 from replicad.core.progress import Lag, Phase, Progress
 from replicad.core.read_index import ReadIndex
 from replicad.core.replication import Replication
-from replicad.core.settings import CoreSettings
-from replicad.core.switchover import OngoingSwitchover
+from replicad.core.settings import NEVER, CoreSettings
+from replicad.core.switchover import NO_TICKET, OngoingSwitchover
+from replicad.core.watchdog import Watchdog
 from replicad.errors import OutcomeUnknown, PeerError, ServiceError, StorageFull, Unavailable, invariant
-from replicad.log.batch import Append, Batch
+from replicad.log.batch import Batch
 from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring
 from replicad.log.record import Messages, epoch_record_id
@@ -90,11 +99,14 @@ from replicad.log.state import StoreState
 from replicad.log.voters import HISTORY_BYTES, EpochLists, has_majority
 
 _REQUESTS = (Submit, Confirm, Switchover)  # each needs an answer
-HUNG_DISK_TIMEOUTS = 4  # the disk counts as hung if a write takes this many times `failover_s`
+
+# How long a refused client waits before it tries again.
+_RETRY_IN_SWITCHOVER_S = 0.02
+_RETRY_FOR_NEW_MASTER_S = 0.2
 
 
 class Master:
-    """The master's state machine. ``_unstored`` holds the appended batches that are not on disk yet, in order."""
+    """The master's state machine, for one epoch."""
 
     def __init__(
         self,
@@ -106,9 +118,10 @@ class Master:
         keyring: Keyring,
     ) -> None:
         self.settings = settings.with_voters(lead.voters)
+        # While most configured voters are partial, the epoch has the former voters, and these wait for the next one.
         self._next_voters = settings.voter_list if settings.voter_list != lead.voters else ()
         self.state = State.OPENING
-        self.detail = "starting"
+        self.detail = "starting"  # the status text
         self.epoch = max(start.promised_epoch, start.last_epoch, lead.above_epoch) + 1
         self.log = OwnLog.restore(start, settings.cache_bytes)
         self.posts = Posts(
@@ -119,29 +132,34 @@ class Master:
         )
         self._replication = Replication(self.settings, self.log, self.epoch, can_commit=lambda: not self.obstacle)
         self.workers = self._replication.workers
-        self._sealer, self._keyring = sealer, keyring
-        self._opening: Opening | None = Opening(
+        self._sealer = sealer
+        self._keyring = keyring
+        self._opening: Opening | None = Opening(  # None once the epoch is open
             self._replication,
             lead,
             append_fetched=self._append_fetched,
             append_first=self._append_first,
             new_history=lambda: self._sealer.random_bytes(HISTORY_BYTES).hex(),
         )
-        self._unstored: deque[Append] = deque()
-        self._disk_progress_at = 0.0  # when the current write began
-        self._no_space = ""  # the disk's error, while batches wait for free space
-        self._is_disk_full = False  # from the runtime's latest check
-        self._retry_store_at = self._hand_over_at = float("inf")
-        self._commit_unsent_since = float("inf")  # since when the workers have not been sent the current commit size
-        self._gather_until = float("inf")  # the next batch waits for an expected post until then; inf: it does not wait
+        self._writes = PendingWrites()
+        self._watchdog = Watchdog(self._replication, self._writes)
         self._read_index = ReadIndex()
+        self._giving_way = GivingWay(lead.gave_way_at)
         self._switchover: OngoingSwitchover | None = None
-        self._observed, self._giving_way = Observed(), GivingWay(lead.gave_way_at)
-        self._now, self._wall_ms = 0.0, 0
-        self._began = self._check_at = 0.0
-        self._committed_at = 0.0  # when the commit size last rose, or all records were committed
+        self._observed = Observed()
+        self._is_disk_full = False  # by the runtime's latest check, which may come before a write fails
         self._has_ended = False
-        self._handlers: dict[type, Callable[..., list[Effect]]] = {
+
+        self._now = 0.0
+        self._wall_ms = 0
+        self._gather_until = NEVER  # the next batch waits for an expected post until then; NEVER if it does not wait
+        self._committed_at = 0.0  # when the commit size last rose, or all records were committed
+        self._commit_unsent_since = NEVER  # since when the workers have not been sent the current commit size
+        self._hand_over_at = NEVER  # when to try a switchover because the disk stays full
+        self._handlers = self._handlers_by_event()
+
+    def _handlers_by_event(self) -> dict[type, Callable[..., list[Effect]]]:
+        return {
             Submit: self._submit,
             Withdraw: lambda event: self.posts.withdraw(event.tickets),
             Stored: self._stored,
@@ -162,34 +180,40 @@ class Master:
             Reconfigured: self._reconfigured,
             Switchover: self._start_switchover,
             Promote: self._promote,
-            PromiseStored: lambda _: [],  # for the opening
-            TailDropped: lambda _: [],  # for the opening
+            PromiseStored: lambda _: [],  # the opening handles this event and the next
+            TailDropped: lambda _: [],
             Unfit: self._set_unfit,
             Observed: self._observe,
         }
 
     def start(self, *, now: float, wall_ms: int) -> list[Effect]:
         """Return the first effects: promise a new epoch to this node."""
-        self._now, self._wall_ms, self._began = now, wall_ms, now
+        self._now = now
+        self._wall_ms = wall_ms
         effects = self._opening.start(now) if self._opening else []
-        self._check_at = min(self._deadlines().values())
+        self._watchdog.start(self._opening, now)
         return effects
 
     def step(self, event: Event, *, now: float, wall_ms: int) -> list[Effect]:
         """Return the effects of an event. ``now`` is monotonic, in seconds; ``wall_ms`` is the time for new records."""
-        self._now, self._wall_ms = now, wall_ms
-        # Before the event: a process that was paused must not trust frames from before the pause.
-        if now >= self._check_at and (effects := self._check_deadlines(event)):
-            return effects
+        self._now = now
+        self._wall_ms = wall_ms
+        # Deadlines come before the event: a process that was paused must not trust frames from before the pause.
+        if now >= self._watchdog.check_at:
+            effects = self._check_deadlines(event)
+            if effects:
+                return effects
         effects = self._handlers[type(event)](event)
         if self._has_ended:
             return effects
         if self._opening is not None:
             return effects + self._open(self._opening, event)
+
+        # Many kinds of events can make the following steps possible, so they are tried after each.
         self._shrink_backlog()
         if self._gather_until <= now:
-            self._gather_until = float("inf")
-        if self.posts.queued and self._gather_until == float("inf"):
+            self._gather_until = NEVER
+        if self.posts.queued and self._gather_until == NEVER:
             self._build_batches(effects)
         if self.posts.queued and self.state is State.READ_ONLY:  # admitted before the disk was full
             effects += self._refuse_queued(self._full_error())
@@ -204,34 +228,37 @@ class Master:
         return min(
             self.posts.next_deadline(),
             self._gather_until,
-            self._retry_store_at,
+            self._writes.retry_at,
             self._hand_over_at,
             self._commit_unsent_since + self.settings.announce_s,
             self._read_index.next_deadline(self.settings.unhealthy_s),
-            self._check_at,
+            self._watchdog.check_at,
             self._replication.wake_at(),
-            self._switchover.deadline if self._switchover else float("inf"),
+            self._switchover.deadline if self._switchover else NEVER,
         )
 
     # --- opening -----------------------------------------------------------------------------------
 
     def _open(self, opening: Opening, event: Event) -> list[Effect]:
+        """Pass an event to the opening, and act on its result: start over, give up, wait, or accept posts."""
         effects = opening.step(event, self._now)
-        self.detail = (
-            f"waiting for free space on this node's disk: {self._no_space}" if self._no_space else opening.detail
-        )
+        if self._writes.no_space:
+            self.detail = f"waiting for free space on this node's disk: {self._writes.no_space}"
+        else:
+            self.detail = opening.detail
         if opening.must_restart:
             return effects + self._step_down("a voter with a new data directory has reconnected", opening.lead)
         if text := opening.cannot_fetch:
             note = Note("error", "leadership_abandoned", text, {"epoch": self.epoch})
-            return [*effects, note, *self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up=True))]
+            return [*effects, note, *self._resign(text, gave_up=True)]
         if not opening.is_open:
             return effects
         self._opening = None
-        self._check_at = min(self._deadlines().values())
+        self._watchdog.reschedule(self._opening)
         return effects + self._advance() + self._set_state(State.OPEN, f"epoch {self.epoch}")
 
     def _append_fetched(self, batch: Batch) -> StoreBatch:
+        """Check and append a batch that the opening has fetched from a worker. Raises PeerError."""
         log = self.log
         append, tree = check_batch(
             batch,
@@ -249,6 +276,7 @@ class Master:
         return StoreBatch(append, log.commit_size)
 
     def _append_first(self, lists: EpochLists) -> list[Effect]:
+        """Append the epoch's first record, which names its voters. Posts get the offsets after it."""
         payload = lists.encode()
         messages = Messages([epoch_record_id(self.epoch)], [payload], [], len(payload))
         effects = self._append([Part(messages, f"node:{self.settings.node}")], lists)
@@ -258,6 +286,7 @@ class Master:
     # --- posts -------------------------------------------------------------------------------------
 
     def _submit(self, event: Submit) -> list[Effect]:
+        """Refuse a client's post, or pass it to admission."""
         error = self._refusal()
         if error is None and event.nodes > self.settings.voters:
             error = Unavailable(f"only {self.settings.voters} nodes have a vote until the new voters are in sync")
@@ -267,12 +296,13 @@ class Master:
         return self.posts.submit(event, stored_size=self.log.stored_size)
 
     def _ids_found(self, event: IdsFound) -> list[Effect]:
-        found = self.posts.ids_found(event.ticket, event.offsets, stored_size=self.log.stored_size)
-        return found + self._reached()
+        """Continue a post's duplicate check. A duplicate of an old record may meet its write concern at once."""
+        effects = self.posts.ids_found(event.ticket, event.offsets, stored_size=self.log.stored_size)
+        return effects + self._answer_posts()
 
     def _content_read(self, event: ContentRead) -> list[Effect]:
-        read = self.posts.content_read(event.ticket, event.contents, stored_size=self.log.stored_size)
-        return read + self._reached()
+        effects = self.posts.content_read(event.ticket, event.contents, stored_size=self.log.stored_size)
+        return effects + self._answer_posts()
 
     def _refusal(self) -> ServiceError | None:
         """Return why posts are refused now, or None."""
@@ -285,15 +315,22 @@ class Master:
         if self.state is State.READ_ONLY:
             return self._full_error()
         if self.state is State.HANDING_OVER:
-            return Unavailable(self.detail, retry_after_s=0.02)
+            return Unavailable(self.detail, retry_after_s=_RETRY_IN_SWITCHOVER_S)
         if self.state is State.OPENING:
-            return Unavailable(f"the master is opening epoch {self.epoch}: {self.detail}", retry_after_s=0.2)
+            return Unavailable(
+                f"the master is opening epoch {self.epoch}: {self.detail}", retry_after_s=_RETRY_FOR_NEW_MASTER_S
+            )
         return Unavailable(f"this master is deposed: {self.detail}")
 
     def _full_error(self) -> ServiceError:
+        """Return the error for a post while this node's disk is full."""
         if self.successor:  # clients retry the post, so they see only a pause
-            return Unavailable("the master's disk is full; another node takes over", retry_after_s=0.2)
+            return Unavailable(
+                "the master's disk is full; another node takes over", retry_after_s=_RETRY_FOR_NEW_MASTER_S
+            )
         return StorageFull("the master's disk is full; it accepts posts again when there is free space")
+
+    # --- what the master can do now ----------------------------------------------------------------
 
     @property
     def reachable(self) -> int:
@@ -311,45 +348,54 @@ class Master:
             return Obstacle.DISK_FULL
         if self.state is not State.OPEN:
             return Obstacle.NOT_OPEN
-        write_s = self._now - self._disk_progress_at if self._unstored else 0.0
+        write_s = self._writes.waited_s(self._now)
         if self._observed.disk_of(settings.node) == DiskState.STALLED or write_s >= settings.stalled_s:
             return Obstacle.DISK_STALLED
         if self.reachable < settings.min_nodes:
             return Obstacle.MIN_NODES
         if not self.has_majority:
             return Obstacle.NO_MAJORITY
-        return Obstacle.WRITE_CONCERN if self._storing < settings.default_nodes else None
+        return Obstacle.WRITE_CONCERN if self._storing_voters < settings.default_nodes else None
 
     @property
-    def _storing(self) -> int:
+    def _storing_voters(self) -> int:
+        """The number of voters that store a new record before a post times out, this node included."""
         return 1 + sum(worker.is_storing for worker in self._replication.voting)
 
     @property
     def has_majority(self) -> bool:
         """Whether the epoch is open, and a majority stores its records in time."""
-        return self.state not in (State.OPENING, State.DEPOSED) and self._storing >= self.settings.commit_quorum
+        return self.state not in (State.OPENING, State.DEPOSED) and self._storing_voters >= self.settings.commit_quorum
 
     @property
     def spare(self) -> int:
         """How many more voters may fail before a default post cannot commit; negative if it cannot now."""
-        settings, voting = self.settings, self._replication.voting
+        settings = self.settings
+        voting = self._replication.voting
         needed = max(settings.commit_quorum, settings.min_nodes, min(settings.default_nodes, settings.voters))
-        if self._storing < needed:
-            return self._storing - needed
+        if self._storing_voters < needed:
+            return self._storing_voters - needed
         if settings.elects and not switchover.successor(settings, voting, self._observed):
-            return 0  # this node may not fail
-        return max(0, 1 + sum(worker.is_ready for worker in voting) - needed)
+            return 0  # no node could replace this one
+        # A worker that lags still helps to commit, but it is no spare: after a failure, posts would wait for it.
+        in_sync = 1 + sum(worker.is_ready for worker in voting)
+        return max(0, in_sync - needed)
 
     def lag_s(self, worker: Progress) -> float:
         """Return for how long this master has had the oldest record that the worker has not acknowledged."""
         return self._replication.lag_s(worker, self._now)
 
-    def _shrink_backlog(self) -> None:
-        """Count records for their authors until they are committed or, if no commit is in sight, stored here.
+    # --- batches -----------------------------------------------------------------------------------
 
-        The workers' lag alone must not end the count: a writer could then cause it, and run ahead without a limit.
+    def _shrink_backlog(self) -> None:
+        """Let authors post more, as their earlier records leave the backlog (:mod:`replicad.core.backlog`).
+
+        A record leaves it when it is committed. If no commit is in sight, it leaves when it is stored here, so that
+        posts below a majority can go on. The workers' lag alone must not be enough for that: a writer could then cause
+        the lag, and run ahead without a limit.
         """
-        log, settings = self.log, self.settings
+        log = self.log
+        settings = self.settings
         if log.commit_size == log.tip:
             self._committed_at = self._now
         if not self.posts.backlog.cost.total:
@@ -358,49 +404,47 @@ class Master:
         self.posts.backlog.committed(log.stored_size if is_stuck else log.commit_size, self._now)
 
     def _build_batches(self, effects: list[Effect]) -> None:
-        """Build batches from queued messages, until the limit of unstored batches is reached."""
+        """Turn queued messages into batches while few enough wait for the disk. Add their effects to ``effects``."""
         settings = self.settings
-        while self.posts.queued and len(self._unstored) < settings.unstored_batches and self.state is State.OPEN:
+        while self.posts.queued and len(self._writes.batches) < settings.unstored_batches and self.state is State.OPEN:
             parts = self.posts.take(
                 max_bytes=settings.batch_bytes, max_records=settings.batch_records, tip=self.log.tip
             )
             effects += self._append(parts)
 
     def _append(self, parts: list[Part], lists: EpochLists | None = None) -> list[Effect]:
+        """Sign one batch, and send it to the disk and to the workers at the same time."""
         log = self.log
         append = self._sealer.seal(parts, tree=log.tree, epoch=self.epoch, time_ms=self._wall_ms, lists=lists)
         log.appended(append, log.tree)
         self._replication.appended(self._now)
-        if not self._unstored:
-            self._disk_progress_at = self._now
-        self._unstored.append(append)
-        self._commit_unsent_since = float("inf")  # this batch sends the commit size to the workers
+        self._writes.add(append, self._now)
+        self._commit_unsent_since = NEVER  # this batch sends the commit size to the workers
         return [StoreBatch(append, log.commit_size), *self._replication.feed()]
 
     # --- disk and commit ---------------------------------------------------------------------------
 
     def _stored(self, event: Stored) -> list[Effect]:
+        """Continue with all that has waited for this node's disk: duplicate checks, answers, and workers that lag."""
         self.log.stored(event.size)
-        self._disk_progress_at = self._now
-        while self._unstored and self._unstored[0].batch.end <= event.size:
-            self._unstored.popleft()
         effects: list[Effect] = []
-        if self._no_space and not self._unstored:
-            self._no_space, self._retry_store_at, self._hand_over_at = "", float("inf"), float("inf")
+        has_space_again = self._writes.stored(event.size, self._now)
+        if has_space_again:
+            self._hand_over_at = NEVER
             if self.state is State.READ_ONLY:
                 effects += self._set_state(State.OPEN, f"epoch {self.epoch}; the disk has free space again")
         return effects + self.posts.stored(event.size) + self._advance() + self._replication.feed()
 
     def nodes_with(self, size: int) -> int:
         """Return how many voters are known to have the log up to ``size`` on disk."""
-        return sum(each >= size for each in self._replication.sizes())
+        return sum(stored_size >= size for stored_size in self._replication.sizes())
 
     def _advance(self) -> list[Effect]:
         """Update the commit size of an open epoch, and answer the posts and reads that have waited for the workers."""
-        if self._opening is not None:
+        if self._opening is not None:  # rule 2: no majority has a record of this epoch yet
             return []
         sizes = self._replication.sizes()
-        size = sizes[self.settings.commit_quorum - 1]
+        size = sizes[self.settings.commit_quorum - 1]  # what a majority has on disk
         if size > self.log.commit_size:
             self.log.commit(size)
             self._committed_at = self._now
@@ -410,14 +454,16 @@ class Master:
             effects += self._read_index.answered(self._replication.confirmed_probe())
         return effects
 
-    def _reached(self) -> list[Effect]:
+    def _answer_posts(self) -> list[Effect]:
+        """Answer the posts whose write concern is met."""
         return self.posts.reached(self._replication.sizes())
 
     def _refuse_queued(self, error: ServiceError) -> list[Effect]:
         """Refuse the queued messages. A post that has only duplicates left may then meet its write concern."""
-        return self.posts.refuse_queued(error, tip=self.log.tip) + self._reached()
+        return self.posts.refuse_queued(error, tip=self.log.tip) + self._answer_posts()
 
     def _dropped(self, event: Dropped) -> list[Effect]:
+        """Forget the records that retention has dropped. Their ids may be used again."""
         self.log.dropped(event.begin)
         self.posts.ids.dropped(event.begin)
         return []
@@ -428,20 +474,23 @@ class Master:
         return []
 
     def _observe(self, event: Observed) -> list[Effect]:
+        """Take the nodes' latest reports about their own health."""
         self._observed = event
         for worker in self.workers.values():
-            worker.disk, worker.expired = event.disk_of(worker.name), event.has_expired(worker.name)
+            worker.disk = event.disk_of(worker.name)
+            worker.expired = event.has_expired(worker.name)
         return []
 
     def _store_failed(self, event: StoreFailed) -> list[Effect]:
         """Handle a full disk: keep the batches, which workers may already have; refuse queued posts; retry later."""
         invariant(event.reason == "full", f"this master's own batch was not stored: {event.text}")
-        if not self._unstored:
+        if not self._writes.batches:
             return []  # the opening has fetched these records
-        self._retry_store_at = self._now + self.settings.retry_store_s
-        if self._no_space:
-            return []
-        self._no_space, self._hand_over_at = event.text, self._now + self.settings.failover_s
+        self._writes.retry_at = self._now + self.settings.retry_store_s
+        if self._writes.no_space:
+            return []  # a retry has failed, which changes nothing
+        self._writes.no_space = event.text
+        self._hand_over_at = self._now + self.settings.failover_s
         if self.state is State.OPENING:
             text = f"epoch {self.epoch} waits for free space on this node's disk: {event.text}"
             return [Note("error", "disk_full", text, {"epoch": self.epoch})]
@@ -453,21 +502,25 @@ class Master:
     # --- other nodes -------------------------------------------------------------------------------
 
     def _frame(self, event: FrameArrived) -> list[Effect]:
-        worker, frame = self.workers.get(event.peer), event.frame
+        """Handle a frame. The streams that this master has opened have the names of its workers."""
+        frame = event.frame
+        worker = self.workers.get(event.peer)
         if worker is None:
             return self._incoming_frame(event.peer, frame) if isinstance(frame, PreVote | Prepare) else []
         if worker.phase is Phase.DOWN or isinstance(frame, PreVoteReply):
-            return []
+            return []  # a late frame of an ended session, or the reply to the PreVote that begins each stream
         if isinstance(frame, Refused):
             return self._refused(worker, frame)
         worker.heard(self._now)
         effects = self._replication.frame(worker, frame)  # type: ignore[arg-type]
-        if worker.lag is not Lag.IN_TIME:
+        if worker.lag is not Lag.IN_TIME:  # notice at once that it has caught up, not at the next tick
             effects += self._replication.judge_lag(worker, self._now)
         return effects + self._advance()
 
     def _refused(self, worker: Progress, frame: Refused) -> list[Effect]:
-        worker.fault, worker.unfit = frame.text, frame.reason == "full"
+        """Handle a worker's refusal: step down if the epoch is outdated, else start over with a new stream."""
+        worker.fault = frame.text
+        worker.unfit = frame.reason == "full"
         fields: dict[str, object] = {"peer": worker.name, "reason": frame.reason}
         effects: list[Effect] = [Note("warning", "refused", f"{worker.name} refuses: {frame.text}", fields)]
         if frame.reason == "epoch" and frame.promised_epoch >= self.epoch:
@@ -477,58 +530,39 @@ class Master:
         return [*effects, Hangup(worker.name, frame.reason)]
 
     def _incoming_frame(self, peer: str, frame: PreVote | Prepare) -> list[Effect]:
-        """Handle a frame on a stream that another node opened."""
-        settings, node = self.settings, self.settings.node
+        """Answer a node that looks for a master (PreVote) or wants to be one (Prepare), on a stream of its own."""
+        settings = self.settings
+        node = settings.node
         if refusal := election_rules.caller_refusal(settings, self.log, frame):
             return [Send(peer, refusal), Hangup(peer, refusal.reason)]
         if isinstance(frame, PreVote):
             self.workers[frame.node].asked(self._now)
             reply = election_rules.pre_vote_reply(settings, self.log, self._now, epoch=self.epoch, promised_to=node)
-            is_target = self._switchover is not None and self._switchover.asked and self._switchover.to == frame.node
+            # The target of a switchover campaigns when it hears that this node no longer claims to lead.
+            is_target = (
+                self._switchover is not None and self._switchover.is_requested and self._switchover.to == frame.node
+            )
             leads = self._opening is None and not is_target
             return [Send(peer, replace(reply, leads=leads, asked_ms=frame.uptime_ms))]
         if fault := election_rules.epoch_refusal(frame, epoch=self.epoch, promised_to=node):
             return [Send(peer, Refused("epoch", fault, self.epoch, node)), Hangup(peer, "epoch")]
+        # Only a worker can promise. The new master connects again, and then finds one here.
         return [Hangup(peer, "busy"), *self._superseded(frame.epoch, frame.master)]
 
     # --- the end of an epoch -----------------------------------------------------------------------
 
-    def _deadlines(self) -> dict[str, float]:
-        """Return, by cause, when this master must step down unless there is progress.
-
-        Without a majority, it steps down before the other voters can have elected another master.
-        """
-        settings, opening = self.settings, self._opening
-        deadlines = {"opening": opening.progress_at + settings.unhealthy_s if opening else float("inf")}
-        if settings.elects and not (opening and opening.lead.needs_all):
-            heard_at = max(self._replication.majority_heard_at(), self._began)
-            deadlines["majority"] = heard_at + settings.failover_s - settings.heartbeat_s
-            if self._unstored and not self._no_space:
-                deadlines["disk"] = self._disk_progress_at + HUNG_DISK_TIMEOUTS * settings.failover_s
-        return deadlines
-
     def _check_deadlines(self, event: Event) -> list[Effect]:
         """Step down if a deadline has passed, so that another node can lead. ``event`` is then refused."""
-        cause, self._check_at = min(self._deadlines().items(), key=lambda each: each[1])
-        if self._now < self._check_at:
+        missed = self._watchdog.check(self._opening, self._now, detail=self.detail)
+        if missed is None:
             return []
-        if cause == "majority":
-            heard_at = max(self._replication.majority_heard_at(), self._began)
-            silent = ", ".join(worker.name for worker in self._replication.voting if worker.heard_at <= heard_at)
-            text = f"no majority of the voters for {self._now - heard_at:.1f} s; missing: {silent}"
-        elif cause == "disk":
-            text = f"a write to this node's disk has not finished for {self._now - self._disk_progress_at:.1f} s"
-        else:
-            text = f"epoch {self.epoch} did not open: {self.detail}"
-        note = Note(
-            "warning", "no_majority" if cause == "majority" else "leadership_abandoned", text, {"epoch": self.epoch}
-        )
-        gave_up = cause == "disk" or self._opening is not None
-        *effects, follow = self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up))
+        note = Note("warning", missed.event, missed.text, {"epoch": self.epoch})
+        effects = self._resign(missed.text, gave_up=missed.gave_up)
+        follow = effects.pop()  # it must stay the last effect
         if isinstance(event, _REQUESTS):
-            effects += self._handlers[type(event)](event)
+            effects += self._handlers[type(event)](event)  # in the state DEPOSED, the handler answers with an error
         elif isinstance(event, FrameArrived) and isinstance(event.frame, Prepare):
-            effects.append(Hangup(event.peer, "busy"))  # so that it asks again
+            effects.append(Hangup(event.peer, "busy"))  # the new master connects again, and then finds a worker
         return [note, *effects, follow]
 
     def _superseded(self, epoch: int, master: str) -> list[Effect]:
@@ -549,9 +583,13 @@ class Master:
         return self.state is not State.OPENING and whole >= self.settings.commit_quorum
 
     def _promote(self, event: Promote) -> list[Effect]:
-        """Open a new epoch if only accepted data loss lets this master continue."""
-        accepted = self._opening is not None and self._opening.lead.accept_data_loss
-        if not event.accept_data_loss or self.has_whole_majority or accepted:
+        """Handle an operator's promotion of a node that is the master already.
+
+        It matters only if so many voters have lost their disks that this master cannot go on, and the operator accepts
+        data loss. That needs a new epoch.
+        """
+        is_accepted_already = self._opening is not None and self._opening.lead.accept_data_loss
+        if not event.accept_data_loss or self.has_whole_majority or is_accepted_already:
             return []
         voters = self._next_voters or self.settings.voter_list
         return self._step_down("an operator accepts data loss", Lead(self.epoch, voters, accept_data_loss=True))
@@ -567,6 +605,10 @@ class Master:
     def not_upgraded(self) -> list[str]:
         return []
 
+    def _resign(self, text: str, *, gave_up: bool) -> list[Effect]:
+        """Become a worker, though no other node has a higher epoch yet. With ``gave_up``, rank last in the election."""
+        return self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up))
+
     def _step_down(self, text: str, role_change: Follow | Lead) -> list[Effect]:
         """End this machine and answer all posts. The outcome of those that are in a batch is unknown."""
         state = State.DEPOSED if isinstance(role_change, Follow) else State.OPENING
@@ -574,8 +616,10 @@ class Master:
         effects += self.posts.abandon(OutcomeUnknown(f"{text}; ask for the outcome of the id"))
         effects += self._read_index.abandon(text)
         if self._switchover is not None:
-            effects.append(self._switchover.ended(role_change.master if isinstance(role_change, Follow) else "", text))
-        self._switchover, self._has_ended = None, True
+            next_master = role_change.master if isinstance(role_change, Follow) else ""
+            effects.append(self._switchover.ended(next_master, text))
+        self._switchover = None
+        self._has_ended = True
         effects += self._set_state(state, text, level="warning")
         effects += [Hangup(worker.name, state.value) for worker in self.workers.values()]
         return [*effects, replace(role_change, gave_way_at=self._giving_way.gave_way_at)]
@@ -595,24 +639,27 @@ class Master:
 
     def _hand_over(self) -> list[Effect]:
         """Start a switchover because the disk stays full, if the other voters can continue without this one."""
-        self._hand_over_at = self._now + 2 * self.settings.failover_s
-        if not (to := self.successor):
+        self._hand_over_at = self._now + 2 * self.settings.failover_s  # the next attempt, if this one fails
+        to = self.successor
+        if not to:
             return []
         text = f"switchover to {to}, because this node's disk is full"
         note = Note("warning", "automatic_switchover", text, {"peer": to})
-        return [note, *self._start_switchover(Switchover(0, to, self._now + self.settings.failover_s))]
+        return [note, *self._start_switchover(Switchover(NO_TICKET, to, self._now + self.settings.failover_s))]
 
     def _give_way(self) -> list[Effect]:
         """Hand over or step down, if this master has a fault that another node does not have."""
         decision = self._giving_way.decide(self.settings, self._replication.voting, self._observed, self._now)
         if decision is None:
             return []
-        text = f"{self.settings.node} gives way{decision.to and f' to {decision.to}'}, because {decision.why}"
-        note = Note("warning", "giving_way", text, {"epoch": self.epoch})
-        if not decision.to:
-            return [note, *self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up=True))]
-        request = Switchover(0, decision.to, self._now + self.settings.failover_s)
-        return [note, *self._start_switchover(request, gives_way=True)]
+        if decision.to:
+            text = f"{self.settings.node} gives way to {decision.to}, because {decision.why}"
+            request = Switchover(NO_TICKET, decision.to, self._now + self.settings.failover_s)
+            effects = self._start_switchover(request, gives_way=True)
+        else:
+            text = f"{self.settings.node} gives way, because {decision.why}"
+            effects = self._resign(text, gave_up=True)
+        return [Note("warning", "giving_way", text, {"epoch": self.epoch}), *effects]
 
     def _start_switchover(self, event: Switchover, *, gives_way: bool = False) -> list[Effect]:
         """Refuse posts from now on, until the target is the master or the switchover fails."""
@@ -629,30 +676,31 @@ class Master:
         """Take the next step of a switchover. Called after each event."""
         effects: list[Effect] = []
         if self.posts.queued:
-            effects += self._refuse_queued(Unavailable(self.detail, retry_after_s=0.02))
+            effects += self._refuse_queued(Unavailable(self.detail, retry_after_s=_RETRY_IN_SWITCHOVER_S))
         worker = self.workers[ongoing.to]
-        if ongoing.asked and worker.phase is Phase.REPLICATING and worker.session != ongoing.session:
-            ongoing.asked = False  # it is back as a worker: TimeoutNow was lost, or its campaign failed
-        lost = not ongoing.asked and worker.phase is not Phase.REPLICATING
-        if lost or self._now >= ongoing.deadline:
-            why = f"lost {ongoing.to}: {worker.detail}" if lost else f"{ongoing.to} {ongoing.missing}"
+        if why := ongoing.check(worker, self._now):
             return effects + self._end_switchover(ongoing, why)
-        log = self.log
-        is_settled = log.commit_size == (log.stored_size if self._no_space else log.tip)  # so posts get their answers
-        # Clients repeat the posts that wait for a slow disk.
-        is_settled |= self._observed.disk_of(self.settings.node) in (DiskState.SLOW, DiskState.STALLED)
-        if not ongoing.asked and worker.acked_size == log.tip and is_settled:
-            ongoing.asked, ongoing.session = True, worker.session
-            effects.append(Send(ongoing.to, TimeoutNow(self.epoch)))
-            if ongoing.gives_way and not self._observed.reached_by(ongoing.to, [self.settings.node]):
-                # The target cannot ask this node whether it still waits, and campaigns when nobody hears a master.
-                text = f"{ongoing.to} takes over, and cannot call this node"
-                effects += self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up=True))
+        if ongoing.is_requested or worker.acked_size != self.log.tip or self._must_answer_posts_first():
+            return effects
+        effects.append(ongoing.request(worker, self.epoch))
+        if ongoing.gives_way and not self._observed.reached_by(ongoing.to, [self.settings.node]):
+            # The target cannot ask this node whether it still waits, and campaigns when nobody hears a master.
+            effects += self._resign(f"{ongoing.to} takes over, and cannot call this node", gave_up=True)
         return effects
+
+    def _must_answer_posts_first(self) -> bool:
+        """Return whether a switchover waits for a commit, so that the posts in flight get their answers.
+
+        It does not wait for a disk that is slow or full. The target has these records, and clients repeat the posts.
+        """
+        if self._observed.disk_of(self.settings.node) in (DiskState.SLOW, DiskState.STALLED):
+            return False
+        attainable_size = self.log.stored_size if self._writes.no_space else self.log.tip
+        return self.log.commit_size != attainable_size
 
     def _end_switchover(self, ongoing: OngoingSwitchover, why: str) -> list[Effect]:
         """End a failed switchover."""
-        state = State.READ_ONLY if self._no_space else State.OPEN
+        state = State.READ_ONLY if self._writes.no_space else State.OPEN
         self._switchover = None
         error = Unavailable(f"{why}; {self.settings.node} is still the master")
         changed = self._set_state(state, f"epoch {self.epoch}; switchover failed: {why}", level="warning")
@@ -661,19 +709,23 @@ class Master:
     # --- time --------------------------------------------------------------------------------------
 
     def _tick(self, _: Tick) -> list[Effect]:
-        now, settings = self._now, self.settings
+        """Do whatever is due of the things that :meth:`wake_at` lists."""
+        now = self._now
+        settings = self.settings
         effects = self.posts.expired(now, self._replication.sizes())
         effects += self._read_index.expired(now, settings.unhealthy_s)
-        if now >= self._retry_store_at:
-            self._retry_store_at = float("inf")
-            effects += [StoreBatch(append, self.log.commit_size) for append in self._unstored]
+        if now >= self._writes.retry_at:
+            effects += self._writes.retry(self.log.commit_size)
         if now >= self._hand_over_at:
             effects += self._hand_over()
+        # Usually the next batch carries a new commit size. If none has come, heartbeats must, for the workers' readers.
         announce = now >= self._commit_unsent_since + settings.announce_s
         if announce:
-            self._commit_unsent_since = float("inf")
+            self._commit_unsent_since = NEVER
         effects += self._replication.tick(now, announce=announce)
-        return effects + self._give_way() if self.state is State.OPEN else effects
+        if self.state is State.OPEN:
+            effects += self._give_way()
+        return effects
 
     # --- linearizable reads ------------------------------------------------------------------------
 
@@ -685,18 +737,27 @@ class Master:
         self._read_index.ask(event.ticket, probe=self._replication.probe, now=self._now)
         return probes + self._advance()
 
+    # --- settings and state ------------------------------------------------------------------------
+
     def _reconfigured(self, event: Reconfigured) -> list[Effect]:
-        nodes = (self.settings.workers, self._next_voters or self.settings.voter_list)
-        invariant((event.settings.workers, event.settings.voter_list) == nodes, "the nodes changed without a restart")
-        self.settings, self._keyring = event.settings.with_voters(self.settings.voter_list), event.keyring
+        """Apply a reloaded config. The epoch keeps its voters."""
+        configured_voters = self._next_voters or self.settings.voter_list
+        invariant(
+            event.settings.workers == self.settings.workers and event.settings.voter_list == configured_voters,
+            "the nodes changed without a restart",
+        )
+        self.settings = event.settings.with_voters(self.settings.voter_list)
+        self._keyring = event.keyring
         self._replication.reconfigure(self.settings)
-        self._check_at = min(self._deadlines().values())
+        self._watchdog.reschedule(self._opening)
         if event.sealer is not None:
             self._sealer = event.sealer  # for the next batches; the others keep their signatures
         self.posts.waiting_frames = event.settings.waiting_frames
         return []
 
     def _set_state(self, state: State, detail: str, *, level: str = "info") -> list[Effect]:
-        self.state, self.detail = state, detail
+        """Change the state, and return the effects that tell the runtime and the log."""
+        self.state = state
+        self.detail = detail
         fields: dict[str, object] = {"epoch": self.epoch, "size": self.log.tip, "commit_size": self.log.commit_size}
         return [StateChanged(state, detail), Note(level, state.value, detail, fields)]

@@ -13,6 +13,10 @@ a worker that is far behind.
 |             |                        | else TRUNCATING, also for a worker that gets a base              |
 | TRUNCATING  | Truncated              | REPLICATING                                                      |
 | REPLICATING | Ack                    | -                                                                |
+
+A *session* lasts as long as one stream. The *root* of the Merkle tree at a size identifies all records below it. The
+log's *tip* is its size with the records that are not on disk yet. Retention drops the records below its *begin*, and
+keeps a *base* in their place. :mod:`replicad.core.replication` explains *partial*, *whole* and *probe*.
 """
 
 from __future__ import annotations
@@ -30,6 +34,7 @@ from replicad.core.ownlog import OwnLog
 from replicad.errors import InvariantError
 from replicad.log.batch import Batch
 
+# A reason to hang up. The next session starts from the new begin.
 DROPPED = "retention has dropped records that the stream needs"
 
 
@@ -67,16 +72,16 @@ class Progress:
     """
 
     name: str
-    window_bytes: int
-    read_bytes: int
+    window_bytes: int  # no further batch is sent while this much is unacknowledged
+    read_bytes: int  # the most to read from disk at a time
     phase: Phase = Phase.DOWN
-    session: int = 0  # answers from the disk for an earlier session are dropped
+    session: int = 0  # a rising number; answers from the disk for an earlier session are dropped
     health: Health = Health.UNHEALTHY  # by its answers alone, so never DEGRADED
     detail: str = "never reached"  # why there is no session
     fault: str = ""  # why the worker cannot replicate, though it is reachable
     acked_size: int = 0
-    probe_acked: int = 0
-    next_offset: int = 0
+    probe_acked: int = 0  # the latest probe that it has answered
+    next_offset: int = 0  # of the next batch to send
     commit_sent: int = 0  # the latest commit size that was sent
     partial: bool = False
     whole_size: int = 0  # to become whole, a partial worker must have this many records
@@ -89,12 +94,12 @@ class Progress:
     connected_at: float = 0.0
     last_heard: float = 0.0  # on a stream that this master opened
     asked_at: float = 0.0  # when it last sent a PreVote, on a stream that it opened
-    last_sent: float = 0.0
-    promise: Promise | None = None
+    last_sent: float = 0.0  # the time of the last heartbeat
+    promise: Promise | None = None  # of this session
     window: deque[tuple[int, int]] = field(default_factory=deque)
-    in_flight_bytes: int = 0
-    reading: bool = False
-    search: RootSearch | None = None
+    in_flight_bytes: int = 0  # the sum over the window
+    reading: bool = False  # a ReadBatches is outstanding
+    search: RootSearch | None = None  # in the phase PROBING
 
     @property
     def counted_size(self) -> int:
@@ -120,6 +125,7 @@ class Progress:
 
     @property
     def is_degraded(self) -> bool:
+        """Whether this worker lags, or reports a fault of its disk."""
         return self.lag is not Lag.IN_TIME or bool(self.disk)
 
     @property
@@ -141,24 +147,36 @@ class Progress:
 
     def up(self, now: float) -> None:
         """Start a session: a stream is up."""
-        self.phase, self.session = Phase.PREPARING, self.session + 1
-        self.health, self.connected_at, self.last_sent, self.detail = Health.HEALTHY, now, now, ""
-        self.promise, self.search, self.reading, self.commit_sent = None, None, False, 0
-        self.probe_acked, self.declared_whole = 0, False
+        self.phase = Phase.PREPARING
+        self.session += 1
+        self.health = Health.HEALTHY
+        self.detail = ""
+        self.connected_at = now
+        self.last_sent = now
+        self.promise = None
+        self.search = None
+        self.reading = False
+        self.commit_sent = 0
+        self.probe_acked = 0
+        self.declared_whole = False
         self.window.clear()
         self.in_flight_bytes = 0
 
     def down(self, reason: str) -> None:
         """End the session, or record a failed connection attempt. ``acked_size`` stays: the worker keeps its disk."""
-        if self.phase is Phase.DOWN:
-            self.fault, self.unfit = "", False
+        if self.phase is Phase.DOWN:  # it cannot even be reached now, so what it has said before is outdated
+            self.fault = ""
+            self.unfit = False
         self.promise = None
-        self.phase, self.health, self.detail = Phase.DOWN, Health.UNHEALTHY, reason
+        self.phase = Phase.DOWN
+        self.health = Health.UNHEALTHY
+        self.detail = reason
         self.session += 1
         self.window.clear()
         self.in_flight_bytes = 0
 
     def hang_up(self, reason: str) -> Effect:
+        """End the session from this side. The transport then connects again."""
         self.down(reason)
         return Hangup(self.name, reason)
 
@@ -168,7 +186,8 @@ class Progress:
             self.asked_at = now
 
     def heard(self, now: float) -> None:
-        self.last_heard, self.health = now, Health.HEALTHY
+        self.last_heard = now
+        self.health = Health.HEALTHY
 
     # --- the common prefix -------------------------------------------------------------------------
 
@@ -178,39 +197,52 @@ class Progress:
         if promise is None:
             raise InvariantError("no Promise before the search")
         self.phase = Phase.PROBING
-        if promise.size < log.begin:
+        if promise.size < log.begin:  # the records that it needs next are dropped here
             return [ReadBase(self.name, self.session)]
-        if promise.begin > log.stored_size:
+        if promise.begin > log.stored_size:  # it has dropped, and so committed, records that this master never had
             return self._fork()
         high = min(promise.size, log.tip)
-        if high > log.stored_size and (high != promise.size or log.known_root(high) != promise.root):
-            high = log.stored_size  # the roots beyond it cannot be read from disk yet
+        if high > log.stored_size:
+            # Roots beyond the stored size cannot be read from disk yet. So the search may start there only if memory
+            # shows that its first comparison ends it.
+            is_known_prefix = high == promise.size and log.known_root(high) == promise.root
+            if not is_known_prefix:
+                high = log.stored_size
         self.search = RootSearch(self.name, self.session, promise, low=max(promise.commit_size, log.begin), high=high)
-        return self.search.ask(log) + self._found(log)
+        return self.search.ask(log) + self._end_search(log)
 
     def own_root_read(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
+        """Continue the search with a root from this node's disk. It is empty if retention was faster."""
         if not root:
             return [self.hang_up(DROPPED)]
-        return self.search.own_root(size, root, log) + self._found(log) if self.search else []
+        if self.search is None:
+            return []
+        return self.search.own_root(size, root, log) + self._end_search(log)
 
     def peer_root_arrived(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
-        return self.search.peer_root(size, root, log) + self._found(log) if self.search else []
-
-    def _found(self, log: OwnLog) -> list[Effect]:
-        """Continue when the search has ended."""
-        search = self.search
-        if search is None or (agreed := search.agreed) is None or self.promise is None:
+        """Continue the search with a root of the worker's log."""
+        if self.search is None:
             return []
+        return self.search.peer_root(size, root, log) + self._end_search(log)
+
+    def _end_search(self, log: OwnLog) -> list[Effect]:
+        """If the search has a result, tell the worker how to make its log a prefix of this one."""
+        search = self.search
+        if search is None or search.agreed is None or self.promise is None:
+            return []
+        agreed = search.agreed
         self.search = None
-        if agreed < search.low > self.promise.commit_size:  # they differ at the begin; below it there are no roots
+        if agreed < search.low and self.promise.commit_size < search.low:
+            # The logs part somewhere among the records that are dropped here, so only the base can replace them.
             return [ReadBase(self.name, self.session)]
         if agreed < self.promise.commit_size:
             return self._fork()
         surplus = self.promise.size - agreed
         if not surplus and agreed < log.tip:
             return self.truncated(agreed, log)  # the next batch shows the worker that the logs agree
-        self.phase, self.next_offset = Phase.TRUNCATING, agreed
-        if not surplus:
+        self.phase = Phase.TRUNCATING
+        self.next_offset = agreed
+        if not surplus:  # there is no batch to show it, so a Truncate that removes nothing does
             return [Send(self.name, Truncate(agreed))]
         text = f"{self.name} has {surplus} records that are not known to be committed; it moves them to quarantine"
         fields = {"peer": self.name, "size": agreed, "peer_size": self.promise.size}
@@ -218,19 +250,24 @@ class Progress:
 
     def base_read(self, frame: InstallBase) -> list[Effect]:
         """Send the base to a worker that lacks records below it. It gives up all that it has."""
-        self.phase, self.acked_size, self.next_offset = Phase.TRUNCATING, 0, frame.batch.end
+        self.phase = Phase.TRUNCATING
+        self.acked_size = 0
+        self.next_offset = frame.batch.end
         text = f"{self.name} lacks records that are dropped here; it gets the log from offset {frame.base.begin} on"
         return [Note("info", "base_sent", text, {"peer": self.name}), Send(self.name, frame)]
 
     def _fork(self) -> list[Effect]:
+        """Refuse a worker that has other committed records. Only an operator can choose between the two logs."""
         committed = self.promise.commit_size if self.promise else 0
         self.fault = fork_text(self.name, committed)
         note = Note("error", "fork", self.fault, {"peer": self.name})
-        return [note, Send(self.name, Refused("fork", self.fault, 0)), Hangup(self.name, "fork")]
+        return [note, Send(self.name, Refused("fork", self.fault, promised_epoch=0)), Hangup(self.name, "fork")]
 
     def truncated(self, size: int, log: OwnLog) -> list[Effect]:
         """Start to replicate: the worker's log ends at ``size``, and both logs agree up to there."""
-        self.phase, self.acked_size, self.next_offset = Phase.REPLICATING, size, size
+        self.phase = Phase.REPLICATING
+        self.acked_size = size
+        self.next_offset = size
         behind = log.tip - size
         text = f"{self.name} replicates, {behind} records behind"
         note = Note("info", "worker_replicating", text, {"peer": self.name, "size": size})
@@ -255,6 +292,7 @@ class Progress:
         return effects
 
     def batches_read(self, batches: Sequence[Batch], log: OwnLog) -> list[Effect]:
+        """Send batches that were read from disk. There are none if retention was faster."""
         if not batches:
             return [self.hang_up(DROPPED)]
         self.reading = False
@@ -274,18 +312,27 @@ class Progress:
 
     def acknowledged(self, ack: Ack) -> None:
         """Handle an Ack. A size beyond what was sent is ignored."""
-        size, self.probe_acked, self.unfit = ack.size, max(self.probe_acked, ack.probe), ack.unfit
+        self.probe_acked = max(self.probe_acked, ack.probe)
+        self.unfit = ack.unfit
         if self.declared_whole and not ack.partial:
             self.partial = False
-        if self.phase is Phase.REPLICATING and size == self.next_offset:  # in sync, perhaps without a new batch
-            self.fault = ""
-        if self.phase is not Phase.REPLICATING or not self.acked_size < size <= self.next_offset:
+        if self.phase is not Phase.REPLICATING:
             return
-        self.acked_size, self.fault = size, ""
-        while self.window and self.window[0][0] <= size:
-            self.in_flight_bytes -= self.window.popleft()[1]
+        if ack.size == self.next_offset:  # in sync, perhaps without a new batch
+            self.fault = ""
+        if not self.acked_size < ack.size <= self.next_offset:
+            return
+        self.acked_size = ack.size
+        self.fault = ""
+        while self.window:
+            end, size_bytes = self.window[0]
+            if end > ack.size:
+                break
+            self.window.popleft()
+            self.in_flight_bytes -= size_bytes
 
     def heartbeat(self, log: OwnLog, *, probe: int, now: float, cannot_commit: bool = False) -> Effect:
+        """Send a sign of life, with the commit size and what the master thinks of this worker."""
         self.last_sent = now
         self.commit_sent = log.commit_size if self.phase is Phase.REPLICATING else 0  # else the logs may still differ
         whole = self.declared_whole and self.partial

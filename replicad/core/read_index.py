@@ -8,9 +8,17 @@ requested. When a majority has echoed it, the read may proceed.
 from __future__ import annotations
 
 from collections import deque
+from typing import NamedTuple
 
 from replicad.core.effects import Confirmed, Effect
+from replicad.core.settings import NEVER
 from replicad.errors import Unavailable
+
+
+class _WaitingRead(NamedTuple):
+    probe: int
+    ticket: int
+    asked_at: float
 
 
 class ReadIndex:
@@ -19,36 +27,36 @@ class ReadIndex:
     __slots__ = ("_waiting",)
 
     def __init__(self) -> None:
-        self._waiting: deque[tuple[int, int, float]] = deque()  # (probe, ticket, time of the request)
+        self._waiting: deque[_WaitingRead] = deque()  # the oldest first
 
     def __len__(self) -> int:
         return len(self._waiting)
 
     def ask(self, ticket: int, *, probe: int, now: float) -> None:
         """Queue a read until a probe that was just sent is answered."""
-        self._waiting.append((probe, ticket, now))
+        self._waiting.append(_WaitingRead(probe, ticket, now))
 
     def answered(self, probe: int) -> list[Effect]:
         """Confirm the reads up to this probe, which a majority has echoed."""
         effects: list[Effect] = []
-        while self._waiting and self._waiting[0][0] <= probe:
-            effects.append(Confirmed(self._waiting.popleft()[1], None))
+        while self._waiting and self._waiting[0].probe <= probe:
+            effects.append(Confirmed(self._waiting.popleft().ticket, None))
         return effects
 
     def expired(self, now: float, after_s: float) -> list[Effect]:
         """Refuse the reads that have waited for ``after_s``. Without a majority they would accumulate."""
         error = Unavailable(f"no majority confirmed within {after_s:g} s that this node is still the master")
         effects: list[Effect] = []
-        while self._waiting and now >= self._waiting[0][2] + after_s:
-            effects.append(Confirmed(self._waiting.popleft()[1], error))
+        while self._waiting and now >= self._waiting[0].asked_at + after_s:
+            effects.append(Confirmed(self._waiting.popleft().ticket, error))
         return effects
 
     def next_deadline(self, after_s: float) -> float:
         """Return when the first read expires; infinity if none waits."""
-        return self._waiting[0][2] + after_s if self._waiting else float("inf")
+        return self._waiting[0].asked_at + after_s if self._waiting else NEVER
 
     def abandon(self, text: str) -> list[Effect]:
         """Refuse all reads: this node is no longer the master."""
-        effects: list[Effect] = [Confirmed(ticket, Unavailable(text)) for _, ticket, _ in self._waiting]
+        effects: list[Effect] = [Confirmed(read.ticket, Unavailable(text)) for read in self._waiting]
         self._waiting.clear()
         return effects

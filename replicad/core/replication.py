@@ -3,6 +3,10 @@
 A worker with a new data directory is *partial*: it may have acknowledged records and promised epochs that it no longer
 knows of. It gets the log, and counts in no majority until the master tells it that it is *whole*
 (docs/understand/adr/0030).
+
+A *session* is the time of one stream to a worker; :mod:`replicad.core.progress` has its phases. A *probe* is a rising
+number that heartbeats carry and each Ack repeats. An Ack with that number proves that the worker still followed this
+master after the probe was sent.
 """
 
 from __future__ import annotations
@@ -15,7 +19,7 @@ from replicad.core.instances import SECOND_INSTANCE
 from replicad.core.messages import Ack, Prepare, Promise, RootAnswer, Truncated, WorkerFrame
 from replicad.core.ownlog import OwnLog
 from replicad.core.progress import Health, Lag, Phase, Progress
-from replicad.core.settings import CoreSettings
+from replicad.core.settings import NEVER, CoreSettings
 from replicad.log.limits import FORMAT
 
 
@@ -23,33 +27,46 @@ class Replication:
     """The sessions with all workers. No Prepare is sent before the master's own promise is on disk."""
 
     def __init__(self, settings: CoreSettings, log: OwnLog, epoch: int, *, can_commit: Callable[[], bool]) -> None:
-        self.settings, self.log, self.epoch, self._can_commit = settings, log, epoch, can_commit
+        """``can_commit`` returns whether the master can commit posts now. Heartbeats tell the workers."""
+        self.settings = settings
+        self.log = log
+        self.epoch = epoch
+        self._can_commit = can_commit
         self.workers = {name: Progress(name, settings.window_bytes, settings.read_bytes) for name in settings.workers}
         self.voting = [worker for worker in self.workers.values() if worker.name not in settings.non_voters]
-        self.is_promised = False
+        self.is_promised = False  # whether the master's own promise is on disk
         self.probe = 0  # the number of the latest probe; each heartbeat includes it
         self._growth = SizeHistory()
 
     def reconfigure(self, settings: CoreSettings) -> None:
         self.settings = settings
         for worker in self.workers.values():
-            worker.window_bytes, worker.read_bytes = settings.window_bytes, settings.read_bytes
+            worker.window_bytes = settings.window_bytes
+            worker.read_bytes = settings.read_bytes
 
     # --- what the voters have confirmed ------------------------------------------------------------
 
     def sizes(self) -> list[int]:
-        """Return the sizes that 1, 2, ... V voters have on disk. This node is always one of them."""
-        stored = self.log.stored_size
-        return [stored, *sorted([min(stored, worker.counted_size) for worker in self.voting], reverse=True)]
+        """Return a list whose item ``n - 1`` is the size that at least n voters have on disk.
+
+        This node must always be one of them, so no size is above its own.
+        """
+        stored_size = self.log.stored_size
+        worker_sizes = [min(stored_size, worker.counted_size) for worker in self.voting]
+        worker_sizes.sort(reverse=True)
+        return [stored_size, *worker_sizes]
 
     def confirmed_probe(self) -> int:
         """Return the latest probe that a majority has answered. When it was sent, no later epoch had begun."""
-        answers = sorted((0 if worker.partial else worker.probe_acked for worker in self.voting), reverse=True)
-        return [self.probe, *answers][self.settings.commit_quorum - 1]
+        worker_probes = [0 if worker.partial else worker.probe_acked for worker in self.voting]
+        latest_first = [self.probe, *sorted(worker_probes, reverse=True)]
+        return latest_first[self.settings.commit_quorum - 1]
 
     def majority_heard_at(self) -> float:
         """Return when a majority was last heard, for a cluster of at least two voters."""
-        return sorted((worker.heard_at for worker in self.voting), reverse=True)[self.settings.commit_quorum - 2]
+        latest_first = sorted((worker.heard_at for worker in self.voting), reverse=True)
+        needed_workers = self.settings.commit_quorum - 1  # this node completes the majority
+        return latest_first[needed_workers - 1]
 
     # --- progress ----------------------------------------------------------------------------------
 
@@ -63,13 +80,18 @@ class Replication:
 
     def judge_lag(self, worker: Progress, now: float) -> list[Effect]:
         """Update ``worker.lag``. Log it if a worker that gets the log stalls, or is in time again."""
-        settings, lag_s, was = self.settings, self.lag_s(worker, now), worker.lag
-        worker.lag = (
-            Lag.IN_TIME if lag_s < settings.behind_s else Lag.BEHIND if lag_s < settings.stalled_s else Lag.STALLED
-        )
-        if worker.phase is not Phase.REPLICATING or (was is Lag.STALLED) == (worker.lag is Lag.STALLED):
+        was_stalled = worker.lag is Lag.STALLED
+        lag_s = self.lag_s(worker, now)
+        if lag_s < self.settings.behind_s:
+            worker.lag = Lag.IN_TIME
+        elif lag_s < self.settings.stalled_s:
+            worker.lag = Lag.BEHIND
+        else:
+            worker.lag = Lag.STALLED
+        is_stalled = worker.lag is Lag.STALLED
+        if worker.phase is not Phase.REPLICATING or is_stalled == was_stalled:
             return []
-        if was is Lag.STALLED:
+        if was_stalled:
             return [Note("info", "worker_caught_up", f"{worker.name} has caught up", {"peer": worker.name})]
         text = f"{worker.name} is {lag_s:.0f} s behind, and counts for no majority; check its disk and its network"
         return [Note("warning", "worker_behind", text, {"peer": worker.name, "size": worker.acked_size})]
@@ -90,15 +112,18 @@ class Replication:
     def began(self) -> list[Effect]:
         """Start to compare logs with the workers that have promised, now that the epoch's first record is appended."""
         held = [worker for worker in self.workers.values() if worker.phase is Phase.HELD]
-        return [effect for worker in held for effect in self._begin_session(worker)]
+        return [effect for worker in held for effect in self._compare_logs(worker)]
 
-    def _begin_session(self, worker: Progress) -> list[Effect]:
+    def _compare_logs(self, worker: Progress) -> list[Effect]:
+        """Begin to compare a worker's log with this one. For a partial worker, fix what it needs to become whole."""
         if worker.partial:
             self.probe += 1
-            worker.whole_size, worker.whole_probe = self.log.tip, self.probe
+            worker.whole_size = self.log.tip
+            worker.whole_probe = self.probe
         return worker.begin_search(self.log)
 
     def peer_up(self, event: PeerUp, now: float) -> list[Effect]:
+        """Begin a session on a new stream to a worker."""
         worker = self.workers.get(event.peer)
         if worker is None:
             return []  # another node opened this stream; its first frame shows why
@@ -106,13 +131,15 @@ class Replication:
         return [self._prepare(worker)] if self.is_promised else []
 
     def peer_down(self, event: PeerDown) -> list[Effect]:
+        """End a worker's session. Failed attempts to connect are not logged here."""
         worker = self.workers.get(event.peer)
         if worker is None:
             return []
         was_up = worker.phase is not Phase.DOWN
         worker.down(event.reason)
-        if event.reason == SECOND_INSTANCE:  # the original may not have what the copy acknowledged
-            worker.acked_size = worker.probe_acked = 0
+        if event.reason == SECOND_INSTANCE:  # it was a clone of the node, and the original may lack these records
+            worker.acked_size = 0
+            worker.probe_acked = 0
         text = f"lost {event.peer}: {event.reason}"
         return [Note("warning", "peer_lost", text, {"peer": event.peer})] if was_up else []
 
@@ -131,6 +158,7 @@ class Replication:
         return []
 
     def _promise(self, worker: Progress, promise: Promise) -> list[Effect]:
+        """Check and record a worker's promise to follow this master."""
         if promise.node != worker.name:
             worker.fault = f"node {promise.node} answers at the address of {worker.name}; correct nodes in the config"
             note = Note("error", "wrong_peer_address", worker.fault, {"peer": worker.name})
@@ -140,23 +168,29 @@ class Replication:
             note = Note("error", "refused", worker.fault, {"peer": worker.name, "reason": "format"})
             return [note, Hangup(worker.name, "format")]
         effects: list[Effect] = []
-        if promise.size < worker.acked_size:
+        has_lost_records = promise.size < worker.acked_size
+        if has_lost_records:
             text = (
                 f"{worker.name} has {promise.size} records, but it had acknowledged {worker.acked_size}: its data "
                 "directory was emptied or replaced by an older copy"
             )
-            level = "warning" if promise.partial else "error"
+            level = "warning" if promise.partial else "error"  # only a partial node knows that it must not vote
             effects.append(Note(level, "worker_lost_records", text, {"peer": worker.name}))
-        if effects or worker.partial or promise.partial:  # the acknowledgements may be those of another disk
-            worker.acked_size = 0
-        worker.promise, worker.phase, worker.partial = promise, Phase.HELD, promise.partial
-        return effects + (self._begin_session(worker) if self.log.last_epoch == self.epoch else [])
+        if has_lost_records or worker.partial or promise.partial:
+            worker.acked_size = 0  # the acknowledgements may be those of another disk
+        worker.promise = promise
+        worker.phase = Phase.HELD
+        worker.partial = promise.partial
+        if self.log.last_epoch == self.epoch:  # until then, the opening may still change this log
+            effects += self._compare_logs(worker)
+        return effects
 
     def feed(self) -> list[Effect]:
         """Send each worker the batches that it may get now."""
         return [effect for worker in self.workers.values() for effect in worker.feed(self.log)]
 
     def batches_read(self, event: BatchesRead) -> list[Effect]:
+        """Pass the disk's answer on, unless the session that has asked for it has ended. So do the next two methods."""
         worker = self.workers[event.peer]
         return worker.batches_read(event.batches, self.log) if event.session == worker.session else []
 
@@ -183,11 +217,13 @@ class Replication:
         """Return whether the worker has recovered every record and promise that its lost disk may have had."""
         if worker.acked_size < worker.whole_size:
             return False
-        if [each.name for each in self.voting] == [worker.name]:  # with two voters, neither can lead without the other
+        if len(self.voting) == 1 and self.voting[0] is worker:  # with two voters, neither can lead without the other
             return True
+        # The probe shows that this master is not an outdated one, which could lack committed records itself.
         return self.log.commit_size >= worker.whole_size and self.confirmed_probe() >= worker.whole_probe
 
     def declare_whole(self, worker: Progress, now: float) -> list[Effect]:
+        """Tell a worker at once that it is whole. It counts only when its Ack shows that it has stored that."""
         if worker.declared_whole:
             return []
         worker.declared_whole = True
@@ -206,7 +242,7 @@ class Replication:
     def wake_at(self) -> float:
         """Return when the next heartbeat is due."""
         sent = [worker.last_sent for worker in self.workers.values() if worker.phase is not Phase.DOWN]
-        return min(sent) + self.settings.heartbeat_s if sent else float("inf")
+        return min(sent) + self.settings.heartbeat_s if sent else NEVER
 
     def tick(self, now: float, *, announce: bool) -> list[Effect]:
         """Send heartbeats that are due, and end silent streams. With ``announce``, send the new commit size, too."""
@@ -225,6 +261,7 @@ class Replication:
                 worker.health = Health.SUSPECTED
                 effects.append(Note("warning", "suspected", f"{worker.name} does not answer", {"peer": worker.name}))
             outdated = announce and worker.phase is Phase.REPLICATING and worker.commit_sent < self.log.commit_size
-            if outdated or now >= worker.last_sent + settings.heartbeat_s:  # computed as in wake_at(), to round alike
+            # This is the same sum as in wake_at(). A difference could round otherwise, and the tick would do nothing.
+            if outdated or now >= worker.last_sent + settings.heartbeat_s:
                 effects.append(self._heartbeat(worker, now))
         return effects

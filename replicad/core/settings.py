@@ -26,18 +26,18 @@ class CoreSettings:
     node: str
     workers: tuple[str, ...]  # every other node of the config
     non_voters: frozenset[str] = frozenset()  # the nodes without a vote, possibly including this one
-    min_nodes: int = 1
+    min_nodes: int = 1  # the master refuses posts while it reaches fewer voters, itself included
     default_nodes: int = 1  # the default write concern, as a number of voters
     batch_bytes: int = BATCH_BYTES
     batch_records: int = BATCH_RECORDS
-    window_bytes: int = 8 << 20
+    window_bytes: int = 8 << 20  # of batches that one worker was sent and has not acknowledged
     read_bytes: int = READ_BYTES  # read from disk at a time for a worker that lags
     cache_bytes: int = 8 << 20  # of the newest batches, in memory; a worker within this lag needs no disk reads
     recent_ids: int = 32_768  # ids in memory, about 200 bytes each
     waiting_frames: int = WAITING_FRAMES
     heartbeat_s: float = 0.5
-    suspect_s: float = 2.0
-    unhealthy_s: float = 10.0
+    suspect_s: float = 2.0  # a node that is silent for this long is reported as suspected
+    unhealthy_s: float = 10.0  # a stream that is silent for this long is ended
     failover_s: float = 1.5  # a master that is silent for this long has failed
     automatic_failover: bool = False
     priorities: Mapping[str, int] = field(default_factory=dict)  # by node; 1 for a node that is missing
@@ -72,17 +72,24 @@ class CoreSettings:
 
     @cached_property
     def voters(self) -> int:
+        """The number of nodes with a vote."""
         return len(self.workers) + 1 - len(self.non_voters)
 
     @cached_property
     def commit_quorum(self) -> int:
+        """The number of voters that make a majority."""
         return commit_quorum(self.voters)
 
     @property
     def priority(self) -> int:
-        return self.priorities.get(self.node, 1)
+        return self.priority_of(self.node)
+
+    def priority_of(self, node: str) -> int:
+        """Return a node's priority. A higher one is preferred as master; with 0, a node leads only on request."""
+        return self.priorities.get(node, 1)
 
     def uptime_ms(self, now: float) -> int:
+        """Return how long this process has run. Frames carry this time, because ``now`` means nothing elsewhere."""
         return int((now - self.started_at) * 1000)
 
     def with_voters(self, voters: VoterList) -> CoreSettings:

@@ -16,11 +16,11 @@ from replicad.core import (
     admission,
     election_rules,
     instances,
-    master,
     opening,
     ranking,
     replica,
     switchover,
+    watchdog,
 )
 from replicad.core.admission import Posts
 from replicad.core.common_prefix import PrefixSearch
@@ -41,6 +41,7 @@ from replicad.core.replica import Replica
 from replicad.core.replication import Replication
 from replicad.core.settings import CoreSettings
 from replicad.core.switchover import OngoingSwitchover
+from replicad.core.watchdog import Watchdog
 from replicad.core.worker import Worker
 from replicad.errors import OutcomeUnknown, ServiceError, Unavailable
 from replicad.log.base import Base
@@ -211,9 +212,9 @@ def a_master_hands_over_before_the_other_has_all() -> list[Replacement]:
     original = Master._advance_switchover
 
     def hand_on(self: Master, ending: OngoingSwitchover) -> list[Effect]:
-        if ending.asked:
+        if ending.is_requested:
             return original(self, ending)
-        ending.asked = True
+        ending.is_requested = True
         return [*original(self, ending), Send(ending.to, TimeoutNow(self.epoch))]
 
     return [(Master, "_advance_switchover", hand_on)]
@@ -480,7 +481,7 @@ def an_opening_master_waits_for_a_source_that_is_gone() -> list[Replacement]:
     return [
         edited(Opening, "step", "self._fetcher.forget_lost_source()", "pass"),
         (Opening, "_skip_stuck_source", lambda *_: []),
-        edited(Master, "_deadlines", "settings.unhealthy_s", "1e9"),
+        edited(Watchdog, "_deadlines", "settings.unhealthy_s", "1e9"),
     ]
 
 
@@ -519,17 +520,17 @@ def a_master_hears_only_acknowledgements() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=16, fault_mix="paused-master")
 def a_master_checks_its_majority_after_the_event() -> list[Replacement]:
-    return [edited(Master, "step", "now >= self._check_at", "isinstance(event, Tick)")]
+    return [edited(Master, "step", "now >= self._watchdog.check_at", "isinstance(event, Tick)")]
 
 
 @breakage(within_seeds=200, seed=6, fault_mix="broken-links")
 def a_master_without_a_majority_keeps_its_role() -> list[Replacement]:
-    return [edited(Master, "_deadlines", "if settings.elects", "if False")]
+    return [edited(Watchdog, "_deadlines", "if settings.elects", "if False")]
 
 
 @breakage(within_seeds=200, fault_mix="hung-disk")
 def a_master_whose_disk_hangs_keeps_its_role() -> list[Replacement]:
-    return [(master, "HUNG_DISK_TIMEOUTS", 1000), (GivingWay, "decide", lambda *_: None)]
+    return [(watchdog, "HUNG_DISK_TIMEOUTS", 1000), (GivingWay, "decide", lambda *_: None)]
 
 
 @breakage(within_seeds=200, fault_mix="firewall")
@@ -544,7 +545,7 @@ def all_nodes_campaign_after_the_same_delay() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=3, fault_mix="unknown-key", nodes=5)
 def an_opening_is_never_given_up() -> list[Replacement]:
-    return [edited(Master, "_deadlines", "settings.unhealthy_s", "1e9")]
+    return [edited(Watchdog, "_deadlines", "settings.unhealthy_s", "1e9")]
 
 
 @breakage(within_seeds=200, seed=23, fault_mix="slow-disks", nodes=3)
@@ -592,7 +593,7 @@ def a_restart_forgets_that_the_node_is_partial() -> list[Replacement]:
 
 @breakage(within_seeds=200, seed=3, fault_mix="lost-disks", nodes=3)
 def a_voter_becomes_whole_before_it_has_the_log() -> list[Replacement]:
-    return [edited(Replication, "_begin_session", "self.log.tip", "0")]
+    return [edited(Replication, "_compare_logs", "self.log.tip", "0")]
 
 
 @breakage(within_seeds=200, fault_mix="emptied-disk-meets-old-master")
@@ -611,8 +612,8 @@ def a_master_that_is_not_open_makes_voters_whole() -> list[Replacement]:
         edited(
             Replication,
             "_promise",
-            "return effects +",
-            "return effects + self.declare_whole(worker, worker.last_sent) +",
+            "if self.log.last_epoch",
+            "effects += self.declare_whole(worker, worker.last_sent)\n    if self.log.last_epoch",
         )
     ]
 
@@ -653,7 +654,7 @@ def a_master_gives_way_again_at_once() -> list[Replacement]:
 @breakage(within_seeds=5, fault_mix="manual-master-only-reports")
 def a_master_gives_way_although_failover_is_manual() -> list[Replacement]:
     return [
-        edited(GivingWay, "decide", "if settings.elects:", "if True:"),
+        edited(GivingWay, "decide", "if not settings.elects:", "if False:"),
         edited(switchover, "successor", ' if settings.elects else ""', ""),
     ]
 
