@@ -13,4 +13,15 @@ effects Lead and Follow replace the machine by another one, which starts from wh
 
 An *epoch* is a term in Raft and a ballot in Paxos: it has one master at most. A node promises an epoch to a master, on
 disk, before it answers that master, and refuses every lower epoch from then on.
+
+| part                      | modules                                                                |
+|---------------------------|------------------------------------------------------------------------|
+| shared                    | effects, messages, settings, ownlog, election_rules, voters_text       |
+| a worker                  | worker, replica                                                        |
+| choosing a master         | election, poll, ranking                                                |
+| the beginning of an epoch | opening, fetching, common_prefix                                       |
+| posts and reads           | admission, recent_ids, backlog, shares, write_concern, read_index      |
+| storing and replicating   | master, pending_writes, replication, progress, growth                  |
+| the end of an epoch       | switchover, giving_way, watchdog                                       |
+| health                    | monitor, disk_watch, instances, health                                 |
 """

@@ -8,6 +8,10 @@ A *post* is one request of a client with one or more messages. It passes these s
 2. Queue. The new messages have their offsets, and wait for the next batch.
 3. Write concern. The post waits until as many voters as it asks for have all its records on disk.
 4. Answer. Each post gets exactly one, unless its caller has left and it is withdrawn.
+
+A *ticket* is the number by which the runtime knows a post. An answer describes the messages in *runs*: consecutive
+messages with consecutive offsets, all new or all duplicates. The log's *tip* is the offset after its last batch, on
+disk or not. ``sizes[n - 1]`` is always the size that n voters have on disk.
 """
 
 from __future__ import annotations
@@ -16,10 +20,12 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
+from typing import NamedTuple
 
 from replicad.core.backlog import Backlog
 from replicad.core.effects import Answer, Effect, FindIds, ReadContent, SaltedLeaf, Submit
 from replicad.core.recent_ids import RecentIds
+from replicad.core.settings import NEVER
 from replicad.core.write_concern import Waiting
 from replicad.errors import (
     IdConflict,
@@ -34,7 +40,8 @@ from replicad.log.record import LEAF_HEAD, NO_HEADERS, Messages, headers_digest,
 from replicad.log.results import FrameResult, Run
 from replicad.log.seal import Part
 
-EXPIRED_MESSAGES = 2048  # answered in one step, beyond one post: each gets an error of its own
+# Each message that times out gets an error of its own, which takes time. One step ends after about this many.
+EXPIRED_MESSAGES = 2048
 
 _NO_MESSAGES = Messages([], [], [], 0)
 _OUTCOME_UNKNOWN = "a message with this id is being written; post it again, or ask for the outcome of the id"
@@ -51,15 +58,22 @@ class Post:
     ticket: int
     messages: Messages
     author: str
-    nodes: int
+    nodes: int  # the write concern
     deadline: float
-    expected_size: int | None
-    asked: Sequence[str] = ()  # ids that are being looked up on disk
+    expected_size: int | None  # a conditional post: its message, if it is new, must get this offset
+    queried_ids: Sequence[str] = ()  # ids that are being looked up on disk
     looked_up: dict[str, int | None] = field(default_factory=dict)  # offsets found on disk; None: not in the log
     contents: dict[int, SaltedLeaf] = field(default_factory=dict)  # records to compare with, by offset
     runs: list[Run] = field(default_factory=list)
-    errors: list[tuple[int, ServiceError]] = field(default_factory=list)
+    errors: list[tuple[int, ServiceError]] = field(default_factory=list)  # with the index of the message
     end: int = 0
+
+
+class _ParkedPost(NamedTuple):
+    """A post that must be compared with a record which is not on disk yet. Only the disk returns a record's content."""
+
+    needed_size: int
+    post: Post
 
 
 class Posts:
@@ -70,21 +84,29 @@ class Posts:
 
     def __init__(self, *, next_offset: int, recent_ids: int, greatest_id: str, waiting_frames: int) -> None:
         self.ids = RecentIds(limit=recent_ids, greatest_id=greatest_id)
-        self.next_offset = next_offset
-        self._queued_bytes = self._held_bytes = 0  # of messages
+        self.next_offset = next_offset  # for the next new message
+        self.waiting_frames = waiting_frames  # the limit for posts without an answer
         self.backlog = Backlog()
-        self._queue: deque[tuple[Part, int]] = deque()
-        self._held: dict[int, Post] = {}  # waiting for an answer from disk
-        self._unstored: list[tuple[int, Post]] = []  # waiting until that size is on disk, to compare with a record
-        self._unstored_due = float("inf")  # their earliest deadline
-        self._admitted: dict[int, Post] = {}
+
+        # Step 1: posts with possible duplicates.
+        self._held: dict[int, Post] = {}  # by ticket; they wait for a read from disk
+        self._parked: list[_ParkedPost] = []  # they wait for a write to disk
+        self._parked_deadline = NEVER  # the earliest of the parked posts
+        self._held_bytes = 0  # of the messages of both kinds
+
+        # Step 2: new messages that are in no batch yet.
+        self._queue: deque[Part] = deque()
+        self._queued_bytes = 0
+
+        # Step 3: posts that wait for their write concern. That begins while their messages are still queued.
+        self._admitted: dict[int, Post] = {}  # by ticket
         self._waiting = Waiting()
-        self.waiting_frames = waiting_frames
 
     # --- admission ---------------------------------------------------------------------------------
 
     def submit(self, submit: Submit, *, stored_size: int) -> list[Effect]:
-        if len(self._admitted) + len(self._held) + len(self._unstored) >= self.waiting_frames:
+        """Take a new post. Admit it at once if memory shows that all its ids are new; else begin to check them."""
+        if len(self._admitted) + len(self._held) + len(self._parked) >= self.waiting_frames:
             text = f"{self.waiting_frames} posts are already waiting for their write concern; try again later"
             return [Answer(submit.ticket, FrameResult(error=RateLimited(text, retry_after_s=0.1)))]
         post = Post(submit.ticket, submit.messages, submit.author, submit.nodes, submit.deadline, submit.expected_size)
@@ -97,21 +119,25 @@ class Posts:
         return self._resolve(post, stored_size)
 
     def _admit_all(self, post: Post) -> None:
+        """Admit a post whose messages are all new, as one run."""
         messages = post.messages
         post.runs.append(Run(0, len(messages), self.next_offset, duplicate=False))
         self._enqueue(messages, post.author)
         self._await_concern(post)
 
     def _enqueue(self, messages: Messages, author: str) -> None:
+        """Give new messages their offsets, and queue them for the next batch."""
         self.ids.add(messages.ids, self.next_offset)
         self.next_offset += len(messages)
-        self._queue.append((Part(messages, author), messages.size_bytes))
+        self._queue.append(Part(messages, author))
         self._queued_bytes += messages.size_bytes
         self.backlog.take(author, messages)
 
     def _await_concern(self, post: Post) -> None:
+        """Let an admitted post wait for its write concern, and free what only the admission has needed."""
         post.end = max(run.first_offset + run.count for run in post.runs)
-        post.messages, post.asked = _NO_MESSAGES, ()
+        post.messages = _NO_MESSAGES
+        post.queried_ids = ()
         post.looked_up.clear()
         post.contents.clear()
         self._admitted[post.ticket] = post
@@ -119,22 +145,31 @@ class Posts:
 
     def _resolve(self, post: Post, stored_size: int) -> list[Effect]:
         """Take the next step for a post with possible duplicates: look up ids, read records to compare, then admit."""
-        ticket, ids = post.ticket, post.messages.ids
-        unknown = [i for i in ids if self.ids.get(i) is None and i not in post.looked_up and self.ids.may_be_older(i)]
+        ids = post.messages.ids
+        unknown = [
+            message_id
+            for message_id in ids
+            if self.ids.get(message_id) is None
+            and message_id not in post.looked_up
+            and self.ids.may_be_older(message_id)
+        ]
         if unknown:
-            self._held[ticket], post.asked = post, unknown
-            return [FindIds(ticket, unknown)]
-        known = {offset for i in ids if (offset := self._offset(post, i)) is not None}
-        unread = sorted(known - post.contents.keys())
-        if unread and unread[-1] >= stored_size:
-            self._unstored.append((unread[-1] + 1, post))
-            self._unstored_due = min(self._unstored_due, post.deadline)
+            post.queried_ids = unknown
+            self._held[post.ticket] = post
+            return [FindIds(post.ticket, unknown)]
+
+        offsets = {self._offset(post, message_id) for message_id in ids}
+        unread = sorted(offset for offset in offsets if offset is not None and offset not in post.contents)
+        if not unread:
+            self._release(post)
+            return self._admit_each(post)
+        needed_size = unread[-1] + 1
+        if needed_size > stored_size:
+            self._parked.append(_ParkedPost(needed_size, post))
+            self._parked_deadline = min(self._parked_deadline, post.deadline)
             return []
-        if unread:
-            self._held[ticket] = post
-            return [ReadContent(ticket, unread)]
-        self._release(post)
-        return self._admit_each(post)
+        self._held[post.ticket] = post
+        return [ReadContent(post.ticket, unread)]
 
     def _release(self, post: Post) -> None:
         """Release what is kept for a post with possible duplicates."""
@@ -150,21 +185,21 @@ class Posts:
     def _admit_each(self, post: Post) -> list[Effect]:
         """Admit a post message by message. The ids are looked up, and the records to compare with are read."""
         messages = post.messages
-        fresh: list[int] = []  # indexes of new messages
-        first: dict[str, tuple[int, int]] = {}  # index and offset of an id's first message in this post
+        new_indexes: list[int] = []  # indexes of new messages
+        first_use: dict[str, tuple[int, int]] = {}  # by new id: the index and the offset of its first message
         for index, message_id in enumerate(messages.ids):
             offset = self._offset(post, message_id)
             is_stored = offset is not None
             if offset is not None:
                 same = _same_content(messages, index, post.contents[offset], author=post.author)
-            elif message_id in first:
-                earlier, offset = first[message_id]
+            elif message_id in first_use:  # the post has this new id twice
+                earlier, offset = first_use[message_id]
                 same = _same_message(messages, index, earlier)
             else:
-                offset = self.next_offset + len(fresh)
-                first[message_id] = index, offset
+                offset = self.next_offset + len(new_indexes)
+                first_use[message_id] = index, offset
                 _add_to_runs(post.runs, index, offset, duplicate=False)
-                fresh.append(index)
+                new_indexes.append(index)
                 continue
             if same and is_stored:
                 _add_to_runs(post.runs, index, offset, duplicate=True)
@@ -173,34 +208,40 @@ class Posts:
             else:
                 text = _CONFLICT.format(id=message_id, offset=offset)
                 post.errors.append((index, IdConflict(text, offset=offset)))
-        if fresh and post.expected_size is not None and post.expected_size != self.next_offset:
+        # The condition applies only to a new message, so the retry of a conditional post succeeds as a duplicate.
+        if new_indexes and post.expected_size is not None and post.expected_size != self.next_offset:
             return [Answer(post.ticket, FrameResult(error=self._size_mismatch(post.expected_size)))]
-        if fresh:
-            self._enqueue(_select(messages, fresh), post.author)
+        if new_indexes:
+            self._enqueue(_select(messages, new_indexes), post.author)
         if post.runs:
             self._await_concern(post)
             return []
         return [Answer(post.ticket, FrameResult(errors=post.errors))]
 
     def _size_mismatch(self, expected_size: int) -> ServiceError:
-        """Return the error of a conditional post. It is not final if a queued message has the offset: that message may
-        still be refused, and a delayed attempt of this post would then succeed.
+        """Return the error of a conditional post whose offset is not the next one.
+
+        It is not final if a queued message has the offset: that message may still be refused, and a delayed attempt of
+        this post would then succeed.
         """
-        if 0 < self.next_offset - expected_size <= sum(len(part.messages) for part, _ in self._queue):
+        first_queued_offset = self.next_offset - sum(len(part.messages) for part in self._queue)
+        if first_queued_offset <= expected_size < self.next_offset:
             return Unavailable(f"another post is about to take offset {expected_size}; try again", retry_after_s=0.02)
         return SizeMismatch(
             f"expected_size is {expected_size}, but the log has {self.next_offset} records; read it again"
         )
 
     def ids_found(self, ticket: int, offsets: dict[str, int], *, stored_size: int) -> list[Effect]:
+        """Continue with the disk's answer to FindIds, unless the post was answered meanwhile."""
         post = self._held.pop(ticket, None)
         if post is None:
             return []
-        for message_id in post.asked:  # the result is valid only for these ids
+        for message_id in post.queried_ids:  # the result is valid only for these ids
             post.looked_up[message_id] = offsets.get(message_id)
         return self._resolve(post, stored_size)
 
     def content_read(self, ticket: int, contents: dict[int, SaltedLeaf], *, stored_size: int) -> list[Effect]:
+        """Continue with the disk's answer to ReadContent, unless the post was answered meanwhile."""
         post = self._held.pop(ticket, None)
         if post is None:
             return []
@@ -232,9 +273,11 @@ class Posts:
         ``tip`` is the offset of the first one.
         """
         parts: list[Part] = []
-        size = records = 0
+        size = 0
+        records = 0
         while self._queue:
-            part, part_bytes = self._queue[0]
+            part = self._queue[0]
+            part_bytes = part.messages.size_bytes
             if parts and (size + part_bytes > max_bytes or records + len(part.messages) > max_records):
                 break
             self._queue.popleft()
@@ -248,12 +291,12 @@ class Posts:
     def stored(self, size: int) -> list[Effect]:
         """Resume the posts that wait to be compared with records below ``size``, which are on disk now."""
         self.ids.trim(stored_size=size)
-        if not self._unstored:
+        if not self._parked:
             return []
-        ready = [post for needed, post in self._unstored if needed <= size]
+        ready = [parked.post for parked in self._parked if parked.needed_size <= size]
         if not ready:
             return []
-        self._keep_unstored([entry for entry in self._unstored if entry[0] > size])
+        self._keep_parked([parked for parked in self._parked if parked.needed_size > size])
         return [effect for post in ready for effect in self._resolve(post, size)]
 
     # --- answers -----------------------------------------------------------------------------------
@@ -273,23 +316,18 @@ class Posts:
         If they have very many messages, the next call answers the rest.
         """
         answers: list[Effect] = []
-        messages = 0
-        while messages < EXPIRED_MESSAGES and (due := self._waiting.expired(now, at_most=1)):
-            post = self._admitted.pop(ticket := due[0])
-            messages += sum(run.count for run in post.runs)
-            wanted, errors, met = post.nodes, list(post.errors), list[Run]()
-            for run in post.runs:
-                good = min(max(0, sizes[wanted - 1] - run.first_offset), run.count)
-                if good:
-                    met.append(replace(run, count=good))
-                late = range(good, run.count)
-                errors += [(run.first_index + n, _timeout_error(wanted, run.first_offset + n, sizes)) for n in late]
-            nodes = min((_nodes_with(run.first_offset + run.count, sizes) for run in met), default=0)
-            answers.append(Answer(ticket, FrameResult(runs=met, errors=errors, nodes=nodes)))
-        if now < self._unstored_due:
+        message_count = 0
+        while message_count < EXPIRED_MESSAGES:
+            tickets = self._waiting.expired(now, at_most=1)
+            if not tickets:
+                break
+            post = self._admitted.pop(tickets[0])
+            message_count += sum(run.count for run in post.runs)
+            answers.append(Answer(post.ticket, _timeout_result(post, sizes)))
+        if now < self._parked_deadline:
             return answers
-        expired = [post for _, post in self._unstored if post.deadline <= now]
-        self._keep_unstored([entry for entry in self._unstored if entry[1].deadline > now])
+        expired = [parked.post for parked in self._parked if parked.post.deadline <= now]
+        self._keep_parked([parked for parked in self._parked if parked.post.deadline > now])
         for post in expired:
             self._release(post)
             answers.append(Answer(post.ticket, FrameResult(error=OutcomeUnknown(_OUTCOME_UNKNOWN))))
@@ -300,8 +338,10 @@ class Posts:
         self._waiting.discard(tickets)
         for ticket in tickets:
             self._admitted.pop(ticket, None)
-        if undecided := {ticket for ticket in tickets if self.ids.is_held(ticket)}:
-            for post in (*self._held.values(), *(post for _, post in self._unstored)):
+        undecided = {ticket for ticket in tickets if self.ids.is_held(ticket)}  # still in their duplicate check
+        if undecided:
+            parked_posts = [parked.post for parked in self._parked]
+            for post in [*self._held.values(), *parked_posts]:
                 if post.ticket in undecided:
                     post.deadline = 0.0  # it expires as soon as the disk has answered
         return []
@@ -311,30 +351,35 @@ class Posts:
         return self._held[ticket].author if ticket in self._held else ""
 
     def next_deadline(self) -> float:
-        return min(self._waiting.next_deadline(), self._unstored_due)
+        """Return when to call :meth:`expired`."""
+        return min(self._waiting.next_deadline(), self._parked_deadline)
 
-    def _keep_unstored(self, entries: list[tuple[int, Post]]) -> None:
-        self._unstored = entries
-        self._unstored_due = min((post.deadline for _, post in entries), default=float("inf"))
+    def _keep_parked(self, remaining: list[_ParkedPost]) -> None:
+        self._parked = remaining
+        self._parked_deadline = min((parked.post.deadline for parked in remaining), default=NEVER)
 
     def refuse_queued(self, error: ServiceError, *, tip: int) -> list[Effect]:
         """Refuse the queued messages. They are in no batch, so they were not written or sent, and are not applied."""
-        lost = [message_id for part, _ in self._queue for message_id in part.messages.ids]
-        self.ids.remove(lost)
-        for part, _ in self._queue:
+        for part in self._queue:
+            self.ids.remove(part.messages.ids)
             self.backlog.give(part.author, part.messages)
         self._queue.clear()
-        self._queued_bytes, self.next_offset = 0, tip
-        refused = [t for t, post in self._admitted.items() if post.end > tip]
-        answers = [effect for t in refused for effect in self._refuse_new(self._admitted[t], error, tip)]
-        return answers + self._refuse_unstored(error, tip)
+        self._queued_bytes = 0
+        self.next_offset = tip
+        affected = [post for post in self._admitted.values() if post.end > tip]
+        answers: list[Effect] = []
+        for post in affected:
+            answers += self._refuse_new(post, error, tip)
+        return answers + self._refuse_parked(error, tip)
 
     def _refuse_new(self, post: Post, error: ServiceError, tip: int) -> list[Effect]:
         """Refuse a post's new messages. Its duplicates of records in the log keep waiting for their write concern."""
         ticket = post.ticket
         kept = [run for run in post.runs if run.first_offset + run.count <= tip]
-        # a conflict with a message that is refused now is not a conflict any more
-        post.errors = [(n, error if e.offset is not None and e.offset >= tip else e) for n, e in post.errors]
+        for position, (index, former_error) in enumerate(post.errors):
+            # A conflict with a message that is refused now is not a conflict any more.
+            if former_error.offset is not None and former_error.offset >= tip:
+                post.errors[position] = (index, error)
         for run in post.runs:
             if run.first_offset + run.count > tip:
                 post.errors += [(index, error) for index in range(run.first_index, run.first_index + run.count)]
@@ -346,36 +391,39 @@ class Posts:
         self._await_concern(post)
         return []
 
-    def _refuse_unstored(self, error: ServiceError, tip: int) -> list[Effect]:
+    def _refuse_parked(self, error: ServiceError, tip: int) -> list[Effect]:
         """Refuse posts that wait to be compared with a refused message.
 
         For ids that are in a batch the outcome is unknown: that batch may still be stored.
         """
-        refused = [post for needed, post in self._unstored if needed > tip]
-        self._keep_unstored([entry for entry in self._unstored if entry[0] <= tip])
+        refused = [parked.post for parked in self._parked if parked.needed_size > tip]
+        self._keep_parked([parked for parked in self._parked if parked.needed_size <= tip])
         answers: list[Effect] = []
         for post in refused:
             self._release(post)
-            ids = post.messages.ids
-            errors = [
-                (n, error if self._offset(post, i) is None else OutcomeUnknown(_OUTCOME_UNKNOWN))
-                for n, i in enumerate(ids)
-            ]
+            errors: list[tuple[int, ServiceError]] = []
+            for index, message_id in enumerate(post.messages.ids):
+                if self._offset(post, message_id) is None:
+                    errors.append((index, error))
+                else:
+                    errors.append((index, OutcomeUnknown(_OUTCOME_UNKNOWN)))
             answers.append(Answer(post.ticket, FrameResult(errors=errors)))
         return answers
 
     def abandon(self, error: ServiceError) -> list[Effect]:
         """Answer all posts with ``error``, because this node is no longer the master."""
-        tickets = [*self._admitted, *self._held, *(post.ticket for _, post in self._unstored)]
+        tickets = [*self._admitted, *self._held, *(parked.post.ticket for parked in self._parked)]
         self._waiting.clear()
         self._admitted.clear()
         self._held.clear()
-        self._keep_unstored([])
-        self._held_bytes, self.backlog = 0, Backlog()
+        self._keep_parked([])
+        self._held_bytes = 0
+        self.backlog = Backlog()
         return [Answer(ticket, FrameResult(error=error)) for ticket in tickets]
 
 
 def _nodes_with(end: int, sizes: Sequence[int]) -> int:
+    """Return how many voters have all records below ``end`` on disk."""
     return sum(size >= end for size in sizes)
 
 
@@ -383,24 +431,42 @@ def _add_to_runs(runs: list[Run], index: int, offset: int, *, duplicate: bool) -
     """Add a message to the last run if it continues it, else as a new run."""
     if runs:
         last = runs[-1]
-        ends = (last.first_index + last.count, last.first_offset + last.count, last.duplicate)
-        if ends == (index, offset, duplicate):
+        is_next = index == last.first_index + last.count and offset == last.first_offset + last.count
+        if is_next and duplicate == last.duplicate:
             runs[-1] = Run(last.first_index, last.count + 1, last.first_offset, duplicate)
             return
     runs.append(Run(index, 1, offset, duplicate))
 
 
-def _timeout_error(wanted: int, offset: int, sizes: Sequence[int]) -> ServiceError:
+def _timeout_result(post: Post, sizes: Sequence[int]) -> FrameResult:
+    """Return the answer to a post at its deadline. Some of its messages may have met the write concern."""
+    met_size = sizes[post.nodes - 1]
+    met_runs: list[Run] = []
+    errors = list(post.errors)
+    for run in post.runs:
+        met_count = min(max(0, met_size - run.first_offset), run.count)
+        if met_count:
+            met_runs.append(replace(run, count=met_count))
+        for position in range(met_count, run.count):
+            error = _timeout_error(post.nodes, run.first_offset + position, sizes)
+            errors.append((run.first_index + position, error))
+    nodes = min((_nodes_with(run.first_offset + run.count, sizes) for run in met_runs), default=0)
+    return FrameResult(runs=met_runs, errors=errors, nodes=nodes)
+
+
+def _timeout_error(write_concern: int, offset: int, sizes: Sequence[int]) -> ServiceError:
+    """Return the error for one late message. It can say that the record is in the log only if this disk has it."""
     nodes = _nodes_with(offset + 1, sizes)
     if not nodes:
         return OutcomeUnknown(
             f"the record is not on the master's disk yet; its offset will be {offset} if it is stored"
         )
-    text = f"the record is in the log at offset {offset}, but only on {nodes} of the {wanted} requested nodes"
+    text = f"the record is in the log at offset {offset}, but only on {nodes} of the {write_concern} requested nodes"
     return WriteConcernTimeout(text, offset=offset, nodes=nodes)
 
 
 def _select(messages: Messages, indexes: Sequence[int]) -> Messages:
+    """Return only the messages with these indexes."""
     payloads = [messages.payloads[i] for i in indexes]
     headers = [messages.headers[i] for i in indexes] if messages.headers else []
     size_bytes = sum(map(len, payloads)) + sum(map(len, headers))
@@ -408,10 +474,12 @@ def _select(messages: Messages, indexes: Sequence[int]) -> Messages:
 
 
 def _same_message(messages: Messages, index: int, other: int) -> bool:
+    """Return whether two messages of one post have the same content. For encrypted ones, see :func:`_same_content`."""
     headers = messages.headers
     if headers and headers[index] != headers[other]:
         return False
-    payload, other_payload = messages.payloads[index], messages.payloads[other]
+    payload = messages.payloads[index]
+    other_payload = messages.payloads[other]
     if payload == other_payload:
         return True
     return len(payload) == len(other_payload) and bool(headers) and is_marked_encrypted(headers[index])
@@ -424,10 +492,12 @@ def _same_content(messages: Messages, index: int, stored: SaltedLeaf, *, author:
     headers are, because they hold a tag of the plain content. That counts only for the author of the stored record:
     anyone can copy a tag.
     """
-    version, _, _, _, length, digest, of_headers, id_length, _ = LEAF_HEAD.unpack_from(stored.leaf)
-    payload, headers = messages.payloads[index], messages.headers[index] if messages.headers else NO_HEADERS
-    if len(payload) != length or headers_digest(version, stored.salt, headers) != of_headers:
+    version, _, _, _, length, payload_digest, stored_headers_digest, id_length, _ = LEAF_HEAD.unpack_from(stored.leaf)
+    payload = messages.payloads[index]
+    headers = messages.headers[index] if messages.headers else NO_HEADERS
+    if len(payload) != length or headers_digest(version, stored.salt, headers) != stored_headers_digest:
         return False
-    if sha256(stored.salt + payload).digest() == digest:
+    if sha256(stored.salt + payload).digest() == payload_digest:
         return True
-    return is_marked_encrypted(headers) and stored.leaf[LEAF_HEAD.size + id_length :] == author.encode()
+    stored_author = stored.leaf[LEAF_HEAD.size + id_length :]
+    return is_marked_encrypted(headers) and stored_author == author.encode()

@@ -10,6 +10,8 @@ from replicad.core.effects import Effect, ReadRoot, Send
 from replicad.core.messages import Promise, RootQuery
 from replicad.core.ownlog import OwnLog
 
+NO_AGREEMENT = -1  # the logs differ even at the lower end of the search; it compares as less than every size
+
 
 class PrefixSearch:
     """The binary search, without any I/O.
@@ -17,35 +19,40 @@ class PrefixSearch:
     The logs are assumed to agree at ``low``. The assumption is checked too, before the search ends.
 
     Compare the roots at size :attr:`next_size` and call :meth:`answer`, until :attr:`next_size` is None. Then
-    :attr:`agreed` is the result, or -1 if the logs differ below ``low``.
+    :attr:`agreed` is the result, or NO_AGREEMENT if the logs differ below ``low``.
     """
 
     __slots__ = ("_compared", "_differs", "_low", "next_size")
 
     def __init__(self, *, low: int, high: int) -> None:
-        self._low, self._differs = low, high + 1
+        self._low = low  # the largest size at which the logs agree, as far as is known or assumed
+        self._differs = high + 1  # the smallest size at which they differ
         self._compared = False  # whether the roots at _low were compared
-        self.next_size: int | None = high
+        self.next_size: int | None = high  # usually one log is a prefix of the other, and this ends the search
 
     @property
     def agreed(self) -> int:
-        return self._low if self._compared else -1
+        return self._low if self._compared else NO_AGREEMENT
 
     def answer(self, same: bool) -> None:
-        asked = self.next_size
-        if asked is None:
+        """Take the result of the comparison at :attr:`next_size`, and choose the next size."""
+        size = self.next_size
+        if size is None:
             return
         if same:
-            self._low, self._compared = asked, True
-        elif asked <= self._low:
+            self._low = size
+            self._compared = True
+        elif size <= self._low:
             self.next_size = None  # the assumption was wrong
             return
         else:
-            self._differs = asked
+            self._differs = size
         if self._differs - self._low > 1:
             self.next_size = (self._low + self._differs) // 2
+        elif self._compared:
+            self.next_size = None
         else:
-            self.next_size = None if self._compared else self._low
+            self.next_size = self._low  # only the assumption is left to check
 
 
 class RootSearch:
@@ -54,52 +61,60 @@ class RootSearch:
     Roots that are in memory or in the peer's Promise are not requested.
     """
 
-    __slots__ = ("_own", "_peer_root", "_promise", "_search", "_session", "low", "peer", "steps")
+    __slots__ = ("_own_root", "_peer_root", "_promise", "_search", "_session", "low", "peer", "steps")
 
     def __init__(self, peer: str, session: int, promise: Promise, *, low: int, high: int) -> None:
-        self.peer, self.low = peer, low
+        """Search between the sizes ``low`` and ``high``. ``session`` marks the requests to this node's disk."""
+        self.peer = peer
+        self.low = low
         self.steps = 0  # comparisons that had to wait for a root
-        self._session, self._promise = session, promise
+        self._session = session
+        self._promise = promise
         self._search = PrefixSearch(low=min(low, high), high=high)
-        self._own: bytes | None = None
+        # The two roots of the current comparison; None until they have arrived.
+        self._own_root: bytes | None = None
         self._peer_root: bytes | None = None
 
     @property
     def agreed(self) -> int | None:
-        """The result once it is known, else None; -1 if the logs differ below ``low``."""
+        """The result once it is known, else None; NO_AGREEMENT if the logs differ below ``low``."""
         return self._search.agreed if self._search.next_size is None else None
 
     def ask(self, log: OwnLog) -> list[Effect]:
         """Request the roots for the next comparison."""
         while (size := self._search.next_size) is not None:
-            self._own = log.known_root(size)
+            self._own_root = log.known_root(size)
             self._peer_root = self._promise.root if size == self._promise.size else None
             effects: list[Effect] = []
-            if self._own is None:
+            if self._own_root is None:
                 log.pending_root_reads += 1
                 effects.append(ReadRoot(self.peer, self._session, size))
             if self._peer_root is None:
                 effects.append(Send(self.peer, RootQuery(size)))
             if effects:
                 return effects
-            self._search.answer(self._own == self._peer_root)
+            self._search.answer(self._own_root == self._peer_root)
         return []
 
     def own_root(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
+        """Take a root from this node's disk. One for another size is a late answer, and is ignored."""
         if size == self._search.next_size:
-            self._own = root
+            self._own_root = root
         return self._compare(log)
 
     def peer_root(self, size: int, root: bytes, log: OwnLog) -> list[Effect]:
+        """Take a root from the peer. One for another size is a late answer, and is ignored."""
         if size == self._search.next_size:
             self._peer_root = root
         return self._compare(log)
 
     def _compare(self, log: OwnLog) -> list[Effect]:
-        if self._own is None or self._peer_root is None:
+        """Compare the roots once both are there, and ask for the next pair."""
+        if self._own_root is None or self._peer_root is None:
             return []
-        self._search.answer(self._own == self._peer_root)
-        self._own = self._peer_root = None
+        self._search.answer(self._own_root == self._peer_root)
+        self._own_root = None
+        self._peer_root = None
         self.steps += 1
         return self.ask(log)
 

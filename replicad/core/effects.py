@@ -3,6 +3,11 @@
 The runtime performs the effects of one event in their order, before it feeds the next event. Nothing is acknowledged
 before it is on disk, because a machine returns the acknowledgement only in answer to :class:`Stored` or
 :class:`PromiseStored`.
+
+Three fields recur. A ``ticket`` is the runtime's number for a client's request, and its answer repeats it. A ``peer``
+names a stream: it is the other node's name if this node has opened the stream, and else a name of its own. A
+``session`` numbers the streams to one worker, so that the master can ignore what the disk has read for an earlier one.
+The glossary in docs/understand/architecture.md has the other terms.
 """
 
 from __future__ import annotations
@@ -14,7 +19,7 @@ from typing import NamedTuple
 
 from replicad.core.health import Observed
 from replicad.core.messages import InstallBase, MasterFrame, WorkerFrame
-from replicad.core.settings import CoreSettings
+from replicad.core.settings import LONG_AGO, CoreSettings
 from replicad.errors import ServiceError
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
@@ -76,6 +81,8 @@ class Forked:
 
 @dataclass(frozen=True, slots=True)
 class Send:
+    """Send a frame on a stream."""
+
     peer: str
     frame: MasterFrame | WorkerFrame
 
@@ -178,11 +185,11 @@ class Lead:
     bootstrap: bool = False  # for the first epoch of a new cluster
     accept_data_loss: bool = False
     log_id: int | None = None  # a node without records adopts this log id
-    gave_way_at: float = field(default=float("-inf"), compare=False)  # when this process last gave way as master
+    gave_way_at: float = field(default=LONG_AGO, compare=False)  # when this process last gave way as master
 
     @property
     def needs_all(self) -> bool:
-        """Whether partial voters count, provided that all voters promise."""
+        """Whether voters with a new data directory count, which requires that all voters promise."""
         return self.bootstrap or self.accept_data_loss
 
 
@@ -194,7 +201,7 @@ class Follow:
     master: str
     detail: str
     gave_up: bool = False  # this node could not open its epoch, so others should try first
-    gave_way_at: float = field(default=float("-inf"), compare=False)  # as in Lead
+    gave_way_at: float = field(default=LONG_AGO, compare=False)  # as in Lead
 
 
 class State(StrEnum):
@@ -220,6 +227,8 @@ class Obstacle(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class StateChanged:
+    """Tell the runtime the machine's new state, with a text for the status."""
+
     state: State
     detail: str
 
@@ -320,6 +329,8 @@ class PeerUp:
 
 @dataclass(frozen=True, slots=True)
 class PeerDown:
+    """A stream has ended, or an attempt to connect has failed."""
+
     peer: str
     reason: str
 
@@ -332,6 +343,8 @@ class FrameArrived:
 
 @dataclass(frozen=True, slots=True)
 class PromiseStored:
+    """A :class:`StorePromise` is on disk."""
+
     epoch: int
     membership: Membership = Membership()
 
@@ -387,6 +400,8 @@ class Expired:
 
 @dataclass(frozen=True, slots=True)
 class DiskProbed:
+    """A :class:`ProbeDisk` has ended; ``error`` is "" if it has succeeded."""
+
     error: str = ""
 
 
@@ -430,6 +445,8 @@ class BaseRead:
 
 @dataclass(frozen=True, slots=True)
 class IdsFound:
+    """The answer to :class:`FindIds`: the offsets of those ids that are in the log."""
+
     ticket: int
     offsets: dict[str, int]
 

@@ -34,6 +34,7 @@ class SizeHistory:
         return now - self._marks[index].at if index < len(self._marks) else 0.0
 
     def _merge(self, now: float) -> None:
+        """Thin out old marks. A merged mark keeps the earlier time, so an age is never reported too low."""
         kept = self._marks[:1]
         for mark in self._marks[1:]:
             if mark.at - kept[-1].at < (now - mark.at) * PRECISION:

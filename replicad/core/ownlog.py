@@ -1,4 +1,12 @@
-"""A node's view of its own log: how much is appended, on disk and committed, and its newest batches."""
+"""A node's view of its own log: how much is appended, on disk and committed, and its newest batches.
+
+    0 ...... begin ...... commit_size ...... stored_size ...... tip
+      dropped      on a majority       on this disk      only in memory
+
+A *root* is the hash of the Merkle tree over all records below some size. Each epoch, the term of one master, begins
+with a record that names its voters. This module holds only what is in memory; the machines keep it in step with the
+disk.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +18,8 @@ from replicad.log.batch import Append, Batch
 from replicad.log.state import EpochRecord, Membership, StoreState
 from replicad.log.tree import EMPTY_ROOT, Tree
 from replicad.log.voters import EpochLists, VoterList, lists_in_force, parse_lists
+
+NO_EPOCH_OFFSET = -1  # the log has no epoch record; it compares as less than every size
 
 
 class RecentBatches:
@@ -46,7 +56,10 @@ class RecentBatches:
 
     def root_at(self, size: int) -> bytes | None:
         """Return the tree's root at ``size`` if one of these batches ends there."""
-        return next((batch.root for batch in reversed(self._batches) if batch.end == size), None)
+        for batch in reversed(self._batches):
+            if batch.end == size:
+                return batch.root
+        return None
 
     def clear(self) -> None:
         self._batches.clear()
@@ -63,22 +76,31 @@ class OwnLog:
     commit_size: int
     last_epoch: int  # of the last appended record; 0 for an empty log
     recent: RecentBatches
-    epoch_offset: int = -1  # of the last epoch's first record; -1 for an empty log
+    epoch_offset: int = NO_EPOCH_OFFSET  # of the last epoch's first record
     lists: EpochLists | None = None  # the lists of voters in that record
     membership: Membership = Membership()  # as it is on disk
     begin: int = 0  # the oldest offset that is kept
     pending_root_reads: int = 0  # outstanding ReadRoot effects: the log must not be truncated meanwhile
-    _root_before_recent: bytes = field(init=False)
+    _root_before_recent: bytes = field(init=False)  # the root at the size where ``recent`` begins
 
     def __post_init__(self) -> None:
         self._root_before_recent = self.tree.root()
 
     @classmethod
     def restore(cls, start: StoreState, cache_bytes: int) -> OwnLog:
-        offset, lists = _parse_epoch_record(start.epoch_record)
-        recent = RecentBatches(cache_bytes)
-        sizes = start.size, start.commit_size
-        return cls(start.tree, *sizes, start.last_epoch, recent, offset, lists, start.membership, start.begin)
+        """Return the view of the log on disk. It will keep ``cache_bytes`` of its newest batches in memory."""
+        epoch_offset, lists = _parse_epoch_record(start.epoch_record)
+        return cls(
+            tree=start.tree,
+            stored_size=start.size,
+            commit_size=start.commit_size,
+            last_epoch=start.last_epoch,
+            recent=RecentBatches(cache_bytes),
+            epoch_offset=epoch_offset,
+            lists=lists,
+            membership=start.membership,
+            begin=start.begin,
+        )
 
     @property
     def tip(self) -> int:
@@ -92,16 +114,20 @@ class OwnLog:
 
     @property
     def history(self) -> str:
-        """The history of the last epoch; "" if it has none."""
+        """The random name that changes whenever committed records may be lost; "" if the last epoch has none."""
         return self.lists.history if self.lists else ""
 
     def appended(self, append: Append, tree: Tree) -> None:
+        """Add a batch in memory. ``tree`` already includes its records."""
         if append.batch.epoch > self.last_epoch:
-            self.epoch_offset, self.lists = append.batch.first_offset, append.lists
-        self.tree, self.last_epoch = tree, append.batch.epoch
+            self.epoch_offset = append.batch.first_offset
+            self.lists = append.lists
+        self.tree = tree
+        self.last_epoch = append.batch.epoch
         self.recent.add(append.batch)
 
     def stored(self, size: int) -> None:
+        """Note that all records below ``size`` are on disk."""
         invariant(
             self.stored_size <= size <= self.tip, f"stored size {size} is not between {self.stored_size} and {self.tip}"
         )
@@ -110,19 +136,23 @@ class OwnLog:
             self._root_before_recent = dropped.root
 
     def commit(self, size: int) -> None:
+        """Note that all records below ``size`` are committed."""
         invariant(size <= self.stored_size, f"commit size {size} exceeds the {self.stored_size} records on disk")
         self.commit_size = max(self.commit_size, size)
 
     def dropped(self, begin: int) -> None:
+        """Note that retention has dropped the records below ``begin``."""
         invariant(begin <= self.commit_size, f"the log begins at {begin}, above its commit size {self.commit_size}")
         self.begin = max(self.begin, begin)
 
     def reset(self, tree: Tree, last_epoch: int, epoch_record: EpochRecord | None) -> None:
-        """Set the log to what is on disk."""
+        """Set the log to what is on disk, after a truncation or a failed write."""
         invariant(
             tree.size >= self.commit_size, f"the log ends at {tree.size}, below its commit size {self.commit_size}"
         )
-        self.tree, self.stored_size, self.last_epoch = tree, tree.size, last_epoch
+        self.tree = tree
+        self.stored_size = tree.size
+        self.last_epoch = last_epoch
         self.epoch_offset, self.lists = _parse_epoch_record(epoch_record)
         self.recent.clear()
         self._root_before_recent = tree.root()
@@ -141,7 +171,7 @@ class OwnLog:
 def _parse_epoch_record(record: EpochRecord | None) -> tuple[int, EpochLists | None]:
     """Return the record's offset and lists. Raises DamagedError: the record was checked before it was stored."""
     if record is None:
-        return -1, None
+        return NO_EPOCH_OFFSET, None
     try:
         return record.offset, parse_lists(record.payload)
     except ValueError as exc:

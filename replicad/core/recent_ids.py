@@ -12,8 +12,8 @@ class RecentIds:
     """The ids of the newest records with their offsets, and the greatest id among all older records.
 
     An id that is greater, in string order, than every older id cannot be among them. The client library's ids are
-    UUIDv7, which increase with time. So only late, user-chosen or retried ids need the index on disk. Reserved ids need
-    it too: they are greater than every UUID, so they are excluded from the greatest id.
+    UUIDv7, which increase with time. So only late, user-chosen or retried ids need the index on disk. Reserved ids,
+    those of replicad's own records, need it too: they are greater than every UUID, so the greatest id leaves them out.
 
     1. Every id in the log or admitted to it is in ``_offsets``, or is reserved, or is not greater than ``_floor``.
     2. Between :meth:`hold` and :meth:`release` no id is dropped that the answer from disk may not include.
@@ -24,7 +24,7 @@ class RecentIds:
     def __init__(self, *, limit: int, greatest_id: str) -> None:
         self._limit = limit
         self._offsets: dict[str, int] = {}  # in order of admission
-        self._floor = greatest_id
+        self._floor = greatest_id  # the greatest id that only the disk knows
         self._held: dict[int, int] = {}  # by ticket: the size on disk when the index was queried
 
     def all_new(self, ids: Sequence[str]) -> bool:
@@ -37,6 +37,7 @@ class RecentIds:
         return min(ids) > self._floor and self._offsets.keys().isdisjoint(ids) and len(set(ids)) == len(ids)
 
     def get(self, message_id: str) -> int | None:
+        """Return the offset of an id that is in memory."""
         return self._offsets.get(message_id)
 
     def may_be_older(self, message_id: str) -> bool:
@@ -44,11 +45,20 @@ class RecentIds:
         return message_id <= self._floor or message_id.startswith(RESERVED_ID_PREFIX)
 
     def add(self, ids: Sequence[str], first_offset: int) -> None:
+        """Remember new ids, which have consecutive offsets."""
         self._offsets.update(zip(ids, range(first_offset, first_offset + len(ids)), strict=True))
 
     def fetched(self, ids: Sequence[str]) -> None:
         """Record ids that an opening master fetched from a worker: only the disk has their offsets."""
-        self._floor = max(self._floor, max((i for i in ids if not i.startswith(RESERVED_ID_PREFIX)), default=""))
+        self._raise_floor(ids)
+
+    def _raise_floor(self, ids: Sequence[str]) -> None:
+        """Make sure that these ids, which are not kept in memory, are looked up on disk."""
+        greatest = max(ids, default="")
+        if greatest.startswith(RESERVED_ID_PREFIX):  # this is rare, so the usual case tests no other id
+            ordinary = [message_id for message_id in ids if not message_id.startswith(RESERVED_ID_PREFIX)]
+            greatest = max(ordinary, default="")
+        self._floor = max(self._floor, greatest)
 
     def remove(self, ids: Sequence[str]) -> None:
         """Remove ids whose messages were refused after their admission."""
@@ -75,12 +85,7 @@ class RecentIds:
         if excess <= self._limit // 4:  # drop in bulk, which is cheaper than one by one
             return
         known_size = min(self._held.values(), default=stored_size)
-        oldest = [(i, offset) for i, offset in islice(self._offsets.items(), excess) if offset < known_size]
-        if not oldest:
-            return
-        if (greatest := max(oldest)[0]).startswith(RESERVED_ID_PREFIX):
-            self.fetched([message_id for message_id, _ in oldest])
-        else:
-            self._floor = max(self._floor, greatest)
-        for message_id, _ in oldest:
+        oldest = [message_id for message_id, offset in islice(self._offsets.items(), excess) if offset < known_size]
+        self._raise_floor(oldest)
+        for message_id in oldest:
             del self._offsets[message_id]

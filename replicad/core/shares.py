@@ -24,15 +24,19 @@ class Shares:
 
     def has_room(self, caller: str, limit: int) -> bool:
         """Return whether the caller may take more, if all callers together may hold ``limit``."""
-        own = self._held.get(caller, 0)
-        return own < SHARE * (limit - (self.total - own))
+        held = self._held.get(caller, 0)
+        held_by_others = self.total - held
+        return held < SHARE * (limit - held_by_others)
 
     def take(self, caller: str, amount: int = 1) -> None:
+        """Count an amount for the caller. This checks no limit; :meth:`has_room` does."""
         self.total += amount
-        if own := self._held.get(caller, 0) + amount:
-            self._held[caller] = own
+        held = self._held.get(caller, 0) + amount
+        if held:
+            self._held[caller] = held
         else:
-            self._held.pop(caller, None)
+            self._held.pop(caller, None)  # callers that have left must not accumulate
 
     def give(self, caller: str, amount: int = 1) -> None:
+        """Give back what the caller has taken."""
         self.take(caller, -amount)

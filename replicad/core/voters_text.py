@@ -1,4 +1,9 @@
-"""Status texts for a cluster without an open master: which voters are missing, and what to do."""
+"""Status texts for a cluster without an open master: which voters are missing, and what to do.
+
+A new master needs a majority of the voters in its config. After a change of the voters, it also needs a majority of
+each earlier list that may still be *in force* (:mod:`replicad.log.voters`). A *partial* voter has a new data directory,
+and does not count.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +13,7 @@ from typing import Literal
 from replicad.core.settings import CoreSettings
 from replicad.log.voters import MAX_PRIOR, VoterList, commit_quorum, has_majority
 
-Need = Literal["answer", "promise", "store"]
+Need = Literal["answer", "promise", "store"]  # what the voters must do next
 _VERBS = {"answer": "answer", "promise": "promise the new epoch", "store": "store the epoch's first record"}
 
 NOT_LISTED = "not list this node yet"
@@ -47,29 +52,43 @@ def shortfall(
     If the configured list lacks a majority, other lists are omitted: a longer log may show that they were replaced.
     The exception is a configured list that lacks it only because of partial voters; then the others give the remedy.
     """
-    lacking = [each for each in lists if not has_majority(each, have)]
-    nodes, texts = {settings.node, *settings.workers}, []
-    if settings.voter_list in lacking:
-        others = [each for each in lacking if each != settings.voter_list]
-        lacking = others if others and has_majority(settings.voter_list, {*have, *partial}) else [settings.voter_list]
-    for voters in lacking:
-        quorum = commit_quorum(len(voters))
-        if voters == settings.voter_list:
-            texts.append(f"{quorum} of {len(voters)} voters must {_VERBS[need]}")
-        else:
-            texts.append(f"the voters {', '.join(voters)} may still be in force, and {quorum} must {_VERBS[need]}")
-        if pending := [name for name in voters if name in nodes and name not in have and name not in partial]:
-            texts.append(f"waiting for {', '.join(pending)}")
-        if new := [name for name in voters if name in partial]:
-            texts.append(f"without a vote because of a new data directory: {', '.join(new)}")
-            if len(voters) - len(new) < quorum:
-                texts.append("if the old data is lost, see --accept-data-loss in `replicad-cli promote --help`")
-        if removed := [name for name in voters if name not in nodes]:
-            texts.append(f"not under nodes in this config: {', '.join(removed)}")
-            if (missing := quorum - len(voters) + len(removed)) > 0:
-                names = f"{missing} of them" if missing < len(removed) else ", ".join(removed)
-                texts.append(f"add {names} to nodes again, with voter: false, and restart")
-                texts.append("remove them when a master is open")
+    configured = settings.voter_list
+    lacking = [voters for voters in lists if not has_majority(voters, have)]
+    if configured in lacking:
+        others = [voters for voters in lacking if voters != configured]
+        partial_would_suffice = has_majority(configured, {*have, *partial})
+        lacking = others if others and partial_would_suffice else [configured]
+    return "; ".join(_list_shortfall(settings, voters, need, have=have, partial=partial) for voters in lacking)
+
+
+def _list_shortfall(
+    settings: CoreSettings, voters: VoterList, need: Need, *, have: Collection[str], partial: Collection[str]
+) -> str:
+    """Describe one list without a majority. Add a remedy if waiting cannot complete it."""
+    quorum = commit_quorum(len(voters))
+    nodes = {settings.node, *settings.workers}
+    pending = [name for name in voters if name in nodes and name not in have and name not in partial]
+    new = [name for name in voters if name in partial]
+    removed = [name for name in voters if name not in nodes]
+
+    if voters == settings.voter_list:
+        texts = [f"{quorum} of {len(voters)} voters must {_VERBS[need]}"]
+    else:
+        texts = [f"the voters {', '.join(voters)} may still be in force, and {quorum} must {_VERBS[need]}"]
+    if pending:
+        texts.append(f"waiting for {', '.join(pending)}")
+    if new:
+        texts.append(f"without a vote because of a new data directory: {', '.join(new)}")
+        if len(voters) - len(new) < quorum:
+            texts.append("if the old data is lost, see --accept-data-loss in `replicad-cli promote --help`")
+    if removed:
+        texts.append(f"not under nodes in this config: {', '.join(removed)}")
+        still_listed = len(voters) - len(removed)
+        missing = quorum - still_listed
+        if missing > 0:
+            names = f"{missing} of them" if missing < len(removed) else ", ".join(removed)
+            texts.append(f"add {names} to nodes again, with voter: false, and restart")
+            texts.append("remove them when a master is open")
     return "; ".join(texts)
 
 

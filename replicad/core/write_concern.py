@@ -8,14 +8,20 @@ from collections.abc import Iterable
 from replicad.errors import BadRequest
 from replicad.log.voters import commit_quorum
 
+_MAX_DIGITS = 4  # a client's text is not converted to a number if it is longer
+_SPARE_ENTRIES = 1024  # a heap this small is not worth rebuilding
+
 
 def resolve(text: str, *, voters: int) -> int:
-    """Return the number of nodes for a write concern: "1" to "V", "majority" or "all". Raises BadRequest."""
+    """Return the number of nodes for a write concern, in a cluster with so many voters.
+
+    ``text`` is a number, "majority" or "all". Raises BadRequest for anything else, and for more nodes than there are.
+    """
     if text == "majority":
         return commit_quorum(voters)
     if text == "all":
         return voters
-    if text.isascii() and text.isdigit() and len(text) <= 4 and 1 <= int(text) <= voters:
+    if text.isascii() and text.isdigit() and len(text) <= _MAX_DIGITS and 1 <= int(text) <= voters:
         return int(text)
     raise BadRequest(
         f"write concern {text[:32]!r} is invalid: this cluster has {voters} voters; use 1 to {voters}, majority or all"
@@ -27,13 +33,17 @@ class Waiting:
 
     1. Each ticket is returned once, by :meth:`reached` or by :meth:`expired`.
     2. A ticket that waits for many nodes never delays one that waits for fewer.
+
+    A ticket is the number of a post. Each is in two heaps, one by size and one by deadline. An entry cannot be removed
+    cheaply from the middle of a heap. So a ticket that ends is only removed from ``_open``, and its entries are skipped
+    later. They are plain tuples, because each post creates two.
     """
 
     __slots__ = ("_by_nodes", "_deadlines", "_open")
 
     def __init__(self) -> None:
-        self._by_nodes: dict[int, list[tuple[int, int]]] = {}  # heaps of (size, ticket)
-        self._deadlines: list[tuple[float, int]] = []  # heap
+        self._by_nodes: dict[int, list[tuple[int, int]]] = {}  # for each write concern, a heap of (size, ticket)
+        self._deadlines: list[tuple[float, int]] = []  # a heap of (deadline, ticket)
         self._open: set[int] = set()
 
     def __len__(self) -> int:
@@ -46,21 +56,27 @@ class Waiting:
 
     def reached(self, sizes: Iterable[int]) -> list[int]:
         """Remove and return the tickets that are met. ``sizes[n - 1]`` is the size that n voters have on disk."""
-        done = []
+        met = []
         for nodes, size in enumerate(sizes, start=1):
             heap = self._by_nodes.get(nodes)
-            while heap and heap[0][0] <= size:
-                ticket = heapq.heappop(heap)[1]
+            while heap:
+                needed_size, ticket = heap[0]
+                if needed_size > size:
+                    break
+                heapq.heappop(heap)
                 if ticket in self._open:
                     self._open.remove(ticket)
-                    done.append(ticket)
-        return done
+                    met.append(ticket)
+        return met
 
     def expired(self, now: float, *, at_most: float = float("inf")) -> list[int]:
         """Remove and return the tickets whose deadline has passed, the earliest first."""
         late: list[int] = []
-        while self._deadlines and self._deadlines[0][0] <= now and len(late) < at_most:
-            ticket = heapq.heappop(self._deadlines)[1]
+        while self._deadlines and len(late) < at_most:
+            deadline, ticket = self._deadlines[0]
+            if deadline > now:
+                break
+            heapq.heappop(self._deadlines)
             if ticket in self._open:
                 self._open.remove(ticket)
                 late.append(ticket)
@@ -69,9 +85,12 @@ class Waiting:
 
     def next_deadline(self) -> float:
         """Return when the next ticket expires; infinity if none waits."""
-        while self._deadlines and self._deadlines[0][1] not in self._open:
+        while self._deadlines:
+            deadline, ticket = self._deadlines[0]
+            if ticket in self._open:
+                return deadline
             heapq.heappop(self._deadlines)
-        return self._deadlines[0][0] if self._deadlines else float("inf")
+        return float("inf")
 
     def discard(self, tickets: Iterable[int]) -> None:
         """Remove these tickets."""
@@ -79,7 +98,7 @@ class Waiting:
         self._compact_heaps()
 
     def clear(self) -> list[int]:
-        """Remove all tickets."""
+        """Remove and return all tickets."""
         left = sorted(self._open)
         self._open.clear()
         self._by_nodes.clear()
@@ -88,10 +107,11 @@ class Waiting:
 
     def _compact_heaps(self) -> None:
         """Rebuild heaps in which most tickets are closed, so that memory stays in proportion to the open ones."""
-        if len(self._deadlines) > 2 * len(self._open) + 1024:
-            self._deadlines = [entry for entry in self._deadlines if entry[1] in self._open]
+        max_entries = 2 * len(self._open) + _SPARE_ENTRIES
+        if len(self._deadlines) > max_entries:
+            self._deadlines = [(deadline, ticket) for deadline, ticket in self._deadlines if ticket in self._open]
             heapq.heapify(self._deadlines)
         for nodes, heap in self._by_nodes.items():
-            if len(heap) > 2 * len(self._open) + 1024:
-                self._by_nodes[nodes] = [entry for entry in heap if entry[1] in self._open]
+            if len(heap) > max_entries:
+                self._by_nodes[nodes] = [(size, ticket) for size, ticket in heap if ticket in self._open]
                 heapq.heapify(self._by_nodes[nodes])

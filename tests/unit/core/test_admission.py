@@ -89,7 +89,7 @@ def test_a_large_looked_up_post_keeps_little_memory_per_message_while_it_waits()
         stage.disk()
     (frame,) = stage.posts._admitted.values()
     assert [(run.first_index, run.count, run.duplicate) for run in frame.runs] == [(0, 2000, True), (2000, 2001, False)]
-    assert (len(frame.asked), len(frame.looked_up), len(frame.contents), len(frame.messages)) == (0, 0, 0, 0)
+    assert (len(frame.queried_ids), len(frame.looked_up), len(frame.contents), len(frame.messages)) == (0, 0, 0, 0)
 
 
 def test_a_batch_takes_whole_frames_while_they_fit_and_at_least_one() -> None:
