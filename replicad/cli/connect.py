@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -122,6 +122,18 @@ def run(work: Coroutine[Any, Any, _Result]) -> _Result:
         return asyncio.run(work)
     except KeyboardInterrupt:
         raise Interrupted from None
+
+
+def run_with_client(
+    session: Session, call: Callable[[AsyncClient], Awaitable[_Result]], *, timeout_s: float
+) -> _Result:
+    """Return the result of ``call`` with a new client, which is closed afterwards. Ctrl-C raises Interrupted."""
+
+    async def connect_and_call() -> _Result:
+        async with make_client(session, timeout_s=timeout_s) as client:
+            return await call(client)
+
+    return run(connect_and_call())
 
 
 def run_posts(work: Coroutine[Any, Any, _Result]) -> _Result:

@@ -23,7 +23,7 @@ from replicad.cli.errors import (
     post_failure,
     unexpected_failure,
 )
-from replicad.cli.lines import LineIds, TextIds, post_lines
+from replicad.cli.lines import counting_ids, post_lines
 from replicad.cli.options import (
     FilePath,
     Session,
@@ -40,6 +40,7 @@ from replicad.cli.output import Output, posted_fields, posted_text
 from replicad.cli.proofs import cosigners_option
 from replicad.client import Encryption, Posted
 from replicad.client.ids import PROCESS_IDS
+from replicad.client.lines.ids import TextIds
 from replicad.errors import ExitCode, NotFound, ReplicadError, ServiceError, TooLarge, VerificationError
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.security import fernet_keys
@@ -162,7 +163,7 @@ def command(
         post_lines(
             session,
             _standard_input().fileno(),
-            ids=TextIds(headers) if unique else LineIds(message_id),
+            ids=TextIds(headers) if unique else counting_ids(message_id),
             line_max=line_max,
             headers=headers,
             write_concern=write_concern,

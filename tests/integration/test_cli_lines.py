@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.cli.lines import LineIds, TextIds
+from replicad.client.lines.ids import LineIds, TextIds
 from replicad.dev import DevCluster
 from tests.support.commandline import PROGRAM, CommandLine, lines_from
 from tests.support.waiting import PATIENCE_S, eventually_true

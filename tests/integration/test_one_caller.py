@@ -21,9 +21,9 @@ import grpc
 import pytest
 from grpc import aio
 
-from replicad.cli.lines import LineIds
 from replicad.client import AsyncClient, IdConflict, NewMessage, Posted
 from replicad.client.ids import PROCESS_IDS
+from replicad.client.lines.ids import LineIds
 from replicad.config.principals import Role
 from replicad.core.settings import BATCH_RECORDS, WAITING_FRAMES
 from replicad.core.shares import SHARE

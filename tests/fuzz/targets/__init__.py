@@ -11,9 +11,9 @@ TARGETS: dict[str, Target] = {
 
 #: Named like parsers, and none: what they read was made or checked elsewhere.
 EXEMPT = {
-    "cli.proofs.read_file": "returns bytes, which its callers parse",
-    "cli.proofs.read_policy": "reads a file by log.policy.parse_policy",
-    "cli.proofs.read_checkpoint": "reads a file by log.checkpoint.parse_checkpoint",
+    "admin.proof_files.read_file": "returns bytes, which its callers parse",
+    "admin.proof_files.read_policy": "reads a file by log.policy.parse_policy",
+    "admin.proof_files.read_checkpoint": "reads a file by log.checkpoint.parse_checkpoint",
     "client.connection.read_response": "returns bytes, which its callers parse",
     "client.post.messages.split": "cuts what the caller of the library posts",
     "config.file.load_as_unit": "reads a config by config.file.load_config",

@@ -16,7 +16,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from replicad.address import is_loopback, join_address, split_address
 from replicad.admin import bundle
-from replicad.cli import input_lines, lines, options
+from replicad.cli import lines, options
+from replicad.client.lines.reading import read_lines
 from replicad.config import model, values
 from replicad.config.diff import plan
 from replicad.config.file import load_config
@@ -202,9 +203,9 @@ def cli_options(data: bytes) -> None:
 
 
 def cli_first_id(data: bytes) -> None:
-    ids = lines.LineIds(_text(data)).of_lines(1, [b""] * 3)
+    ids = lines.counting_ids(_text(data)).of_lines(1, [b""] * 3)
     assert len(set(ids)) == 3
-    assert all(lines.LineIds(each).first == each for each in ids)
+    assert all(lines.counting_ids(each).first == each for each in ids)
 
 
 def cli_lines(data: bytes) -> None:
@@ -216,7 +217,7 @@ def cli_lines(data: bytes) -> None:
 
         async def read() -> list[bytes]:
             writing = asyncio.create_task(write())
-            found = [line async for part in input_lines.read_lines(ours.fileno()) for line in part]
+            found = [line async for part in read_lines(ours.fileno()) for line in part]
             await writing
             return found
 
@@ -333,7 +334,7 @@ TARGETS = (
         "text.cli_lines",
         cli_lines,
         (),
-        ("cli.input_lines.read_lines", "cli.input_lines.read_chunks"),
+        ("client.lines.reading.read_lines", "client.lines.reading.read_chunks"),
         lambda: [b"\x07one\ntwo\n\nthree", b"\x00a\n", b"\x3f\n\n"],
     ),
 )

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from replicad.cli import tail
-from replicad.cli.input_lines import read_chunks
 from replicad.cli.output import OutputClosed
+from replicad.client.lines.reading import read_chunks
 
 Pipe = tuple[FileIO, FileIO]
 
