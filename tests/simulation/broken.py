@@ -49,7 +49,6 @@ from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
 from replicad.log.check import check_records
 from replicad.log.keyring import Keyring, NodeKey, Verifier
-from replicad.log.record import Records
 from replicad.log.state import EpochRecord, StoreState
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import VoterList, lists_in_force
@@ -312,8 +311,8 @@ def a_former_key_is_believed_for_one_record_less_than_it_signed() -> list[Replac
 
 @breakage(within_seeds=200)
 def a_worker_does_not_check_the_root() -> list[Replacement]:
-    def check(batch: Batch, *, tree: Tree, decode: Callable[[bytes], Records], **_: Any) -> tuple[Append, Tree]:
-        records, after = decode(batch.body), tree.copy()
+    def check(batch: Batch, *, tree: Tree, **_: Any) -> tuple[Append, Tree]:
+        records, after = decode_records(batch.body), tree.copy()
         tiles = after.append(leaf_hashes(records.leaves))
         return Append(batch, check_records(batch, records), tiles), after
 
