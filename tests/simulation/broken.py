@@ -51,7 +51,7 @@ from replicad.log.check import check_records
 from replicad.log.keyring import Keyring, NodeKey, Verifier
 from replicad.log.state import EpochRecord, StoreState
 from replicad.log.tree import Tree, leaf_hashes
-from replicad.log.voters import VoterList, lists_in_force
+from replicad.log.voters import VoterList, lists_in_force, parse_lists
 from replicad.services.retention import expiry as retention
 from tests.simulation import disk
 from tests.simulation.cluster import Cluster
@@ -311,10 +311,12 @@ def a_former_key_is_believed_for_one_record_less_than_it_signed() -> list[Replac
 
 @breakage(within_seeds=200)
 def a_worker_does_not_check_the_root() -> list[Replacement]:
-    def check(batch: Batch, *, tree: Tree, **_: Any) -> tuple[Append, Tree]:
+    def check(batch: Batch, *, tree: Tree, last_epoch: int, **_: Any) -> tuple[Append, Tree]:
         records, after = decode_records(batch.body), tree.copy()
         tiles = after.append(leaf_hashes(records.leaves))
-        return Append(batch, check_records(batch, records), tiles), after
+        ids = check_records(batch, records)
+        lists = parse_lists(records.payloads[0]) if batch.epoch > last_epoch else None
+        return Append(batch, ids, tiles, lists), after
 
     return [(replica, "check_batch", check)]
 
@@ -676,7 +678,7 @@ def the_history_is_kept_after_accepted_data_loss() -> list[Replacement]:
     return [edited(Opening, "_history", "may_lose_records or ", "")]
 
 
-@breakage(within_seeds=1000, seed=82)
+@breakage(within_seeds=1000, seed=31)
 def the_history_is_copied_before_the_fetch() -> list[Replacement]:
     return [
         edited(Opening, "start", "self.progress_at = now", "self.progress_at, self._early = now, self._log.history"),

@@ -36,7 +36,7 @@ class Cluster:
         self.history = History()
         self.network = Network(world, profile)
         names = [f"node-{number}" for number in range(1, profile.nodes + profile.spare_nodes + 1)]
-        histories = Histories(world)
+        histories = Histories(world, names[: profile.nodes], may_upgrade=not profile.drill)
         self.checker = Checker(
             world, self.history, histories, voters=profile.nodes, same_lists=not profile.changes_nodes
         )
@@ -96,6 +96,7 @@ class Cluster:
         node = self.nodes[name]
         if node.machine is None:
             self.members.read(name)
+            self.checker.histories.starts(node)
             if self.members.knows(name):
                 node.start()
 
@@ -177,7 +178,7 @@ class Cluster:
             node.wake_up()
             node.watch_space()
             stale = node.machine is not None and self.members.is_stale(name)
-            if node.machine is None or stale:
+            if node.machine is None or stale or name in self.checker.histories.old:
                 self.restart(name)
 
     def tend(self) -> None:

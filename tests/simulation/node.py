@@ -210,7 +210,9 @@ class Node:
 
     def _sealer(self) -> Sealer:
         def random_bytes(count: int) -> bytes:
-            return (self.checker.histories.rng if count == HISTORY_BYTES else self.world.rng).randbytes(count)
+            if count == HISTORY_BYTES:
+                return self.checker.histories.new_history(self)
+            return self.world.rng.randbytes(count)
 
         return Sealer(
             self.cluster.name, self.name, self.cluster.keys.signer(self.name).sign, encode_records, random_bytes

@@ -69,7 +69,9 @@ class Retention:
             if life == nodes[name].life and network.reachable(node.name, name)
         }
         allowed = retention.majority_size(sizes, master.settings.voter_list)
-        if retain := retention.next_retain(node.storage.store, allowed, size=node.commit_on_disk):
+        if master.log.history and (
+            retain := retention.next_retain(node.storage.store, allowed, size=node.commit_on_disk)
+        ):
             if (
                 2 * sum(sizes.get(name, 0) >= retain.begin for name in master.settings.voter_list)
                 <= master.settings.voters
