@@ -309,8 +309,8 @@ def a_former_key_is_believed_for_one_record_less_than_it_signed() -> list[Replac
     return [(NodeKey, "__init__", init)]
 
 
-@breakage(within_seeds=200)
-def a_worker_does_not_check_the_root() -> list[Replacement]:
+@breakage(within_seeds=200, seed=33)
+def a_worker_checks_only_the_leaves_of_a_batch() -> list[Replacement]:
     def check(batch: Batch, *, tree: Tree, last_epoch: int, **_: Any) -> tuple[Append, Tree]:
         records, after = decode_records(batch.body), tree.copy()
         tiles = after.append(leaf_hashes(records.leaves))
