@@ -1,7 +1,4 @@
-"""A handler for Python's ``logging`` that posts log records to replicad.
-
->>> logging.getLogger("audit").addHandler(AuditHandler(spool="/var/lib/shop/audit"))
-"""
+"""A handler for Python's ``logging`` that posts log records to replicad. See :class:`AuditHandler`."""
 
 from replicad.errors import SpoolError
 from replicad.logging.handler import AuditHandler

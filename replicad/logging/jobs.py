@@ -7,7 +7,10 @@ from collections.abc import Callable
 
 from replicad.net import threads
 
-IDLE_S = 1.0  # then the thread ends; to start one for each job would take several times as long as the job
+#: The thread ends after this time without a job. To start one for each job would take several times as long as the job.
+IDLE_S = 1.0
+
+Job = Callable[[], None]
 
 
 class Jobs:
@@ -17,30 +20,34 @@ class Jobs:
     """
 
     def __init__(self) -> None:
-        self.waiting: deque[Callable[[], None]] = deque()
+        self.waiting: deque[Job] = deque()
         self._running = threads.Lock()  # held by the thread that runs the jobs; nobody waits for it
-        self._added = threads.Flag()
-        self.current: Callable[[], None] | None = None
+        self._added = threads.Flag()  # wakes the idle thread
+        self.current: Job | None = None  # the job that is running
 
-    def unfinished(self) -> list[Callable[[], None] | None]:
-        """Return the current job, or None, and the waiting ones."""
-        return [self.current, *self.waiting]
+    def unfinished(self) -> list[Job]:
+        """Return the running job, if there is one, and the waiting ones."""
+        return [job for job in (self.current, *self.waiting) if job is not None]
 
-    def add(self, job: Callable[[], None]) -> None:
+    def add(self, job: Job) -> None:
         """Run the job after the others; in this thread if no other can start."""
         self.waiting.append(job)
         self._added.set()
-        if not (self._running.locked() or threads.start(self._run)):
+        if self._running.locked():
+            return
+        if not threads.start(self._run):
             self._run(idle_s=0.0)
 
-    def take(self) -> Callable[[], None] | None:
-        """Remove and return the next job."""
+    def take(self) -> Job | None:
+        """Remove and return the next job, or None if none waits."""
         try:
             return self.waiting.popleft()
         except IndexError:
             return None
 
     def _run(self, idle_s: float = IDLE_S) -> None:
+        """Run jobs until none has come for ``idle_s``. Return at once if another thread runs them."""
+        # The outer loop finds a job that was added just before the lock was released: add() has started no thread.
         while self.waiting and self._running.acquire(blocking=False):
             try:
                 while self.waiting or self._added.wait(idle_s):

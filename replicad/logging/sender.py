@@ -16,9 +16,9 @@ from replicad.logging.spool import SUFFIX, LogMessage, Spool, SpoolFile, decode_
 from replicad.net import threads
 
 RETRY_S = 1.0  # after a failure; the client has already retried until its timeout
-SEARCH_INTERVAL_S = 5.0  # between two searches for the files of processes that have ended
 
-#: Called inside an ``except`` block, with a text for the user.
+#: Gets a text for the user. It must be called inside an ``except`` block, because ``logging.Handler.handleError``
+#: reports the current exception. That is why this module raises errors only to catch them again.
 Report = Callable[[str], None]
 
 
@@ -31,19 +31,26 @@ class Sender:
     3. An entry whose id another message has is posted under a new id. ``stalled`` reports that, too.
     """
 
-    def __init__(self, spool: Spool, client: Client, *, lost: Report, stalled: Report) -> None:
+    def __init__(
+        self, spool: Spool, client: Client, *, lost: Report, stalled: Report, search_interval_s: float
+    ) -> None:
         self.spool = spool
+        self.ended = threads.Flag()  # set when the sender has stopped, and has closed the spool
         self._client = client
-        self._lost, self._stalled = lost, stalled
-        self._work, self._stopping, self.ended = threads.Flag(), threads.Flag(), threads.Flag()
+        self._lost = lost
+        self._stalled = stalled
+        self._work = threads.Flag()  # set when the spool may have new entries
+        self._stopping = threads.Flag()
         self._is_started = False
-        self._search_at = 0.0  # by the monotonic clock
-        self._reported = False
+        self._search_interval_s = search_interval_s
+        self._search_at = 0.0  # when to look for the files of ended processes next, by the monotonic clock
+        self._reported = False  # a stall was reported, and no post has succeeded since
 
     def wake(self) -> None:
         """Send the new entries soon."""
         self._work.set()
-        self._is_started = self._is_started or threads.start(self._run)  # without a thread, the entries stay on disk
+        if not self._is_started:
+            self._is_started = threads.start(self._run)  # without a thread, the entries stay on disk
 
     def stop(self) -> None:
         """Make one more attempt to send all entries, close spool and client, and set ``ended``. Does not wait."""
@@ -54,6 +61,7 @@ class Sender:
             self.ended.set()
 
     def _run(self) -> None:
+        """Send entries until :meth:`stop` is called. This is the sender's thread."""
         try:
             with self._client, closing(self.spool):
                 while not self._stopping.is_set:
@@ -61,7 +69,7 @@ class Sender:
                     if not self._attempt():
                         self._stopping.wait(RETRY_S)
                     elif not self._stopping.is_set:
-                        self._work.wait(SEARCH_INTERVAL_S)
+                        self._work.wait(self._search_interval_s)
                 self._attempt()
         finally:
             self.ended.set()
@@ -72,10 +80,13 @@ class Sender:
             self._send_orphaned_files()
             while lines := self.spool.next_lines():
                 self.spool.mark_sent(self._send(lines))
-                self._send_orphaned_files()
+                self._send_orphaned_files()  # here too, because the spool of a busy program is never empty
         except Exception as error:  # nothing may end the thread
-            if not (isinstance(error, ServiceError) and may_retry(error)):
-                error.__cause__, error.__suppress_context__ = None, True  # gRPC's tracebacks would hide the reason
+            is_outage = isinstance(error, ServiceError) and may_retry(error)
+            if not is_outage:
+                # In the report, gRPC's tracebacks would hide the reason.
+                error.__cause__ = None
+                error.__suppress_context__ = True
                 self._report_once()
             return False
         return True
@@ -86,6 +97,7 @@ class Sender:
             self._stalled(f"log records stay in {self.spool.directory} until they can be posted")
 
     def _send_orphaned_files(self) -> None:
+        """Post the entries that ended processes have left, the oldest file first, if a search is due."""
         if time.monotonic() < self._search_at:
             return
         for path in sorted(self.spool.directory.glob(f"*{SUFFIX}")):
@@ -94,9 +106,10 @@ class Sender:
                     self._send_file(file)
             except OSError:  # a file that can't be read must not block the others
                 self._report_once()
-        self._search_at = time.monotonic() + SEARCH_INTERVAL_S
+        self._search_at = time.monotonic() + self._search_interval_s
 
     def _send_file(self, file: SpoolFile) -> None:
+        """Post all entries of an orphaned file, and delete it."""
         with closing(file):
             while lines := file.next_lines():
                 file.sent_bytes += self._send(lines)
@@ -118,6 +131,10 @@ class Sender:
         return sum(map(len, lines))
 
     def _post(self, messages: Sequence[LogMessage], *, are_substitutes: bool = False) -> None:
+        """Post the messages. Post one again in another form if it is too large, or if its id is taken.
+
+        ``are_substitutes`` means that their ids have been replaced before, which is done only once.
+        """
         results = list(chain.from_iterable(self._client.post_many(map(LogMessage.to_post, messages))))
         substitutes = []
         for message, result in zip(messages, results, strict=True):

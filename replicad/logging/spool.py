@@ -26,7 +26,14 @@ from replicad.files import sync_directory
 from replicad.net import os_fork, threads
 
 SUFFIX = ".spool"
-READ_BYTES = 256 << 10  # of entries that are posted together
+READ_BYTES = 256 << 10  # entries of about this size in all are read and posted together
+
+
+class Rendering(NamedTuple):
+    """A text that the formatter has made of a log record. See :mod:`replicad.logging.extras`."""
+
+    text: str
+    omitted_extras: int  # how many of the record's extras the formatter did not get
 
 
 class LogMessage(NamedTuple):
@@ -35,9 +42,10 @@ class LogMessage(NamedTuple):
     payload: str
     id: str
     headers: Mapping[str, str]
-    shorter: Sequence[tuple[str, int]] = ()  # payloads to try if it is too large, with their numbers of omitted extras
+    shorter: Sequence[Rendering] = ()  # the payloads to try, one after another, if this one is too large
 
     def to_post(self) -> NewMessage:
+        """Return the message as the client takes it."""
         return NewMessage(self.payload, self.id, self.headers)
 
 
@@ -55,7 +63,9 @@ def decode_entry(line: bytes) -> LogMessage | None:
     checksum, _, text = line.rstrip(b"\n").partition(b" ")
     with suppress(ValueError, TypeError):
         if checksum == b"%08x" % zlib.crc32(text):
-            return LogMessage(**json.loads(text))
+            message = LogMessage(**json.loads(text))
+            # In JSON, each rendering is a plain list.
+            return message._replace(shorter=tuple(map(Rendering._make, message.shorter)))
     return None
 
 
@@ -66,6 +76,7 @@ class SpoolFile:
     """
 
     def __init__(self, path: Path, flags: int) -> None:
+        """Open the file, with these flags of ``os.open`` added. The caller must :meth:`lock` it."""
         self.path = path
         self.sent_bytes = 0
         with os_fork.NO_FORK:  # a child shares the lock until it closes the descriptor
@@ -89,16 +100,19 @@ class SpoolFile:
         A file of another user is left alone: its entries must not be posted with this process's credentials.
         """
         with suppress(FileNotFoundError):  # another process has sent it
-            found = path.lstat()
-            if found.st_uid == os.geteuid() and stat.S_ISREG(found.st_mode) and (file := cls(path, 0)).lock():
-                return file
+            info = path.lstat()
+            if info.st_uid == os.geteuid() and stat.S_ISREG(info.st_mode):
+                file = cls(path, flags=0)
+                if file.lock():
+                    return file
         return None
 
     def lock(self) -> bool:
         """Lock the file. If another process has locked or deleted it, close it and return False."""
         with suppress(BlockingIOError):
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if os.fstat(self._file.fileno()).st_nlink:
+            is_deleted = os.fstat(self._file.fileno()).st_nlink == 0
+            if not is_deleted:
                 return True
         self.close()
         return False
@@ -112,7 +126,8 @@ class SpoolFile:
         before = self.size_bytes
         try:
             while data:
-                data = data[self._file.write(data) :]
+                written_bytes = self._file.write(data)
+                data = data[written_bytes:]
             os.fdatasync(self._file.fileno())
         except OSError:
             self._file.truncate(before)
@@ -127,12 +142,16 @@ class SpoolFile:
 
         A last line without its end is left out. Its process died while it wrote, so the logging call never returned.
         """
-        wanted = READ_BYTES
-        while b"\n" not in (data := self.unsent(wanted)) and len(data) == wanted:
-            wanted *= 2
-        return [line + b"\n" for line in data.split(b"\n")[:-1]]
+        read_bytes = READ_BYTES
+        data = self.unsent(read_bytes)
+        while b"\n" not in data and len(data) == read_bytes:  # the first entry is larger
+            read_bytes *= 2
+            data = self.unsent(read_bytes)
+        complete_lines = data.split(b"\n")[:-1]
+        return [line + b"\n" for line in complete_lines]
 
     def clear(self) -> None:
+        """Remove all entries."""
         self._file.truncate(0)
         self.sent_bytes = 0
 
@@ -144,6 +163,7 @@ class SpoolFile:
             self.close()
 
     def close(self) -> None:
+        """Close the file, which releases its lock."""
         self._file.close()
 
 
@@ -155,13 +175,15 @@ class Spool:
         self._max_bytes = max_bytes
         self._lock = threads.RLock()
         self._file: SpoolFile | None = None
-        self.has_unsent = False  # also after close()
+        self.has_unsent = False  # entries wait to be sent; it keeps its value after close()
 
     def append(self, message: LogMessage) -> None:
         """Write the message to disk. Raises SpoolError if the file is full."""
         entry = encode_entry(message)
         with self._lock:
-            self._file = file = self._file or SpoolFile.create(self.directory)
+            if self._file is None:
+                self._file = SpoolFile.create(self.directory)
+            file = self._file
             if file.size_bytes + len(entry) > self._max_bytes:
                 raise SpoolError(
                     f"a log record of {len(entry)} bytes was dropped: the spool file {file.path} is limited to"
@@ -185,11 +207,14 @@ class Spool:
             self.has_unsent = bool(unsent_bytes)
             if not unsent_bytes:
                 file.clear()
-            elif file.sent_bytes >= max(unsent_bytes, self._max_bytes // 4):  # a busy program's file is never empty
+            elif file.sent_bytes >= max(unsent_bytes, self._max_bytes // 4):
+                # The file of a busy program is never empty, so it would grow to its limit. Copy the rest to a new
+                # file, but only if that frees a good part of the limit, and at least as much as it copies.
                 with suppress(OSError):  # a full disk must not stop the sending
                     self._replace(file, file.unsent(unsent_bytes))
 
     def _replace(self, old: SpoolFile, entries: bytes) -> None:
+        """Continue with a new file that has only these entries. The old one goes after they are on disk."""
         new = SpoolFile.create(self.directory)
         try:
             new.append(entries)
@@ -202,8 +227,11 @@ class Spool:
     def close(self) -> None:
         """Leave the file to another process, or delete it if it is empty."""
         with self._lock:
-            file, self._file = self._file, None
-            if file is not None and file.size_bytes:
+            file = self._file
+            self._file = None
+            if file is None:
+                return
+            if file.size_bytes:
                 file.close()
-            elif file is not None:
+            else:
                 file.delete()

@@ -36,7 +36,7 @@ def log(text: str) -> None:
 def add_handler(mode: str = "spool") -> Any:
     from replicad.logging import AuditHandler, handler
 
-    handler.CLOSE_TIMEOUT_S = handler.DISK_TIMEOUT_S = PATIENCE_S  # for a busy machine
+    AuditHandler._limits = handler.Limits(close_timeout_s=PATIENCE_S, disk_timeout_s=PATIENCE_S)  # for a busy machine
     made = AuditHandler(spool="spool", strict=mode == "strict", timeout_s=PATIENCE_S)
     audit.addHandler(made)
     return made
