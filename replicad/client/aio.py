@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterable, Iterable, Mapping, Sequence
 from contextlib import aclosing
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from random import Random
 from typing import Self, Unpack
@@ -31,7 +31,7 @@ from replicad.client.post.messages import (
     record_headers_bytes,
     reject_single_message,
 )
-from replicad.client.post.poster import Poster
+from replicad.client.post.poster import Poster, PostTiming
 from replicad.client.reading import OnDropped, OnProgress, list_or_tail, record_at, record_with_id
 from replicad.client.retry import Route
 from replicad.client.settings import (
@@ -70,6 +70,8 @@ from replicad.wire.filters import Filter
 
 Results = list[PostResult]  # named here, because inside the class `list` is the method
 Consumers = list[Consumer]
+
+_cached_lane_key = lru_cache(LaneKey)  # each post needs a key, and most have the same one
 
 
 class AsyncClient:
@@ -211,8 +213,8 @@ class AsyncClient:
             payload=payload,
             headers=decode_headers(headers),
             expected_size=size,
-            write_concern=key[0],
-            timeout_ms=min(max(1, int(key[1] * 1000)), MAX_UINT32),
+            write_concern=key.write_concern,
+            timeout_ms=min(max(1, int(key.timeout_s * 1000)), MAX_UINT32),
         )
         try:
             posted = await self._nodes.post(request)
@@ -292,7 +294,7 @@ class AsyncClient:
     def _lane_key(self, write_concern: str | int | None, timeout_s: float | None) -> LaneKey:
         """Return the write concern and timeout of a post. Raises ValueError, BadRequest."""
         concern = self._settings.write_concern if write_concern is None else checked_concern(write_concern)
-        return concern, self._timeout(timeout_s)
+        return _cached_lane_key(concern, self._timeout(timeout_s))
 
     def _submit(self, key: LaneKey, part: Part) -> asyncio.Future[Results]:
         if isinstance(part, BadRequest):
@@ -302,11 +304,12 @@ class AsyncClient:
         poster = self._poster or self._start_poster()
         return (self._encrypted or poster).submit(key, part)
 
-    def _start_poster(self) -> Poster:
+    def _start_poster(self, timing: PostTiming | None = None) -> Poster:
         if self._closed:
             raise Unavailable("the client was closed")
         route = Route(self._settings.addresses, self._rng)
-        self._poster = os_fork.never_free(Poster(route, self._connections, self._availability, self._rng))
+        poster = Poster(route, self._connections, self._availability, self._rng, timing or PostTiming())
+        self._poster = os_fork.never_free(poster)
         if self._encryption is not None:
             self._encrypted = EncryptedPosts(self._encryption, self._poster, self._nodes)
         return self._poster

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from replicad.errors import NotMaster, ServiceError, Unavailable
 
 LOGGER_NAME = "replicad.client"
-UNAVAILABLE_S = 5.0  # a post that waits this long indicates an outage: longer than a usual failover
 
 _logger = logging.getLogger(LOGGER_NAME)
 _logger.addHandler(logging.NullHandler())  # a program that has not set up logging prints nothing

@@ -25,6 +25,7 @@ FIRST_DELAY_S = 0.02  # a new master opens its epoch in about this time
 MAX_DELAY_S = 1.0  # leaves time for several attempts within a usual timeout
 ELECTION_DELAY_S = 0.05  # the longest delay while nodes answer that they are not the master
 REPAIR_S = 10.0  # a full disk or a missing node takes at least this long to repair
+MIN_WAIT_S = 0.001  # the timeout of a step whose deadline has passed: a timeout must be positive
 
 
 def next_delay(attempt: int, rng: Random) -> float:

@@ -1,4 +1,9 @@
-"""Collect messages in frames and choose which frame to send next. See :mod:`replicad.client.post.poster`."""
+"""Collect messages in frames and choose which frame to send next. See :mod:`replicad.client.post.poster`.
+
+A frame is a group of messages that travels in one request, with one write concern and one timeout. Each such pair has a
+queue of its own, a lane, so that posts which wait for many nodes do not delay those which wait for few. No timer holds
+a message back: a frame collects messages only until the sender is free to take it.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +17,12 @@ from replicad.client.post.frames import CallsFrame, LaneKey, PendingFrame
 from replicad.client.post.messages import FRAME_BYTES, FRAME_MESSAGES
 from replicad.client.types import Posted
 
-WINDOW_BYTES = 8 << 20  # of a lane, sent and not answered: two round trips at 1 Gbit/s and 30 ms
-MAX_SPREAD_S = 0.05  # between the first and the last message of a frame, which share the first one's deadline
-_IDLE_LANES = 64  # how many are kept; a program that computes each timeout needs a new lane for each post
+#: A lane sends no more while this much has no answer. It is enough for two round trips at 1 Gbit/s and 30 ms.
+WINDOW_BYTES = 8 << 20
+#: A frame accepts messages for at most this long, because they all get the deadline of the first one.
+MAX_SPREAD_S = 0.05
+#: With this many lanes, the idle ones are removed. A program that computes each timeout needs a lane for each post.
+_IDLE_LANES = 64
 
 
 class Lane:
@@ -31,7 +39,7 @@ class Lane:
         self.ready: deque[PendingFrame] = deque()
         self.in_flight_bytes = 0
         self.pauses = 0  # the number of running pauses that the server has requested
-        self.spread_s = min(MAX_SPREAD_S, key[1] / 10)
+        self.spread_s = min(MAX_SPREAD_S, key.timeout_s / 10)  # no message loses more than a tenth of its timeout
 
     def next(self) -> PendingFrame | None:
         """Return the frame to send next, if any. Drop timed-out ones, so that they do not pile up in an outage."""
@@ -72,7 +80,8 @@ class Lanes:
         ):
             if frame is not None:
                 lane.ready.append(frame)
-            frame = lane.open = CallsFrame(key, deadline=now + key[1], closes_at=now + lane.spread_s)
+            frame = CallsFrame(key, deadline=now + key.timeout_s, closes_at=now + lane.spread_s)
+            lane.open = frame
             self._started(frame)
         waiter: asyncio.Future[Posted] = self._loop.create_future()
         frame.add(message_id, payload, headers, waiter)
@@ -80,22 +89,26 @@ class Lanes:
 
     def queue(self, frame: PendingFrame) -> None:
         """Queue a whole frame. One that was sent before precedes those that never were."""
-        insort(self.of(frame.key).ready, frame, key=lambda each: each.first_sequence or inf)
+        insort(self.of(frame.key).ready, frame, key=lambda queued: queued.first_sequence or inf)
 
     def of(self, key: LaneKey) -> Lane:
         """Return the lane with this key."""
         lane = self._lanes.get(key)
         if lane is None:
             if len(self._lanes) >= _IDLE_LANES:
-                self._lanes = {each.key: each for each in self._lanes.values() if each.in_flight_bytes or each.next()}
-            lane = self._lanes[key] = Lane(key)
+                busy_lanes = [other for other in self._lanes.values() if other.in_flight_bytes or other.next()]
+                self._lanes = {other.key: other for other in busy_lanes}
+            lane = Lane(key)
+            self._lanes[key] = lane
         return lane
 
     def take(self) -> PendingFrame | None:
         """Remove and return the frame to send next, or None if there is none. The lanes take turns."""
         for key, lane in self._lanes.items():
-            if lane.in_flight_bytes < WINDOW_BYTES and not lane.pauses and (frame := lane.take()) is not None:
-                self._lanes[key] = self._lanes.pop(key)
+            if lane.in_flight_bytes >= WINDOW_BYTES or lane.pauses:
+                continue
+            if (frame := lane.take()) is not None:
+                self._lanes[key] = self._lanes.pop(key)  # moves the lane to the end
                 return frame
         return None
 

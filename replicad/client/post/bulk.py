@@ -1,4 +1,8 @@
-"""``post_many``: keep several frames in flight and return their results in the order of the input."""
+"""``post_many``: keep several frames in flight and return their results in the order of the input.
+
+A frame is a group of messages that travels in one request. It is in flight from when it is submitted until its results
+are taken. Only a few frames are in flight at a time, so an input of any length needs little memory.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ Submit = Callable[[Part], asyncio.Future[list[PostResult]]]
 
 
 class Waiter(Protocol):
-    """A future of asyncio or of concurrent.futures."""
+    """A future of asyncio, or a call in the thread of the blocking client."""
 
     def cancel(self) -> bool: ...
 
@@ -45,12 +49,14 @@ class UnreadWarning:
     """
 
     def __init__(self) -> None:
-        caller = sys._getframe(2)
+        caller = sys._getframe(2)  # 0 is this method, and 1 is post_many()
         self._file = caller.f_code.co_filename
         self._line = caller.f_lineno
-        self._process: int | None = os.getpid()  # a forked child drops its copy
+        # The process that must warn: a forked child drops its copy silently. None after dismiss().
+        self._process: int | None = os.getpid()
 
     def dismiss(self) -> None:
+        """Note that the generator has started, so there is nothing to warn of."""
         self._process = None
 
     def __del__(self) -> None:
@@ -104,56 +110,67 @@ async def post_async_iterable(
     A full frame is sent at once. A smaller one is sent when no other is in flight, so a slow input has no extra delay.
     """
     unread.dismiss()
-    ahead: list[BulkMessage] = []  # read and not submitted yet
-    ahead_bytes = 0
-    in_flight: deque[asyncio.Future[list[PostResult]]] = deque()
-    room, progress = asyncio.Event(), asyncio.Event()
-
-    def submit_all() -> None:
-        nonlocal ahead, ahead_bytes
-        taken, ahead, ahead_bytes = ahead, [], 0
-        in_flight.extend(map(submit, parts_of(taken, PROCESS_IDS)))
-
-    async def read() -> None:
-        nonlocal ahead_bytes
-        try:
-            async for original in messages:
-                message = snapshot(original)
-                ahead.append(message)
-                payload = message.payload if isinstance(message, NewMessage) else message
-                ahead_bytes += len(payload) if isinstance(payload, Sized) else 0  # content_of() refuses other types
-                progress.set()
-                while len(ahead) >= FRAME_MESSAGES or ahead_bytes >= FRAME_BYTES:
-                    if len(in_flight) < MAX_FRAMES_IN_FLIGHT:
-                        submit_all()
-                    else:
-                        room.clear()
-                        await room.wait()
-        finally:
-            progress.set()
-
-    reader = asyncio.create_task(read())
+    feed = _Feed(submit)
+    reader = asyncio.create_task(feed.read(messages))
     try:
         while True:
-            progress.clear()
-            if in_flight:
-                results = await in_flight.popleft()
-                room.set()
+            feed.progress.clear()
+            if feed.in_flight:
+                results = await feed.in_flight.popleft()
+                feed.room.set()
                 yield results
                 check_results(results)
-            elif ahead:
-                submit_all()
-                room.set()
+            elif feed.buffer:
+                feed.submit_buffer()
+                feed.room.set()
             elif reader.done():
                 reader.result()  # raises the error of the input
                 return
             else:
-                await progress.wait()
+                await feed.progress.wait()
     finally:
         reader.cancel()
         await asyncio.gather(reader, return_exceptions=True)
-        for waiter in in_flight:
+        for waiter in feed.in_flight:
             waiter.cancel()
+
+
+class _Feed:
+    """Reads an async input in a task of its own, so that results can be returned while the input has no message."""
+
+    def __init__(self, submit: Submit) -> None:
+        self._submit = submit
+        self.buffer: list[BulkMessage] = []  # read, and not submitted yet
+        self._buffer_bytes = 0
+        self.in_flight: deque[asyncio.Future[list[PostResult]]] = deque()
+        self.room = asyncio.Event()  # wakes the reader: a frame was answered, or the buffer was emptied
+        self.progress = asyncio.Event()  # set by the reader: it has a new message, or has ended
+
+    async def read(self, messages: AsyncIterable[BulkMessage]) -> None:
+        """Read the input to its end, and submit each full frame. Pause while too many frames are in flight."""
+        try:
+            async for original in messages:
+                message = snapshot(original)
+                self.buffer.append(message)
+                payload = message.payload if isinstance(message, NewMessage) else message
+                if isinstance(payload, Sized):  # any other payload is invalid, and is refused when it is submitted
+                    self._buffer_bytes += len(payload)
+                self.progress.set()
+                while len(self.buffer) >= FRAME_MESSAGES or self._buffer_bytes >= FRAME_BYTES:
+                    if len(self.in_flight) < MAX_FRAMES_IN_FLIGHT:
+                        self.submit_buffer()
+                    else:
+                        self.room.clear()
+                        await self.room.wait()
+        finally:
+            self.progress.set()
+
+    def submit_buffer(self) -> None:
+        """Submit all messages that were read, even if they do not fill a frame."""
+        messages = self.buffer
+        self.buffer = []
+        self._buffer_bytes = 0
+        self.in_flight.extend(map(self._submit, parts_of(messages, PROCESS_IDS)))
 
 
 def check_results(results: Iterable[PostResult]) -> None:

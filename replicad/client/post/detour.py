@@ -13,17 +13,25 @@ from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import error_from_detail
 from replicad.wire.v1 import log_pb2 as internal
 
-DETOUR_S = 1.0  # for which workers must name a master that takes no connection; after a crash they stop sooner
+#: Workers must name an unreachable master for this long. If it has crashed, they stop naming it sooner.
+DETOUR_S = 1.0
 
 
 class Detour:
     """Decides whether a new stream goes through a worker."""
 
     def __init__(self) -> None:
-        self._master, self._since = "", 0.0
+        self._master = ""  # the address of a master that a worker has named, and that the client did not reach
+        self._since = 0.0  # when it was first named
 
     def is_needed(self, last_error: ServiceError | None, connected: str, now: float) -> bool:
-        """``last_error`` has ended the previous stream. ``connected`` is the address that the client has reached."""
+        """Return whether the new stream must ask the node to forward the posts.
+
+        Args:
+            last_error: The error that has ended the previous stream.
+            connected: The address that the client has reached now.
+            now: The time in seconds, by the loop's clock.
+        """
         if not isinstance(last_error, NotMaster) or last_error.master_address in ("", connected):
             self._master = ""
         elif last_error.master_address != self._master:
@@ -48,8 +56,14 @@ def public_results(data: bytes) -> list[FrameResult]:
     response = parse_peer(public.PostStreamResponse, data)
     if response.HasField("error"):
         return [FrameResult(response.sequence, error=error_from_detail(response.error))]
-    results = list(enumerate(response.results))
-    posted = [(index, each.posted) for index, each in results if each.HasField("posted")]
-    runs = [Run(index, 1, each.offset, each.duplicate) for index, each in posted]
-    errors = [(index, error_from_detail(each.error)) for index, each in results if each.HasField("error")]
-    return [FrameResult(response.sequence, runs, errors, nodes=min((each.nodes for _, each in posted), default=0))]
+    runs = []
+    errors = []
+    node_counts = []
+    for index, result in enumerate(response.results):
+        if result.HasField("posted"):
+            posted = result.posted
+            runs.append(Run(first_index=index, count=1, first_offset=posted.offset, duplicate=posted.duplicate))
+            node_counts.append(posted.nodes)
+        elif result.HasField("error"):
+            errors.append((index, error_from_detail(result.error)))
+    return [FrameResult(response.sequence, runs, errors, nodes=min(node_counts, default=0))]

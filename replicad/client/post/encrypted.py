@@ -21,7 +21,7 @@ from replicad.client.post.frames import LaneKey
 from replicad.client.post.messages import Content, split
 from replicad.client.post.poster import Poster
 from replicad.client.reading import record_at
-from replicad.client.retry import copy_error
+from replicad.client.retry import MIN_WAIT_S, copy_error
 from replicad.client.types import Posted, PostResult, RecordBatches
 from replicad.errors import Applied, IdConflict, ReplicadError, ServiceError, TooLarge
 from replicad.log.limits import MAX_PAYLOAD_BYTES
@@ -34,7 +34,7 @@ MAX_COMPARISONS = 16  # conflicts of a frame that are compared at the same time
 Send = Callable[[LaneKey, str, bytes, bytes], Awaitable[Posted]]
 
 
-class Message(NamedTuple):
+class Plaintext(NamedTuple):
     """A message in plaintext. ``headers`` are in their canonical encoding."""
 
     id: str
@@ -49,11 +49,11 @@ class EncryptedPosts:
         self._encryption = encryption
         self._poster = poster
         self._nodes = nodes
-        self._order_lock = asyncio.Lock()  # keeps the frames in order
+        self._order_lock = asyncio.Lock()  # or a small frame would overtake a large one that is still being encrypted
 
     async def add(self, send: Send, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
         """Post one message with ``send``. A ``message_id`` of "" creates one. Raises as :meth:`AsyncClient.post`."""
-        message = Message(message_id or PROCESS_IDS.one(), payload, headers)
+        message = Plaintext(message_id or PROCESS_IDS.one(), payload, headers)
         if len(message.payload) > LARGE_BYTES:
             return await self._post(send, key, message, await asyncio.to_thread(self._seal, message))
         return await self._post(send, key, message, self._seal(message))
@@ -63,9 +63,10 @@ class EncryptedPosts:
         return asyncio.create_task(self._post_all(key, content))
 
     async def _post_all(self, key: LaneKey, content: Content) -> list[PostResult]:
+        """Encrypt and post a frame. Ciphertexts are larger, so it may become several frames."""
         headers = content.headers or [b""] * len(content.ids)
-        messages = list(map(Message, content.ids, content.payloads, headers))
-        room = asyncio.Semaphore(MAX_COMPARISONS)
+        messages = list(map(Plaintext, content.ids, content.payloads, headers))
+        comparisons = asyncio.Semaphore(MAX_COMPARISONS)
         async with self._order_lock:
             try:
                 sealed = await asyncio.to_thread(self._seal_all, messages)
@@ -75,25 +76,27 @@ class EncryptedPosts:
         results = list(chain.from_iterable(await asyncio.gather(*waiters)))
 
         async def reconsider(index: int, error: ServiceError) -> None:
-            async with room:
-                deadline = asyncio.get_running_loop().time() + key[1]
+            async with comparisons:
+                deadline = asyncio.get_running_loop().time() + key.timeout_s
                 try:
                     results[index] = await self._after_error(self._poster.add, key, messages[index], error, deadline)
                 except ServiceError as final:
                     results[index] = final
 
-        await asyncio.gather(*(reconsider(n, each) for n, each in enumerate(results) if isinstance(each, ServiceError)))
+        errors = {index: result for index, result in enumerate(results) if isinstance(result, ServiceError)}
+        await asyncio.gather(*(reconsider(index, error) for index, error in errors.items()))
         return results
 
-    async def _post(self, send: Send, key: LaneKey, message: Message, sealed: Sealed) -> Posted:
-        deadline = asyncio.get_running_loop().time() + key[1]
+    async def _post(self, send: Send, key: LaneKey, message: Plaintext, sealed: Sealed) -> Posted:
+        """Post one ciphertext, and look into the errors that the encryption may have caused."""
+        deadline = asyncio.get_running_loop().time() + key.timeout_s
         try:
             return await send(key, message.id, sealed.payload, sealed.headers)
         except (IdConflict, TooLarge) as error:
             return await self._after_error(send, key, message, error, deadline)
 
     async def _after_error(
-        self, send: Send, key: LaneKey, message: Message, error: ServiceError, deadline: float
+        self, send: Send, key: LaneKey, message: Plaintext, error: ServiceError, deadline: float
     ) -> Posted:
         """Return the result if the error is a conflict with the same plaintext. Otherwise raise an error."""
         if isinstance(error, TooLarge):
@@ -101,13 +104,14 @@ class EncryptedPosts:
             raise copy_error(error, f"{error.message}; {sizes}")
         if not isinstance(error, IdConflict):
             raise error
+        # Posting the stored ciphertext lets the master confirm the duplicate, with the write concern.
         stored = await self._same_message(error, message, deadline)
-        left_s = max(0.001, deadline - asyncio.get_running_loop().time())
-        return await send((key[0], left_s), message.id, stored.payload, stored.headers)
+        left_s = max(MIN_WAIT_S, deadline - asyncio.get_running_loop().time())
+        return await send(LaneKey(key.write_concern, left_s), message.id, stored.payload, stored.headers)
 
     # --- conflicts --------------------------------------------------------------------------------------------------
 
-    async def _same_message(self, conflict: IdConflict, message: Message, deadline: float) -> Sealed:
+    async def _same_message(self, conflict: IdConflict, message: Plaintext, deadline: float) -> Sealed:
         """Return the record's ciphertext if its plaintext is this message. Posted again, it is a duplicate for the log.
 
         Raises the conflict if the messages differ. If they can't be compared, its ``applied`` is unknown.
@@ -130,7 +134,8 @@ class EncryptedPosts:
 
     # --- encryption ---------------------------------------------------------------------------------------------------
 
-    def _seal(self, message: Message) -> Sealed:
+    def _seal(self, message: Plaintext) -> Sealed:
+        """Encrypt a message. Raises TooLarge if no log would take the ciphertext."""
         size, sealed_bytes = len(message.payload), ciphertext_bytes(len(message.payload))
         if sealed_bytes > MAX_PAYLOAD_BYTES:
             raise TooLarge(
@@ -140,9 +145,9 @@ class EncryptedPosts:
             )
         return self._encryption.seal(*message)
 
-    def _seal_all(self, messages: list[Message]) -> Content:
+    def _seal_all(self, messages: list[Plaintext]) -> Content:
         sealed = list(map(self._seal, messages))
-        payloads, headers = [each.payload for each in sealed], [each.headers for each in sealed]
+        payloads, headers = [message.payload for message in sealed], [message.headers for message in sealed]
         size_bytes = sum(map(len, payloads)) + sum(map(len, headers))
         return Content([message.id for message in messages], payloads, headers, size_bytes)
 

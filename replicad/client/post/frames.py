@@ -1,4 +1,9 @@
-"""Frames that wait for their result. See :mod:`replicad.client.post.poster` for an overview."""
+"""Frames that wait for their result. See :mod:`replicad.client.post.poster` for an overview.
+
+A frame is a group of messages that travels to the master in one request. This module keeps what the client knows of its
+attempts, and turns the master's answer into a result for each caller. A message is "applied" if it is in the log. An
+error must never say "not applied" if any attempt may have been.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +11,7 @@ import asyncio
 from collections.abc import Sequence
 from functools import partial
 from itertools import repeat
-from typing import cast
+from typing import NamedTuple, cast
 
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.post.messages import Content
@@ -30,7 +35,11 @@ MAX_MARGIN_S = 0.5  # the server's timeout ends this much earlier, so that its a
 _make_posted = cast("partial[Posted]", partial(tuple.__new__, Posted))
 
 
-LaneKey = tuple[str, float]  # write concern, timeout in seconds
+class LaneKey(NamedTuple):
+    """What messages must have in common to share a frame."""
+
+    write_concern: str  # "" for the server's default
+    timeout_s: float
 
 
 class PendingFrame:
@@ -38,34 +47,37 @@ class PendingFrame:
 
     1. ``ids`` and ``payloads`` have the same length; ``headers`` has it, too, or is empty. After the first attempt they
        do not change: a retry sends the same messages with the same ids.
-    2. ``lost`` is true if an earlier attempt got no answer, so it may have been applied. A later refusal does not
-       change that.
+    2. ``maybe_applied`` is true if an earlier attempt got no answer. A later refusal does not change that.
     3. Once ``done``, all callers have their result, or get it from the parts of the frame.
     """
 
     def __init__(self, key: LaneKey, content: Content, *, deadline: float) -> None:
         self.key = key
-        self.ids, self.payloads, self.headers, self.size_bytes = content
+        self.ids = content.ids
+        self.payloads = content.payloads
+        self.headers = content.headers
+        self.size_bytes = content.size_bytes
         self.deadline = deadline  # this and all other times are by the loop's clock
-        self.sequence = 0  # of the latest attempt
+        self.sequence = 0  # the number of the latest attempt on the stream; its result has the same
         self.first_sequence = 0  # of the first attempt; 0 before it
         self.sent_at = 0.0  # start of the latest attempt
         self.tries = 0
-        self.lost = False
+        self.maybe_applied = False
         self.last_error: ServiceError | None = None
         self.done = False
-        self.timer: asyncio.TimerHandle | None = None
+        self.timer: asyncio.TimerHandle | None = None  # fires at the deadline
 
     def encode(self, *, now: float) -> bytes:
         """Return the frame as it is sent. Its timeout is the time left until the deadline, less a margin."""
         left_s = self.deadline - now
-        timeout_ms = int(1000 * (left_s - min(MAX_MARGIN_S, left_s / 10)))
+        margin_s = min(MAX_MARGIN_S, left_s / 10)
+        timeout_ms = int(1000 * (left_s - margin_s))
         return encode_post_frame(
             self.sequence,
             self.ids,
             self.payloads,
             self.headers if any(self.headers) else (),
-            write_concern=self.key[0],
+            write_concern=self.key.write_concern,
             timeout_ms=min(max(1, timeout_ms), MAX_UINT32),
         )
 
@@ -97,15 +109,16 @@ class PendingFrame:
             for index in group:
                 part.add(self.ids[index], self.payloads[index], headers[index], waiters[index])
             part.first_sequence, part.tries = self.first_sequence, self.tries
-            part.lost, part.last_error = self.lost, self.last_error
+            part.maybe_applied, part.last_error = self.maybe_applied, self.last_error
             parts.append(part)
         return parts
 
     def _answer(self, outcomes: Sequence[PostResult]) -> None:
+        """Pass the outcomes, one for each message, to those who wait."""
         raise NotImplementedError
 
     def _waiter_of_each(self) -> list[asyncio.Future[Posted]]:
-        """Return a future for each message."""
+        """Return a future for each message, through which the parts of a split frame answer its callers."""
         raise NotImplementedError
 
 
@@ -122,6 +135,7 @@ class CallsFrame(PendingFrame):
         self.waiters: list[asyncio.Future[Posted]] = []
 
     def add(self, message_id: str, payload: bytes, headers: bytes, waiter: asyncio.Future[Posted]) -> None:
+        """Add a message, and the future for which its caller waits."""
         self.ids.append(message_id)
         self.payloads.append(payload)
         self.headers.append(headers)
@@ -130,8 +144,8 @@ class CallsFrame(PendingFrame):
 
     def encode(self, *, now: float) -> bytes:
         if missing := self.ids.count(""):
-            made = iter(PROCESS_IDS.many(missing))
-            self.ids = [each or next(made) for each in self.ids]
+            new_ids = iter(PROCESS_IDS.many(missing))
+            self.ids = [message_id or next(new_ids) for message_id in self.ids]
         return super().encode(now=now)
 
     def _answer(self, outcomes: Sequence[PostResult]) -> None:
@@ -159,7 +173,10 @@ class BulkFrame(PendingFrame):
     def _answer(self, outcomes: Sequence[PostResult]) -> None:
         if not self.waiter.done():  # otherwise its caller was cancelled
             self.waiter.set_result(
-                [each if isinstance(each, Posted) else final_error(self, each, n) for n, each in enumerate(outcomes)]
+                [
+                    outcome if isinstance(outcome, Posted) else final_error(self, outcome, index)
+                    for index, outcome in enumerate(outcomes)
+                ]
             )
 
     def _waiter_of_each(self) -> list[asyncio.Future[Posted]]:
@@ -175,10 +192,10 @@ def final_error(frame: PendingFrame, error: ServiceError, index: int) -> Service
     If an earlier attempt got no answer, a refusal of the latest one does not show that the message is not in the log:
     limits and voters may have changed since. An IdConflict does show it.
     """
-    mine = copy_error(error, id=frame.ids[index])
-    if frame.lost and mine.applied is Applied.NO and not isinstance(error, IdConflict):
-        mine.applied = Applied.UNKNOWN
-    return mine
+    final = copy_error(error, id=frame.ids[index])
+    if frame.maybe_applied and final.applied is Applied.NO and not isinstance(error, IdConflict):
+        final.applied = Applied.UNKNOWN
+    return final
 
 
 def timeout_error(frame: PendingFrame, cause: ServiceError | None) -> ServiceError:
@@ -186,13 +203,17 @@ def timeout_error(frame: PendingFrame, cause: ServiceError | None) -> ServiceErr
 
     It is OutcomeUnknown if an attempt may have been applied, otherwise ``cause``, the last obstacle.
     """
-    if frame.lost:
-        error: ServiceError = OutcomeUnknown(
+    if frame.maybe_applied:
+        text = (
             "no answer in time, and the message may be in the log; call outcome(id), or post it again with the same id"
-            + (f" (last error: {cause})" if cause else "")
         )
+        if cause:
+            text += f" (last error: {cause})"
+        error: ServiceError = OutcomeUnknown(text)
+    elif cause:
+        error = copy_error(cause)
     else:
-        error = copy_error(cause) if cause else Unavailable("no node accepted the message in time")
+        error = Unavailable("no node accepted the message in time")
     error.__cause__ = cause
     return error
 
@@ -202,7 +223,7 @@ def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
     outcomes: list[PostResult | None] = [None] * len(ids)
     for run in result.runs:
         start, stop = run.first_index, run.first_index + run.count
-        if stop > len(ids) or outcomes[start:stop].count(None) != run.count:
+        if stop > len(ids) or outcomes[start:stop].count(None) != run.count:  # beyond the frame, or overlapping
             raise _mismatch(result)
         outcomes[start:stop] = _posted(ids[start:stop], run, result.nodes)
     for index, error in result.errors:
@@ -215,6 +236,7 @@ def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
 
 
 def _posted(ids: Sequence[str], run: Run, nodes: int) -> list[Posted]:
+    """Return the results of a run: messages that follow each other both in the frame and in the log."""
     offsets = range(run.first_offset, run.first_offset + run.count)
     return list(map(_make_posted, zip(ids, offsets, repeat(run.duplicate), repeat(nodes), strict=False)))
 

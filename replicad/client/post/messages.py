@@ -1,4 +1,8 @@
-"""Check messages and cut them into frames. See :mod:`replicad.client.post.poster` for an overview."""
+"""Check messages and cut them into frames. See :mod:`replicad.client.post.poster` for an overview.
+
+A frame is a group of messages that travels in one request. For speed, the input of ``post_many`` is checked and encoded
+a whole list at a time. An invalid message does not stop the others: its error takes its place between the frames.
+"""
 
 from __future__ import annotations
 
@@ -106,22 +110,25 @@ def _frozen(payload: Payload) -> Payload:
 def iter_frames(messages: Iterable[BulkMessage], ids: UuidV7Source) -> Iterator[Part]:
     """Yield the messages in frames, reading about one frame ahead. An error of the input is raised after them."""
     iterator = map(snapshot, messages)
-    want = FIRST_READ
+    read_count = FIRST_READ
     while True:
         messages_read: list[BulkMessage] = []
         try:
-            messages_read.extend(islice(iterator, want))
+            messages_read.extend(islice(iterator, read_count))
         except Exception:  # the input may be a queue, which cannot be read again
-            yield from parts_of(messages_read, ids) if messages_read else ()
+            if messages_read:
+                yield from parts_of(messages_read, ids)
             raise
         if not messages_read:
             return
         parts = parts_of(messages_read, ids)
         yield from parts
-        if (size_bytes := sum(part.size_bytes for part in parts if isinstance(part, Content))) > FRAME_BYTES:
-            want = max(1, want * FRAME_BYTES // size_bytes)
+        # Adapt the count to the size of the messages, so that the next read fills about one frame.
+        size_bytes = sum(part.size_bytes for part in parts if isinstance(part, Content))
+        if size_bytes > FRAME_BYTES:
+            read_count = max(1, read_count * FRAME_BYTES // size_bytes)
         else:
-            want = min(FRAME_MESSAGES, 4 * want)
+            read_count = min(FRAME_MESSAGES, 4 * read_count)
 
 
 def parts_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> list[Part]:
@@ -129,7 +136,8 @@ def parts_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> list[Part]:
     try:
         return list(split(content_of(messages, ids)))
     except BadRequest as error:
-        if half := len(messages) // 2:
+        if len(messages) > 1:  # halve the list until the invalid message is alone
+            half = len(messages) // 2
             return parts_of(messages[:half], ids) + parts_of(messages[half:], ids)
         error.id = str(getattr(messages[0], "id", None) or "")
         return [error]
@@ -140,14 +148,17 @@ def content_of(messages: Sequence[BulkMessage], ids: UuidV7Source) -> Content:
     kinds = set(map(type, messages))
     headers: list[bytes] = []
     if NewMessage in kinds:
-        whole = [each if isinstance(each, NewMessage) else NewMessage(each) for each in messages]
-        payloads = [payload_bytes(each.payload) for each in whole]
-        message_ids = [ids.one() if each.id is None else checked_id(each.id) for each in whole]
-        headers = [headers_bytes(each.headers) for each in whole]
+        new_messages = [message if isinstance(message, NewMessage) else NewMessage(message) for message in messages]
+        payloads = [payload_bytes(message.payload) for message in new_messages]
+        message_ids = [ids.one() if message.id is None else checked_id(message.id) for message in new_messages]
+        headers = [headers_bytes(message.headers) for message in new_messages]
         if not any(headers):
             headers = []
+    elif kinds == {bytes}:  # the fastest case: there is nothing to convert
+        payloads = cast(list[bytes], list(messages))
+        message_ids = ids.many(len(payloads))
     else:
-        payloads = cast(list[bytes], list(messages)) if kinds == {bytes} else list(map(payload_bytes, messages))
+        payloads = list(map(payload_bytes, messages))
         message_ids = ids.many(len(payloads))
     return Content(message_ids, payloads, headers, sum(map(len, payloads)) + sum(map(len, headers)))
 
@@ -161,12 +172,12 @@ def split(content: Content) -> Iterator[Content]:
     if content.headers:
         sizes = map(sum, zip(sizes, map(len, content.headers), strict=True))
     ends = list(accumulate(sizes))  # ends[i]: size of messages 0 to i
-    start, before = 0, 0
+    start, bytes_before = 0, 0
     while start < len(ends):
-        stop = max(start + 1, bisect_right(ends, before + FRAME_BYTES))
+        stop = max(start + 1, bisect_right(ends, bytes_before + FRAME_BYTES))
         part = slice(start, stop)
-        yield Content(content.ids[part], content.payloads[part], content.headers[part], ends[stop - 1] - before)
-        start, before = stop, ends[stop - 1]
+        yield Content(content.ids[part], content.payloads[part], content.headers[part], ends[stop - 1] - bytes_before)
+        start, bytes_before = stop, ends[stop - 1]
 
 
 def reject_single_message(messages: object) -> None:

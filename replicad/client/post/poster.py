@@ -1,5 +1,7 @@
 """How a post is sent, from the call to its result.
 
+Messages travel in groups, called frames. A message is "applied" if the master has put it into its log.
+
 1. **Check and encode.** ``AsyncClient.post`` encodes payload and headers (:mod:`replicad.client.post.messages`) and
    calls :meth:`Poster.add`, which returns a future. ``post_many`` cuts its messages into whole frames
    (:mod:`replicad.client.post.bulk`) and calls :meth:`Poster.submit` for each.
@@ -24,28 +26,29 @@ master (:mod:`replicad.client.post.liveness`). With encryption, :mod:`replicad.c
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import chain
 from random import Random
 
 import grpc.aio
 
-from replicad.client.availability import UNAVAILABLE_S, Availability
+from replicad.client.availability import Availability
 from replicad.client.connection import (
     POST_STREAM,
     PUBLIC_POST_STREAM,
     Connections,
-    DuplexStream,
     first_ready,
     read_response,
 )
 from replicad.client.post.batching import WINDOW_BYTES, Lane, Lanes
 from replicad.client.post.detour import Detour, public_request, public_results
 from replicad.client.post.frames import BulkFrame, LaneKey, PendingFrame, outcomes_of, timeout_error
-from replicad.client.post.liveness import SILENCE_S, epoch_of, find_master
+from replicad.client.post.liveness import epoch_of, wait_for_newer_master
 from replicad.client.post.messages import Content
-from replicad.client.retry import ELECTION_DELAY_S, MAX_DELAY_S, Route, expects_master, may_retry, next_delay
+from replicad.client.post.stream import PostStream
+from replicad.client.retry import Route, expects_master, may_retry, next_delay
 from replicad.client.types import Posted, PostResult
 from replicad.errors import (
     Applied,
@@ -65,57 +68,49 @@ from replicad.log.results import FrameResult
 from replicad.net.calls import is_cancelled
 from replicad.wire.posts import decode_post_results
 
-#: A refused frame is not sent again with less time left. The timeout would end before the next answer, and a message
-#: that is known not to be in the log would get the error OutcomeUnknown.
-MIN_RETRY_LEFT_S = 0.05
-
 #: A replicad server sends an empty response when it accepts a stream. After this time the client sends without it.
 GREETING_S = 0.25
 
 
-class PostStream:
-    """A PostStream call, and the frames on it that have no answer yet, by sequence number."""
+@dataclass(frozen=True)
+class PostTiming:
+    """The periods of a :class:`Poster`. These are no options of the public API."""
 
-    reader: asyncio.Task[None]
-
-    def __init__(self, address: str, call: DuplexStream, *, is_detour: bool) -> None:
-        self.address = address
-        self.is_detour = is_detour
-        self.call = call
-        self.in_flight: dict[int, PendingFrame] = {}
-        self.heard = asyncio.Event()  # set by the first response, or by the end of the stream
-        self.heard_at = 0.0  # by the loop's clock
-        self.epoch = 0  # of the master; 0 if it is not known
-        self.draining = False  # nothing more is sent on it, but it may still have answers
-        self.ended = False
-        self.unanswered_bytes = 0  # of the largest frame whose timeout ended without an answer
-
-    @property
-    def oldest(self) -> PendingFrame | None:
-        return next(iter(self.in_flight.values()), None)
+    #: A refused frame is not sent again with less time left. The timeout would end before the next answer, and a
+    #: message that is known not to be in the log would get the error OutcomeUnknown.
+    min_retry_left_s: float = 0.05
+    #: After this time without an answer, the client looks for a newer master. A majority usually needs a few ms.
+    silence_s: float = 0.4
+    #: A post that waits this long is logged as an outage. It is longer than a usual failover.
+    unavailable_s: float = 5.0
+    #: Returns the seconds to wait before a retry, given the number of earlier retries.
+    retry_delay: Callable[[int, Random], float] = next_delay
 
 
 class Poster:
     """Posts messages to the master. It belongs to the event loop in which it is created."""
 
-    def __init__(self, route: Route, connections: Connections, availability: Availability, rng: Random) -> None:
+    def __init__(
+        self, route: Route, connections: Connections, availability: Availability, rng: Random, timing: PostTiming
+    ) -> None:
+        self._timing = timing
         self._loop = asyncio.get_running_loop()
         self._route = route
         self._connections = connections
         self._availability = availability
         self._rng = rng
         self._detour = Detour()
-        self._lanes = Lanes(self._loop, self._started)
+        self._lanes = Lanes(self._loop, self._start_timeout)
         self._work = asyncio.Event()  # set when a frame may be ready to go
         self._stream: PostStream | None = None  # for new frames
-        self._streams: set[PostStream] = set()
+        self._streams: set[PostStream] = set()  # that one, and older ones that may still have answers
         self._delayed: dict[PendingFrame, asyncio.TimerHandle] = {}  # frames that wait for their next attempt
-        self._reopen_at = 0.0
+        self._reopen_at = 0.0  # the earliest time for a new stream, by the loop's clock
         self._last_sequence = 0
         self._last_error: ServiceError | None = None  # why there is no stream
         self._closed = False
         self._tasks: set[asyncio.Task[None]] = set()
-        self._send_task = self._run(self._send_loop())
+        self._send_task = self._start_task(self._send_loop())
 
     # --- taking messages --------------------------------------------------------------------------------------------
 
@@ -128,8 +123,8 @@ class Poster:
         """Post a whole frame and return the future of its results."""
         self._check_open()
         waiter: asyncio.Future[list[PostResult]] = self._loop.create_future()
-        frame = BulkFrame(key, content, deadline=self._loop.time() + key[1], waiter=waiter)
-        self._started(frame)
+        frame = BulkFrame(key, content, deadline=self._loop.time() + key.timeout_s, waiter=waiter)
+        self._start_timeout(frame)
         self._lanes.queue(frame)
         return waiter
 
@@ -147,7 +142,7 @@ class Poster:
         """Give all callers an error: OutcomeUnknown if the message may have been applied, otherwise ``reason``."""
         for stream in self._streams:
             for frame in stream.in_flight.values():
-                frame.lost = True
+                frame.maybe_applied = True
         for frame in self._waiting():
             frame.fail(timeout_error(frame, reason))
         for handle in self._delayed.values():
@@ -160,12 +155,14 @@ class Poster:
         return [*sent, *self._delayed, *self._lanes.pending()]
 
     def _check_open(self) -> None:
+        """Raise an error if the poster has stopped, which it also does when its event loop ends."""
         if self._closed:
             if asyncio.get_running_loop() is not self._loop:
                 raise RuntimeError("this client belongs to another event loop; create one client for each loop")
             raise Unavailable("the client was closed")
 
-    def _started(self, frame: PendingFrame) -> None:
+    def _start_timeout(self, frame: PendingFrame) -> None:
+        """Make a new frame expire at its deadline, and wake the sender."""
         frame.timer = self._loop.call_at(frame.deadline, self._expire, frame)
         self._work.set()
 
@@ -184,21 +181,25 @@ class Poster:
             frame = self._lanes.take()
             if frame is None:
                 self._work.clear()
-            elif frame.last_error is not None and not frame.lost and self._left_s(frame) < MIN_RETRY_LEFT_S:
+            elif self._is_too_late_to_retry(frame):
                 self._time_out(frame)
             else:
                 await self._send(stream, frame)
+
+    def _is_too_late_to_retry(self, frame: PendingFrame) -> bool:
+        """Return whether another attempt would only turn a clear refusal into an unknown outcome."""
+        was_refused = frame.last_error is not None and not frame.maybe_applied
+        return was_refused and self._left_s(frame) < self._timing.min_retry_left_s
 
     def _left_s(self, frame: PendingFrame) -> float:
         return frame.deadline - self._loop.time()
 
     def _waited_s(self, frame: PendingFrame) -> float:
-        _, timeout_s = frame.key
-        return timeout_s - self._left_s(frame)
+        return frame.key.timeout_s - self._left_s(frame)
 
     async def _open(self) -> PostStream | None:
         """Open a stream to the route's address, or return None. No frame is sent meanwhile, so none can be applied."""
-        if any(self._waited_s(frame) >= UNAVAILABLE_S for frame in self._waiting()):
+        if any(self._waited_s(frame) >= self._timing.unavailable_s for frame in self._waiting()):
             self._availability.failed(self.delay_reason(), post=True)
         await asyncio.sleep(self._reopen_at - self._loop.time())
         candidates = [self._connections.to(address) for address in self._route.candidates]
@@ -213,7 +214,7 @@ class Poster:
         call = connection.duplex(PUBLIC_POST_STREAM if is_detour else POST_STREAM)
         stream = PostStream(connection.address, call, is_detour=is_detour)
         self._streams.add(stream)
-        stream.reader = self._run(self._read(stream))
+        stream.reader = self._start_task(self._read(stream))
         # If a frame is written before a refusal of the stream arrives, grpc.aio loses the reason of the refusal
         # (https://github.com/grpc/grpc/issues/36066).
         with suppress(TimeoutError):
@@ -225,35 +226,21 @@ class Poster:
         self._stream = stream
         for address in self._route.addresses:  # a task for each: a node that hangs must not delay the others
             if address != stream.address:
-                self._run(self._watch(stream, address))
+                self._start_task(self._watch(stream, address))
         return stream
 
     async def _watch(self, stream: PostStream, address: str) -> None:
         """End the stream if it is silent and the node at ``address`` is a newer master, or names one."""
         known = (stream.address, *self._route.addresses)
-        while not stream.ended:
-            if not self._is_silent(stream):
-                await asyncio.sleep(SILENCE_S - self._silent_s(stream))
-                continue
-            master, epoch = await find_master(self._connections, address, known=known)
-            if epoch > stream.epoch and self._is_silent(stream):
-                text = f"{stream.address} does not answer, and the master is at {master}"
-                self._end(stream, NotMaster(text, master_address=master))
-            # Asking adds at most a tenth to a long wait, whose likely cause is a worker that is down.
-            await asyncio.sleep(min(MAX_DELAY_S, max(ELECTION_DELAY_S, self._silent_s(stream) / 10)))
-
-    def _is_silent(self, stream: PostStream) -> bool:
-        """Return whether a frame has waited for SILENCE_S, or waits on a stream that the node has not accepted."""
-        return bool(stream.in_flight) and (not stream.heard.is_set() or self._silent_s(stream) >= SILENCE_S)
-
-    def _silent_s(self, stream: PostStream) -> float:
-        """Return for how long the oldest frame has waited, or 0.0 if none waits.
-
-        Answers to other frames do not count: a replaced master still answers those that need only one node.
-        """
-        return self._loop.time() - stream.oldest.sent_at if stream.oldest else 0.0
+        master = await wait_for_newer_master(
+            stream, self._connections, address, known=known, silence_s=self._timing.silence_s
+        )
+        if master is not None:
+            text = f"{stream.address} does not answer, and the master is at {master}"
+            self._end(stream, NotMaster(text, master_address=master))
 
     async def _send(self, stream: PostStream, frame: PendingFrame) -> None:
+        """Write one attempt of the frame to the stream, under a new sequence number."""
         self._last_sequence += 1
         frame.sequence = self._last_sequence
         frame.first_sequence = frame.first_sequence or frame.sequence
@@ -279,13 +266,15 @@ class Poster:
     # --- answers ----------------------------------------------------------------------------------------------------
 
     async def _read(self, stream: PostStream) -> None:
+        """Handle the stream's responses until it ends."""
         try:
             while (data := await read_response(stream.call, stream.address)) is not None:
                 if not stream.heard.is_set() and not stream.is_detour:
                     stream.epoch = epoch_of(data)
                 stream.heard_at = self._loop.time()
                 stream.heard.set()
-                for result in public_results(data) if stream.is_detour else decode_post_results(data):
+                results = public_results(data) if stream.is_detour else decode_post_results(data)
+                for result in results:
                     self._settle(stream, result)
             error: ServiceError = Unavailable(f"{stream.address} ended the stream")
         except ServiceError as exc:
@@ -299,6 +288,7 @@ class Poster:
         self._end(stream, error)
 
     def _settle(self, stream: PostStream, result: FrameResult) -> None:
+        """Give the callers of a frame their results. Messages with a temporary error are sent again as a new frame."""
         frame = stream.in_flight.get(result.sequence)
         if frame is None:
             return  # its timeout has ended
@@ -311,17 +301,19 @@ class Poster:
         self._route.succeeded()
         self._availability.answered(post=True)
         left_s = self._left_s(frame)
-        again = {index: error for index, error in result.errors if may_retry(error, left_s)}
-        if not again:
+        to_retry = {index: error for index, error in result.errors if may_retry(error, left_s)}
+        if not to_retry:
             frame.settle(outcomes)
             return
-        kept = [index for index in range(len(outcomes)) if index not in again]
-        settled, part = frame.split(kept, sorted(again))
-        settled.settle([outcomes[index] for index in kept])
-        part.last_error = again[min(again)]
-        part.lost = part.lost or any(error.applied is not Applied.NO for error in again.values())
-        self._started(part)
-        self._retry_later(part)
+        final_indexes = [index for index in range(len(outcomes)) if index not in to_retry]
+        retry_indexes = sorted(to_retry)
+        final_part, retry_part = frame.split(final_indexes, retry_indexes)
+        final_part.settle([outcomes[index] for index in final_indexes])
+        retry_part.last_error = to_retry[retry_indexes[0]]
+        if any(error.applied is not Applied.NO for error in to_retry.values()):
+            retry_part.maybe_applied = True
+        self._start_timeout(retry_part)
+        self._retry_later(retry_part)
 
     def _remove_in_flight(self, stream: PostStream, frame: PendingFrame) -> None:
         """Remove the frame from those in flight."""
@@ -337,25 +329,26 @@ class Poster:
         if isinstance(error, BadRequest | TooLarge) and count > 1:
             # Halving it again and again finds the message that is wrong, or a size that the server accepts.
             for part in frame.split(range(count // 2), range(count // 2, count)):
-                self._started(part)
+                self._start_timeout(part)
                 self._queue_again(part)
             return
         if not may_retry(error, self._left_s(frame)):
             frame.fail(error)
             return
         frame.last_error = error
-        frame.lost = frame.lost or error.applied is not Applied.NO
+        if error.applied is not Applied.NO:
+            frame.maybe_applied = True
         now = self._loop.time()
         match error:
-            case NotMaster() | Unavailable():
+            case NotMaster() | Unavailable():  # another node may take the frame
                 if stream is self._stream:  # send nothing more on it
                     stream.draining = True
                     self._stream = None
-                    self._run(self._half_close(stream))
+                    self._start_task(stream.half_close())
                     self._reopen_at = now + self._route.failed(error.master_address, fast_retry=expects_master(error))
                 self._queue_again(frame)
-            case RateLimited() | StorageFull():
-                delay = max(error.retry_after_s or 0.0, next_delay(frame.tries - 1, self._rng))
+            case RateLimited() | StorageFull():  # the next frames would be refused, too, so the whole lane pauses
+                delay = max(error.retry_after_s or 0.0, self._timing.retry_delay(frame.tries - 1, self._rng))
                 if now + delay >= frame.deadline:
                     frame.fail(error)
                     return
@@ -368,7 +361,7 @@ class Poster:
 
     def _retry_later(self, frame: PendingFrame) -> None:
         """Send the frame again after a delay. Other frames are sent meanwhile."""
-        delay = next_delay(frame.tries - 1, self._rng)
+        delay = self._timing.retry_delay(frame.tries - 1, self._rng)
         self._delayed[frame] = self._loop.call_later(delay, self._queue_again, frame)
 
     def _resume(self, lane: Lane) -> None:
@@ -383,10 +376,6 @@ class Poster:
 
     # --- end of a stream, timeouts ------------------------------------------------------------------------------------
 
-    async def _half_close(self, stream: PostStream) -> None:
-        with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):  # the call has ended
-            await stream.call.done_writing()
-
     def _end(self, stream: PostStream, error: ServiceError) -> None:
         """End the stream, and retry its frames on the next one."""
         if stream.ended:
@@ -395,7 +384,7 @@ class Poster:
         self._streams.discard(stream)
         stream.call.cancel()
         self._last_error = error
-        if not stream.draining:
+        if not stream.draining:  # otherwise the route has moved on already
             self._stream = None
             wait_s = self._route.failed(error.master_address, fast_retry=expects_master(error))
             self._reopen_at = max(self._reopen_at, self._loop.time() + wait_s)
@@ -403,15 +392,18 @@ class Poster:
         # was applied. Later it does not show whether the frames sent before were applied.
         refused = isinstance(error, Unauthorized | Forbidden | BadRequest) and not stream.heard.is_set()
         stream.heard.set()
-        if isinstance(error, TooLarge) and stream.in_flight:  # gRPC refused a message: it is the largest
-            frame = max(stream.in_flight.values(), key=lambda each: each.size_bytes)
+        if isinstance(error, TooLarge) and stream.in_flight:
+            # gRPC has refused a frame for its size, without saying which. The largest one is surely too large, unless
+            # the cause was a still larger one that has timed out since.
+            frame = max(stream.in_flight.values(), key=lambda sent: sent.size_bytes)
             if frame.size_bytes > stream.unanswered_bytes:
                 self._remove_in_flight(stream, frame)
                 self._refused(stream, frame, error)
         for frame in list(stream.in_flight.values()):
             self._remove_in_flight(stream, frame)
             frame.last_error = error
-            frame.lost = frame.lost or not refused
+            if not refused:
+                frame.maybe_applied = True
             self._queue_again(frame)
         if refused:
             for frame in self._lanes.pending():
@@ -419,18 +411,28 @@ class Poster:
 
     def _expire(self, frame: PendingFrame) -> None:
         """End the frame at its deadline."""
-        stream = next((each for each in self._streams if frame.sequence in each.in_flight), None)
+        stream = self._stream_with(frame)
         if stream is not None:
             self._remove_in_flight(stream, frame)
             stream.unanswered_bytes = max(stream.unanswered_bytes, frame.size_bytes)
-            frame.lost = True
+            frame.maybe_applied = True
         self._time_out(frame)
-        if stream is not None and stream.heard_at <= frame.sent_at:  # uvloop's clock has a resolution of 1 ms
+        # Give up a stream that has had no answer at all since the frame was sent. The two times can be equal, because
+        # uvloop's clock has a resolution of 1 ms.
+        if stream is not None and stream.heard_at <= frame.sent_at:
             silence = Unavailable(f"{stream.address} does not answer")
             self._availability.failed(silence, post=True)
             self._end(stream, silence)
 
+    def _stream_with(self, frame: PendingFrame) -> PostStream | None:
+        """Return the stream on which the frame waits for its answer, if any."""
+        for stream in self._streams:
+            if frame.sequence in stream.in_flight:
+                return stream
+        return None
+
     def _time_out(self, frame: PendingFrame) -> None:
+        """Fail a frame whose time is up, with the best reason that is known."""
         reason = self._reason(frame)
         self._availability.failed(reason, post=True)
         frame.fail(timeout_error(frame, reason))
@@ -455,13 +457,15 @@ class Poster:
 
     # --- tasks ------------------------------------------------------------------------------------------------------
 
-    def _run(self, coroutine: Coroutine[object, object, None]) -> asyncio.Task[None]:
+    def _start_task(self, coroutine: Coroutine[object, object, None]) -> asyncio.Task[None]:
+        """Start a task that :meth:`close` cancels, and whose crash does not go unnoticed."""
         task = self._loop.create_task(coroutine)
         self._tasks.add(task)
-        task.add_done_callback(self._finished)
+        task.add_done_callback(self._task_finished)
         return task
 
-    def _finished(self, task: asyncio.Task[None]) -> None:
+    def _task_finished(self, task: asyncio.Task[None]) -> None:
+        """Fail all posts if a task has crashed, or if the send loop has ended without :meth:`close`."""
         self._tasks.discard(task)
         cause = None if task.cancelled() else task.exception()
         if cause is None and (self._closed or task is not self._send_task):

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from replicad.client import Applied, AsyncClient, RateLimited, ReplicadError, Unavailable
-from replicad.client.post import poster
+from replicad.client.post.poster import PostTiming
 from tests.support.scripted_server import ScriptedServer, soon
 from tests.support.waiting import eventually
 
@@ -43,14 +43,14 @@ async def test_timeouts_log_one_outage_that_only_a_successful_post_ends(
 
 
 async def test_a_post_that_waits_long_logs_before_its_timeout(
-    server: ScriptedServer, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    server: ScriptedServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def lines() -> list[str]:
         return logged(caplog)
 
-    monkeypatch.setattr(poster, "UNAVAILABLE_S", 0.05)
     await server.stop()
     async with AsyncClient(server.address, token="", timeout_s=math.inf) as client:
+        client._start_poster(PostTiming(unavailable_s=0.05))
         waiting = asyncio.create_task(client.post("x"))
         await eventually(lines, what="the warning")
         await server.start()

@@ -8,8 +8,8 @@ from replicad.client.post.batching import WINDOW_BYTES, Lanes
 from replicad.client.post.frames import CallsFrame, LaneKey
 from replicad.client.post.messages import FRAME_BYTES, FRAME_MESSAGES
 
-ONE: LaneKey = ("1", 10.0)
-THREE: LaneKey = ("3", 10.0)
+ONE = LaneKey("1", 10.0)
+THREE = LaneKey("3", 10.0)
 
 
 class Harness:
@@ -121,6 +121,6 @@ async def test_frames_that_timed_out_in_an_outage_are_dropped() -> None:
 async def test_lanes_of_one_off_timeouts_are_dropped() -> None:
     setting = Harness()
     for index in range(1000):
-        setting.add(("1", 1.0 + index), str(index))
+        setting.add(LaneKey("1", 1.0 + index), str(index))
         setting.take()
     assert len(setting.lanes._lanes) <= 65

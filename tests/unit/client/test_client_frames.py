@@ -34,7 +34,7 @@ from replicad.log.record import id_fault
 from replicad.log.results import FrameResult, Run
 from replicad.wire.posts import decode_post_frame
 
-KEY: LaneKey = ("2", 10.0)
+KEY = LaneKey("2", 10.0)
 
 
 def calls_frame(*ids: str) -> CallsFrame:
@@ -138,10 +138,10 @@ async def test_an_error_in_a_shared_frame_refers_to_the_message_of_its_caller() 
 
 async def test_the_parts_of_a_split_frame_keep_its_messages_and_history() -> None:
     for whole in (calls_frame("a", "b", "c"), bulk_frame("a", "b", "c")):
-        whole.lost, whole.tries = True, 3
+        whole.maybe_applied, whole.tries = True, 3
         first, second = whole.split([0], [1, 2])
         assert (first.ids, second.ids, second.payloads) == (["a"], ["b", "c"], [b"b", b"c"])
-        assert (first.size_bytes, second.size_bytes, second.lost, second.tries) == (1, 2, True, 3)
+        assert (first.size_bytes, second.size_bytes, second.maybe_applied, second.tries) == (1, 2, True, 3)
         assert whole.done
 
 
@@ -188,7 +188,7 @@ async def test_headers_are_sent_only_when_a_message_has_any() -> None:
 async def test_a_refusal_never_says_not_applied_after_an_uncertain_attempt(kind: type[ServiceError]) -> None:
     frame = calls_frame("a")
     assert final_error(frame, kind(), 0).applied is kind.applied
-    frame.lost = True
+    frame.maybe_applied = True
     if kind.applied is Applied.NO and kind is not IdConflict:
         assert final_error(frame, kind(), 0).applied is Applied.UNKNOWN
     else:
@@ -205,7 +205,7 @@ async def test_a_timeout_without_an_uncertain_attempt_raises_the_last_refusal() 
 
 async def test_a_timeout_with_an_unanswered_attempt_is_unknown_and_names_the_refusal() -> None:
     frame = calls_frame("a")
-    frame.lost = True
+    frame.maybe_applied = True
     error = timeout_error(frame, NotMaster("not me"))
     assert (type(error), error.applied) == (OutcomeUnknown, Applied.UNKNOWN)
     assert "not me" in error.message

@@ -9,18 +9,13 @@ from contextlib import AsyncExitStack
 import pytest
 
 from replicad.client import AsyncClient
-from replicad.client.post import poster as posting_module
+from replicad.client.post.poster import PostTiming
 from replicad.errors import NotMaster, Unavailable
 from tests.support.scripted_server import ScriptedServer, soon
 from tests.support.waiting import eventually
 
 SILENCE_S = 0.1
 STAYS_S = 6 * SILENCE_S  # it would have left by then
-
-
-@pytest.fixture(autouse=True)
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(posting_module, "SILENCE_S", SILENCE_S)
 
 
 @pytest.fixture
@@ -36,7 +31,9 @@ def leads(server: ScriptedServer, epoch: int) -> None:
 
 
 def client_of(servers: list[ScriptedServer]) -> AsyncClient:
-    return AsyncClient([server.address for server in servers], timeout_s=10)
+    client = AsyncClient([server.address for server in servers], timeout_s=10)
+    client._start_poster(PostTiming(silence_s=SILENCE_S))
+    return client
 
 
 async def is_asked_again(server: ScriptedServer) -> None:

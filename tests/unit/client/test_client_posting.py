@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from replicad.client import AsyncClient, Posted
+from replicad.client.post.poster import PostTiming
 from replicad.errors import (
     Applied,
     BadRequest,
@@ -218,11 +219,9 @@ async def test_refusals_until_the_timeout_mean_not_applied(a: ScriptedServer) ->
     assert len(refused) >= 2
 
 
-async def test_a_refused_message_is_not_resent_just_before_its_deadline(
-    a: ScriptedServer, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_refused_message_is_not_resent_just_before_its_deadline(a: ScriptedServer, client: AsyncClient) -> None:
     """The outcome is known now. With another attempt in flight at the deadline, it would be unknown."""
-    monkeypatch.setattr("replicad.client.post.poster.MIN_RETRY_LEFT_S", 60.0)
+    client._start_poster(PostTiming(min_retry_left_s=60.0))
     [post] = posting(client, "x")
     call = await a.call()
     call.refuse(await call.frame(), Unavailable("only 1 of 3 nodes is there"))
@@ -426,11 +425,9 @@ async def test_an_internal_error_is_retried(a: ScriptedServer, client: AsyncClie
     assert (await soon(post)).offset == 2
 
 
-async def test_a_message_awaiting_retry_survives_many_distinct_timeouts(
-    a: ScriptedServer, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_message_awaiting_retry_survives_many_distinct_timeouts(a: ScriptedServer, client: AsyncClient) -> None:
     """Each timeout has its own frames, and the state kept for unused timeouts is limited."""
-    monkeypatch.setattr("replicad.client.post.poster.next_delay", lambda attempt, rng: 0.2)
+    client._start_poster(PostTiming(retry_delay=lambda attempt, rng: 0.2))
     [post] = posting(client, "x")
     call = await a.call()
     refused = await call.frame()
