@@ -6,6 +6,14 @@ Each branch of the tree has its own cause: the configuration (:class:`OperatorEr
 
 Service errors are the same classes on both sides of the wire: the server raises them, the
 codec turns them into a gRPC status with an ``ErrorDetail``, and the client library raises the same class again.
+
+Example:
+    >>> posted = await client.post("first", id="order-19")
+    >>> try:
+    ...     await client.post("second", id="order-19")
+    ... except ServiceError as error:
+    ...     print(error.name, error.applied, error.offset == posted.offset)
+    ID_CONFLICT no True
 """
 
 from __future__ import annotations
@@ -20,7 +28,7 @@ class Applied(StrEnum):
     NO = "no"  # it is not in the log, and this post will not add it
     YES = "yes"  # it is in the master's log, but the write concern was not met in time
     UNKNOWN = "unknown"  # call outcome(id), or post the message again with the same id
-    NOT_A_POST = "-"
+    NOT_A_POST = "-"  # the call that has failed was no post
 
 
 class ExitCode(IntEnum):
@@ -45,7 +53,12 @@ class ExitCode(IntEnum):
 
 
 class ReplicadError(Exception):
-    """Base class of all exceptions of replicad. ``applied`` is whether a posted message is in the log."""
+    """Base class of all exceptions of replicad.
+
+    Attributes:
+        exit_code: The code with which a program of replicad exits after this error.
+        applied: Whether the message of a failed post is in the log.
+    """
 
     exit_code: ExitCode = ExitCode.FAILED
     applied: Applied = Applied.NOT_A_POST
@@ -55,9 +68,10 @@ class ReplicadError(Exception):
         return _restored, (type(self), self.args, self.__dict__)
 
 
-def _restored(kind: type[ReplicadError], args: tuple[object, ...], facts: dict[str, object]) -> ReplicadError:
+def _restored(kind: type[ReplicadError], args: tuple[object, ...], attributes: dict[str, object]) -> ReplicadError:
+    """Rebuild a pickled error without calling its ``__init__``."""
     error = kind.__new__(kind, *args)
-    error.__dict__.update(facts)
+    error.__dict__.update(attributes)
     return error
 
 
@@ -72,7 +86,11 @@ def invariant(condition: bool, text: str) -> None:
 
 
 class CommandRefused(ReplicadError):
-    """An operator's command is not possible in the current state of the cluster, and has changed nothing."""
+    """An operator's command is not possible in the current state of the cluster, and has changed nothing.
+
+    Attributes:
+        remedy: What the operator can do, or "".
+    """
 
     def __init__(self, message: str, *, remedy: str = "", exit_code: ExitCode = ExitCode.TRY_AGAIN) -> None:
         super().__init__(message)
@@ -89,7 +107,11 @@ class OperatorError(ReplicadError):
 
 
 class ConfigError(OperatorError):
-    """The config has errors. ``faults`` has a line for each, with its key, line number and remedy."""
+    """The config has errors, or the TLS files of a client cannot be used.
+
+    Attributes:
+        faults: A line for each error, with its key, line number and remedy.
+    """
 
     def __init__(self, faults: list[str]) -> None:
         super().__init__("\n".join(faults))
@@ -136,25 +158,34 @@ class PortError(ReplicadError):
 
 
 class PeerError(ReplicadError):
-    """Data from a peer failed a check. It was not applied, and the stream ends."""
+    """Data from a peer failed a check. It was not applied, and the stream ends.
+
+    Attributes:
+        reason: A stable name of the check, such as "signature", "gap" or "malformed".
+    """
 
     def __init__(self, reason: str, text: str) -> None:
         super().__init__(text)
-        self.reason = reason  # a stable name: signature, epoch, gap, root, duplicate, ...
+        self.reason = reason
 
 
 # --- proofs ---------------------------------------------------------------------------------------------------------
 
 
 class VerificationError(ReplicadError):
-    """Verification of a receipt or a checkpoint failed. ``check`` is a stable name of the failed check."""
+    """Verification of a receipt or a checkpoint failed.
+
+    Attributes:
+        check: A stable name of the failed check. docs/use/receipts.md lists them.
+        checkpoint: The note that a cluster has just sent, if it was refused; otherwise "". Keep it as evidence.
+    """
 
     exit_code = ExitCode.VERIFY_FAILED
 
     def __init__(self, check: str, text: str) -> None:
         super().__init__(text)
-        self.check = check  # docs/use/receipts.md lists them
-        self.checkpoint = ""  # the note that a cluster has just sent, if it was refused: keep it as evidence
+        self.check = check
+        self.checkpoint = ""
 
 
 class OutdatedPolicyError(VerificationError):
@@ -181,11 +212,15 @@ class DiskFailedError(StorageError):
 
 
 class DamagedError(StorageError):
-    """Data on disk is not what was written."""
+    """Data on disk is not what was written.
+
+    Attributes:
+        offset: The first record that cannot be read; None if the damage is outside the records.
+    """
 
     def __init__(self, text: str, *, offset: int | None = None) -> None:
         super().__init__(text)
-        self.offset = offset  # of the first record that can't be read; None if the damage is outside the records
+        self.offset = offset
 
 
 class TreeDamagedError(DamagedError):
@@ -227,14 +262,28 @@ class SpoolError(StorageError):
 class ServiceError(ReplicadError):
     """Base class of the errors that a request can end with.
 
-    ``code`` and ``name`` identify the class on the wire.
+    Attributes:
+        code: The HTTP status code of the class.
+        name: The stable name of the class on the wire, such as "ID_CONFLICT".
+        grpc_status: The name of its gRPC status code.
+        applied: Whether the message is in the log. Read it from the error, not from its class: an earlier attempt
+            without an answer can make it UNKNOWN.
+        from_node: It is the answer of a node, not a failure on the way there.
+        message: What has happened and what to do, for people.
+        offset: After a post, the offset of the record if it is in the log. After a read that has met damaged or dropped
+            records, the offset at which to continue. Otherwise None.
+        nodes: The number of nodes that have the record on disk.
+        master: The name of the master, or "" if the node that answered does not name one.
+        master_address: Its HOST:PORT, or "".
+        retry_after_s: How many seconds to wait before a retry, or None.
+        id: The id of the posted message; "" if it has none yet.
     """
 
     code: ClassVar[int] = 500
     name: ClassVar[str] = "INTERNAL_SERVER_ERROR"
     grpc_status: ClassVar[str] = "INTERNAL"
     applied: Applied = Applied.UNKNOWN
-    from_node = False  # it is the answer of a node, not a failure on the way there
+    from_node = False
 
     def __init__(
         self,
@@ -249,27 +298,31 @@ class ServiceError(ReplicadError):
     ) -> None:
         super().__init__(message or self.name)
         self.message = message or self.name
-        self.offset = (
-            offset  # of the record, if it is in the log; of a read that met damaged records, the next offset to read
-        )
-        self.nodes = nodes  # that have the record on disk
-        self.master = master  # its name, if the node that answered knows it
+        self.offset = offset
+        self.nodes = nodes
+        self.master = master
         self.master_address = master_address
         self.retry_after_s = retry_after_s
-        self.id = id  # of the posted message; "" if it has none yet
+        self.id = id
 
 
 class BadRequest(ServiceError):
+    """The request is invalid. Sending it again does not help."""
+
     code, name, grpc_status, applied = 400, "BAD_REQUEST", "INVALID_ARGUMENT", Applied.NO
     exit_code = ExitCode.USAGE
 
 
 class Unauthorized(ServiceError):
+    """The token or the certificate is missing, or is not accepted."""
+
     code, name, grpc_status, applied = 401, "UNAUTHORIZED", "UNAUTHENTICATED", Applied.NO
     exit_code = ExitCode.DENIED
 
 
 class Forbidden(ServiceError):
+    """The caller is known, but may not do this. Usually it lacks a role."""
+
     code, name, grpc_status, applied = 403, "FORBIDDEN", "PERMISSION_DENIED", Applied.NO
     exit_code = ExitCode.DENIED
 
@@ -303,6 +356,8 @@ class SizeMismatch(ServiceError):
 
 
 class TooLarge(ServiceError):
+    """The payload or the request is larger than a limit. The message names the limit."""
+
     code, name, grpc_status, applied = 413, "TOO_LARGE", "INVALID_ARGUMENT", Applied.NO
     exit_code = ExitCode.USAGE
 
@@ -315,15 +370,21 @@ class NotMaster(ServiceError):
 
 
 class RateLimited(ServiceError):
+    """The caller has exceeded one of its limits. Try again, after ``retry_after_s`` if that is set."""
+
     code, name, grpc_status, applied = 429, "RATE_LIMITED", "RESOURCE_EXHAUSTED", Applied.NO
     exit_code = ExitCode.TRY_AGAIN
 
 
 class InternalError(ServiceError):
+    """A node or the client has a bug, or a node has sent an error that this release does not know."""
+
     code, name, grpc_status, applied = 500, "INTERNAL_SERVER_ERROR", "INTERNAL", Applied.UNKNOWN
 
 
 class Unavailable(ServiceError):
+    """No node can be reached, or the cluster cannot serve the request now. Try again later."""
+
     code, name, grpc_status, applied = 503, "UNAVAILABLE", "UNAVAILABLE", Applied.NO
     exit_code = ExitCode.TRY_AGAIN
 
@@ -340,6 +401,8 @@ class WriteConcernTimeout(ServiceError):
 
 
 class StorageFull(ServiceError):
+    """The disk has no room for the message. Reads still work."""
+
     code, name, grpc_status, applied = 507, "STORAGE_FULL", "RESOURCE_EXHAUSTED", Applied.NO
     exit_code = ExitCode.TRY_AGAIN
 

@@ -1,13 +1,14 @@
 """The client library of replicad.
 
->>> async with AsyncClient("127.0.0.1:50052") as client:
-...     posted = await client.post("hello", write_concern="majority")
-...     async for record in client.list(from_offset=posted.offset):
-...         print(record.offset, record.text)
+:class:`Client` is for ordinary programs, and :class:`AsyncClient` has the same methods for asyncio. :class:`Encryption`
+has the keys for end-to-end encryption. The ``applied`` of an error shows whether a posted message is in the log.
+:func:`verify_receipt` needs no client. Only the names that this module exports are the public API.
 
-:class:`Client` has the same methods for programs without asyncio. :class:`Encryption` has the keys for end-to-end
-encryption. The ``applied`` of an error shows whether a posted message is in the log. :func:`verify_receipt`
-needs no client.
+Example:
+    >>> with Client() as client:  # uses REPLICAD_ADDRESS and AUTH_TOKEN
+    ...     posted = client.post("hello", write_concern="majority")
+    ...     print(client.get(posted.id).text)
+    hello
 """
 
 import replicad.net.os_fork  # noqa: F401 - before anything imports gRPC

@@ -1,4 +1,10 @@
-"""The asyncio client. :mod:`replicad.client.post.poster` describes how a post is sent."""
+"""The asyncio client: the public methods, their documentation, and the checks of their arguments.
+
+The work is done elsewhere. :mod:`replicad.client.post.poster` sends posts, :mod:`replicad.client.reading` reads, and
+:mod:`replicad.client.nodes` makes all other calls. A new method also needs a line in :mod:`replicad.client.sync`.
+
+In the examples, ``client`` is an :class:`AsyncClient`. tests/integration/test_docstring_examples.py runs them.
+"""
 
 from __future__ import annotations
 
@@ -71,39 +77,28 @@ from replicad.wire.filters import Filter
 Results = list[PostResult]  # named here, because inside the class `list` is the method
 Consumers = list[Consumer]
 
+_TAIL_LEVELS = tuple(level for level in LEVELS if level != "linearizable")
 _cached_lane_key = lru_cache(LaneKey)  # each post needs a key, and most have the same one
 
 
 class AsyncClient:
     """An asynchronous client for one replicad cluster.
 
-    >>> async with AsyncClient("10.0.0.1:50052,10.0.0.2:50052") as client:
-    ...     posted = await client.post("hello")
-
     The client finds the master, retries failed requests and keeps its connections open. Use one client for the whole
     program, in one event loop. A forked child process can use it, too, in an event loop of its own.
 
+    Each method lists the errors that are special to it. Every call can also raise :class:`BadRequest` for an invalid
+    argument, :class:`Unauthorized` for wrong credentials, :class:`Forbidden` for a missing role, :class:`Unavailable`
+    or another :class:`ServiceError` if all attempts fail, and :class:`PeerError` if a node's answer is malformed.
+
     The logger ``replicad.client`` gets a warning when the cluster is unavailable, and one when it is available again.
 
-    **Parameters:**
-
-    * **addresses** - HOST:PORT of one or more nodes, as a list or separated by commas. Default: the environment
-      variable REPLICAD_ADDRESS, else 127.0.0.1:50052.
-    * **token** - The token to authenticate with. Default: AUTH_TOKEN. The client sends it to other machines only with
-      TLS.
-    * **timeout_s** - The timeout of each call in seconds, including all retries. ``math.inf`` is no timeout.
-    * **write_concern** - The number of nodes that must have a message on disk before ``post`` returns: a number,
-      "majority" or "all". Default: the setting of the server.
-    * **ca** - A PEM file with the CA certificates of the nodes. Turns on TLS. The certificate of a node must have the
-      host name or IP address that the client connects to. Default: REPLICAD_CA.
-    * **certificate**, **key** - PEM files of the client's certificate, to use instead of a token. ``addresses`` must
-      then be the nodes' ``mutual_address``. Default: REPLICAD_CERTIFICATE and REPLICAD_KEY.
-    * **encryption** - Keys for end-to-end encryption of payloads; ids and headers are not encrypted. Without them,
-      encrypted records are returned as they are.
-
-    The client reads changed TLS files again, so it can keep running when a certificate is renewed.
-
-    Raises ValueError for invalid arguments, and ConfigError if the TLS files can't be used.
+    Example:
+        >>> async with AsyncClient(timeout_s=30) as client:  # uses REPLICAD_ADDRESS and AUTH_TOKEN
+        ...     posted = await client.post("hello")
+        ...     record = await client.get(posted.id)
+        >>> record.text
+        'hello'
     """
 
     def __init__(
@@ -118,7 +113,31 @@ class AsyncClient:
         key: str | Path | None = None,
         encryption: Encryption | None = None,
     ) -> None:
-        self._settings = settings = make_settings(
+        """Create the client. It connects at the first call.
+
+        The client reads changed TLS files again, so it can keep running when a certificate is renewed.
+
+        Args:
+            addresses: HOST:PORT of one or more nodes, as a list or separated by commas. Default: the environment
+                variable REPLICAD_ADDRESS, else 127.0.0.1:50052.
+            token: The token to authenticate with. It is sent to other machines only with TLS. Default: AUTH_TOKEN.
+            timeout_s: The timeout of each call in seconds, including all retries. ``math.inf`` is no timeout.
+            write_concern: The number of nodes that must have a message on disk before ``post`` returns: a number,
+                "majority" or "all". Default: the setting of the server.
+            ca: A PEM file with the CA certificates of the nodes. Turns on TLS. The certificate of a node must have the
+                host name or IP address that the client connects to. Default: REPLICAD_CA.
+            certificate: A PEM file with the client's certificate, to use instead of a token. ``addresses`` must then be
+                the nodes' ``mutual_address``. Default: REPLICAD_CERTIFICATE.
+            key: A PEM file with the key of that certificate. Default: REPLICAD_KEY.
+            encryption: Keys for end-to-end encryption of payloads; ids and headers are not encrypted. Without them,
+                encrypted records are returned as they are.
+
+        Raises:
+            ValueError: An address, the token, the timeout or the combination of TLS files is invalid.
+            BadRequest: The write concern is invalid.
+            ConfigError: The TLS files cannot be used.
+        """
+        settings = make_settings(
             addresses,
             token=token,
             timeout_s=timeout_s,
@@ -127,6 +146,7 @@ class AsyncClient:
             certificate=certificate,
             key=key,
         )
+        self._settings = settings
         self._encryption = encryption
         self._tls = ClientTls(settings.tls) if settings.tls else None
         self._closed = False
@@ -171,43 +191,57 @@ class AsyncClient:
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
     ) -> Posted:
-        """Post a message and wait until it meets the write concern.
+        """Post a message and wait until it meets the write concern. Needs the role writer.
 
         The client retries until the timeout, and the message is in the log at most once. Concurrent calls are sent
         together, so many tasks can post at the same time.
 
-        **Parameters:**
+        The ``applied`` of an error shows whether the message is in the log, and its ``id`` is the id of the message. To
+        retry later, post the message again with that id.
 
-        * **payload** - The message. Text is encoded as UTF-8, and a dict as JSON with sorted keys.
-        * **id** - A unique id of 1 to 128 characters of printable ASCII. If the log has the message with this id
-          already, the result has its offset, and ``duplicate`` is true. Default: a new UUIDv7.
-        * **headers** - Keys and values that are stored with the message.
-        * **expected_size** - Post only if the log has exactly this many records, including replicad's own. Such a post
-          is sent alone. The id is looked up first, so posting an applied message again succeeds.
-        * **write_concern**, **timeout_s** - Replace the settings of the client.
+        Args:
+            payload: Bytes, a text (stored as UTF-8), or a dict (stored as JSON with sorted keys).
+            id: A unique id of 1 to 128 characters of printable ASCII. Default: a new UUIDv7.
+            headers: Keys and values, both texts, that are stored with the message.
+            expected_size: Post only if the log has exactly this many records, including replicad's own. Such a post is
+                sent alone. The id is looked up first, so posting an applied message again succeeds.
+            write_concern: A number of nodes, "majority" or "all". Default: the client's.
+            timeout_s: The timeout in seconds, including all retries. Default: the client's.
 
-        Every error is a :class:`ServiceError`. Its ``applied`` shows whether the message is in the log, and its ``id``
-        is the id of the message. To retry later, post the message again with the same id.
+        Returns:
+            The id and the offset of the record. If the log had this message already, ``duplicate`` is true.
 
-        Raises WriteConcernTimeout if the message is in the log, but on too few nodes; OutcomeUnknown if no answer came
-        in time; IdConflict if the log has another message with this id; SizeMismatch if it does not have the
-        ``expected_size``; BadRequest, TooLarge, Unauthorized, Forbidden or StorageFull; and NotMaster, Unavailable,
-        RateLimited or InternalError if all attempts failed.
+        Raises:
+            WriteConcernTimeout: The message is in the log, but on too few nodes.
+            OutcomeUnknown: No answer came in time. The message may be in the log.
+            IdConflict: The log has another message with this id.
+            SizeMismatch: The log does not have the ``expected_size``.
+            TooLarge: The payload is larger than the cluster's ``limits.payload``.
+            StorageFull: The master has no room on its disk.
+            ServiceError: All attempts failed, the last one with NotMaster, Unavailable, RateLimited or InternalError.
+
+        Example:
+            >>> first = await client.post({"total": 42}, id="order-17", headers={"kind": "order"})
+            >>> again = await client.post({"total": 42}, id="order-17", headers={"kind": "order"})
+            >>> again.duplicate, again.offset == first.offset
+            (True, True)
         """
         encoded = payload if type(payload) is bytes else payload_bytes(payload)
         encoded_headers = headers_bytes(headers) if headers else b""
         if len(encoded) > MAX_PAYLOAD_BYTES:
             raise TooLarge(f"payload has {len(encoded)} bytes; no log takes more than {MAX_PAYLOAD_BYTES}")
-        send: Send = (self._poster or self._start_poster()).add
+        poster = self._poster or self._start_poster()
+        send: Send = poster.add
         if expected_size is not None:
             send = partial(self._post_if, checked_number("expected_size", expected_size))
         if self._encrypted is not None:
             send = partial(self._encrypted.add, send)
         key = self._lane_key(write_concern, timeout_s)
-        return await send(key, "" if id is None else checked_id(id), encoded, encoded_headers)
+        message_id = "" if id is None else checked_id(id)  # for "", the sender creates an id
+        return await send(key, message_id, encoded, encoded_headers)
 
     async def _post_if(self, size: int, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> Posted:
-        """Post with replicad.v1.Log: a node of release 0.3 would ignore a condition in a frame."""
+        """Post if the log has this size. That takes a call of its own: the frames of the stream have no condition."""
         request = pb.PostRequest(
             id=message_id or PROCESS_IDS.one(),
             payload=payload,
@@ -228,24 +262,39 @@ class AsyncClient:
     ) -> Posted:
         """Post a record of another log or of a quarantine again, with its id and headers.
 
-        The author of the new record is the principal of this client. An encrypted record stays as it is. If the log has
-        a record with the same id, headers and payload, the result is that record, with ``duplicate`` true.
+        The author of the new record is the principal of this client. An encrypted record stays as it is.
 
-        Raises the errors of :meth:`post`, and BadRequest for a decrypted record or one that the log wrote itself.
+        Args:
+            record: The record, as it is in its log.
+            write_concern: A number of nodes, "majority" or "all". Default: the client's.
+            timeout_s: The timeout in seconds, including all retries. Default: the client's.
+
+        Returns:
+            As :meth:`post`. A record with the same id, headers and payload is a ``duplicate``, whoever its author is.
+
+        Raises:
+            BadRequest: The record was decrypted, or is one of replicad's own.
+            ServiceError: As for :meth:`post`.
+
+        Example:
+            >>> posted = await client.post("hello")
+            >>> record = await client.get(posted.id)
+            >>> (await client.repost(record)).duplicate
+            True
         """
         if record.decrypted:
             raise BadRequest(f"record {record.id!r} was decrypted; read it with a client without encryption")
         poster = self._poster or self._start_poster()
         key = self._lane_key(write_concern, timeout_s)
-        payload, encoded = payload_bytes(record.payload), record_headers_bytes(record.headers)
+        payload, headers = payload_bytes(record.payload), record_headers_bytes(record.headers)
         try:
-            return await poster.add(key, checked_id(record.id), payload, encoded)
+            return await poster.add(key, checked_id(record.id), payload, headers)
         except IdConflict as conflict:  # also if only the author differs
-            found = await record_at(self._nodes, conflict.offset)
-            same = (record.id, record.headers, record.payload)
-            if found is None or (found.id, found.headers, found.payload) != same:
+            stored = await record_at(self._nodes, conflict.offset)
+            content = (record.id, record.headers, record.payload)
+            if stored is None or (stored.id, stored.headers, stored.payload) != content:
                 raise
-            return Posted(record.id, found.offset, duplicate=True, nodes=conflict.nodes)
+            return Posted(record.id, stored.offset, duplicate=True, nodes=conflict.nodes)
 
     def post_many(
         self,
@@ -254,25 +303,33 @@ class AsyncClient:
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
     ) -> AsyncGenerator[Results, None]:
-        """Post many messages fast. Yields lists with a result for each message, in the order of the messages.
+        """Post many messages fast. **Check each result.**
 
-        A result is :class:`Posted`, or the error that :meth:`post` would raise. **Check each result.** The messages are
-        posted while you read the results; dropping them unread posts nothing, and gives a RuntimeWarning.
+        The messages are posted while you read the results; dropping them unread posts nothing, and gives a
+        RuntimeWarning. Offsets can be out of order if the client had to send messages again. After an error that the
+        message itself causes (BadRequest, TooLarge, IdConflict), the following messages are still posted.
 
-        >>> async for results in client.post_many(messages):
-        ...     refused += [each for each in results if isinstance(each, ServiceError)]
+        Args:
+            messages: Payloads, or :class:`NewMessage` for messages with an id or headers. The client reads only a few
+                frames of up to 4,096 messages ahead of the results.
+            write_concern: A number of nodes, "majority" or "all". Default: the client's.
+            timeout_s: The timeout in seconds for each frame, not for the whole call. Default: the client's.
 
-        **Parameters:**
+        Yields:
+            Lists that together have one result for each message, in the order of the messages. A result is
+            :class:`Posted`, or the error that :meth:`post` would raise.
 
-        * **messages** - Payloads, or :class:`NewMessage` for messages with an id or headers. The client reads only a
-          few thousand messages ahead of the results.
-        * **write_concern**, **timeout_s** - Replace the settings of the client. The timeout is for each group of
-          messages that is sent together, not for the whole call.
+        Raises:
+            ServiceError: The list just yielded has an error that its message did not cause. Later messages may be in
+                the log.
 
-        Offsets can be out of order if the client had to send messages again.
-
-        After an error that the message itself causes (BadRequest, TooLarge, IdConflict), the following messages are
-        still posted. Any other error is also raised after its list; later messages may then be in the log.
+        Example:
+            >>> async for results in client.post_many(["one", NewMessage("two", id=""), "three"]):
+            ...     for result in results:
+            ...         print("posted" if isinstance(result, Posted) else result.name)
+            posted
+            BAD_REQUEST
+            posted
         """
         reject_single_message(messages)
         submit = partial(self._submit, self._lane_key(write_concern, timeout_s))
@@ -281,9 +338,10 @@ class AsyncClient:
         return post_async_iterable(messages, submit, UnreadWarning())
 
     async def delay_reason(self) -> ServiceError | None:
-        """Return why the oldest waiting post is delayed, or None if no attempt has failed.
+        """Return why the oldest waiting post is delayed. Use it to report problems while posts wait for a long time.
 
-        Use it to report problems while posts wait with a long timeout.
+        Returns:
+            The error of its latest attempt, or None if no post waits or no attempt has failed.
         """
         return None if self._poster is None else self._poster.delay_reason()
 
@@ -297,6 +355,7 @@ class AsyncClient:
         return _cached_lane_key(concern, self._timeout(timeout_s))
 
     def _submit(self, key: LaneKey, part: Part) -> asyncio.Future[Results]:
+        """Start to post a frame of ``post_many``. The error of an invalid message becomes its result at once."""
         if isinstance(part, BadRequest):
             refused: asyncio.Future[Results] = asyncio.get_running_loop().create_future()
             refused.set_result([part])
@@ -305,6 +364,7 @@ class AsyncClient:
         return (self._encrypted or poster).submit(key, part)
 
     def _start_poster(self, timing: PostTiming | None = None) -> Poster:
+        """Start the task that sends posts. Raises Unavailable if the client was closed."""
         if self._closed:
             raise Unavailable("the client was closed")
         route = Route(self._settings.addresses, self._rng)
@@ -317,14 +377,25 @@ class AsyncClient:
     # --- read -------------------------------------------------------------------------------------------------------
 
     async def get(self, id: str) -> Record:
-        """Return the committed record with exactly this id, decrypted as by :meth:`list`.
+        """Return the committed record with exactly this id. Needs the role reader.
+
+        Args:
+            id: The id of the record.
+
+        Returns:
+            The record, decrypted as by :meth:`list`.
 
         Raises:
             NotFound: The master confirms that there is no such record. If a source has sent an event with this id,
                 the error names its records, and ``list(id=id)`` returns them.
-            ServiceError: As for :meth:`list`.
+
+        Example:
+            >>> posted = await client.post({"total": 42}, id="order-18")
+            >>> record = await client.get("order-18")
+            >>> record.json()
+            {'total': 42}
         """
-        record = await record_with_id(_checked_key(id), self._nodes.page)
+        record = await record_with_id(_checked_lookup_id(id), self._nodes.page)
         return record if self._encryption is None else self._encryption.open(record)
 
     def list(
@@ -340,41 +411,48 @@ class AsyncClient:
         scan: bool = False,
         **filters: Unpack[Filters],
     ) -> AsyncGenerator[Record, None]:
-        """Read records in order, up to the end of the log.
+        """Read records in order, up to the end of the log. Needs the role reader.
 
-        >>> async for record in client.list(last=10):
-        ...     print(record.offset, record.text)
+        If a node fails, the client continues with another one and skips nothing.
 
-        **Parameters:**
+        Args:
+            from_offset: The offset to start at. Default: the oldest record that the node keeps.
+            last: Read this many matching records from the end, instead of starting at ``from_offset``.
+            limit: The maximum number of matching records.
+            level: "committed" reads the records that cannot be lost any more, and "local" all that the node has.
+                "linearizable" is as "committed", and includes everything that was committed before the call.
+            min_offset: Wait until the node has the record at this offset. Use the offset of your own post to read it
+                from any node.
+            before_offset: Only records below this offset.
+            newest_first: Begin at the end, or below ``before_offset``, and go down to ``from_offset``.
+            scan: Read all records instead of using the node's search index. Much slower.
+            **filters: Conditions that each record must meet.
 
-        * **from_offset** - The offset to start at. Default: the oldest record that the node keeps.
-        * **last** - Read this many records from the end, instead of starting at ``from_offset``.
-        * **limit** - The maximum number of records.
-        * **level** - "committed": records that can't be lost any more. "local": all records that the node has.
-          "linearizable": as "committed", and includes everything committed before the call.
-        * **min_offset** - Wait until the node has the record at this offset. Use the offset of your own post to read it
-          from any node.
-        * **before_offset** - Only records below this offset.
-        * **newest_first** - Begin at the end, or below ``before_offset``, and go down to ``from_offset``.
-        * **scan** - Read all records instead of using the node's search index. Much slower.
-        * **id** - Only the record with this id. If there is none, the records ``ID~...`` of a source's event.
-        * **author** - Only records of this author.
-        * **headers** - Only records that have all these headers, with exactly these values.
-        * **text** - Only records whose payload contains this text as whole words, in any ASCII case; or each of several
-          texts. An encrypted payload has no words.
-        * **since**, **until** - Only records from this time on, and before this time: a datetime with a time zone,
-          or a text as on the command line, such as "1h" (ago) or "2027-01-31".
-        * **include_system** - Also return replicad's own records; without them, offsets have gaps. A filter on a
-          "replicad:" id or header, or on a "node:" author, always includes them.
+                * ``id``: Only the record with this id. If there is none, the records ``ID~...`` of a source's event.
+                * ``author``: Only records of this author.
+                * ``headers``: Only records that have all the headers of this dict, with exactly these values.
+                * ``text``: Only records whose payload contains this text as whole words, in any ASCII case; or each
+                  text of a list. An encrypted payload has no words.
+                * ``since``, ``until``: Only records from this time on, and before this time. Give a datetime with a
+                  time zone, or a text as on the command line, such as "1h" (ago) or "2027-01-31".
+                * ``include_system``: Also return replicad's own records; without them, offsets have gaps. A filter on
+                  a "replicad:" id or header, or on a "node:" author, always includes them.
 
-        ``last`` and ``limit`` count the records that match.
+        Yields:
+            Each record. With encryption, it is decrypted and has ``decrypted`` set. If no key fits or the record was
+            changed, it is returned as it is in the log.
 
-        If a node fails, the client continues with another one and skips nothing. With encryption, records are decrypted
-        and have ``decrypted`` set. If no key fits or the record was changed, it is returned as it is in the log.
+        Raises:
+            OffsetExpired: Retention has dropped the next record. The error's ``offset`` is where you can continue.
+            Unavailable: No node answers within the client's timeout. Or the next record is damaged on all nodes; then
+                the error's ``offset`` is where you can continue.
+            PeerError: A node has skipped or repeated a record.
 
-        Raises OffsetExpired, BadRequest, Unauthorized or Forbidden; Unavailable or another error if no node answers
-        within the client's timeout; and PeerError if a node skips or repeats a record. If the next record was dropped,
-        or is damaged on all nodes, the OffsetExpired or Unavailable has in ``offset`` where to continue.
+        Example:
+            >>> posted = await client.post("anna logged in", headers={"app": "portal"})
+            >>> async for record in client.list(headers={"app": "portal"}, since="1h", min_offset=posted.offset):
+            ...     print(record.text)
+            anna logged in
         """
         return _flatten(
             self.list_batches(
@@ -407,11 +485,34 @@ class AsyncClient:
     ) -> RecordBatches:
         """Read records as :meth:`list` does, but yield lists of them, which is faster.
 
-        During a search, ``progress`` is called with the part that is done, from 0 to 1. If there is no
-        ``from_offset``, and records that might have matched were dropped, ``dropped`` is called with the node's error.
+        Args:
+            from_offset: The offset to start at. Default: the oldest record that the node keeps.
+            last: Read this many matching records from the end, instead of starting at ``from_offset``.
+            limit: The maximum number of matching records, in all lists together.
+            level: "committed", "local" or "linearizable".
+            min_offset: Wait until the node has the record at this offset.
+            before_offset: Only records below this offset.
+            newest_first: Begin at the end, and go down.
+            scan: Read all records instead of using the node's search index.
+            progress: Called during a search with the part that is done, from 0 to 1.
+            dropped: Called with the node's error if there is no ``from_offset``, and retention has dropped records that
+                might have matched.
+            **filters: Conditions that each record must meet, as for :meth:`list`.
+
+        Yields:
+            Lists of at least one record.
+
+        Raises:
+            ReplicadError: As for :meth:`list`.
+
+        Example:
+            >>> posted = await client.post("hello")
+            >>> async for records in client.list_batches(posted.offset, limit=1, min_offset=posted.offset):
+            ...     print([record.text for record in records])
+            ['hello']
         """
         filters.setdefault("include_system", False)
-        wanted = Range(
+        read_range = Range(
             checked_number("from_offset", from_offset) or 0,
             checked_level(level, LEVELS),
             Filter.of(**filters),
@@ -423,7 +524,7 @@ class AsyncClient:
             from_begin=from_offset is None or last is not None,
         )
         last = checked_last(last, from_offset)
-        return self._decrypted(list_or_tail(self._nodes, wanted, last=last, progress=progress, dropped=dropped))
+        return self._decrypted(list_or_tail(self._nodes, read_range, last=last, progress=progress, dropped=dropped))
 
     def tail(
         self,
@@ -433,21 +534,30 @@ class AsyncClient:
         level: str = "committed",
         **filters: Unpack[Filters],
     ) -> AsyncGenerator[Record, None]:
-        """Read records in order, then wait for new ones. It never ends by itself.
-
-        **Parameters:**
-
-        * **from_offset** - The offset to start at. Default: the oldest record that the node keeps.
-        * **last** - Start this many records before the end of the log, instead of ``from_offset``. 0 reads only new
-          records.
-        * **level** - "committed" or "local", as for :meth:`list`.
-        * **id**, **author**, **headers**, **text**, **since**, **until**, **include_system** - Filters, as for
-          :meth:`list`.
+        """Read records in order, then wait for new ones. It never ends by itself. Needs the role reader.
 
         If a node fails, the client continues with another one. It never skips or repeats a record.
 
-        Raises the errors of :meth:`list`, but Unavailable only if no node can be reached at first or the next record is
-        damaged.
+        Args:
+            from_offset: The offset to start at. Default: the oldest record that the node keeps.
+            last: Start this many records before the end of the log, instead of ``from_offset``. 0 reads only new ones.
+            level: "committed" or "local", as for :meth:`list`.
+            **filters: Conditions that each record must meet, as for :meth:`list`.
+
+        Yields:
+            Each record, decrypted as by :meth:`list`.
+
+        Raises:
+            Unavailable: No node can be reached at first, or the next record is damaged on all nodes. The client waits
+                for the end of any later outage.
+            ReplicadError: The other errors of :meth:`list`.
+
+        Example:
+            >>> posted = await client.post("hello")
+            >>> async for record in client.tail(posted.offset):
+            ...     print(record.text)
+            ...     break
+            hello
         """
         return _flatten(self.tail_batches(from_offset, last=last, level=level, **filters))
 
@@ -463,25 +573,49 @@ class AsyncClient:
     ) -> RecordBatches:
         """Read records as :meth:`tail` does, but yield lists of them, which is faster.
 
-        ``waits`` is called with an error if no node has answered for the client's timeout, and with None when one
-        answers again. ``dropped`` is as for :meth:`list_batches`.
+        Args:
+            from_offset: The offset to start at. Default: the oldest record that the node keeps.
+            last: Start this many records before the end of the log, instead of ``from_offset``.
+            level: "committed" or "local".
+            waits: Called with an error if no node has answered for the client's timeout, and with None when one
+                answers again.
+            dropped: As for :meth:`list_batches`.
+            **filters: Conditions that each record must meet, as for :meth:`list`.
+
+        Yields:
+            Lists of at least one record.
+
+        Raises:
+            ReplicadError: As for :meth:`tail`.
         """
         offset, from_begin = checked_number("from_offset", from_offset) or 0, from_offset is None or last is not None
-        level, last = checked_level(level, LEVELS[:2]), checked_last(last, offset)
+        level, last = checked_level(level, _TAIL_LEVELS), checked_last(last, offset)
         filters.setdefault("include_system", False)
-        wanted = Range(offset, level, Filter.of(**filters), follow=True, from_begin=from_begin)
-        return self._decrypted(list_or_tail(self._nodes, wanted, last=last, waits=waits, dropped=dropped))
+        read_range = Range(offset, level, Filter.of(**filters), follow=True, from_begin=from_begin)
+        return self._decrypted(list_or_tail(self._nodes, read_range, last=last, waits=waits, dropped=dropped))
 
     def _decrypted(self, batches: RecordBatches) -> RecordBatches:
         return batches if self._encryption is None else decrypt_batches(batches, self._encryption)
 
     async def outcome(self, id: str) -> Outcome:
-        """Return the offset of the message with this id, and whether it is committed.
+        """Find out whether a message is in the log. Use it after OutcomeUnknown. Needs the role reader.
 
-        Use it after OutcomeUnknown.
+        Args:
+            id: The id of the message.
 
-        Raises NotFound if the message is not in the log. Raises Unavailable if no master answers within the client's
-        timeout and no other node has the message: it may still be in the log.
+        Returns:
+            The offset of its record, and whether that is committed.
+
+        Raises:
+            NotFound: The message is not in the log.
+            Unavailable: No master answers within the client's timeout, and no other node has the message. It may still
+                be in the log.
+
+        Example:
+            >>> posted = await client.post("hello")
+            >>> outcome = await client.outcome(posted.id)
+            >>> outcome.offset == posted.offset
+            True
         """
         request, loop = pb.OutcomeRequest(id=checked_id(id)).SerializeToString(), asyncio.get_running_loop()
         addresses, deadline = self._settings.addresses, loop.time() + self._settings.timeout_s
@@ -491,8 +625,10 @@ class AsyncClient:
             data = await self._nodes_at(addresses).query(OUTCOME, request, timeout_s=deadline - loop.time())
         except (NotMaster, Unavailable) as error:
             raise Unavailable(f"no master answers, and no other node has the id ({error.message})") from error
-        found = parse_peer(pb.OutcomeResponse, data)
-        return Outcome(id, found.offset, found.epoch, found.time.ToMilliseconds(), found.committed, found.nodes)
+        response = parse_peer(pb.OutcomeResponse, data)
+        return Outcome(
+            id, response.offset, response.epoch, response.time.ToMilliseconds(), response.committed, response.nodes
+        )
 
     # --- consume ----------------------------------------------------------------------------------------------------
 
@@ -505,25 +641,34 @@ class AsyncClient:
         waits: OnOutage = lambda _: None,
         **filters: Unpack[Filters],
     ) -> AsyncSubscription:
-        """Read lists of committed records from a consumer's position on. Each record arrives **at least once**.
+        """Read committed records from a consumer's position on. Each record arrives **at least once**.
 
-        >>> async with client.consume("billing", headers={"kind": "order"}) as subscription:
-        ...     async for records in subscription:
-        ...         await process(records)
-        ...         await subscription.commit()
+        A consumer is a name whose position the cluster keeps; see :meth:`add_consumer`.
 
-        **Parameters:**
+        Args:
+            name: A consumer that this client's principal owns.
+            follow: False ends at the current end of the log, instead of waiting for new records.
+            max_records: The most records in a list.
+            waits: As for :meth:`tail_batches`.
+            **filters: As for :meth:`list`, but ``include_system`` is true by default. The position also moves past the
+                records that do not match. The records that store positions never match.
 
-        * **name** - A consumer that this client's principal owns.
-        * **follow** - False ends at the current end of the log, instead of waiting for new records.
-        * **max_records** - The most records in a list.
-        * **waits** - As for :meth:`tail_batches`.
-        * **id**, **author**, **headers**, **text**, **since**, **until**, **include_system** - Filters, as for
-          :meth:`list`. The position also moves past the records that do not match. Position records never match.
-          ``include_system`` is true by default.
+        Returns:
+            A subscription, which yields lists of records. It raises the following errors while you use it.
 
-        Raises NotFound for an unknown name; Forbidden; IdConflict if another instance has committed or an admin has
-        reset the consumer; and the errors of :meth:`tail`.
+        Raises:
+            NotFound: There is no such consumer.
+            Forbidden: This client's principal does not own it.
+            IdConflict: Another instance has committed, or an admin has reset the consumer.
+            ReplicadError: As for :meth:`tail`.
+
+        Example:
+            >>> posted = await client.post("invoice 7", headers={"kind": "invoice"})
+            >>> async with client.consume("invoicing", headers={"kind": "invoice"}, follow=False) as subscription:
+            ...     async for records in subscription:
+            ...         print([record.text for record in records])
+            ...         await subscription.commit()
+            ['invoice 7']
         """
         if not checked_number("max_records", max_records):
             raise BadRequest("max_records is 0; give at least 1")
@@ -533,27 +678,47 @@ class AsyncClient:
         )
 
     async def list_consumers(self) -> Consumers:
-        """Return all consumers with their positions and lags, sorted by name."""
+        """Return all consumers with their positions and lags, sorted by name.
+
+        Example:
+            >>> late = [consumer.name for consumer in await client.list_consumers() if consumer.is_late]
+        """
         return await consumers.ask(self._nodes, pb.ListConsumersRequest())
 
     async def consumer(self, name: str) -> Consumer:
-        """Return one consumer. Raises NotFound."""
-        return await self._consumer(pb.ListConsumersRequest(name=checked_name(name)))
+        """Return one consumer with its position and lag.
+
+        Args:
+            name: The name of the consumer.
+
+        Raises:
+            NotFound: There is no such consumer.
+        """
+        return await self._ask_for_consumer(pb.ListConsumersRequest(name=checked_name(name)))
 
     async def add_consumer(
         self, name: str, place: Place, *, owner: str = "", warn_after_s: float | None = None, plain: bool = False
     ) -> Consumer:
         """Create a consumer. Needs the role admin.
 
-        **Parameters:**
+        Args:
+            name: 1 to 64 of a-z 0-9 . _ -, with a letter or digit first.
+            place: Its first position: "start", "end", an offset, or a datetime with a time zone.
+            owner: The principal that may move it forward; it needs the role reader. Default: only admins.
+            warn_after_s: The status is a warning while a record has waited for more seconds. Default: three hours.
+            plain: It is no archive: in ``retention.wait_for``, its position alone lets the nodes drop records.
 
-        * **name** - 1 to 64 of a-z 0-9 . _ -, with a letter or digit first.
-        * **place** - Its first position: "start", "end", an offset, or a datetime with a time zone.
-        * **owner** - The principal that may move it forward; it needs the role reader. Default: only admins.
-        * **warn_after_s** - The status is a warning while a record has waited longer. Default: three hours.
-        * **plain** - It is no archive: in `retention.wait_for`, its position alone lets the nodes drop records.
+        Returns:
+            The new consumer.
 
-        Raises IdConflict if the name exists; BadRequest; Forbidden.
+        Raises:
+            IdConflict: The name exists.
+
+        Example:
+            >>> consumer = await client.add_consumer("shipping", "end", warn_after_s=60)
+            >>> consumer.warn_after_ms
+            60000
+            >>> removed = await client.remove_consumer("shipping")
         """
         request = pb.AddConsumerRequest(
             name=checked_name(name),
@@ -562,7 +727,7 @@ class AsyncClient:
             warn_after_ms=consumers.checked_ms(warn_after_s),
             plain=plain,
         )
-        return await self._consumer(request)
+        return await self._ask_for_consumer(request)
 
     async def reset_consumer(
         self,
@@ -574,9 +739,26 @@ class AsyncClient:
         plain: bool | None = None,
         give_up_below: int | None = None,
     ) -> Consumer:
-        """Change a consumer; None keeps a value. See :meth:`add_consumer`. Raises NotFound, BadRequest, Forbidden.
+        """Change a consumer. An argument that is None keeps its value. Needs the role admin.
 
-        ``give_up_below`` lets retention drop the records below that offset, even if they are not archived.
+        Args:
+            name: The name of the consumer.
+            place: Its new position: "start", "end", an offset, or a datetime with a time zone.
+            owner: The principal that may move it forward; "" for only admins.
+            warn_after_s: The status is a warning while a record has waited for more seconds.
+            plain: As for :meth:`add_consumer`.
+            give_up_below: Let retention drop the records below this offset, even if they are not archived.
+
+        Returns:
+            The changed consumer.
+
+        Raises:
+            NotFound: There is no such consumer.
+
+        Example:
+            >>> consumer = await client.reset_consumer("invoicing", "start")
+            >>> consumer.position
+            0
         """
         request = pb.ResetConsumerRequest(
             name=checked_name(name),
@@ -587,25 +769,53 @@ class AsyncClient:
         )
         if plain is not None:
             request.plain = plain
-        return await self._consumer(request)
+        return await self._ask_for_consumer(request)
 
     async def remove_consumer(self, name: str) -> Consumer:
-        """Remove a consumer, and return its last state. Raises NotFound, or Forbidden without the role admin."""
-        return await self._consumer(pb.RemoveConsumerRequest(name=checked_name(name)))
+        """Remove a consumer. Needs the role admin.
+
+        Args:
+            name: The name of the consumer.
+
+        Returns:
+            Its last state.
+
+        Raises:
+            NotFound: There is no such consumer.
+        """
+        return await self._ask_for_consumer(pb.RemoveConsumerRequest(name=checked_name(name)))
 
     async def commit_consumer(self, name: str, position: int, *, version: str, note: str = "") -> Consumer:
-        """Move a consumer forward, for programs that read without :meth:`consume`. Returns its new state.
+        """Move a consumer forward, for programs that read without :meth:`consume`.
 
-        ``version`` is that of the consumer when you read its position; ``note`` has at most 512 characters. Raises
-        IdConflict if the consumer has changed since; NotFound, BadRequest, Forbidden.
+        Args:
+            name: A consumer that this client's principal owns.
+            position: The offset of the next record to process.
+            version: The ``version`` that the consumer had when you read its position.
+            note: A text to keep with the position: at most 512 characters of printable ASCII.
+
+        Returns:
+            The changed consumer, with the ``version`` for the next commit.
+
+        Raises:
+            IdConflict: The consumer has changed since that version.
+            NotFound: There is no such consumer.
+
+        Example:
+            >>> posted = await client.post("invoice 8")
+            >>> before = await client.consumer("invoicing")
+            >>> after = await client.commit_consumer("invoicing", posted.offset + 1, version=before.version)
+            >>> after.position == posted.offset + 1
+            True
         """
         position = checked_number("position", position)
-        return await self._consumer(
+        return await self._ask_for_consumer(
             pb.CommitConsumerRequest(name=checked_name(name), position=position, version=version, note=note)
         )
 
-    async def _consumer(self, request: Request) -> Consumer:
-        return (await consumers.ask(self._nodes, request))[0]
+    async def _ask_for_consumer(self, request: Request) -> Consumer:
+        [consumer] = await consumers.ask(self._nodes, request)
+        return consumer
 
     # --- prove ------------------------------------------------------------------------------------------------------
 
@@ -623,22 +833,35 @@ class AsyncClient:
 
         Waits until the record is committed. Needs the role reader, or writer for this client's own records.
 
-        **Parameters:**
+        Args:
+            id: The exact id of the record, as for :meth:`get`. After a post, use this.
+            offset: The offset of the record, instead of its id.
+            cosigners: How many nodes must cosign. Default: as many as ``policy`` requires, else a majority.
+            all_voters: Also wait for the other voters, for up to 2 s. Use it for a receipt that you store.
+            bare: Leave out the salt. The receipt then proves neither payload nor headers.
+            policy: The text of a policy to verify the signatures with. Without it, the node that answers is trusted.
 
-        * **id**, **offset** - The record; give one of them. After a post, use the id. It must be exact, as for
-          :meth:`get`.
-        * **cosigners** - How many nodes must cosign. Default: as many as ``policy`` requires, else a majority.
-        * **all_voters** - Also wait for the other voters, for up to 2 s. Use it for a receipt that you store.
-        * **bare** - Leave out the salt. The receipt then proves neither payload nor headers.
-        * **policy** - Verify the signatures with this policy. Without it, the node that answers is trusted.
+        Returns:
+            The proof as ``text``, and the ``record``.
 
-        Raises NotFound; Forbidden; Unavailable without a master or enough cosigners; VerificationError.
+        Raises:
+            NotFound: There is no such record.
+            Unavailable: There is no master, or too few nodes cosign.
+            VerificationError: The answer does not prove the record.
+            KeyFileError: The policy is invalid.
+
+        Example:
+            >>> policy = await client.policy()
+            >>> posted = await client.post("contract signed")
+            >>> receipt = await client.receipt(posted.id, policy=policy)
+            >>> receipt.record.text
+            'contract signed'
         """
         if (id is None) == (offset is None):
             raise BadRequest("give either id or offset")
         trusted = None if policy is None else parse_policy(policy)
         request = pb.ReceiptRequest(
-            id=None if id is None else _checked_key(id),
+            id=None if id is None else _checked_lookup_id(id),
             offset=checked_number("offset", offset),
             cosigners=proofs.checked_cosigners(cosigners, trusted),
             all_voters=all_voters,
@@ -653,32 +876,66 @@ class AsyncClient:
         cosigners: int | None = None,
         all_voters: bool = False,
     ) -> Checkpoint:
-        """Return a checkpoint that covers all committed records. Keep its ``note`` outside the cluster.
+        """Return a signed statement of the log's size and root, which covers all committed records.
 
-        **Parameters:**
+        Args:
+            policy: The text of a policy to verify the signatures with.
+            since: The ``note`` of an earlier checkpoint. Verify that the log still begins with those records.
+            cosigners: How many nodes must cosign. Default: as many as ``policy`` requires, else a majority.
+            all_voters: Also wait for the other voters, for up to 2 s.
 
-        * **policy** - Verify the signatures with this policy.
-        * **since** - The note of an earlier checkpoint. Verify that the log still begins with those records.
-        * **cosigners**, **all_voters** - As for :meth:`receipt`.
+        Returns:
+            The checkpoint. Keep its ``note`` outside the cluster.
 
-        Raises VerificationError, with the check "consistency" if the log was rewritten. Raises Unavailable, with a
-        policy also if the cosignatures are older than ten minutes.
+        Raises:
+            VerificationError: A check has failed. Its ``check`` is "consistency" if the log was rewritten.
+            Unavailable: Too few nodes cosign or, with a policy, the cosignatures are older than ten minutes.
+            KeyFileError: The policy is invalid.
+
+        Example:
+            >>> policy = await client.policy()
+            >>> earlier = await client.checkpoint(policy=policy)
+            >>> later = await client.checkpoint(policy=policy, since=earlier.note)
+            >>> later.size >= earlier.size
+            True
         """
         trusted = None if policy is None else parse_policy(policy)
         earlier = None if since is None else parse_checkpoint(since)
-        wanted = proofs.checked_cosigners(cosigners, trusted)
+        required = proofs.checked_cosigners(cosigners, trusted)
         return await proofs.checkpoint(
-            self._nodes, cosigners=wanted, policy=trusted, since=earlier, all_voters=all_voters
+            self._nodes, cosigners=required, policy=trusted, since=earlier, all_voters=all_voters
         )
 
     async def policy(self, *, cosigners: int | None = None) -> str:
-        """Return the current public keys, as a policy that requires so many cosignatures; by default a majority."""
+        """Return the current public keys of the cluster, as a policy for :meth:`receipt` and :meth:`checkpoint`.
+
+        Args:
+            cosigners: How many cosignatures the policy requires. Default: a majority of the voters.
+
+        Returns:
+            The text of the policy. Get it while you trust the cluster, and keep it outside the cluster.
+
+        Raises:
+            VerificationError: The node has sent an invalid policy, or one that requires too few cosignatures.
+        """
         return await proofs.policy(self._nodes, proofs.checked_cosigners(cosigners))
 
     # --- operate ----------------------------------------------------------------------------------------------------
 
     async def status(self, address: str | None = None) -> Status:
-        """Return the status of the node at ``address``, or of the first node that answers."""
+        """Return the status of a node, and what it knows of the others. Needs the role reader, admin or monitor.
+
+        Args:
+            address: HOST:PORT of the node, which is asked only once. Default: the first node that answers.
+
+        Raises:
+            ValueError: The address is not HOST:PORT.
+
+        Example:
+            >>> status = await client.status()
+            >>> [node.name for node in status.nodes]
+            ['node-1', 'node-2', 'node-3']
+        """
         if not address:
             return status_of(await self._nodes.query(STATUS, b""))
         connection = self._connections.to(checked_address(address))
@@ -687,18 +944,23 @@ class AsyncClient:
     async def promote(
         self, address: str, *, accept_data_loss: bool = False, timeout_s: float | None = None
     ) -> NewMaster:
-        """Make the node at ``address`` the master of a cluster without one. Returns once it accepts posts.
+        """Make a node the master of a cluster without one. Needs the role admin.
 
         The node needs the promises of a quorum of voters (docs/understand/semantics.md). If promote is already running
         on the node, this call waits for its result.
 
-        **Parameters:**
+        Args:
+            address: HOST:PORT of the node.
+            accept_data_loss: Ignore the quorums of voters that only the log names. All voters in the node's config must
+                answer. Records that only other nodes have are lost.
+            timeout_s: How many seconds the node may take. Default: the client's timeout.
 
-        * **accept_data_loss** - Ignore the quorums of voters that only the log names. All voters in the node's
-          config must answer. Records that only other nodes have are lost.
+        Returns:
+            The new master, once it accepts posts.
 
-        Raises Unavailable if the node stays a worker or does not accept posts in time (it may still succeed);
-        BadRequest if it is not a voter; Forbidden without the role admin.
+        Raises:
+            Unavailable: The node stays a worker, or does not accept posts in time. It may still succeed.
+            BadRequest: The node is not a voter.
         """
         return await control.promote(
             self._connections, checked_address(address), self._timeout(timeout_s), accept_data_loss=accept_data_loss
@@ -707,17 +969,24 @@ class AsyncClient:
     async def switchover(
         self, to: str = "", *, address: str | None = None, timeout_s: float | None = None
     ) -> NewMaster:
-        """Replace the master by another node without data loss. Returns once the new master accepts posts.
+        """Replace the master by another node without data loss. Posts wait meanwhile. Needs the role admin.
 
-        Posts wait during the switchover.
+        Args:
+            to: The name of the new master. Default: the master chooses a worker, by priority and records.
+            address: HOST:PORT of the current master. Default: the client finds it.
+            timeout_s: How many seconds the switchover may take. Default: the client's timeout.
 
-        **Parameters:**
+        Returns:
+            The new master, once it accepts posts.
 
-        * **to** - The name of the new master. Default: the master chooses a worker, by priority and records.
-        * **address** - The address of the current master. Default: the client finds it.
+        Raises:
+            Unavailable: There is no master, or the old master continues.
+            BadRequest: ``to`` is not a worker with a vote.
 
-        Raises Unavailable if there is no master or the old master continues; BadRequest if ``to`` is not a worker with
-        a vote; Forbidden without the role admin.
+        Example:
+            >>> master = await client.switchover("node-2")
+            >>> master.node
+            'node-2'
         """
         timeout_s = self._timeout(timeout_s)
         address = checked_address(address) if address else (await self.status()).master_address
@@ -729,11 +998,11 @@ class AsyncClient:
         return self._settings.timeout_s if timeout_s is None else checked_timeout(timeout_s)
 
 
-def _checked_key(key: str) -> str:
+def _checked_lookup_id(key: str) -> str:
     """Return an id to look up, which can be any text: a source's own ids are not restricted. Raises BadRequest."""
     if not isinstance(key, str) or not key:
         raise BadRequest(f"id is {key!r}; give a str that is not empty")
-    return Filter.of(id=key).id
+    return Filter.of(id=key).id  # it refuses a text that no request can carry
 
 
 async def _flatten(batches: RecordBatches) -> AsyncGenerator[Record, None]:

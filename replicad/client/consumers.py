@@ -1,17 +1,21 @@
-"""Read the log as a named consumer, and move its position."""
+"""Read the log as a named consumer, and move its position.
+
+A consumer's position is the offset of the next record that it must process. The cluster keeps it in the log itself, as
+a position record, so the client writes it only every few seconds. Each write names the consumer's last version, and
+fails if somebody else has changed the consumer since.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import math
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Self
 
 from replicad.client.cursors import Range, Search
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.types import Record, RecordBatches
-from replicad.errors import BadRequest, ServiceError
+from replicad.errors import BadRequest, NotMaster, RateLimited, ServiceError
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import malformed, parse_peer
 from replicad.log.position import POSITION_PREFIX
@@ -19,9 +23,9 @@ from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Consumer, Request, consumer_of, method_of
 from replicad.wire.filters import Filter
 
-COMMIT_S = 5.0  # between two position records
-CHECK_S = 60.0  # between two checks of an idle consumer: after a restore, its cursor can be beyond the log
-MAX_RECORDS = 1000  # of a list, by default
+COMMIT_S = 5.0  # the least time between two writes of the position
+CHECK_S = 60.0  # an idle consumer is checked this often: after a restore, its read can be beyond the end of the log
+MAX_RECORDS = 1000  # in each list that a subscription returns, by default
 
 
 async def ask(nodes: Nodes, request: Request, *, token: str | None = None) -> list[Consumer]:
@@ -42,13 +46,66 @@ def checked_ms(warn_after_s: float | None) -> int:
     return round(warn_after_s * 1000)
 
 
-class AsyncSubscription:
-    """The records of a consumer, as lists. :meth:`AsyncClient.consume` returns it. Use it in one task.
+class _Position:
+    """Writes the position of a consumer to the cluster."""
 
-    1. The position in the log <= ``_done`` <= ``_returned``: the offsets after the records that the caller has
-       committed, and after those that it has got.
-    2. A request whose outcome is unknown is repeated before any other, which would conflict with it.
-    """
+    def __init__(self, nodes: Nodes, name: str, *, commit_s: float = COMMIT_S) -> None:
+        self._nodes = nodes
+        self._name = name
+        self._commit_s = commit_s
+        self.processed = 0  # the offset after the records that the program has processed
+        self._written = 0  # the position that the cluster has confirmed; at most ``processed``
+        self._version = ""  # of the consumer, for the next write; "" before fetch()
+        # A request whose outcome is unknown. It is repeated before any other, which would conflict with it.
+        self._unconfirmed: pb.CommitConsumerRequest | None = None
+        self._write_at = -math.inf  # the earliest time to write a new position, by the loop's clock
+        self._check_at = -math.inf  # when to send even an unchanged position
+
+    @property
+    def is_written(self) -> bool:
+        return self._written == self.processed
+
+    async def fetch(self) -> Consumer:
+        """Start from the position that the cluster has, and return the consumer."""
+        [consumer] = await ask(self._nodes, pb.ListConsumersRequest(name=self._name))
+        self._version = consumer.version
+        self._written = consumer.position
+        self.processed = consumer.position
+        return consumer
+
+    async def write(self) -> None:
+        """Send the position. An unchanged one adds no record, but the cluster checks it. Raises ServiceError."""
+        self._check_at = asyncio.get_running_loop().time() + CHECK_S
+        while self._version:
+            if self._unconfirmed is None:
+                self._unconfirmed = pb.CommitConsumerRequest(
+                    name=self._name, position=self.processed, version=self._version
+                )
+            [consumer] = await ask(self._nodes, self._unconfirmed)
+            self._version = consumer.version
+            self._written = self._unconfirmed.position
+            self._unconfirmed = None
+            if self.is_written:
+                return
+
+    async def write_if_due(self) -> None:
+        """Send the position if it is time. After a temporary error, leave it for the next time."""
+        loop = asyncio.get_running_loop()
+        due_at = self._check_at if self.is_written else self._write_at
+        if loop.time() < due_at:
+            return
+        try:
+            await self.write()
+        except ServiceError as error:
+            # As in HTTP, a code of 500 or more means that the request itself is not at fault.
+            is_temporary = error.code >= 500 or isinstance(error, NotMaster | RateLimited)
+            if not is_temporary:
+                raise
+        self._write_at = loop.time() + self._commit_s
+
+
+class AsyncSubscription:
+    """The records of a consumer, as lists. Use it in one task. :meth:`AsyncClient.consume` has an example."""
 
     def __init__(
         self,
@@ -61,19 +118,26 @@ class AsyncSubscription:
         waits: OnOutage,
         decrypted: Callable[[RecordBatches], RecordBatches],
     ) -> None:
-        self._nodes, self._name, self._match, self._follow = nodes, name, match, follow
-        self._max_records, self._waits, self._decrypted = max_records, waits, decrypted
+        """Do not call this; use :meth:`AsyncClient.consume`."""
+        self._nodes = nodes
+        self._match = match
+        self._follow = follow
+        self._max_records = max_records
+        self._waits = waits
+        self._decrypted = decrypted
+        self._position = _Position(nodes, name)
+        self._returned = 0  # the offset after the records that the program has got; it cannot commit more
         self._lists = self._read()
-        self._version, self._sent, self._done, self._returned = "", 0, 0, 0
-        self._request: pb.CommitConsumerRequest | None = None
-        self._due_at = self._check_at = -math.inf  # by the loop's clock
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *error: object) -> None:
-        with suppress(*([ServiceError] if kind else [])):
+        try:
             await self.close()
+        except ServiceError:
+            if kind is None:  # otherwise it would hide the error that has ended the block
+                raise
 
     def __aiter__(self) -> Self:
         return self
@@ -82,59 +146,63 @@ class AsyncSubscription:
         return await anext(self._lists)
 
     async def commit(self, record: Record | None = None) -> None:
-        """Declare all records up to this one as processed; without one, all lists that were returned, to their ends.
+        """Declare records as processed.
 
-        The position is written at most every five seconds, and later if the cluster is unavailable. Raises IdConflict
-        if the consumer has changed.
+        The position is written at most every five seconds, and later if the cluster is unavailable.
+
+        Args:
+            record: The last record that is processed. Default: the end of the last list that was returned.
+
+        Raises:
+            IdConflict: Another instance has committed, or an admin has reset the consumer.
         """
-        self._done = max(self._done, min(record.offset + 1, self._returned) if record else self._returned)
-        await self._write_if_due()
+        end = min(record.offset + 1, self._returned) if record else self._returned
+        self._position.processed = max(self._position.processed, end)
+        await self._position.write_if_due()
 
     async def flush(self) -> None:
-        """Write the committed position now, and check that the consumer has not changed. Raises ServiceError."""
-        self._check_at = asyncio.get_running_loop().time() + CHECK_S
-        while self._version:
-            self._request = self._request or pb.CommitConsumerRequest(
-                name=self._name, position=self._done, version=self._version
-            )
-            [consumer] = await ask(self._nodes, self._request)
-            self._version, self._sent, self._request = consumer.version, self._request.position, None
-            if self._sent == self._done:
-                return
+        """Write the committed position now, and check that the consumer has not changed.
+
+        Raises:
+            IdConflict: Another instance has committed, or an admin has reset the consumer.
+            ServiceError: The position could not be written.
+        """
+        await self._position.write()
 
     async def close(self) -> None:
-        """Stop reading, and write the committed position. Raises ServiceError."""
+        """Stop reading, and write the committed position. The end of a ``with`` block calls this.
+
+        Raises:
+            ServiceError: As for :meth:`flush`.
+        """
         await self._lists.aclose()
-        if self._done != self._sent:
+        if not self._position.is_written:
             await self.flush()
 
-    async def _write_if_due(self) -> None:
-        if asyncio.get_running_loop().time() >= (self._check_at if self._done == self._sent else self._due_at):
-            try:
-                await self.flush()
-            except ServiceError as error:
-                if error.code < 500 and error.code not in (421, 429):
-                    raise
-            self._due_at = asyncio.get_running_loop().time() + COMMIT_S
-
     async def _read(self) -> RecordBatches:
-        [consumer] = await ask(self._nodes, pb.ListConsumersRequest(name=self._name))
-        self._version, self._sent = consumer.version, consumer.position
-        self._done = self._returned = start = consumer.position
+        """Yield the matching records from the consumer's position on."""
+        position = self._position
+        consumer = await position.fetch()
+        self._returned = consumer.position
         await self.flush()  # a caller that may not commit must not process anything
-        size = consumer.commit_size
-        whole = Range(start, filter=self._match, end=size, min_offset=size - 1)
-        cursor = Search(Range(start, filter=self._match, follow=True) if self._follow else whole)
+
+        if self._follow:
+            cursor = Search(Range(consumer.position, filter=self._match, follow=True))
+        else:
+            size = consumer.commit_size
+            cursor = Search(Range(consumer.position, filter=self._match, end=size, min_offset=size - 1))
         pages = self._decrypted(self._nodes.read(cursor, waits=self._waits))
         try:
             async for page in pages:
-                records = [each for each in page if not each.id.startswith(POSITION_PREFIX)]
-                for at in range(0, len(records), self._max_records):
-                    part = records[at : at + self._max_records]
+                records = [record for record in page if not record.id.startswith(POSITION_PREFIX)]
+                for start in range(0, len(records), self._max_records):
+                    part = records[start : start + self._max_records]
                     self._returned = part[-1].offset + 1
                     yield part
-                if self._done == self._returned:  # the records up to the cursor do not match
-                    self._done = self._returned = cursor.next_offset
-                await self._write_if_due()
+                if position.processed == self._returned:
+                    # The program has processed all that it got. The other records up to the cursor do not match.
+                    self._returned = cursor.next_offset
+                    position.processed = cursor.next_offset
+                await position.write_if_due()
         finally:
             await pages.aclose()

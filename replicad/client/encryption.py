@@ -1,11 +1,15 @@
 """End-to-end encryption of payloads with Fernet keys.
 
+Fernet protects only the payload. So the client adds a header with a content tag: an HMAC over the id, the other headers
+and the plaintext. Without it, a node could move a ciphertext to another record unnoticed.
+
 docs/understand/formats.md describes ciphertexts and content tags, docs/understand/adr/0022 the reasons. No error and
 no repr contains a key.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import struct
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -26,9 +30,11 @@ TAG_CONTEXT = b"replicad content tag v1"  # the HKDF info, which separates this 
 
 _SCHEME = b"fernet:"
 _HEADER_KEY = ENCRYPTION_HEADER.encode()
-_VALUE_BYTES = len(_SCHEME) + 43
+_TAG_CHARS = 43  # 32 bytes in base64url, without padding
+_VALUE_BYTES = len(_SCHEME) + _TAG_CHARS
+#: The encoded encryption header up to its value: the key's length, the key, and the value's length.
 _HEADER_HEAD = bytes((len(_HEADER_KEY),)) + _HEADER_KEY + _VALUE_BYTES.to_bytes(2, "big")
-_LENGTHS = struct.Struct(">BI")
+_LENGTHS = struct.Struct(">BI")  # of id and headers, so that no two messages give the HMAC the same input
 
 
 class Sealed(NamedTuple):
@@ -45,6 +51,14 @@ class Encryption:
     decrypted.
 
     Create it with :meth:`from_keys`, :meth:`from_file` or :meth:`from_environment`.
+
+    Example:
+        >>> from cryptography.fernet import Fernet
+        >>> encryption = Encryption.from_keys(Fernet.generate_key())
+        >>> with Client(encryption=encryption) as client:
+        ...     record = client.get(client.post("secret").id)
+        >>> record.text, record.encrypted
+        ('secret', True)
     """
 
     __slots__ = ("_keys",)
@@ -54,26 +68,44 @@ class Encryption:
         if isinstance(keys, str | bytes):
             keys = [keys]
         texts = [key.decode("latin-1") if isinstance(key, bytes) else key for key in keys]
-        found = fernet_keys.checked((f"key {number}", key) for number, key in enumerate(texts, start=1))
-        if not found:
+        valid_keys = fernet_keys.checked((f"key {number}", key) for number, key in enumerate(texts, start=1))
+        if not valid_keys:
             raise KeyFileError(f"encryption needs a Fernet key; create one: {fernet_keys.MAKE}")
-        self._keys = tuple(map(_Key, found))
+        self._keys = tuple(map(_Key, valid_keys))
 
     @classmethod
     def from_keys(cls, keys: str | bytes | Iterable[str | bytes]) -> Self:
-        """Use one Fernet key, or several, newest first. Raises KeyFileError."""
+        """Use keys that the program has.
+
+        Args:
+            keys: One Fernet key (44 characters of base64url), or several, newest first.
+
+        Raises:
+            KeyFileError: A key is malformed, or there is none.
+        """
         return cls(keys)
 
     @classmethod
     def from_file(cls, path: str | Path) -> Self:
-        """Read a key file of mode 0600 with one key on each line, newest first. Raises KeyFileError."""
+        """Read the keys from a file.
+
+        Args:
+            path: A file of mode 0600 with one key on each line, newest first.
+
+        Raises:
+            KeyFileError: The file cannot be read, is open to other users, or has a malformed key or none.
+        """
         return cls(fernet_keys.from_file(path))
 
     @classmethod
     def from_environment(cls, env: Mapping[str, str] = os.environ) -> Self:
         """Use the keys in FERNET_KEY, separated by commas, newest first, or in the file REPLICAD_FERNET_KEY_FILE.
 
-        Raises KeyFileError, also if neither variable is set.
+        Args:
+            env: The environment variables.
+
+        Raises:
+            KeyFileError: Neither variable is set, or the keys cannot be used.
         """
         keys = fernet_keys.from_environment(env)
         if not keys:
@@ -90,9 +122,18 @@ class Encryption:
         raise TypeError("encryption keys can't be pickled")
 
     def seal(self, message_id: str, payload: bytes, headers: bytes = b"") -> Sealed:
-        """Encrypt a message with the newest key. ``headers`` are in their canonical encoding.
+        """Encrypt a message with the newest key. The client does this for each post.
 
-        Raises BadRequest if there are too many headers to add one.
+        Args:
+            message_id: The id that the message will have in the log.
+            payload: The plaintext.
+            headers: The headers in their canonical encoding (docs/understand/formats.md).
+
+        Returns:
+            The ciphertext, and the encoded headers with the encryption header added.
+
+        Raises:
+            BadRequest: There are too many headers to add one.
         """
         key = self._keys[0]
         before, after = _split_headers(headers)
@@ -100,9 +141,14 @@ class Encryption:
         return Sealed(key.fernet.encrypt(payload), b"".join((before, _HEADER_HEAD, _SCHEME, tag, after)))
 
     def open(self, record: Record) -> Record:
-        """Return the record decrypted, with ``decrypted`` set.
+        """Decrypt a record. The client does this for each one that it reads.
 
-        Return it unchanged if it is not encrypted, no key fits, or its id, headers or payload were changed.
+        Args:
+            record: A record as it is in the log, such as that of a receipt.
+
+        Returns:
+            The record as it was posted, with ``decrypted`` set. It is returned unchanged if it is not encrypted, if no
+            key fits, or if its id, headers or payload were changed.
         """
         if not record.encrypted or record.decrypted:
             return record
@@ -129,7 +175,8 @@ class _Key:
         from cryptography.hazmat.primitives.hashes import SHA256  # noqa: PLC0415
         from cryptography.hazmat.primitives.kdf.hkdf import HKDF  # noqa: PLC0415
 
-        self.fernet, self.refusal = Fernet(key), InvalidToken
+        self.fernet = Fernet(key)
+        self.refusal = InvalidToken  # the error of decrypt(), kept here because it is imported only here
         tag_key = HKDF(SHA256(), length=32, salt=None, info=TAG_CONTEXT).derive(urlsafe_b64decode(key))
         self._hmac = new_hmac(tag_key, digestmod="sha256")  # a copy for each message is faster than a new one
 
@@ -144,8 +191,9 @@ class _Key:
 
 def ciphertext_bytes(payload_bytes: int) -> int:
     """Return the length of a ciphertext: version, time, IV, padded blocks and MAC, in base64."""
-    token_bytes = 1 + 8 + 16 + 16 * (payload_bytes // 16 + 1) + 32
-    return 4 * -(-token_bytes // 3)
+    padded_bytes = 16 * (payload_bytes // 16 + 1)
+    token_bytes = 1 + 8 + 16 + padded_bytes + 32
+    return 4 * math.ceil(token_bytes / 3)
 
 
 @lru_cache(maxsize=256)  # many messages have the same headers
@@ -153,9 +201,9 @@ def _split_headers(headers: bytes) -> tuple[bytes, bytes]:
     """Return the encoded headers that sort before and after the encryption header."""
     if not headers:
         return b"", b""
-    given = decode_headers(headers)
-    if len(given) >= MAX_HEADERS:
-        raise BadRequest(f"{len(given)} headers, at most {MAX_HEADERS - 1} are allowed with encryption")
-    before = {key: value for key, value in given.items() if key.encode() < _HEADER_KEY}
-    after = {key: value for key, value in given.items() if key not in before}
+    decoded = decode_headers(headers)
+    if len(decoded) >= MAX_HEADERS:
+        raise BadRequest(f"{len(decoded)} headers, at most {MAX_HEADERS - 1} are allowed with encryption")
+    before = {key: value for key, value in decoded.items() if key.encode() < _HEADER_KEY}
+    after = {key: value for key, value in decoded.items() if key not in before}
     return encode_headers(before), encode_headers(after)

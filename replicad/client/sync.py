@@ -1,4 +1,8 @@
-"""The blocking client. It runs an :class:`AsyncClient` in a thread with an event loop."""
+"""The blocking client. It runs an :class:`AsyncClient` in a thread with an event loop.
+
+Most methods of :class:`Client` are made from those of :class:`AsyncClient` by the wrappers below, so that signatures
+and documentation exist only once. A thread does not survive a fork, so each call checks in which process it runs.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,7 @@ ResultLists = Iterator[list[PostResult]]
 def _blocking(
     method: Callable[Concatenate[AsyncClient, P], Coroutine[object, object, T]],
 ) -> Callable[Concatenate[Client, P], T]:
-    """Return the method of :class:`Client` with the same arguments. It waits for the result."""
+    """Turn an async method into one that waits for the result."""
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -45,11 +49,12 @@ def _blocking(
 def _each_batch(
     method: Callable[Concatenate[AsyncClient, P], RecordBatches],
 ) -> Callable[Concatenate[Client, P], RecordLists]:
-    """Return the method of :class:`Client` with the same arguments. It returns an iterator."""
+    """Turn a method that returns an async generator of lists into one that returns an iterator."""
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> RecordLists:
-        return self._read(os_fork.never_free(_Prefetcher(method(self._client, *args, **kwargs))), os.getpid())
+        batches = method(self._client, *args, **kwargs)
+        return self._read(os_fork.never_free(_Prefetcher(batches)), os.getpid())
 
     return call
 
@@ -69,7 +74,7 @@ def _each_record(
 def _subscribing(
     method: Callable[Concatenate[AsyncClient, P], AsyncSubscription],
 ) -> Callable[Concatenate[Client, P], Subscription]:
-    """Return the method of :class:`Client` with the same arguments."""
+    """Turn a method that returns an :class:`AsyncSubscription` into one that returns a :class:`Subscription`."""
 
     @wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Subscription:
@@ -81,12 +86,17 @@ def _subscribing(
 class Client:
     """A blocking client for one replicad cluster.
 
-    >>> with Client("127.0.0.1:50052") as client:
-    ...     posted = client.post("hello")
+    Its methods, their arguments and their errors are those of :class:`AsyncClient`. In their examples, leave out
+    ``await`` and ``async``. Callbacks such as ``waits`` run in the client's own thread, and must not call the client.
 
-    Parameters, methods and errors are those of :class:`AsyncClient`. The client is thread-safe: use one for the whole
-    program. A forked child process can use it, too, and gets connections of its own. Only iterators stay with the
-    process that created them: in a child they raise RuntimeError.
+    The client is thread-safe: use one for the whole program. A forked child process can use it, too, and gets
+    connections of its own. Only iterators stay with the process that created them: in a child they raise RuntimeError.
+
+    Example:
+        >>> with Client(timeout_s=30) as client:  # uses REPLICAD_ADDRESS and AUTH_TOKEN
+        ...     posted = client.post("hello")
+        ...     print(client.get(posted.id).text)
+        hello
     """
 
     def __init__(
@@ -101,6 +111,30 @@ class Client:
         key: str | Path | None = None,
         encryption: Encryption | None = None,
     ) -> None:
+        """Create the client. It connects at the first call.
+
+        The client reads changed TLS files again, so it can keep running when a certificate is renewed.
+
+        Args:
+            addresses: HOST:PORT of one or more nodes, as a list or separated by commas. Default: the environment
+                variable REPLICAD_ADDRESS, else 127.0.0.1:50052.
+            token: The token to authenticate with. It is sent to other machines only with TLS. Default: AUTH_TOKEN.
+            timeout_s: The timeout of each call in seconds, including all retries. ``math.inf`` is no timeout.
+            write_concern: The number of nodes that must have a message on disk before ``post`` returns: a number,
+                "majority" or "all". Default: the setting of the server.
+            ca: A PEM file with the CA certificates of the nodes. Turns on TLS. The certificate of a node must have the
+                host name or IP address that the client connects to. Default: REPLICAD_CA.
+            certificate: A PEM file with the client's certificate, to use instead of a token. ``addresses`` must then be
+                the nodes' ``mutual_address``. Default: REPLICAD_CERTIFICATE.
+            key: A PEM file with the key of that certificate. Default: REPLICAD_KEY.
+            encryption: Keys for end-to-end encryption of payloads; ids and headers are not encrypted. Without them,
+                encrypted records are returned as they are.
+
+        Raises:
+            ValueError: An address, the token, the timeout or the combination of TLS files is invalid.
+            BadRequest: The write concern is invalid.
+            ConfigError: The TLS files cannot be used.
+        """
         self._client = AsyncClient(
             addresses,
             token=token,
@@ -111,12 +145,12 @@ class Client:
             key=key,
             encryption=encryption,
         )
-        self._thread, self._process = LoopThread(self._client.close, is_closed=False), os.getpid()
+        self._thread, self._pid = LoopThread(self._client.close, is_closed=False), os.getpid()
         os_fork.reset_in_child(self, Client._reset)
 
     def _reset(self) -> None:
         """Start without a thread. In a forked child, the existing one belongs to the parent."""
-        self._thread, self._process = LoopThread(self._client.close, is_closed=self._thread.is_closed), os.getpid()
+        self._thread, self._pid = LoopThread(self._client.close, is_closed=self._thread.is_closed), os.getpid()
 
     def __enter__(self) -> Self:
         return self
@@ -126,7 +160,7 @@ class Client:
 
     def close(self) -> None:
         """Close all connections and end the thread. Posts that are still waiting fail."""
-        if os.getpid() == self._process and not sys.is_finalizing():  # otherwise the thread does not run
+        if os.getpid() == self._pid and not sys.is_finalizing():  # otherwise the thread does not run
             self._thread.close()
 
     # --- post -------------------------------------------------------------------------------------------------------
@@ -142,21 +176,45 @@ class Client:
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
     ) -> ResultLists:
-        """See :meth:`AsyncClient.post_many`.
+        """Post many messages fast. **Check each result.**
 
-        ``messages`` is read in the thread of the caller. If it blocks, messages read before can wait, too.
+        The messages are posted while you read the results; dropping them unread posts nothing, and gives a
+        RuntimeWarning. Offsets can be out of order if the client had to send messages again. After an error that the
+        message itself causes (BadRequest, TooLarge, IdConflict), the following messages are still posted.
+
+        Args:
+            messages: Payloads, or :class:`NewMessage` for messages with an id or headers. The client reads only a few
+                frames of up to 4,096 messages ahead of the results. It reads them in your thread, so if the iterable
+                blocks, messages that were read before can wait, too.
+            write_concern: A number of nodes, "majority" or "all". Default: the client's.
+            timeout_s: The timeout in seconds for each frame, not for the whole call. Default: the client's.
+
+        Yields:
+            Lists that together have one result for each message, in the order of the messages. A result is
+            :class:`Posted`, or the error that :meth:`post` would raise.
+
+        Raises:
+            ServiceError: The list just yielded has an error that its message did not cause. Later messages may be in
+                the log.
+
+        Example:
+            >>> with Client() as client:
+            ...     for results in client.post_many(["one", "two"]):
+            ...         print([isinstance(result, Posted) for result in results])
+            [True, True]
         """
         reject_single_message(messages)
         return self._post_many(messages, self._client._lane_key(write_concern, timeout_s), UnreadWarning())
 
     def _post_many(self, messages: Iterable[BulkMessage], key: LaneKey, unread: UnreadWarning) -> ResultLists:
+        """Yield the results. This is a separate generator, so that ``post_many`` checks its arguments at once."""
         unread.dismiss()
-        process = os.getpid()
-        with closing(submitted(messages, lambda each: self._start(self._client._post_part(each, key)))) as waiters:
+        pid = os.getpid()
+        with closing(submitted(messages, lambda part: self._start(self._client._post_part(part, key)))) as waiters:
             for waiter in waiters:
                 results = waiter.result()
                 yield results
-                _check_process(process)
+                _check_process(pid)
                 check_results(results)
 
     # --- read -------------------------------------------------------------------------------------------------------
@@ -193,7 +251,8 @@ class Client:
     # --- the thread -------------------------------------------------------------------------------------------------
 
     def _start(self, coroutine: Coroutine[object, object, T]) -> Call[T]:
-        if os.getpid() != self._process:  # the thread does not run here
+        """Start the coroutine in the client's thread. Raise an error instead if that thread can never run it."""
+        if os.getpid() != self._pid:  # the thread does not run here
             coroutine.close()
             raise RuntimeError(
                 "this client belongs to the parent process: the program forked without Python's fork hooks; turn them"
@@ -204,24 +263,34 @@ class Client:
             raise Unavailable("the Python interpreter is shutting down")
         return self._thread.start(coroutine)
 
-    def _read(self, ahead: _Prefetcher, process: int) -> RecordLists:
+    def _read(self, prefetcher: _Prefetcher, pid: int) -> RecordLists:
         """Yield from an async generator, which works on the next list while the caller uses the last one."""
         try:
-            _check_process(process)
-            while (records := self._start(ahead.next()).result()) is not None:
+            _check_process(pid)
+            while (records := self._start(prefetcher.next()).result()) is not None:
                 yield records
-                _check_process(process)
+                _check_process(pid)
         finally:
             with suppress(Unavailable, RuntimeError):  # the client was closed, or the process was forked
-                _check_process(process)
-                self._start(ahead.close())  # without waiting: the garbage collector can run this in the loop's thread
+                _check_process(pid)
+                self._start(
+                    prefetcher.close()
+                )  # without waiting: the garbage collector can run this in the loop's thread
 
 
 class Subscription:
-    """The blocking form of :class:`AsyncSubscription`. Use it in one thread."""
+    """The records of a consumer, as lists. :meth:`Client.consume` returns it. Use it in one thread.
+
+    Example:
+        >>> with Client() as client, client.consume("invoicing", follow=False) as subscription:
+        ...     for records in subscription:
+        ...         texts = [record.text for record in records]
+        ...         subscription.commit()
+    """
 
     def __init__(self, client: Client, subscription: AsyncSubscription) -> None:
-        self._client, self._subscription, self._process = client, subscription, os.getpid()
+        """Do not call this; use :meth:`Client.consume`."""
+        self._client, self._subscription, self._pid = client, subscription, os.getpid()
         self._lock = asyncio.Lock()  # after Ctrl-C, the cancelled call must end before the next one begins
 
     def __enter__(self) -> Self:
@@ -239,29 +308,50 @@ class Subscription:
         return records
 
     def commit(self, record: Record | None = None) -> None:
-        """See :meth:`AsyncSubscription.commit`."""
+        """Declare records as processed.
+
+        The position is written at most every five seconds, and later if the cluster is unavailable.
+
+        Args:
+            record: The last record that is processed. Default: the end of the last list that was returned.
+
+        Raises:
+            IdConflict: Another instance has committed, or an admin has reset the consumer.
+        """
         self._call(lambda: self._subscription.commit(record))
 
     def flush(self) -> None:
-        """See :meth:`AsyncSubscription.flush`."""
+        """Write the committed position now, and check that the consumer has not changed.
+
+        Raises:
+            IdConflict: Another instance has committed, or an admin has reset the consumer.
+            ServiceError: The position could not be written.
+        """
         self._call(self._subscription.flush)
 
     def close(self) -> None:
-        """See :meth:`AsyncSubscription.close`."""
+        """Stop reading, and write the committed position. The end of a ``with`` block calls this.
+
+        Raises:
+            ServiceError: As for :meth:`flush`.
+        """
         self._call(self._subscription.close)
 
     def _call(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Run a step of the async subscription in the client's thread, and wait for it."""
+
         async def alone() -> T:
             async with self._lock:
                 return await work()
 
-        _check_process(self._process)
+        _check_process(self._pid)
         return self._client._start(alone()).result()
 
 
 def post_within(client: Client, message: NewMessage, wait_s: float | None) -> None:
     """Post, but wait at most ``wait_s``, even if the client's thread is blocked and cannot end the call itself."""
-    client._start(client._client.post(message.payload, id=message.id, headers=message.headers)).result(wait_s)
+    post = client._client.post(message.payload, id=message.id, headers=message.headers)
+    client._start(post).result(wait_s)
 
 
 def run_with_nodes(client: Client, work: Callable[[Nodes], Coroutine[object, object, T]]) -> T:
@@ -293,8 +383,9 @@ class _Prefetcher:
         return asyncio.create_task(_next(self._batches))
 
 
-def _check_process(process: int) -> None:
-    if os.getpid() != process:
+def _check_process(pid: int) -> None:
+    """Raise RuntimeError unless this is the process with that id."""
+    if os.getpid() != pid:
         raise RuntimeError("this iterator belongs to the parent process; call the client's method again in the child")
 
 

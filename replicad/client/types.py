@@ -18,7 +18,7 @@ RecordBatches = AsyncGenerator[list[Record], None]  # lists of records, in order
 
 
 class Filters(TypedDict, total=False):
-    """The filters of :meth:`AsyncClient.list` and :meth:`AsyncClient.tail`."""
+    """The filters of a read. :meth:`AsyncClient.list` describes them."""
 
     id: str | None
     author: str | None
@@ -30,20 +30,33 @@ class Filters(TypedDict, total=False):
 
 
 class NewMessage(NamedTuple):
-    """A message with an id or headers, for :meth:`AsyncClient.post_many`."""
+    """A message with an id or headers, for :meth:`AsyncClient.post_many`.
+
+    Attributes:
+        payload: Bytes, a text (stored as UTF-8), or a dict (stored as JSON).
+        id: 1 to 128 characters of printable ASCII. None creates a UUIDv7.
+        headers: Keys and values that are stored with the message.
+    """
 
     payload: Payload
-    id: str | None = None  # 1 to 128 characters of printable ASCII; None creates a UUIDv7
+    id: str | None = None
     headers: Mapping[str, str] | None = None
 
 
 class Posted(NamedTuple):
-    """A message that is in the log and meets its write concern."""
+    """A message that is in the log and meets its write concern.
+
+    Attributes:
+        id: The id that you gave, or the one that the client has created.
+        offset: The position of the record in the log, from 0.
+        duplicate: It was in the log before, from an earlier post or an earlier attempt of this one.
+        nodes: The number of nodes that had it on disk at this time.
+    """
 
     id: str
     offset: int
-    duplicate: bool  # it was in the log before, from an earlier post or an earlier attempt of this one
-    nodes: int  # the number of nodes that had it on disk at this time
+    duplicate: bool
+    nodes: int
 
 
 #: The result for one message of :meth:`AsyncClient.post_many`.
@@ -51,21 +64,35 @@ PostResult = Posted | ServiceError
 
 
 class Outcome(NamedTuple):
-    """The position and state of the record with a given id."""
+    """The position and state of the record with a given id.
+
+    Attributes:
+        id: The id that you asked for.
+        offset: The position of the record in the log, from 0.
+        epoch: The term of the master that wrote it.
+        time_ms: When the master accepted it, in ms since 1970 UTC, by the master's clock.
+        committed: If false, it can still be lost when another node becomes the master.
+        nodes: The number of voters that are known to have it on disk. A worker counts only itself.
+    """
 
     id: str
     offset: int
-    epoch: int  # 0 from a node of release 0.3, as is ``nodes``
-    time_ms: int  # since 1970 UTC, by the master's clock
-    committed: bool  # False: it can still be lost if another node becomes the master
-    nodes: int  # voters known to have it on disk; a worker counts only itself
+    epoch: int
+    time_ms: int
+    committed: bool
+    nodes: int
 
 
 class Receipt(NamedTuple):
-    """The proof that a record is in the log. Keep ``text``, encoded as UTF-8, beside the policy."""
+    """The proof that a record is in the log.
+
+    Attributes:
+        text: The proof, for :func:`verify_receipt`. Keep it, encoded as UTF-8, beside the policy.
+        record: The record as it is in the log: an encrypted one is not decrypted.
+    """
 
     text: str
-    record: Record  # as it is in the log: an encrypted one is not decrypted
+    record: Record
 
 
 class NodeKey(NamedTuple):
@@ -95,12 +122,19 @@ class NodeStatus(NamedTuple):
 
 
 class NewMaster(NamedTuple):
-    """A node that has become the master and accepts posts."""
+    """A node that has become the master and accepts posts.
+
+    Attributes:
+        node: Its name.
+        address: Its HOST:PORT.
+        epoch: The number of its term as the master.
+        size: The number of records in its log.
+    """
 
     node: str
     address: str
     epoch: int
-    size: int  # records in its log
+    size: int
 
 
 class Status(NamedTuple):

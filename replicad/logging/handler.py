@@ -83,7 +83,8 @@ class AuditHandler(logging.Handler):
         >>> audit = logging.getLogger("shop.audit")
         >>> audit.addHandler(handler)
         >>> audit.warning("order cancelled", extra={"actor": "anna"})
-        >>> next(client.tail(headers={"logger": "shop.audit"})).json()
+        >>> with Client() as client:
+        ...     print(next(client.tail(headers={"logger": "shop.audit"})).json())
         {'message': 'order cancelled', 'actor': 'anna'}
         >>> handler.close()
     """

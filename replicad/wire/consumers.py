@@ -19,29 +19,51 @@ Place = str | int | datetime
 
 
 class Consumer(NamedTuple):
-    """A name with a position in the log."""
+    """A name with a position in the log.
+
+    Attributes:
+        name: Its unique name.
+        position: The offset of the next record to process.
+        lag: The number of committed records from the first one that waits. Position records do not wait.
+        lag_ms: The age of the first record that waits; 0 without one.
+        warn_after_ms: With a larger ``lag_ms``, the status of the cluster is a warning.
+        owner: The principal that may commit; "" if only admins may.
+        note: The note of the last commit.
+        version: The value to pass to the next commit.
+        action: The last change: "add", "commit", "reset", "change" or "remove".
+        origin: The name that the log had in checkpoints when the position was set.
+        commit_size: The number of committed records in the log.
+        released: The archiver has found the kept records below this offset intact. None without an archiver.
+        release_age_ms: How long ago the archiver has stated that.
+        fault: A break in the archive that the archiver cannot mend, as text.
+        plain: It is no archive: retention follows its position.
+        given_up: An admin lets retention drop the records below this offset without this consumer.
+        begin: The oldest offset that all nodes keep.
+        expired: The records below this offset have expired, and wait for no other consumer's position.
+    """
 
     name: str
-    position: int  # the offset of the next record to process
-    lag: int  # committed records from the first one that waits; position records do not wait
-    lag_ms: int  # the age of that record; 0 without one
+    position: int
+    lag: int
+    lag_ms: int
     warn_after_ms: int
-    owner: str  # the principal that may commit; "" if only admins may
-    note: str  # from the last commit
-    version: str  # for the next commit
-    action: str  # the last change: add | commit | reset | change | remove
-    origin: str  # of the log when the position was set
-    commit_size: int  # of the log
-    released: int | None = None  # the archiver has found the kept records below it intact; None without an archiver
+    owner: str
+    note: str
+    version: str
+    action: str
+    origin: str
+    commit_size: int
+    released: int | None = None
     release_age_ms: int = 0
-    fault: str = ""  # a break in the archive that the archiver cannot mend
-    plain: bool = False  # it is no archive: retention follows its position
-    given_up: int = 0  # an admin lets retention drop the records below it without this consumer
-    begin: int = 0  # the oldest offset that all nodes keep
-    expired: int = 0  # the records below it have expired, and wait for no other consumer's position
+    fault: str = ""
+    plain: bool = False
+    given_up: int = 0
+    begin: int = 0
+    expired: int = 0
 
     @property
     def is_late(self) -> bool:
+        """Whether a record has waited for longer than ``warn_after_ms``."""
         return self.lag_ms > self.warn_after_ms
 
 
@@ -69,18 +91,25 @@ def checked_name(name: str) -> str:
 
 def place_of(place: Place) -> pb.Place:
     """Return "start", "end", an offset or a time for a request. Digits alone are an offset. Raises BadRequest."""
-    if place in ("start", "end"):
-        return pb.Place(start=True) if place == "start" else pb.Place(end=True)
+    if place == "start":
+        return pb.Place(start=True)
+    if place == "end":
+        return pb.Place(end=True)
     if isinstance(place, str):
-        try:
-            place = (
-                int(place) if re.fullmatch("[0-9]{1,19}", place) else parse_filter_time(place, now=datetime.now(UTC))
-            )
-        except ValueError as exc:
-            remedy = "write start, end, an offset, or a time such as 2027-01-31 or 7d"
-            raise BadRequest(f"{str(place)[:32]!r} is not a position; {remedy}") from exc
+        place = _offset_or_time(place)
     if isinstance(place, datetime):
         return pb.Place(time=Filter.of(since=place).encode().since)
     if type(place) is not int or not 0 <= place <= MAX_INT64:
         raise BadRequest(f"{place!r} is not a position; give start, end, an offset or a datetime")
     return pb.Place(offset=place)
+
+
+def _offset_or_time(text: str) -> int | datetime:
+    """Return the position that a text from the command line or a URL stands for. Raises BadRequest."""
+    if re.fullmatch("[0-9]{1,19}", text):  # the largest offset has 19 digits
+        return int(text)
+    try:
+        return parse_filter_time(text, now=datetime.now(UTC))
+    except ValueError as exc:
+        remedy = "write start, end, an offset, or a time such as 2027-01-31 or 7d"
+        raise BadRequest(f"{text[:32]!r} is not a position; {remedy}") from exc

@@ -37,18 +37,37 @@ _ID_LENGTH, _AUTHOR_LENGTH, _ID = LEAF_HEAD.size - 2, LEAF_HEAD.size - 1, LEAF_H
 
 
 class Record(NamedTuple):
-    """A record as it is in the log or, if the client has the key for an encrypted one, as it was posted."""
+    """A record as it is in the log or, if the client has the key for an encrypted one, as it was posted.
+
+    Attributes:
+        offset: The position of the record in the log, from 0.
+        epoch: The term of the master that wrote it.
+        time_ms: When the master accepted it, in ms since 1970 UTC, by the master's clock.
+        id: The unique id of the message.
+        author: The name of the principal that posted it.
+        headers: Its keys and values, read-only.
+        payload: The message. If it is ``encrypted`` and not ``decrypted``, this is the ciphertext.
+        committed: False only at the level "local": the record may still be lost.
+        encrypted: It is encrypted in the log.
+        decrypted: The client has decrypted it, so payload and headers are as they were posted.
+
+    Example:
+        >>> posted = await client.post({"total": 42}, headers={"kind": "order"})
+        >>> record = await client.get(posted.id)
+        >>> record.payload, record.json(), record.headers["kind"]
+        (b'{"total":42}', {'total': 42}, 'order')
+    """
 
     offset: int
     epoch: int
-    time_ms: int  # ms since 1970 UTC, by the master's clock
+    time_ms: int
     id: str
     author: str
     headers: Mapping[str, str]
     payload: bytes
-    committed: bool  # False only at level local: the record may still be lost
-    encrypted: bool = False  # it is encrypted in the log
-    decrypted: bool = False  # payload and headers are as posted; if only ``encrypted``, the payload is ciphertext
+    committed: bool
+    encrypted: bool = False
+    decrypted: bool = False
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Make records picklable, which read-only headers are not."""

@@ -133,13 +133,13 @@ def test_a_consumer_is_added_reset_and_removed(admin: Client, name: str) -> None
 
 
 async def test_the_position_moves_past_other_records_and_idle_consumers_write_nothing(
-    admin: Client, owner: AsyncClient, name: str, monkeypatch: pytest.MonkeyPatch
+    admin: Client, owner: AsyncClient, name: str
 ) -> None:
-    monkeypatch.setattr(consumers, "COMMIT_S", 0.0)
     names, got = [name, admin.add_consumer("second", "end", owner="owner").name], list[str | None]()
 
     async def consume(each: str) -> None:
         async with owner.consume(each, headers={"for": each}) as subscription:
+            subscription._position = consumers._Position(owner._nodes, each, commit_s=0.0)
             async for records in subscription:
                 got.extend(record.text for record in records)
                 await subscription.commit()

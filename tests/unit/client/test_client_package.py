@@ -8,6 +8,7 @@ import re
 import pytest
 
 from replicad import client, errors
+from replicad.log.position import NOTE_CHARS
 
 ERRORS = {name for name, each in vars(errors).items() if isinstance(each, type) and issubclass(each, Exception)}
 
@@ -26,3 +27,7 @@ def parameters(of: type) -> dict[str, list[str]]:
 
 def test_the_blocking_and_async_clients_have_the_same_signatures() -> None:
     assert parameters(client.Client) == parameters(client.AsyncClient)
+
+
+def test_the_documented_limit_of_a_note_is_the_one_that_nodes_enforce() -> None:
+    assert f"at most {NOTE_CHARS} characters" in str(client.AsyncClient.commit_consumer.__doc__)
