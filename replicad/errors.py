@@ -94,7 +94,8 @@ class CommandRefused(ReplicadError):
 
     def __init__(self, message: str, *, remedy: str = "", exit_code: ExitCode = ExitCode.TRY_AGAIN) -> None:
         super().__init__(message)
-        self.remedy, self.exit_code = remedy, exit_code
+        self.remedy = remedy
+        self.exit_code = exit_code
 
 
 # --- configuration, keys and data directory -------------------------------------------------------------------------
@@ -309,83 +310,119 @@ class ServiceError(ReplicadError):
 class BadRequest(ServiceError):
     """The request is invalid. Sending it again does not help."""
 
-    code, name, grpc_status, applied = 400, "BAD_REQUEST", "INVALID_ARGUMENT", Applied.NO
+    code = 400
+    name = "BAD_REQUEST"
+    grpc_status = "INVALID_ARGUMENT"
+    applied = Applied.NO
     exit_code = ExitCode.USAGE
 
 
 class Unauthorized(ServiceError):
     """The token or the certificate is missing, or is not accepted."""
 
-    code, name, grpc_status, applied = 401, "UNAUTHORIZED", "UNAUTHENTICATED", Applied.NO
+    code = 401
+    name = "UNAUTHORIZED"
+    grpc_status = "UNAUTHENTICATED"
+    applied = Applied.NO
     exit_code = ExitCode.DENIED
 
 
 class Forbidden(ServiceError):
     """The caller is known, but may not do this. Usually it lacks a role."""
 
-    code, name, grpc_status, applied = 403, "FORBIDDEN", "PERMISSION_DENIED", Applied.NO
+    code = 403
+    name = "FORBIDDEN"
+    grpc_status = "PERMISSION_DENIED"
+    applied = Applied.NO
     exit_code = ExitCode.DENIED
 
 
 class NotFound(ServiceError):
     """There is no such id, offset or consumer. For an id, ``offset`` is the begin of a log that has dropped records."""
 
-    code, name, grpc_status, applied = 404, "NOT_FOUND", "NOT_FOUND", Applied.NOT_A_POST
+    code = 404
+    name = "NOT_FOUND"
+    grpc_status = "NOT_FOUND"
+    applied = Applied.NOT_A_POST
     exit_code = ExitCode.NOT_FOUND
 
 
 class IdConflict(ServiceError):
     """The log has another message with this id, at ``offset``."""
 
-    code, name, grpc_status, applied = 409, "ID_CONFLICT", "ALREADY_EXISTS", Applied.NO
+    code = 409
+    name = "ID_CONFLICT"
+    grpc_status = "ALREADY_EXISTS"
+    applied = Applied.NO
     exit_code = ExitCode.CONFLICT
 
 
 class OffsetExpired(ServiceError):
     """Retention has dropped the records. ``offset`` is the begin of the log on the node that answered."""
 
-    code, name, grpc_status, applied = 410, "OFFSET_EXPIRED", "OUT_OF_RANGE", Applied.NOT_A_POST
+    code = 410
+    name = "OFFSET_EXPIRED"
+    grpc_status = "OUT_OF_RANGE"
+    applied = Applied.NOT_A_POST
     exit_code = ExitCode.NOT_FOUND
 
 
 class SizeMismatch(ServiceError):
     """The log does not have the ``expected_size`` of a conditional post."""
 
-    code, name, grpc_status, applied = 412, "SIZE_MISMATCH", "OUT_OF_RANGE", Applied.NO
+    code = 412
+    name = "SIZE_MISMATCH"
+    grpc_status = "OUT_OF_RANGE"
+    applied = Applied.NO
     exit_code = ExitCode.CONFLICT
 
 
 class TooLarge(ServiceError):
     """The payload or the request is larger than a limit. The message names the limit."""
 
-    code, name, grpc_status, applied = 413, "TOO_LARGE", "INVALID_ARGUMENT", Applied.NO
+    code = 413
+    name = "TOO_LARGE"
+    grpc_status = "INVALID_ARGUMENT"
+    applied = Applied.NO
     exit_code = ExitCode.USAGE
 
 
 class NotMaster(ServiceError):
     """The node is not the master. ``master`` and ``master_address`` name the master if the node knows it."""
 
-    code, name, grpc_status, applied = 421, "NOT_MASTER", "FAILED_PRECONDITION", Applied.NO
+    code = 421
+    name = "NOT_MASTER"
+    grpc_status = "FAILED_PRECONDITION"
+    applied = Applied.NO
     exit_code = ExitCode.TRY_AGAIN
 
 
 class RateLimited(ServiceError):
     """The caller has exceeded one of its limits. Try again, after ``retry_after_s`` if that is set."""
 
-    code, name, grpc_status, applied = 429, "RATE_LIMITED", "RESOURCE_EXHAUSTED", Applied.NO
+    code = 429
+    name = "RATE_LIMITED"
+    grpc_status = "RESOURCE_EXHAUSTED"
+    applied = Applied.NO
     exit_code = ExitCode.TRY_AGAIN
 
 
 class InternalError(ServiceError):
     """A node or the client has a bug, or a node has sent an error that this release does not know."""
 
-    code, name, grpc_status, applied = 500, "INTERNAL_SERVER_ERROR", "INTERNAL", Applied.UNKNOWN
+    code = 500
+    name = "INTERNAL_SERVER_ERROR"
+    grpc_status = "INTERNAL"
+    applied = Applied.UNKNOWN
 
 
 class Unavailable(ServiceError):
     """No node can be reached, or the cluster cannot serve the request now. Try again later."""
 
-    code, name, grpc_status, applied = 503, "UNAVAILABLE", "UNAVAILABLE", Applied.NO
+    code = 503
+    name = "UNAVAILABLE"
+    grpc_status = "UNAVAILABLE"
+    applied = Applied.NO
     exit_code = ExitCode.TRY_AGAIN
 
 
@@ -396,21 +433,30 @@ class WriteConcernTimeout(ServiceError):
     (docs/understand/semantics.md, "Posting").
     """
 
-    code, name, grpc_status, applied = 504, "WRITE_CONCERN_TIMEOUT", "DEADLINE_EXCEEDED", Applied.YES
+    code = 504
+    name = "WRITE_CONCERN_TIMEOUT"
+    grpc_status = "DEADLINE_EXCEEDED"
+    applied = Applied.YES
     exit_code = ExitCode.CONCERN_TIMEOUT
 
 
 class StorageFull(ServiceError):
     """The disk has no room for the message. Reads still work."""
 
-    code, name, grpc_status, applied = 507, "STORAGE_FULL", "RESOURCE_EXHAUSTED", Applied.NO
+    code = 507
+    name = "STORAGE_FULL"
+    grpc_status = "RESOURCE_EXHAUSTED"
+    applied = Applied.NO
     exit_code = ExitCode.TRY_AGAIN
 
 
 class OutcomeUnknown(ServiceError):
     """No answer came within the timeout, or the master stopped meanwhile: the message may or may not be in the log."""
 
-    code, name, grpc_status, applied = 500, "OUTCOME_UNKNOWN", "INTERNAL", Applied.UNKNOWN
+    code = 500
+    name = "OUTCOME_UNKNOWN"
+    grpc_status = "INTERNAL"
+    applied = Applied.UNKNOWN
     exit_code = ExitCode.UNKNOWN_OUTCOME
 
 

@@ -286,7 +286,8 @@ class AsyncClient:
             raise BadRequest(f"record {record.id!r} was decrypted; read it with a client without encryption")
         poster = self._poster or self._start_poster()
         key = self._lane_key(write_concern, timeout_s)
-        payload, headers = payload_bytes(record.payload), record_headers_bytes(record.headers)
+        payload = payload_bytes(record.payload)
+        headers = record_headers_bytes(record.headers)
         try:
             return await poster.add(key, checked_id(record.id), payload, headers)
         except IdConflict as conflict:  # also if only the author differs
@@ -303,7 +304,7 @@ class AsyncClient:
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
     ) -> AsyncGenerator[Results, None]:
-        """Post many messages fast. **Check each result.**
+        """Post many messages fast. You must **check each result**.
 
         The messages are posted while you read the results; dropping them unread posts nothing, and gives a
         RuntimeWarning. Offsets can be out of order if the client had to send messages again. After an error that the
@@ -588,8 +589,10 @@ class AsyncClient:
         Raises:
             ReplicadError: As for :meth:`tail`.
         """
-        offset, from_begin = checked_number("from_offset", from_offset) or 0, from_offset is None or last is not None
-        level, last = checked_level(level, _TAIL_LEVELS), checked_last(last, offset)
+        offset = checked_number("from_offset", from_offset) or 0
+        from_begin = from_offset is None or last is not None
+        level = checked_level(level, _TAIL_LEVELS)
+        last = checked_last(last, offset)
         filters.setdefault("include_system", False)
         read_range = Range(offset, level, Filter.of(**filters), follow=True, from_begin=from_begin)
         return self._decrypted(list_or_tail(self._nodes, read_range, last=last, waits=waits, dropped=dropped))
@@ -617,8 +620,10 @@ class AsyncClient:
             >>> outcome.offset == posted.offset
             True
         """
-        request, loop = pb.OutcomeRequest(id=checked_id(id)).SerializeToString(), asyncio.get_running_loop()
-        addresses, deadline = self._settings.addresses, loop.time() + self._settings.timeout_s
+        request = pb.OutcomeRequest(id=checked_id(id)).SerializeToString()
+        loop = asyncio.get_running_loop()
+        addresses = self._settings.addresses
+        deadline = loop.time() + self._settings.timeout_s
         if master := (await self.status()).master_address:  # only the master knows how many nodes have the record
             addresses = tuple(dict.fromkeys([master, *addresses]))
         try:
@@ -672,7 +677,8 @@ class AsyncClient:
         """
         if not checked_number("max_records", max_records):
             raise BadRequest("max_records is 0; give at least 1")
-        name, match = checked_name(name), Filter.of(**filters)
+        name = checked_name(name)
+        match = Filter.of(**filters)
         return AsyncSubscription(
             self._nodes, name, match, follow=follow, max_records=max_records, waits=waits, decrypted=self._decrypted
         )

@@ -22,14 +22,17 @@ class Availability:
 
     def __init__(self, addresses: Sequence[str]) -> None:
         self._addresses = ",".join(addresses)
-        self._outage_at: float | None = None  # by the monotonic clock
-        self._posts_fail = False
+        self._outage_at: float | None = None  # when the current outage was noticed, by the monotonic clock
+        self._posts_fail = False  # in the current outage
 
     def failed(self, error: ServiceError | None, *, post: bool = False) -> None:
         """Note that a call has timed out or waits long. Errors that are not about reaching a node are ignored."""
-        if not isinstance(error, NotMaster | Unavailable) or error.offset is not None:
+        if not isinstance(error, NotMaster | Unavailable):
             return
-        self._posts_fail |= post
+        if error.offset is not None:  # a node has answered that a record is damaged
+            return
+        if post:
+            self._posts_fail = True
         if self._outage_at is None:
             self._outage_at = time.monotonic()
             _logger.warning("the cluster at %s is unavailable: %s", self._addresses, error)
@@ -37,6 +40,8 @@ class Availability:
     def answered(self, *, post: bool = False) -> None:
         """Note that a node has answered a call."""
         if self._outage_at is not None and (post or not self._posts_fail):
-            outage_s, self._outage_at, self._posts_fail = time.monotonic() - self._outage_at, None, False
+            outage_s = time.monotonic() - self._outage_at
+            self._outage_at = None
+            self._posts_fail = False
             # A warning, too: a log that shows the outage must also show its end.
             _logger.warning("the cluster at %s is available again after %.1f s", self._addresses, outage_s)

@@ -88,7 +88,8 @@ class Connection:
     """
 
     def __init__(self, address: str, token: str, tls: ClientTls | None = None, options: Options = ()) -> None:
-        self.address, self._options = address, [*_OPTIONS, *options]
+        self.address = address
+        self._options = [*_OPTIONS, *options]
         self._dial: Dial | None = None  # the latest connection attempt
         self._last_obstacle = ""  # the error of the latest attempt that has ended
         self._next_attempt_at = 0.0  # by the loop's clock
@@ -249,7 +250,9 @@ class Connections:
     def __init__(
         self, token: str, tls: ClientTls | None = None, *, options: Options = (), closed: bool = False
     ) -> None:
-        self._token, self._tls, self._options = token, tls, options
+        self._token = token
+        self._tls = tls
+        self._options = options
         self._by_address: dict[str, Connection] = {}
         self._retired: list[Connection] = []
         self._closing: set[asyncio.Task[None]] = set()
@@ -296,12 +299,14 @@ class Connections:
             closing = asyncio.get_running_loop().create_task(connection.close())
             self._closing.add(closing)
             closing.add_done_callback(self._closing.discard)
-        self._retired, self._by_address = list(self._by_address.values()), {}
+        self._retired = list(self._by_address.values())
+        self._by_address = {}
 
     async def close(self) -> None:
         self._closed = True
         connections = [*self._by_address.values(), *self._retired]
-        self._by_address, self._retired = {}, []
+        self._by_address = {}
+        self._retired = []
         await asyncio.gather(*(connection.close() for connection in connections))
 
 
@@ -329,7 +334,8 @@ def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
     """
     if error := error_of_call(exc):
         return error
-    status, text = exc.code(), f"{address}: {plain(exc.details() or exc.code().name)}"
+    status = exc.code()
+    text = f"{address}: {plain(exc.details() or exc.code().name)}"
     if (
         status is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in text
     ):  # gRPC's limit on the size of a message

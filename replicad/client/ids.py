@@ -11,6 +11,11 @@ from replicad.net import threads
 
 _LOW_BITS = 48  # the last group of a UUID's text, used as a counter
 _SEED_BITS = 47  # the counter starts below 2**47, so a millisecond has at least 2**47 ids
+_TIME_BITS = 48
+_RAND_A_BITS = 12  # of the third group, after the version
+_RAND_B_BITS = 14  # of the fourth group, after the variant
+_VERSION_7 = 0x7000
+_VARIANT = 0x8000
 
 
 def _now_ms() -> int:
@@ -34,9 +39,9 @@ class UuidV7Source:
         self._now_ms = now_ms
         self._random_bits = random_bits
         self._lock = threads.Lock()
-        self._ms = -1
-        self._prefix = ""
-        self._low = 0
+        self._ms = -1  # the time in the prefix; -1 makes the next call begin a new one
+        self._prefix = ""  # all groups but the last
+        self._low = 0  # the last group of the next id
 
     def one(self) -> str:
         """Return a new id."""
@@ -47,28 +52,30 @@ class UuidV7Source:
         if not self._lock.acquire(blocking=False):
             return UuidV7Source(now_ms=self._now_ms, random_bits=self._random_bits).many(count)
         try:
-            low, prefix = self._take(count), self._prefix
+            low = self._take(count)
+            prefix = self._prefix
         finally:
             self._lock.release()
-        return [f"{prefix}{each:012x}" for each in range(low, low + count)]
+        return [f"{prefix}{counter:012x}" for counter in range(low, low + count)]
 
     def _take(self, count: int) -> int:
         """Reserve ``count`` values of the last group and return the first."""
         now_ms = self._now_ms()
         if now_ms > self._ms or self._low + count >= 1 << _LOW_BITS:
-            self._begin(max(now_ms, self._ms + 1))
+            self._begin(max(now_ms, self._ms + 1))  # runs ahead of the clock if the counter is used up
         low = self._low
         self._low += count
         return low
 
     def _begin(self, ms: int) -> None:
-        time_text = f"{ms & (1 << 48) - 1:012x}"
-        bits = self._random_bits(12 + 14 + _SEED_BITS)  # one call, because each is a system call
-        version_and_a = 0x7000 | bits >> 14 + _SEED_BITS
-        variant_and_b = 0x8000 | bits >> _SEED_BITS & (1 << 14) - 1
+        """Choose the prefix and the start of the counter for a new millisecond."""
+        bits = self._random_bits(_RAND_A_BITS + _RAND_B_BITS + _SEED_BITS)  # one call, because each is a system call
+        bits, seed = divmod(bits, 1 << _SEED_BITS)
+        rand_a, rand_b = divmod(bits, 1 << _RAND_B_BITS)
+        time_text = f"{ms % (1 << _TIME_BITS):012x}"
         self._ms = ms
-        self._prefix = f"{time_text[:8]}-{time_text[8:]}-{version_and_a:04x}-{variant_and_b:04x}-"
-        self._low = bits & (1 << _SEED_BITS) - 1
+        self._prefix = f"{time_text[:8]}-{time_text[8:]}-{_VERSION_7 | rand_a:04x}-{_VARIANT | rand_b:04x}-"
+        self._low = seed
 
     def forget(self) -> None:
         """Start again, in a forked child process: it would otherwise create the same ids as its parent."""

@@ -1,4 +1,10 @@
-"""The thread with the event loop of a blocking client. It follows the rules in :mod:`replicad.net.threads`."""
+"""The thread with the event loop of a blocking client.
+
+A caller wraps a coroutine in a :class:`Call`, appends it to a queue, wakes the loop, and waits for the call's flag.
+``asyncio.run_coroutine_threadsafe`` would do the same, but with locks. A signal handler or ``__del__`` can call the
+client in the middle of another call, and would then wait for a lock that its own thread holds. So nothing here waits
+for a lock, and the order of the assignments matters. :mod:`replicad.net.threads` has the rules.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +28,8 @@ class Call(Generic[T]):
     """A coroutine that runs in a :class:`LoopThread`. One thread may wait for it."""
 
     def __init__(self, thread: LoopThread, coroutine: Coroutine[object, object, T]) -> None:
-        self._thread, self._coroutine = thread, coroutine
+        self._thread = thread
+        self._coroutine = coroutine
         self._task: asyncio.Task[T] | None = None
         self._ended = threads.Flag()
 
@@ -42,8 +49,13 @@ class Call(Generic[T]):
         self._ended.set()
 
     def cancel(self) -> bool:
-        self._thread.call_soon(lambda: self._task and self._task.cancel())
+        """Cancel the coroutine, from any thread. Return True, as a future does."""
+        self._thread.call_soon(self._cancel_task)
         return True
+
+    def _cancel_task(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
 
     def result(self, timeout_s: float | None = None) -> T:
         """Wait, and return the result or raise the error of the coroutine. Cancels it if the wait is interrupted."""
@@ -51,18 +63,19 @@ class Call(Generic[T]):
             if self._thread.is_current:
                 raise RuntimeError("the client's own thread cannot wait for a call; make it in another thread")
             if not self._ended.wait_yielding(timeout_s):
-                raise _unknown("the client's thread is blocked; the caller may hold a lock that it needs")
+                raise _unknown_outcome("the client's thread is blocked; the caller may hold a lock that it needs")
         except BaseException:
             self.cancel()
             raise
         if self._task is None:
             raise Unavailable("the client was closed")
         if self._task.cancelled():
-            raise _unknown("the client was closed")
+            raise _unknown_outcome("the client was closed")
         return self._task.result()
 
 
-def _unknown(text: str) -> Unavailable:
+def _unknown_outcome(text: str) -> Unavailable:
+    """Return the error for a call that may have begun: if it is a post, its message may be in the log."""
     error = Unavailable(text)
     error.applied = Applied.UNKNOWN
     return error
@@ -72,13 +85,16 @@ class LoopThread:
     """Runs calls in their order. The first one starts the thread, so a parent that only creates a client has none."""
 
     def __init__(self, close_client: Callable[[], Coroutine[object, object, None]], *, is_closed: bool) -> None:
-        self.is_closed, self._close_client = is_closed, close_client
+        self.is_closed = is_closed
+        self._close_client = close_client
         self._calls: deque[Call[Any]] = deque()  # that have not begun; whoever takes one out begins or refuses it
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._id: int | None = None
+        self._id: int | None = None  # of the thread, while it runs
         self._running = threads.Lock()  # held by the thread; nobody waits for it
-        self._is_started, self._closers = False, list[threads.Flag]()
-        self._serves = self._has_ended = False  # it serves until it shuts down
+        self._is_started = False
+        self._closers: list[threads.Flag] = []  # a flag for each call of close(); the thread sets them at its end
+        self._serves = False  # the thread runs, and has not begun to shut down
+        self._has_ended = False
 
     @property
     def is_current(self) -> bool:
@@ -87,7 +103,7 @@ class LoopThread:
     def start(self, coroutine: Coroutine[object, object, T]) -> Call[T]:
         """Start a call. Raises Unavailable."""
         if not (self._is_started or self.is_closed):
-            if not threads.start(self._run):  # of several threads that start at once, one stays
+            if not threads.start(self._run):
                 coroutine.close()
                 raise Unavailable("the client cannot start its thread: the program ends, or has too many threads")
             self._is_started = True
@@ -106,18 +122,22 @@ class LoopThread:
 
     def close(self) -> None:
         """End all calls and the thread, and wait for that."""
-        self._closers.append(ended := threads.Flag())
+        ended = threads.Flag()
+        self._closers.append(ended)
         self.is_closed = True
         self.call_soon(self._stop)
         if self._is_started and not (self._has_ended or self.is_current):
             ended.wait_yielding()
 
     def _stop(self) -> None:
-        if (loop := self._loop) is not None and self._serves:
+        """End ``run_forever``. A second close() must not stop the loop again while it shuts down."""
+        loop = self._loop
+        if loop is not None and self._serves:
             loop.stop()
 
     def _take_calls(self) -> None:
-        with suppress(IndexError):
+        """Begin all queued calls. After close(), refuse them instead, which any thread may do."""
+        with suppress(IndexError):  # the queue is empty; another thread could empty it between a test and popleft()
             while True:
                 call = self._calls.popleft()
                 if self.is_closed:
@@ -126,15 +146,17 @@ class LoopThread:
                     call.begin()
 
     def _run(self) -> None:
-        if not self._running.acquire(blocking=False):
+        """Run the loop until close(). This is the thread's main function."""
+        if not self._running.acquire(blocking=False):  # two callers have each started a thread; only one stays
             return
-        self._id, self._serves = threads.current_id(), True
+        self._id = threads.current_id()
+        self._serves = True
         try:
             logging.getLogger("asyncio").addFilter(_is_no_needless_wakeup)
             loop = os_fork.never_free(_Loop())
             loop.set_default_executor(_Executor())
             self._loop = loop
-            loop.call_soon(self._take_calls)
+            loop.call_soon(self._take_calls)  # those that were queued before the loop existed
             if not self.is_closed:
                 loop.run_forever()
             self._serves = False
@@ -142,12 +164,15 @@ class LoopThread:
             loop.close()
             threads.release_hub()
         finally:
-            self.is_closed, self._id, self._has_ended = True, None, True
+            self.is_closed = True
+            self._id = None
+            self._has_ended = True
             self._take_calls()
-            for each in self._closers:
-                each.set()
+            for closer in self._closers:
+                closer.set()
 
     async def _shut_down(self) -> None:
+        """Close the client, and end all tasks and generators of the loop."""
         await self._close_client()
         others = asyncio.all_tasks() - {asyncio.current_task()}
         if others:
@@ -184,8 +209,8 @@ class _Executor(ThreadPoolExecutor):
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         if not threads.is_patched():
-            with suppress(RuntimeError):  # in a function of atexit
+            with suppress(RuntimeError):  # an executor takes no work in a function of atexit
                 return super().submit(fn, *args, **kwargs)
-        done: Future[T] = Future()
-        done.set_result(fn(*args, **kwargs))
-        return done
+        finished: Future[T] = Future()
+        finished.set_result(fn(*args, **kwargs))
+        return finished

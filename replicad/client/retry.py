@@ -39,6 +39,7 @@ def may_retry(error: ServiceError, left_s: float = 0.0) -> bool:
         return left_s > REPAIR_S
     if isinstance(error, NotMaster | Unavailable | RateLimited | OutcomeUnknown):
         return True
+    # Another attempt can clear up an unknown outcome.
     return isinstance(error, InternalError) and error.applied is not Applied.NO
 
 
@@ -54,7 +55,8 @@ def copy_error(error: ServiceError, message: str | None = None, *, id: str = "")
     """
     result = copy(error)
     if message is not None:
-        result.message, result.args = message, (message,)
+        result.message = message
+        result.args = (message,)
     result.id = id or error.id
     result.__cause__ = error.__cause__
     return result
@@ -74,9 +76,9 @@ class Route:
         self.addresses = tuple(addresses)
         self.current = self.addresses[0]
         self._following = deque([*self.addresses[1:], self.current])  # in the order in which to try them
-        self._failures = 0
-        self._named: deque[str] = deque(maxlen=MAX_VOTERS)  # since the last success
-        self._fast_retry_until = 0  # a number of failures
+        self._failures = 0  # since the last success
+        self._named: deque[str] = deque(maxlen=MAX_VOTERS)  # the masters that nodes have named since then
+        self._fast_retry_until = 0  # the delays stay short up to this value of _failures
         self._rng = rng
 
     @property
@@ -86,14 +88,21 @@ class Route:
 
     def succeeded(self) -> None:
         """Reset the delay: the current address works."""
-        self._failures = self._fast_retry_until = 0
+        self._failures = 0
+        self._fast_retry_until = 0
         self._named.clear()
 
     def failed(self, master_address: str = "", tried: str | None = None, *, fast_retry: bool = False) -> float:
         """Go to the master that the current node has named, or to the next address if it named none.
 
-        Stay if ``tried`` is no longer the current address: a concurrent request has moved on already. Return the
-        seconds to wait first. ``fast_retry``: see :func:`expects_master`.
+        Args:
+            master_address: The master that the node has named, or "".
+            tried: The address that has failed. If it is no longer the current one, a concurrent request has moved on
+                already, and the route does not skip another address.
+            fast_retry: The node expects a master soon; see :func:`expects_master`.
+
+        Returns:
+            The seconds to wait before the next attempt.
         """
         if master_address and master_address != self.current:
             self.current = master_address
@@ -103,11 +112,13 @@ class Route:
             self.current = self._following[0]
             self._following.rotate(-1)
         self._failures += 1
-        if fast_retry:
+        if fast_retry:  # for one round through the addresses
             self._fast_retry_until = self._failures + len(self.addresses)
         if master_address and master_address not in self._named:
             self._named.append(master_address)
             return 0.0
-        spare = self._failures - len(self.addresses)
+        beyond_first_round = self._failures - len(self.addresses)
+        if beyond_first_round <= 0:
+            return 0.0
         high_s = ELECTION_DELAY_S if self._failures <= self._fast_retry_until else MAX_DELAY_S
-        return 0.0 if spare <= 0 else backoff_s(spare - 1, low_s=FIRST_DELAY_S, high_s=high_s, rng=self._rng)
+        return backoff_s(beyond_first_round - 1, low_s=FIRST_DELAY_S, high_s=high_s, rng=self._rng)

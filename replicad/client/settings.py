@@ -18,7 +18,9 @@ N = TypeVar("N", int, int | None)
 
 ADDRESS_VARIABLE = "REPLICAD_ADDRESS"
 TOKEN_VARIABLE = "AUTH_TOKEN"  # noqa: S105 - the variable's name
-CA_VARIABLE, CERTIFICATE_VARIABLE, KEY_VARIABLE = "REPLICAD_CA", "REPLICAD_CERTIFICATE", "REPLICAD_KEY"
+CA_VARIABLE = "REPLICAD_CA"
+CERTIFICATE_VARIABLE = "REPLICAD_CERTIFICATE"
+KEY_VARIABLE = "REPLICAD_KEY"
 
 MAX_CONCERN_DIGITS = 9  # more nodes than any cluster has
 MAX_TIMEOUT_S = 1e9  # 30 years; with more than about 200 years, gRPC ends a call at once
@@ -49,9 +51,10 @@ def make_settings(
     """Return the settings. An argument that is None is taken from the environment. Raises ValueError."""
     if addresses is None:
         addresses = env.get(ADDRESS_VARIABLE) or DEFAULT_ADDRESS
-    given = addresses.split(",") if isinstance(addresses, str) else addresses
-    stripped = tuple(dict.fromkeys(checked_address(each.strip()) for each in given if each.strip()))
-    if not stripped:
+    listed = addresses.split(",") if isinstance(addresses, str) else addresses
+    valid = [checked_address(address.strip()) for address in listed if address.strip()]
+    unique = tuple(dict.fromkeys(valid))
+    if not unique:
         raise ValueError("no address of a node; give HOST:PORT")
     token = checked_token(env.get(TOKEN_VARIABLE, "") if token is None else token)
     tls = _tls_files(
@@ -59,13 +62,14 @@ def make_settings(
         env.get(CERTIFICATE_VARIABLE, "") if certificate is None else certificate,
         env.get(KEY_VARIABLE, "") if key is None else key,
     )
-    if token and tls is None and (remote := [each for each in stripped if not is_local(each)]):
+    remote = [address for address in unique if not is_local(address)]
+    if token and tls is None and remote:
         raise ValueError(
             f"the token would be sent to {remote[0]} unencrypted; give the nodes' CA bundle (--ca, {CA_VARIABLE}), or"
             " connect through a tunnel that ends on this machine"
         )
     return ClientSettings(
-        addresses=stripped,
+        addresses=unique,
         token=token,
         timeout_s=checked_timeout(timeout_s),
         write_concern=checked_concern(write_concern),
@@ -93,9 +97,11 @@ def checked_token(token: str) -> str:
 
 
 def _tls_files(ca: str | Path, certificate: str | Path, key: str | Path) -> TlsFiles | None:
+    """Return the files, or None for no TLS. Raises ValueError if one is given without another that it needs."""
     if bool(certificate) != bool(key):
-        missing, given = ("key", "certificate") if certificate else ("certificate", "key")
-        raise ValueError(f"there is a {given}, but no {missing}; give --{missing} FILE or REPLICAD_{missing.upper()}")
+        present = "certificate" if certificate else "key"
+        missing = "key" if certificate else "certificate"
+        raise ValueError(f"there is a {present}, but no {missing}; give --{missing} FILE or REPLICAD_{missing.upper()}")
     if certificate and not ca:
         raise ValueError(f"there is a certificate, but no CA bundle for the nodes; give --ca FILE or {CA_VARIABLE}")
     return TlsFiles(str(ca), str(certificate), str(key)) if ca else None

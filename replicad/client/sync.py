@@ -145,12 +145,14 @@ class Client:
             key=key,
             encryption=encryption,
         )
-        self._thread, self._pid = LoopThread(self._client.close, is_closed=False), os.getpid()
+        self._thread = LoopThread(self._client.close, is_closed=False)
+        self._pid = os.getpid()
         os_fork.reset_in_child(self, Client._reset)
 
     def _reset(self) -> None:
         """Start without a thread. In a forked child, the existing one belongs to the parent."""
-        self._thread, self._pid = LoopThread(self._client.close, is_closed=self._thread.is_closed), os.getpid()
+        self._thread = LoopThread(self._client.close, is_closed=self._thread.is_closed)
+        self._pid = os.getpid()
 
     def __enter__(self) -> Self:
         return self
@@ -176,7 +178,7 @@ class Client:
         write_concern: str | int | None = None,
         timeout_s: float | None = None,
     ) -> ResultLists:
-        """Post many messages fast. **Check each result.**
+        """Post many messages fast. You must **check each result**.
 
         The messages are posted while you read the results; dropping them unread posts nothing, and gives a
         RuntimeWarning. Offsets can be out of order if the client had to send messages again. After an error that the
@@ -290,7 +292,9 @@ class Subscription:
 
     def __init__(self, client: Client, subscription: AsyncSubscription) -> None:
         """Do not call this; use :meth:`Client.consume`."""
-        self._client, self._subscription, self._pid = client, subscription, os.getpid()
+        self._client = client
+        self._subscription = subscription
+        self._pid = os.getpid()
         self._lock = asyncio.Lock()  # after Ctrl-C, the cancelled call must end before the next one begins
 
     def __enter__(self) -> Self:

@@ -7,6 +7,7 @@ import time
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 import grpc
 
@@ -15,7 +16,21 @@ from replicad.security.key_files import CERTIFICATES_BYTES, read_file
 
 CHECK_INTERVAL_S = 1.0  # between two checks of the files
 
-Pem = tuple[bytes, bytes, bytes]  # CA bundle, certificate, key
+
+class Pem(NamedTuple):
+    """The contents of the files."""
+
+    ca: bytes
+    certificate: bytes = b""
+    key: bytes = b""
+
+
+class _FileVersion(NamedTuple):
+    """What changes when a file is written or replaced."""
+
+    inode: int
+    size: int
+    modified_ns: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,10 +45,11 @@ class TlsFiles:
 class ClientTls:
     """The gRPC credentials of a client. Invalid or mismatched new files do not replace the old ones."""
 
-    def __init__(self, files: TlsFiles) -> None:
+    def __init__(self, files: TlsFiles, *, check_interval_s: float = CHECK_INTERVAL_S) -> None:
         """Read the files. Raises ConfigError."""
         self._files = files
-        self._signature = self._stat_files()
+        self._check_interval_s = check_interval_s
+        self._versions = self._stat_files()
         self._checked_at = time.monotonic()
         self._use(_read(files))
 
@@ -46,8 +62,8 @@ class ClientTls:
         self._use(pem)
 
     def _use(self, pem: Pem) -> None:
-        self._pem = ca, certificate, key = pem
-        self.credentials = grpc.ssl_channel_credentials(ca, key or None, certificate or None)
+        self._pem = pem
+        self.credentials = grpc.ssl_channel_credentials(pem.ca, pem.key or None, pem.certificate or None)
 
     @property
     def shows_certificate(self) -> bool:
@@ -56,38 +72,41 @@ class ClientTls:
     def renewed(self) -> bool:
         """Read the files again if they have changed. Return whether ``credentials`` are new."""
         now = time.monotonic()
-        if now - self._checked_at < CHECK_INTERVAL_S:
+        if now - self._checked_at < self._check_interval_s:
             return False
         self._checked_at = now
-        signature = self._stat_files()
-        if signature == self._signature:
+        versions = self._stat_files()
+        if versions == self._versions:
             return False
         try:
             self._use(_read(self._files))
         except ConfigError:  # perhaps only some of the files are written yet: try again at the next check
             return False
-        self._signature = signature
+        self._versions = versions
         return True
 
-    def _stat_files(self) -> tuple[tuple[int, int, int] | None, ...]:
+    def _stat_files(self) -> tuple[_FileVersion | None, ...]:
         files = self._files
         return tuple(_stat(path) for path in (files.ca, files.certificate, files.key) if path)
 
 
-def _stat(path: str) -> tuple[int, int, int] | None:
+def _stat(path: str) -> _FileVersion | None:
     try:
-        found = Path(path).stat()
+        info = Path(path).stat()
     except OSError:
         return None
-    return found.st_ino, found.st_size, found.st_mtime_ns
+    return _FileVersion(info.st_ino, info.st_size, info.st_mtime_ns)
 
 
 def _read(files: TlsFiles) -> Pem:
+    """Read and check the files. Raises ConfigError."""
     if not files.certificate:
+        # The standard library can check a CA bundle, which saves the slow import below.
         with suppress(KeyFileError, OSError, ValueError):  # load_client() reports what is wrong
             _, ca = read_file(Path(files.ca), "file", at_most=CERTIFICATES_BYTES, if_missing="", if_denied="")
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=ca.decode("ascii"))
-            return ca, b"", b""
+            return Pem(ca)
     from replicad.security import certificates  # noqa: PLC0415 - its import takes 50 ms
 
-    return certificates.load_client(files.ca, files.certificate, files.key, now_s=time.time())
+    ca, certificate, key = certificates.load_client(files.ca, files.certificate, files.key, now_s=time.time())
+    return Pem(ca, certificate, key)

@@ -18,6 +18,7 @@ CSV_HEAD = "\ufeffoffset,time,id,author,headers,payload\r\n"  # without the byte
 CELL_CHARS = 32_000  # Excel continues a cell of more than 32,767 in the next row
 CUT = " (cut)"
 
+#: The start of a cell that begins like a formula.
 #: In many locales a semicolon begins a cell. Some programs also accept the full-width signs.
 _FORMULA = re.compile('(^|;)(?=[ "]*[-=+@\uff0d\uff1d\uff0b\uff20])')
 
@@ -26,16 +27,20 @@ def record_csv(record: Record) -> str:
     """Return a record as one line with the columns of CSV_HEAD."""
     headers = ", ".join(f"{key}={value}" for key, value in record.headers.items())
     is_secret = record.encrypted and not record.decrypted
-    payload = "(encrypted)" if is_secret else record.payload[: 4 * CELL_CHARS + 4].decode(errors="backslashreplace")
+    # A character has up to 4 bytes. One more than fits is enough for _cell() to mark the cut.
+    beginning = record.payload[: 4 * (CELL_CHARS + 1)]
+    payload = "(encrypted)" if is_secret else beginning.decode(errors="backslashreplace")
     cells = ",".join(map(_cell, (record.id, record.author, headers, payload)))
     return f"{record.offset},{time_text(record.time_ms)},{cells}\r\n"
 
 
 def _cell(text: str) -> str:
+    """Return a quoted cell of limited length, with control characters escaped, and an apostrophe before a formula."""
     text = text[: CELL_CHARS + 1]
     if not text.isprintable():
-        text = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+        text = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)  # [1:-1]: no quotes
     text = _FORMULA.sub(r"\1'", text)
-    if len(encoded := text.encode("utf-16-le")) > 2 * CELL_CHARS:  # as Excel counts
+    encoded = text.encode("utf-16-le")  # Excel counts units of UTF-16, of 2 bytes each
+    if len(encoded) > 2 * CELL_CHARS:
         text = encoded[: 2 * CELL_CHARS].decode("utf-16-le", errors="ignore") + CUT
     return '"' + text.replace('"', '""') + '"'

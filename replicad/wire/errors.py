@@ -1,4 +1,8 @@
-"""Encode and decode service errors, as an ErrorDetail message or in the ``grpc-status-details-bin`` trailer."""
+"""Encode and decode service errors, as an ErrorDetail message or in the ``grpc-status-details-bin`` trailer.
+
+A failed call has a gRPC status for any client, and a trailer from which our client raises the very same error. Both say
+whether a posted message was "applied", which means that it is in the log.
+"""
 
 from __future__ import annotations
 
@@ -61,8 +65,11 @@ def error_from_detail(detail: pb.ErrorDetail) -> ServiceError:
     A name that this release does not know becomes an InternalError that quotes it. ``applied`` is always the sender's.
     """
     kind = SERVICE_ERRORS.get(detail.name)
-    message = detail.message if kind is not None else f"{detail.code} {detail.name}: {detail.message}"
-    error = (kind or InternalError)(
+    message = detail.message
+    if kind is None:
+        kind = InternalError
+        message = f"{detail.code} {detail.name}: {detail.message}"
+    error = kind(
         message,
         offset=detail.offset if detail.HasField("offset") else None,
         nodes=detail.nodes,
@@ -120,18 +127,24 @@ def query_failure(error: ServiceError) -> Failure:
     """Return how any other public method ends with this error."""
     detail = error_to_detail(error)
     detail.applied = pb.APPLIED_UNSPECIFIED
+    # OutcomeUnknown comes from a worker that has lost the master's answer. The caller can simply ask again.
     code = StatusCode.UNAVAILABLE if isinstance(error, OutcomeUnknown) else StatusCode[error.grpc_status]
     return _failure(code, detail)
 
 
 def _failure(code: StatusCode, detail: pb.ErrorDetail) -> Failure:
+    """Wrap the detail in a google.rpc.Status, gRPC's standard form for the details of an error."""
     packed = Any()
     packed.Pack(detail)
-    status = raw_pb2.RpcStatus(code=code.value[0], message=detail.message, details=[packed])
+    number, _name = code.value
+    status = raw_pb2.RpcStatus(code=number, message=detail.message, details=[packed])
     return Failure(code, detail.message, status.SerializeToString())
 
 
 def _shortened(text: str) -> str:
     """Return at most TEXT_BYTES of the text. Escape what UTF-8 cannot encode (lone surrogates, as in file names)."""
     encoded = text.encode("utf-8", "backslashreplace")
-    return (encoded if len(encoded) <= TEXT_BYTES else encoded[: TEXT_BYTES - 4] + b" ...").decode(errors="ignore")
+    if len(encoded) > TEXT_BYTES:
+        ellipsis = b" ..."
+        encoded = encoded[: TEXT_BYTES - len(ellipsis)] + ellipsis
+    return encoded.decode(errors="ignore")  # the cut may be inside a character

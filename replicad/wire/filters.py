@@ -18,7 +18,10 @@ from replicad.log.words import has_texts, words_in
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.records import Record
 
-MAX_TEXTS, MAX_TEXT_CHARS, MAX_TEXT_WORDS = 16, 1024, 32  # each word costs a look-up, and time for each record
+# Each word of a filter costs a look-up in the index, and time for each record.
+MAX_TEXTS = 16
+MAX_TEXT_CHARS = 1024  # of each text
+MAX_TEXT_WORDS = 32  # of each text
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -27,7 +30,8 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 class Filter:
     """The conditions that a record must all meet. The defaults match every record. Times are ms since 1970.
 
-    ``id`` also matches the records that have it as a source's key. A node leaves these out if it has the exact id.
+    An event from a source, such as a log shipper, is stored with the id ``KEY~...``. ``id`` also matches the records
+    with that key, but a node leaves them out if it has the exact id. System records are those that replicad writes.
     """
 
     id: str = ""
@@ -60,6 +64,7 @@ class Filter:
         until = _time_of("until", until, now=now)
         if since and until and since > until:  # as with "since 1h, until 2h"; it would match no record
             raise BadRequest(f"since ({since.isoformat()}) is later than until ({until.isoformat()}); swap them")
+        # The way through a message lets protobuf check the types, and applies the same rules as a node.
         texts = [text] if isinstance(text, str) else text
         try:
             message = pb.Filter(
@@ -83,7 +88,8 @@ class Filter:
         _check_texts(message.text)
         since_ms = ms_rounded_up(message.since)
         until_ms = ms_rounded_up(message.until) if message.HasField("until") else MAX_INT64
-        headers, texts = dict(message.headers), tuple(message.text)
+        headers = dict(message.headers)
+        texts = tuple(message.text)
         include_system = message.include_system or _names_system_records(message)
         return cls(message.id, message.author, headers, since_ms, until_ms, include_system, texts)
 
@@ -92,9 +98,10 @@ class Filter:
         message = pb.Filter(
             id=self.id, author=self.author, headers=self.headers, text=self.texts, include_system=self.include_system
         )
-        for time, ms, default in (message.since, self.since_ms, 0), (message.until, self.until_ms, MAX_INT64):
-            if ms != default:
-                time.CopyFrom(timestamp_of(ms))
+        if self.since_ms != 0:
+            message.since.CopyFrom(timestamp_of(self.since_ms))
+        if self.until_ms != MAX_INT64:
+            message.until.CopyFrom(timestamp_of(self.until_ms))
         return message
 
     @property
@@ -110,10 +117,11 @@ class Filter:
         return list(filter(self.matches, records))
 
     def matches(self, record: Record) -> bool:
+        """Return whether the record meets all conditions."""
         return (
             (self.id in ("", record.id) or has_key(record.id, key=self.id))
             and self.author in ("", record.author)
-            and self.headers.items() <= record.headers.items()
+            and self.headers.items() <= record.headers.items()  # a subset
             and self.since_ms <= record.time_ms < self.until_ms
             and (self.include_system or not record.is_system)
             and (not self.texts or (not record.encrypted and has_texts(record.payload, self.texts)))
@@ -125,6 +133,7 @@ _WITHOUT_SYSTEM = Filter(include_system=False)
 
 
 def _names_system_records(message: pb.Filter) -> bool:
+    """Return whether the filter asks for a reserved id, author or header, which implies ``include_system``."""
     return (
         message.id.startswith(RESERVED_ID_PREFIX)
         or message.author.startswith("node:")
@@ -133,10 +142,12 @@ def _names_system_records(message: pb.Filter) -> bool:
 
 
 def _check_texts(texts: Sequence[str]) -> None:
+    """Raise BadRequest if the texts exceed a limit, or if one has no word to search for."""
     if len(texts) > MAX_TEXTS:
         raise BadRequest(f"the filter has {len(texts)} texts; give at most {MAX_TEXTS}")
     for text in texts:
-        if len(text) > MAX_TEXT_CHARS or len(words := words_in(text)) > MAX_TEXT_WORDS:
+        words = words_in(text[:MAX_TEXT_CHARS])
+        if len(text) > MAX_TEXT_CHARS or len(words) > MAX_TEXT_WORDS:
             raise BadRequest(
                 f"text {text[:32]!r} is too long; give at most {MAX_TEXT_WORDS} words and {MAX_TEXT_CHARS} characters"
             )
@@ -145,10 +156,12 @@ def _check_texts(texts: Sequence[str]) -> None:
 
 
 def timestamp_of(time_ms: int) -> Timestamp:
+    """Return ms since 1970 as a protobuf time."""
     return Timestamp(seconds=time_ms // 1000, nanos=time_ms % 1000 * 1_000_000)
 
 
 def _time_of(name: str, time: datetime | str | None, *, now: datetime) -> datetime | None:
+    """Return the argument ``name`` as a time with a zone. A text such as "1h" counts back from ``now``."""
     if isinstance(time, str):
         try:
             return parse_filter_time(time, now=now)
@@ -167,5 +180,9 @@ def _timestamp(time: datetime | None) -> Timestamp | None:
 
 
 def ms_rounded_up(time: Timestamp) -> int:
-    """Return the ms since 1970, from 0 to MAX_INT64."""
-    return min(max(0, time.seconds * 1000 - (-time.nanos // 1_000_000)), MAX_INT64)
+    """Return the ms since 1970, from 0 to MAX_INT64.
+
+    The time of a record is a whole ms. So a bound that is rounded up keeps ``since <= time < until`` exact.
+    """
+    time_ms = time.seconds * 1000 + (time.nanos + 999_999) // 1_000_000
+    return min(max(0, time_ms), MAX_INT64)

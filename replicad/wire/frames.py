@@ -3,6 +3,9 @@
 A frame class and its protobuf message have the same field names. Decoders check that a frame is well formed: that it is
 of a known kind, that numbers are in range, and that hashes have the right length. Whether its content is right
 (signature, epoch, offsets, root) is for the core to check. All decoders raise PeerError("malformed").
+
+Most frames are copied field by field, by the tables at the top and at the end of this module. Only frames with batches
+and the most frequent ones have code of their own.
 """
 
 from __future__ import annotations
@@ -92,10 +95,13 @@ def encode_worker_frame(frame: WorkerFrame) -> bytes:
     if isinstance(frame, Ack):  # the most frequent one; this is faster than arguments of the constructor
         message = pb.WorkerFrame()
         ack = message.ack
-        ack.size, ack.probe, ack.partial, ack.unfit = frame.size, frame.probe, frame.partial, frame.unfit
+        ack.size = frame.size
+        ack.probe = frame.probe
+        ack.partial = frame.partial
+        ack.unfit = frame.unfit
         return message.SerializeToString()
     if isinstance(frame, Supply):
-        supply = pb.Supply(batches=[_batch_message(each, each.body) for each in frame.batches], size=frame.size)
+        supply = pb.Supply(batches=[_batch_message(batch, batch.body) for batch in frame.batches], size=frame.size)
         return pb.WorkerFrame(supply=supply).SerializeToString()
     return pb.WorkerFrame(**_kind_and_values(frame)).SerializeToString()
 
@@ -116,21 +122,31 @@ def decode_batch(data: bytes) -> Batch:
 
 
 def _kind_and_values(frame: MasterFrame | WorkerFrame) -> dict[str, Any]:
+    """Return the frame as arguments for its protobuf message: ``{kind: {field: value}}``."""
     kind = type(frame)
     return {_KIND_OF[kind]: {name: getattr(frame, name) for name, _ in _FIELDS[kind]}}
 
 
 def _batch_message(batch: Batch, body: bytes) -> pb.Batch:
+    """Return the batch as a message with this body, which is empty if the caller appends the real one itself."""
     message = pb.Batch(body=body)
     # Faster than arguments of the constructor.
-    message.epoch, message.first_offset, message.count = batch.epoch, batch.first_offset, batch.count
-    message.time_ms, message.root, message.signer = batch.time_ms, batch.root, batch.signer
+    message.epoch = batch.epoch
+    message.first_offset = batch.first_offset
+    message.count = batch.count
+    message.time_ms = batch.time_ms
+    message.root = batch.root
+    message.signer = batch.signer
     message.signature = batch.signature
     return message
 
 
 def _encode_append(frame: AppendBatch) -> bytes:
-    """Encode the one frame that is both large and frequent; the body is copied once."""
+    """Encode the one frame that is both large and frequent.
+
+    Protobuf would copy the body for each level of MasterFrame > Append > Batch. So the fields are put together by hand,
+    from the inside out, and the body is copied once.
+    """
     head = _batch_message(frame.batch, b"")
     batch = [head.SerializeToString(), *bytes_field(pb.Batch.BODY_FIELD_NUMBER, (frame.batch.body,))]
     append = bytes_field(pb.Append.BATCH_FIELD_NUMBER, batch)
@@ -139,17 +155,23 @@ def _encode_append(frame: AppendBatch) -> bytes:
 
 
 def _decode_kind(message: pb.MasterFrame | pb.WorkerFrame, kinds: dict[str, Any]) -> object:
-    field = message.WhichOneof("kind")
-    if field is None:
+    """Return the frame that is set in the message's ``kind``, with each field checked as _CHECKS says."""
+    kind = message.WhichOneof("kind")
+    if kind is None:
         raise malformed("the frame is of a kind that this release does not know")
-    content, kind = getattr(message, field), kinds[field]
-    return kind(*[check(getattr(content, name)) if check else getattr(content, name) for name, check in _FIELDS[kind]])
+    content = getattr(message, kind)
+    frame_class = kinds[kind]
+    values = []
+    for name, check in _FIELDS[frame_class]:
+        value = getattr(content, name)
+        values.append(check(value) if check else value)
+    return frame_class(*values)
 
 
 def _batch(message: pb.Batch) -> Batch:
     if not message.count:
         raise malformed("a batch has no records")
-    _int64(message.first_offset + message.count)
+    _int64(message.first_offset + message.count)  # the end of the batch must be in range, too
     return Batch(
         epoch=_int64(message.epoch),
         first_offset=message.first_offset,
@@ -167,14 +189,17 @@ def _batches(messages: Iterable[pb.Batch]) -> tuple[Batch, ...]:
 
 
 def _base(message: pb.Base) -> Base:
+    """Return the base: what a log keeps in place of the records that retention has dropped."""
     try:
-        (base := Base(parse_retain(message.retain), tuple(message.edge))).tree()
+        base = Base(parse_retain(message.retain), tuple(message.edge))
+        base.tree()  # raises ValueError if the hashes do not fit
     except ValueError as exc:
         raise malformed(f"the base is invalid: {exc}") from exc
     return base
 
 
 def _int64(value: int) -> int:
+    """Return the value if it fits a signed 64-bit integer, as in the database. Protobuf's fields are unsigned."""
     if value > MAX_INT64:
         raise malformed(f"{value} is larger than any size, offset, epoch or time can be")
     return value
@@ -202,4 +227,5 @@ _CHECKS: dict[str, Callable[[Any], Any]] = {
     "batch": _batch,
     "base": _base,
 }
+#: For each class of frame, the names of its fields in their order, each with its check or None.
 _FIELDS = {kind: [(field.name, _CHECKS.get(field.name)) for field in fields(kind)] for kind in _KIND_OF}

@@ -44,13 +44,15 @@ def record_parts(record: Record) -> Iterator[str]:
         yield record_json(record)
         return
     starts = range(0, len(payload), PART_BYTES)
-    yield "".join(record_json(record._replace(payload=b"")).rpartition('"payload":"')[:2])
+    head, payload_key, _ = record_json(record._replace(payload=b"")).rpartition('"payload":"')
+    yield head + payload_key
     for start in starts:
         yield b2a_base64(payload[start : start + PART_BYTES], newline=False).decode()
     if record.text is not None:
         yield '","text":"'
+        # A part can end inside a character, which iterdecode() carries over to the next one.
         for text in codecs.iterdecode((payload[start : start + PART_BYTES] for start in starts), "utf-8"):
-            yield to_json(text)[1:-1]
+            yield to_json(text)[1:-1]  # without its quotes
     yield '"}'
 
 

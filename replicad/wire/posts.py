@@ -27,14 +27,21 @@ from replicad.v1 import log_pb2 as public
 from replicad.wire.errors import error_from_detail, error_to_detail
 from replicad.wire.v1 import log_pb2 as pb
 
-FRAME_HEADERS = 8 * BATCH_RECORDS  # of all messages in a frame: checking them blocks the master for about 60 ms
-SMALL_FRAME_BYTES = 1100 << 10  # above the library's frames of many messages: to count their fields would slow them
+#: The most headers of all messages in a frame. Checking that many blocks the master for about 60 ms.
+FRAME_HEADERS = 8 * BATCH_RECORDS
+#: The fields of a larger frame are counted before it is parsed. The library's frames of many messages are smaller,
+#: so the counting does not slow them.
+SMALL_FRAME_BYTES = 1100 << 10
 
-_SEQUENCE_TAG = b"\x08"
+_SEQUENCE_TAG = b"\x08"  # how protobuf begins field 1, ``sequence``
 
 F = TypeVar("F", pb.PostFrame, public.PostStreamRequest)
 #: Gets the number of messages in a frame before they are decoded, and raises ServiceError to refuse it.
 Admit = Callable[[int], object]
+
+
+def admit_all(count: int) -> None:
+    """Refuse no frame."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,12 +52,14 @@ class PostFrame:
     messages: Messages
     write_concern: str  # as the client wrote it; "" for the config's default
     timeout_ms: int  # 0 for the config's default
-    expected_size: int | None = None  # see Submit
+    expected_size: int | None = None  # post only if the log has exactly this many records
 
 
 class FrameError(ReplicadError):
-    """The frame parses but is refused as a whole, and none of its messages is posted. The server sends ``error`` as the
-    frame's result, and the stream goes on."""
+    """The frame is refused as a whole, and none of its messages is posted.
+
+    The server sends ``error`` as the frame's result, and the stream goes on.
+    """
 
     def __init__(self, sequence: int, error: ServiceError, messages: int = 1) -> None:
         super().__init__(f"frame {sequence}: {error}")
@@ -79,21 +88,31 @@ def encode_post_frame(
     ).SerializeToString()
 
 
-def decode_post_frame(data: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit = int) -> PostFrame:
+def decode_post_frame(data: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit = admit_all) -> PostFrame:
     """Decode and check a client's frame.
 
-    A payload may have ``payload_bytes``; all payloads and headers together may have ``payload_bytes + frame_bytes``.
-    Raises BadRequest if the data is not a PostFrame message. Raises FrameError if the frame is refused, with the error
-    of ``admit``, or with a BadRequest or TooLarge that names the invalid message.
+    Args:
+        data: A PostFrame message.
+        payload_bytes: The limit of one payload.
+        frame_bytes: By how much all payloads and headers together may exceed ``payload_bytes``.
+        admit: Called with the number of messages, before the work of checking them.
+
+    Raises:
+        BadRequest: The data is not a PostFrame message.
+        FrameError: The frame is refused, by ``admit`` or with a BadRequest or TooLarge that names the invalid message.
     """
-    frame = parse_frame(pb.PostFrame, data, fields=3 * BATCH_RECORDS)
+    frame = parse_frame(pb.PostFrame, data, fields=3 * BATCH_RECORDS)  # id, payload and headers of each message
     try:
-        check_count(count := max(len(frame.ids), len(frame.payloads), len(frame.headers)))
+        count = max(len(frame.ids), len(frame.payloads), len(frame.headers))
+        check_count(count)
         admit(count)
-        ids, payloads, headers = frame.ids[:], frame.payloads[:], frame.headers[:]
+        # A slice turns protobuf's container into a list.
+        ids = frame.ids[:]
+        payloads = frame.payloads[:]
+        headers = frame.headers[:]
         if len(headers) == len(ids) and not any(headers):
             headers = []
-        size_bytes = _check(ids, payloads, headers, payload_bytes=payload_bytes, frame_bytes=frame_bytes)
+        size_bytes = _check_messages(ids, payloads, headers, payload_bytes=payload_bytes, frame_bytes=frame_bytes)
     except ServiceError as error:
         raise FrameError(frame.sequence, error, len(frame.ids)) from error
     return PostFrame(
@@ -105,9 +124,13 @@ def parse_frame(kind: type[F], data: bytes, *, fields: int) -> F:
     """Parse a frame whose messages may have ``fields`` fields. Raises BadRequest, or FrameError if they have more."""
     try:
         return parse_request(kind, data, fields=fields + len(kind.DESCRIPTOR.fields), small_bytes=SMALL_FRAME_BYTES)
-    except TooLarge as error:  # protobuf libraries write the fields in the order of their numbers
-        sequence, _ = varint_at(data, 1) if data.startswith(_SEQUENCE_TAG) else (0, 0)
-        raise FrameError(sequence % (1 << 64), error) from error
+    except TooLarge as error:
+        # The result needs the sequence of a frame that was not parsed. It is at the very start, because protobuf
+        # libraries write the fields in the order of their numbers.
+        sequence = 0
+        if data.startswith(_SEQUENCE_TAG):
+            sequence, _ = varint_at(data, len(_SEQUENCE_TAG))
+        raise FrameError(sequence % (1 << 64), error) from error  # cut to 64 bits, as protobuf would
 
 
 def checked_messages(
@@ -115,17 +138,19 @@ def checked_messages(
 ) -> Messages:
     """Check messages whose headers are maps, with the limits of decode_post_frame(). Raises BadRequest or TooLarge."""
     _check_header_count(sum([len(message.headers) for message in messages]))
-    ids, payloads, headers = [], [], []
+    ids = []
+    payloads = []
+    headers = []
     for index, message in enumerate(messages):
         ids.append(message.id)
         payloads.append(message.payload)
         try:
             headers.append(encode_headers(message.headers) if message.headers else b"")
         except ValueError as exc:
-            raise BadRequest(f"{_at(index, len(messages))}{exc}") from exc
+            raise BadRequest(f"{_message_prefix(index, len(messages))}{exc}") from exc
     if not any(headers):
         headers = []
-    size_bytes = _check(ids, payloads, headers, payload_bytes=payload_bytes, frame_bytes=frame_bytes)
+    size_bytes = _check_messages(ids, payloads, headers, payload_bytes=payload_bytes, frame_bytes=frame_bytes)
     return Messages(ids, payloads, headers, size_bytes)
 
 
@@ -144,18 +169,18 @@ def encode_post_results(results: Iterable[FrameResult]) -> bytes:
     """Encode a PostFrameResults message."""
     message = pb.PostFrameResults()
     for result in results:  # add() takes half the time of constructors, which copy each part
-        each = message.results.add(sequence=result.sequence, nodes=result.nodes)
+        encoded = message.results.add(sequence=result.sequence, nodes=result.nodes)
         for run in result.runs:
-            each.runs.add(
+            encoded.runs.add(
                 first_index=run.first_index,
                 count=run.count,
                 first_offset=run.first_offset,
                 duplicate=run.duplicate,
             )
         for index, error in result.errors:
-            each.errors.add(index=index, error=error_to_detail(error))
+            encoded.errors.add(index=index, error=error_to_detail(error))
         if result.error is not None:
-            each.error.CopyFrom(error_to_detail(result.error))
+            encoded.error.CopyFrom(error_to_detail(result.error))
     return message.SerializeToString()
 
 
@@ -164,12 +189,13 @@ def decode_post_results(data: bytes) -> list[FrameResult]:
 
     The caller must check that each result fits the frame that it sent.
     """
-    return [_decode_result(each) for each in parse_peer(pb.PostFrameResults, data).results]
+    return [_decode_result(result) for result in parse_peer(pb.PostFrameResults, data).results]
 
 
 def _decode_result(message: pb.PostFrameResult) -> FrameResult:
+    """Decode the result of one frame. A run stands for consecutive messages that have consecutive offsets."""
     runs = tuple(Run(run.first_index, run.count, run.first_offset, run.duplicate) for run in message.runs)
-    errors = tuple((each.index, _error_of(each)) for each in message.errors)
+    errors = tuple((failed.index, _error_of(failed)) for failed in message.errors)
     error = _error_of(message) if message.HasField("error") else None
     if error is not None and (runs or errors):
         raise malformed(f"the result of frame {message.sequence} has an error for the whole frame and other results")
@@ -182,10 +208,10 @@ def _error_of(message: pb.PostFrameResult | pb.PostMessageError) -> ServiceError
     return error_from_detail(message.error)
 
 
-def _check(
+def _check_messages(
     ids: Sequence[str], payloads: Sequence[bytes], headers: Sequence[bytes], *, payload_bytes: int, frame_bytes: int
 ) -> int:
-    """Return the size of all payloads and headers. Raises BadRequest or TooLarge."""
+    """Check the messages, and return the size of all payloads and headers. Raises BadRequest or TooLarge."""
     count = len(ids)
     if not count:
         raise BadRequest("the frame has no message; send at least one")
@@ -199,7 +225,7 @@ def _check(
     if max(sizes) > payload_bytes:
         index = next(i for i, size in enumerate(sizes) if size > payload_bytes)
         raise TooLarge(
-            f"{_at(index, count)}the payload has {sizes[index]} bytes, the limit is {payload_bytes}; "
+            f"{_message_prefix(index, count)}the payload has {sizes[index]} bytes, the limit is {payload_bytes}; "
             "split it, or raise limits.payload on every node"
         )
     size_bytes = sum(sizes) + sum(map(len, headers))
@@ -214,33 +240,36 @@ def _check(
 
 
 def _check_ids(ids: Sequence[str]) -> None:
+    """Raise BadRequest for the first invalid id."""
     joined = "".join(ids)
-    good = (
+    are_all_valid = (
         joined.isascii()
         and joined.isprintable()
         and max(map(len, ids)) <= MAX_ID_BYTES
         and "" not in ids
         and RESERVED_ID_PREFIX not in joined
     )
-    if good:
+    if are_all_valid:
         return
-    for index, message_id in enumerate(ids):  # the reserved prefix is allowed inside an id
-        wrong = id_fault(message_id)
-        if wrong is not None:
-            raise BadRequest(f"{_at(index, len(ids))}{wrong}")
+    # Find the invalid id. There may be none, because the reserved prefix is allowed inside an id.
+    for index, message_id in enumerate(ids):
+        fault = id_fault(message_id)
+        if fault is not None:
+            raise BadRequest(f"{_message_prefix(index, len(ids))}{fault}")
 
 
 def _check_headers(headers: Sequence[bytes]) -> None:
+    """Check the encoded headers of all messages, and their total number. Equal ones are checked only once."""
     count = 0
-    for each, times in Counter(headers).items():
+    for encoded, times in Counter(headers).items():
         try:
-            count += times * check_encoded_headers(each)
+            count += times * check_encoded_headers(encoded)
         except ValueError as exc:
-            at = _at(headers.index(each), len(headers))
-            raise BadRequest(f"{at}{exc}; see docs/understand/formats.md") from exc
+            prefix = _message_prefix(headers.index(encoded), len(headers))
+            raise BadRequest(f"{prefix}{exc}; see docs/understand/formats.md") from exc
         _check_header_count(count)
 
 
-def _at(index: int, count: int) -> str:
+def _message_prefix(index: int, count: int) -> str:
     """Return the prefix that names the invalid message of a frame; "" for a single post, which has no index."""
     return f"message {index}: " if count > 1 else ""

@@ -16,13 +16,23 @@ from replicad.log.splice import field_bytes
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.errors import error_to_detail
 from replicad.wire.filters import Filter
-from replicad.wire.posts import FRAME_HEADERS, Admit, FrameError, PostFrame, check_count, checked_messages, parse_frame
+from replicad.wire.posts import (
+    FRAME_HEADERS,
+    Admit,
+    FrameError,
+    PostFrame,
+    admit_all,
+    check_count,
+    checked_messages,
+    parse_frame,
+)
 from replicad.wire.records import Record
 from replicad.wire.v1 import log_pb2 as internal
 
 PAGE_BYTES = (4 << 20) - 48  # of records in a response: gRPC's default limit, less the other fields
 PAGE_RECORDS = 1000  # unless the request has a limit
-DEFAULT_BUCKETS, MAX_BUCKETS = 100, 1000  # of a histogram
+DEFAULT_BUCKETS = 100  # of a histogram
+MAX_BUCKETS = 1000
 
 Page = pb.ListResponse | pb.TailResponse
 
@@ -39,8 +49,9 @@ def decode_post(data: bytes, *, payload_bytes: int, frame_bytes: int) -> PostFra
     return PostFrame(0, messages, request.write_concern, request.timeout_ms, expected_size)
 
 
-def decode_post_stream(data: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit = int) -> PostFrame:
+def decode_post_stream(data: bytes, *, payload_bytes: int, frame_bytes: int, admit: Admit = admit_all) -> PostFrame:
     """Decode and check a PostStreamRequest. Raises as decode_post_frame() does."""
+    # A message has three fields (itself, id and payload), and so has a header (itself, key and value).
     request = parse_frame(pb.PostStreamRequest, data, fields=3 * (BATCH_RECORDS + FRAME_HEADERS))
     try:
         check_count(len(request.messages))
@@ -56,13 +67,17 @@ def encode_post_stream(result: FrameResult) -> bytes:
     response = pb.PostStreamResponse(sequence=result.sequence)
     if result.error is not None:
         response.error.CopyFrom(error_to_detail(result.error))
-    results = [response.results.add() for _ in range(len(result.errors) + sum(run.count for run in result.runs))]
+    # The public API has a result for each message. A run stands for consecutive messages with consecutive offsets.
+    count = len(result.errors) + sum(run.count for run in result.runs)
+    results = [response.results.add() for _ in range(count)]
     for index, error in result.errors:
         results[index].error.CopyFrom(error_to_detail(error))
     for run in result.runs:
-        for n in range(run.count):
-            posted = results[run.first_index + n].posted
-            posted.offset, posted.duplicate, posted.nodes = run.first_offset + n, run.duplicate, result.nodes
+        for step in range(run.count):
+            posted = results[run.first_index + step].posted
+            posted.offset = run.first_offset + step
+            posted.duplicate = run.duplicate
+            posted.nodes = result.nodes
     return response.SerializeToString()
 
 
@@ -73,11 +88,11 @@ class Query:
     from_offset: int | None  # None: the begin of the log
     level: str
     limit: int
-    min_size: int
+    min_size: int  # first wait until the node has this many records
     filter: Filter
     before_offset: int = MAX_INT64
     newest_first: bool = False
-    scan: bool = False
+    scan: bool = False  # read all records instead of using the search index
 
 
 def decode_list(data: bytes) -> Query:
@@ -98,6 +113,7 @@ def decode_tail(data: bytes) -> Query:
 
 
 def _query(request: pb.ListRequest | pb.TailRequest, *, limit: int, min_size: int) -> Query:
+    """Return the query with the fields that both kinds of request have. Raises BadRequest."""
     if request.level not in _LEVELS:
         raise BadRequest(f"level: {request.level} is unknown; use a value of the enum Level")
     from_offset = request.from_offset if request.HasField("from_offset") else None
@@ -112,8 +128,10 @@ def fill_page(page: Page, records: Iterable[Record], query: Query, *, first_offs
     """
     room_bytes = None
     for record in filter(query.filter.matches, records):
-        room_bytes = PAGE_BYTES - page.ByteSize() if room_bytes is None else room_bytes
-        set_record(added := page.records.add(), record)
+        if room_bytes is None:  # the page is measured only if a record matches
+            room_bytes = PAGE_BYTES - page.ByteSize()
+        added = page.records.add()
+        set_record(added, record)
         room_bytes -= field_bytes(added.ByteSize())
         if len(page.records) > query.limit or (room_bytes < 0 and record.offset != first_offset):
             del page.records[-1]
@@ -123,8 +141,12 @@ def fill_page(page: Page, records: Iterable[Record], query: Query, *, first_offs
 
 def set_record(message: pb.Record, record: Record) -> None:
     """Fill an empty message with the record."""
-    message.offset, message.id, message.author, message.epoch = record.offset, record.id, record.author, record.epoch
-    message.payload, message.committed = record.payload, record.committed
+    message.offset = record.offset
+    message.id = record.id
+    message.author = record.author
+    message.epoch = record.epoch
+    message.payload = record.payload
+    message.committed = record.committed
     if record.headers:
         message.headers.update(record.headers)
     message.time.FromMilliseconds(record.time_ms)
@@ -134,8 +156,18 @@ def record_of(record: pb.Record) -> Record:
     """Return a record of a page as the library's type."""
     headers = MappingProxyType(dict(sorted(record.headers.items())))
     time_ms = record.time.seconds * 1000 + record.time.nanos // 1_000_000
-    values = (record.offset, record.epoch, time_ms, record.id, record.author, headers, record.payload)
-    return Record(*values, committed=record.committed, encrypted=ENCRYPTION_HEADER in headers)
+
+    return Record(
+        record.offset,
+        record.epoch,
+        time_ms,
+        record.id,
+        record.author,
+        headers,
+        record.payload,
+        committed=record.committed,
+        encrypted=ENCRYPTION_HEADER in headers,
+    )
 
 
 def encode_status(status: internal.StatusResponse) -> bytes:

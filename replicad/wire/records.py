@@ -1,6 +1,10 @@
 """Records as readers get them, and the responses that carry stored batches to readers.
 
-A reader decodes whole lists at a time, because a Python step for each record would be most of the cost.
+The body of a batch has parallel lists of leaves, payloads and headers. A leaf is the part of a record that the Merkle
+tree covers: a head of fixed size (version, epoch, offset, time, lengths and digests), then id and author.
+
+A Python step for each record would be most of the cost of a read. So a body is decoded into columns, such as all
+offsets and all ids, and ``zip`` makes records of them.
 """
 
 from __future__ import annotations
@@ -30,10 +34,18 @@ _COMMIT_SIZE_FIELD = log_pb2.ListResponse.COMMIT_SIZE_FIELD_NUMBER
 _RECORDS_FIELD = log_pb2.ListResponse.RECORDS_FIELD_NUMBER
 
 _NO_HEADERS: Mapping[str, str] = MappingProxyType({})
-_EPOCH, _OFFSET, _TIME = 1, 9, 17  # their positions in a leaf, 8 bytes each
 _ALL = slice(None)
-_FEW = 8  # with fewer records, decoding by columns is slower
-_ID_LENGTH, _AUTHOR_LENGTH, _ID = LEAF_HEAD.size - 2, LEAF_HEAD.size - 1, LEAF_HEAD.size
+_MIN_UNIFORM_LEAVES = 8  # fewer leaves are faster to decode one by one
+
+# Where the fields of a leaf begin.
+_VERSION = 0
+_EPOCH = 1
+_OFFSET = 9
+_TIME = 17
+_TIME_END = 25
+_ID_LENGTH = LEAF_HEAD.size - 2
+_AUTHOR_LENGTH = LEAF_HEAD.size - 1
+_ID = LEAF_HEAD.size
 
 
 class Record(NamedTuple):
@@ -71,7 +83,7 @@ class Record(NamedTuple):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Make records picklable, which read-only headers are not."""
-        return _restored, (*self[:5], dict(self.headers), *self[6:])
+        return _restored, tuple(self._replace(headers=dict(self.headers)))
 
     @property
     def text(self) -> str | None:
@@ -103,6 +115,7 @@ class Record(NamedTuple):
 
 
 def _restored(*values: Any) -> Record:
+    """Rebuild a pickled record."""
     record = Record(*values)
     return record._replace(headers=MappingProxyType(record.headers))
 
@@ -140,7 +153,9 @@ def stored_records(body: bytes, commit_size: int) -> Callable[[slice], list[Reco
 
 
 def _records_of(body: body_pb2.Records, commit_size: int, part: slice = _ALL) -> list[Record]:
-    leaves, payloads = body.leaves[part], body.payloads[part]
+    """Decode the records of a body, or a slice of them. Raises PeerError or ValueError if they are invalid."""
+    leaves = body.leaves[part]
+    payloads = body.payloads[part]
     count = len(leaves)
     if not count:
         return []
@@ -148,7 +163,8 @@ def _records_of(body: body_pb2.Records, commit_size: int, part: slice = _ALL) ->
         raise malformed(f"{count} leaves with {len(payloads)} payloads and {len(body.headers)} headers")
     uniform = _columns_of_uniform(leaves)
     offsets, epochs, times, ids, authors = uniform if uniform is not None else _columns_of_any(leaves)
-    first, end = offsets[0], offsets[0] + count
+    first = offsets[0]
+    end = offsets[0] + count
     if list(offsets) != list(range(first, end)):
         raise PeerError("gap", f"records from offset {first} are not consecutive")
     if first < commit_size < end:
@@ -172,28 +188,32 @@ def _columns_of_uniform(leaves: Sequence[bytes]) -> _Columns | None:
 
     Compares columns of bytes: ``joined[k::width]`` is byte k of every leaf.
     """
-    count, first = len(leaves), leaves[0]
+    count = len(leaves)
+    first = leaves[0]
     width = len(first)
-    if count < _FEW or width < LEAF_HEAD.size or len(set(map(len, leaves))) > 1:
+    if count < _MIN_UNIFORM_LEAVES or width < LEAF_HEAD.size or len(set(map(len, leaves))) > 1:
         return None
     joined = b"".join(leaves)
     id_end = _ID + first[_ID_LENGTH]
-    same = chain(
-        (0,), range(_EPOCH, _OFFSET), range(_TIME, _TIME + 8), (_ID_LENGTH, _AUTHOR_LENGTH), range(id_end, width)
+    author = range(id_end, width)
+    shared_positions = chain(
+        (_VERSION, _ID_LENGTH, _AUTHOR_LENGTH), range(_EPOCH, _OFFSET), range(_TIME, _TIME_END), author
     )
-    if any(joined[at::width].count(first[at]) != count for at in same):
+    if any(joined[at::width].count(first[at]) != count for at in shared_positions):
         return None
     leaf = parse_leaf(first)
-    text = joined.decode("latin-1")
+    text = joined.decode("latin-1")  # one character for each byte, so the positions stay the same
     ids = [text[at : at + id_end - _ID] for at in range(_ID, len(text), width)]
     if not "".join(ids).isascii():
         raise malformed("an id is not ASCII")
-    offsets = [offset for (offset,) in struct.iter_unpack(f">{_OFFSET}xQ{width - _TIME}x", joined)]
+    only_the_offset = f">{_OFFSET}xQ{width - _TIME}x"  # "x" skips a byte
+    offsets = [offset for (offset,) in struct.iter_unpack(only_the_offset, joined)]
     return offsets, repeat(leaf.epoch), repeat(leaf.time_ms), ids, repeat(leaf.author)
 
 
 def _columns_of_any(leaves: Sequence[bytes]) -> _Columns:
     """Decode leaves one by one. Raises ValueError if one is invalid."""
+    # zip(*rows) gives a column for each field of a leaf. Readers need neither version, payload length nor digests.
     _, epochs, offsets, times, _, _, _, ids, authors = zip(*map(parse_leaf, leaves), strict=True)
     return offsets, epochs, times, ids, authors
 
@@ -202,6 +222,7 @@ def _headers_of(encoded: Sequence[bytes]) -> tuple[Iterable[Mapping[str, str]], 
     """Return the headers of each record, and whether its payload is encrypted."""
     if not encoded:
         return repeat(_NO_HEADERS), repeat(False)
-    decoded = {each: MappingProxyType(decode_headers(each)) for each in set(encoded)}
-    headers = [decoded[each] for each in encoded]
-    return headers, [ENCRYPTION_HEADER in each for each in headers]
+    # Records with equal headers share one mapping, which is why it is read-only.
+    decoded = {data: MappingProxyType(decode_headers(data)) for data in set(encoded)}
+    all_headers = [decoded[data] for data in encoded]
+    return all_headers, [ENCRYPTION_HEADER in headers for headers in all_headers]

@@ -29,12 +29,15 @@ class Requests:
         self._calls: dict[int, Any] = {}  # streams, and the tasks of requests
 
     def _perform(self, number: int, name: str, *arguments: object) -> None:
+        """Call the method with this name, for the request with this number."""
         work = getattr(self, name)(*arguments)
         if work is not None:
-            self._calls[number] = task = asyncio.create_task(work)
+            task = asyncio.create_task(work)
+            self._calls[number] = task
             task.add_done_callback(partial(self._answer, number))
 
     def _answer(self, number: int, task: asyncio.Task[object]) -> None:
+        """Send the client the result or the error of a finished request."""
         self._calls.pop(number, None)
         try:
             self.link.send(number, task.result())
@@ -47,6 +50,7 @@ class Requests:
         """Show that the helper runs."""
 
     async def ready(self, connection: int, address: str, token: str, tls: ClientTls | None) -> None:
+        """Connect. The first request with this number of a connection creates it."""
         if connection not in self._connections:
             self._connections[connection] = Connection(address, token, tls)
         await self._connections[connection].ready()
@@ -59,6 +63,7 @@ class Requests:
             await self._connections.pop(connection).close()
 
     def start(self, connection: int, stream: int, method: str, request: bytes | None, token: str | None) -> None:
+        """Start a streaming call, and keep it under the number ``stream``."""
         self._calls[stream] = self._connections[connection].start(method, request, token)
 
     async def read(self, stream: int, address: str) -> bytes | None:
@@ -71,6 +76,7 @@ class Requests:
         await self._calls[stream].done_writing()
 
     def cancel(self, call: int) -> None:
+        """Cancel the stream or the request with this number, if it still runs."""
         if call in self._calls:
             self._calls.pop(call).cancel()
 

@@ -16,12 +16,14 @@ class Link(asyncio.Protocol):
 
     def __init__(self, received: Callable[..., None], lost: Callable[[], None]) -> None:
         """``received`` is called with the items of each tuple, and ``lost`` when the socket is closed."""
-        self._received, self._lost = received, lost
+        self._received = received
+        self._lost = lost
         self._transport: asyncio.Transport | None = None
         self._unsent: list[bytes] = []  # until there is a transport
         self._buffer = bytearray()
 
     def send(self, *items: Any) -> None:
+        """Send the items as one tuple, preceded by its length. On a closed socket, do nothing."""
         data = pickle.dumps(items)
         data = _LENGTH.pack(len(data)) + data
         if self._transport is None:
@@ -37,7 +39,11 @@ class Link(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         buffer = self._buffer
         buffer += data
-        while len(buffer) >= _LENGTH.size and len(buffer) >= (end := _LENGTH.size + _LENGTH.unpack_from(buffer)[0]):
+        while len(buffer) >= _LENGTH.size:
+            [length] = _LENGTH.unpack_from(buffer)
+            end = _LENGTH.size + length
+            if len(buffer) < end:
+                break  # the rest of this tuple has not arrived yet
             items = pickle.loads(buffer[_LENGTH.size : end])  # noqa: S301 - from our own process
             del buffer[:end]
             self._received(*items)

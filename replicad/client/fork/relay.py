@@ -3,6 +3,10 @@
 The helper (:mod:`replicad.client.fork.helper`) only passes bytes on. Ids, batches, retries, timeouts and encryption
 stay in the client. For the client, a helper that dies is a lost connection: it starts another one, and sends the same
 ids.
+
+The classes here stand in for those of :mod:`replicad.client.connection`. Each of their methods sends a request over a
+socket: a number, the name of a method of the helper, and its arguments. The answer has the same number. A gRPC method
+is only a path here, so a new one needs no change in this package.
 """
 
 from __future__ import annotations
@@ -40,7 +44,7 @@ helper.main(int(sys.argv[1]))
 """
 _PACKAGES = str(Path(__file__).absolute().parents[3])  # for a program that has changed its directory or sys.path
 
-_numbers = count()
+_numbers = count()  # for requests, connections and streams alike
 
 
 class Helper:
@@ -51,30 +55,18 @@ class Helper:
 
     def __init__(self) -> None:
         """Start the process. Raises OSError."""
-        env = {**os.environ, grpc_tuning.FORK_SUPPORT: "0"}
-        grpc_tuning.tune(env)
-        with os_fork.NO_FORK:
+        with os_fork.NO_FORK:  # a fork in between would leave the sockets open in the child
             ours, theirs = socket.socketpair()
             with theirs:
                 try:
-                    # Not subprocess or os: gevent's versions of them work only in the main thread.
-                    self._pid = posix.posix_spawnp(
-                        sys.executable or os.devnull,
-                        [sys.executable or "", "-c", _PROGRAM, str(os.getpid()), *map(str, sys.path), _PACKAGES],
-                        env,
-                        file_actions=[
-                            (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0),
-                            (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
-                        ],
-                        setpgroup=0,  # Ctrl-C is for the program, which may still want to post
-                    )
+                    self._pid = _spawn_helper(theirs)  # 0 once the process is collected
                 except OSError:
                     ours.close()
                     raise
             os_fork.reset_in_child(ours, _close_in_child)
         self.ended = ""
-        self.has_answered = False
-        self._waiters: dict[int, asyncio.Future[Any]] = {}
+        self.has_answered = False  # its start is complete
+        self._waiters: dict[int, asyncio.Future[Any]] = {}  # by the number of their request
         self._link = Link(self._answered, self._lost)
         loop = asyncio.get_running_loop()
         self._opening = loop.create_task(loop.create_unix_connection(lambda: self._link, sock=ours))
@@ -91,15 +83,18 @@ class Helper:
         if self.ended:
             raise Unavailable(self.ended)
         number = self.send(name, *arguments)
-        self._waiters[number] = waiter = asyncio.get_running_loop().create_future()
+        waiter = asyncio.get_running_loop().create_future()
+        self._waiters[number] = waiter
         waiter.add_done_callback(lambda _: self._forget(number))
         return waiter
 
     def _forget(self, number: int) -> None:
+        """Remove a finished request. If its caller has cancelled it, tell the helper."""
         if self._waiters.pop(number).cancelled():
             self.send("cancel", number)
 
     def _answered(self, number: int, answer: object) -> None:
+        """Pass a result or an error to the caller of the request, if it still waits."""
         self.has_answered = True
         waiter = self._waiters.get(number)
         if waiter is None or waiter.done():
@@ -110,11 +105,11 @@ class Helper:
             waiter.set_result(answer)
 
     def _lost(self) -> None:
-        pid, self._pid = self._pid, 0
-        with suppress(ChildProcessError, ProcessLookupError):  # the program has collected it
-            if pid and not posix.waitpid(pid, os.WNOHANG)[0]:
-                os.kill(pid, signal.SIGKILL)
-                posix.waitpid(pid, 0)
+        """End the process after its socket was closed, and fail all open requests."""
+        pid = self._pid
+        self._pid = 0
+        if pid:
+            _kill_and_collect(pid)
         self.ended = self.ended or f"the client's helper process ({sys.executable}) has ended; see standard error"
         for number in list(self._waiters):
             self._answered(number, Unavailable(self.ended))
@@ -125,6 +120,32 @@ class Helper:
         transport, _ = await self._opening
         transport.abort()
         self._lost()
+
+
+def _spawn_helper(link: socket.socket) -> int:
+    """Start a new Python with the socket as its standard input, and return its process id. Raises OSError."""
+    env = {**os.environ, grpc_tuning.FORK_SUPPORT: "0"}
+    grpc_tuning.tune(env)
+    # Not subprocess or os: gevent's versions of them work only in the main thread.
+    return posix.posix_spawnp(
+        sys.executable or os.devnull,  # if Python does not know its own program, this fails with OSError
+        [sys.executable or "", "-c", _PROGRAM, str(os.getpid()), *map(str, sys.path), _PACKAGES],
+        env,
+        file_actions=[
+            (os.POSIX_SPAWN_DUP2, link.fileno(), 0),
+            (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
+        ],
+        setpgroup=0,  # Ctrl-C is for the program, which may still want to post
+    )
+
+
+def _kill_and_collect(pid: int) -> None:
+    """End a child process if it still runs, and leave no zombie."""
+    with suppress(ChildProcessError, ProcessLookupError):  # the program has collected it
+        ended_pid, _ = posix.waitpid(pid, os.WNOHANG)
+        if not ended_pid:
+            os.kill(pid, signal.SIGKILL)
+            posix.waitpid(pid, 0)
 
 
 def _close_in_child(link: socket.socket) -> None:
@@ -138,7 +159,8 @@ class RelayedStream:
 
     def __init__(self, helper: Helper, address: str) -> None:
         self.number = next(_numbers)
-        self._helper, self._address = helper, address
+        self._helper = helper
+        self._address = address
         self._waiters: set[asyncio.Future[Any]] = set()
         self._cancelled = False
 
@@ -168,6 +190,7 @@ class RelayedStream:
         return True
 
     async def _ask(self, name: str, argument: object) -> object:
+        """Make a request for this stream, in a way that :meth:`cancel` can interrupt."""
         waiter = self._helper.ask(name, self.number, argument)
         self._waiters.add(waiter)
         try:
@@ -183,11 +206,13 @@ class RelayedConnection(Connection):
 
     def __init__(self, address: str, token: str, tls: ClientTls | None, owner: RelayedConnections) -> None:
         super().__init__(address, token, tls)
-        self._number, self._owner = next(_numbers), owner
+        self._number = next(_numbers)
+        self._owner = owner
         self._step_obstacle = ""
         self._closed = False
 
     async def prepare(self) -> None:
+        """Start the helper if necessary, and wait until it answers. Raises Unavailable."""
         with self._connecting_step("the client's helper process has not started yet"):
             helper = self._owner.running_helper()
             if not helper.has_answered:
@@ -195,15 +220,20 @@ class RelayedConnection(Connection):
                 self._last_obstacle = ""
 
     async def ready(self) -> Self:
+        """Have the helper connect, and return this connection. Raises Unavailable."""
         with self._connecting_step("no answer to a connection attempt"):
             helper = self._owner.running_helper()
             await helper.ask("ready", self._number, self.address, self._token, self._tls)
-        self._helper, self._last_obstacle = helper, ""
+        self._helper = helper
+        self._last_obstacle = ""
         return self
 
     @contextmanager
     def _connecting_step(self, obstacle: str) -> Iterator[None]:
-        """Keep ``obstacle`` while the step runs, and its error if it fails."""
+        """Remember why there is no connection yet, for the error of a caller that stops waiting.
+
+        While the step runs, the reason is ``obstacle``. If it fails, the reason is its error.
+        """
         self._check_open()
         self._step_obstacle = f"{self.address}: {obstacle}"
         try:
@@ -250,8 +280,8 @@ class RelayedConnections(Connections):
     """The client's connections, all in one helper if this process needs one. The first call starts it."""
 
     helper: Helper | None = None  # the latest
-    _relays = False
-    _restart_at = 0.0  # by the monotonic clock
+    _relays = False  # until this process needs a helper, the connections are ordinary ones
+    _restart_at = 0.0  # the earliest time to start another helper, by the monotonic clock
 
     def running_helper(self) -> Helper:
         """Return the helper, and start one if there is none. Raises Unavailable."""

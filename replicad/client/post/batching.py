@@ -70,7 +70,8 @@ class Lanes:
     def add(self, key: LaneKey, message_id: str, payload: bytes, headers: bytes) -> asyncio.Future[Posted]:
         """Add a message to the lane's open frame and return the future of its result."""
         lane = self.of(key)
-        frame, now = lane.open, self._loop.time()
+        frame = lane.open
+        now = self._loop.time()
         if (
             frame is None
             or now > frame.closes_at

@@ -35,7 +35,8 @@ class Detour:
         if not isinstance(last_error, NotMaster) or last_error.master_address in ("", connected):
             self._master = ""
         elif last_error.master_address != self._master:
-            self._master, self._since = last_error.master_address, now
+            self._master = last_error.master_address
+            self._since = now
         return bool(self._master) and now - self._since >= DETOUR_S
 
 

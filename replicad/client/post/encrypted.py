@@ -136,7 +136,8 @@ class EncryptedPosts:
 
     def _seal(self, message: Plaintext) -> Sealed:
         """Encrypt a message. Raises TooLarge if no log would take the ciphertext."""
-        size, sealed_bytes = len(message.payload), ciphertext_bytes(len(message.payload))
+        size = len(message.payload)
+        sealed_bytes = ciphertext_bytes(len(message.payload))
         if sealed_bytes > MAX_PAYLOAD_BYTES:
             raise TooLarge(
                 f"payload has {size} bytes, and {sealed_bytes} if encrypted; "
@@ -147,7 +148,8 @@ class EncryptedPosts:
 
     def _seal_all(self, messages: list[Plaintext]) -> Content:
         sealed = list(map(self._seal, messages))
-        payloads, headers = [message.payload for message in sealed], [message.headers for message in sealed]
+        payloads = [message.payload for message in sealed]
+        headers = [message.headers for message in sealed]
         size_bytes = sum(map(len, payloads)) + sum(map(len, headers))
         return Content([message.id for message in messages], payloads, headers, size_bytes)
 

@@ -102,14 +102,17 @@ class PendingFrame:
     def split(self, *groups: Sequence[int]) -> list[CallsFrame]:
         """Return a frame for each group of indexes, to use instead of this one."""
         self.finish()
-        waiters, headers = self._waiter_of_each(), self.headers or [b""] * len(self.ids)
+        waiters = self._waiter_of_each()
+        headers = self.headers or [b""] * len(self.ids)
         parts = []
         for group in groups:
             part = CallsFrame(self.key, deadline=self.deadline)
             for index in group:
                 part.add(self.ids[index], self.payloads[index], headers[index], waiters[index])
-            part.first_sequence, part.tries = self.first_sequence, self.tries
-            part.maybe_applied, part.last_error = self.maybe_applied, self.last_error
+            part.first_sequence = self.first_sequence
+            part.tries = self.tries
+            part.maybe_applied = self.maybe_applied
+            part.last_error = self.last_error
             parts.append(part)
         return parts
 
@@ -222,7 +225,8 @@ def outcomes_of(ids: Sequence[str], result: FrameResult) -> list[PostResult]:
     """Return the outcome of each message. Raises PeerError unless the result has exactly one for each."""
     outcomes: list[PostResult | None] = [None] * len(ids)
     for run in result.runs:
-        start, stop = run.first_index, run.first_index + run.count
+        start = run.first_index
+        stop = run.first_index + run.count
         if stop > len(ids) or outcomes[start:stop].count(None) != run.count:  # beyond the frame, or overlapping
             raise _mismatch(result)
         outcomes[start:stop] = _posted(ids[start:stop], run, result.nodes)

@@ -172,12 +172,14 @@ def split(content: Content) -> Iterator[Content]:
     if content.headers:
         sizes = map(sum, zip(sizes, map(len, content.headers), strict=True))
     ends = list(accumulate(sizes))  # ends[i]: size of messages 0 to i
-    start, bytes_before = 0, 0
+    start = 0
+    bytes_before = 0
     while start < len(ends):
         stop = max(start + 1, bisect_right(ends, bytes_before + FRAME_BYTES))
         part = slice(start, stop)
         yield Content(content.ids[part], content.payloads[part], content.headers[part], ends[stop - 1] - bytes_before)
-        start, bytes_before = stop, ends[stop - 1]
+        start = stop
+        bytes_before = ends[stop - 1]
 
 
 def reject_single_message(messages: object) -> None:

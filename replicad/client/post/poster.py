@@ -245,7 +245,8 @@ class Poster:
         frame.sequence = self._last_sequence
         frame.first_sequence = frame.first_sequence or frame.sequence
         frame.tries += 1
-        frame.sent_at, written = self._loop.time(), False
+        frame.sent_at = self._loop.time()
+        written = False
         stream.in_flight[frame.sequence] = frame
         self._lanes.of(frame.key).in_flight_bytes += frame.size_bytes
         try:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.client import AsyncClient, tls
+from replicad.client import AsyncClient
 from replicad.client.connection import Connection, Connections
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.errors import ConfigError, Unavailable
@@ -21,13 +21,12 @@ def shown(tmp_path: Path) -> Shown:
 
 
 @pytest.fixture
-def files(shown: Shown, monkeypatch: pytest.MonkeyPatch) -> TlsFiles:
-    monkeypatch.setattr(tls, "CHECK_INTERVAL_S", 0.0)
+def files(shown: Shown) -> TlsFiles:
     return TlsFiles(str(shown.ca), str(shown.certificate), str(shown.key))
 
 
 def test_only_changed_files_are_reloaded_and_only_once(files: TlsFiles, tmp_path: Path) -> None:
-    mine = ClientTls(files)
+    mine = ClientTls(files, check_interval_s=0.0)
     assert not mine.renewed()
     before = mine.credentials
     client_of(new_ca(tmp_path / "pki"), "billing")
@@ -37,7 +36,7 @@ def test_only_changed_files_are_reloaded_and_only_once(files: TlsFiles, tmp_path
 
 
 def test_a_partial_change_is_not_loaded_until_it_is_complete(files: TlsFiles) -> None:
-    mine = ClientTls(files)
+    mine = ClientTls(files, check_interval_s=0.0)
     before, key = mine.credentials, Path(files.key).read_bytes()
     Path(files.key).write_bytes(key[:50])
     assert not mine.renewed()
@@ -49,15 +48,14 @@ def test_a_partial_change_is_not_loaded_until_it_is_complete(files: TlsFiles) ->
     assert mine.renewed()
 
 
-def test_the_files_are_not_checked_on_every_call(files: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tls, "CHECK_INTERVAL_S", 60.0)
-    mine = ClientTls(files)
+def test_the_files_are_not_checked_on_every_call(files: TlsFiles) -> None:
+    mine = ClientTls(files, check_interval_s=60.0)
     Path(files.ca).touch()
     assert not mine.renewed()
 
 
 async def test_old_connections_stay_open_until_the_second_change(files: TlsFiles) -> None:
-    connections = Connections("", ClientTls(files))
+    connections = Connections("", ClientTls(files, check_interval_s=0.0))
     first = connections.to("127.0.0.1:1")
     assert connections.to("127.0.0.1:1") is first
     os.utime(files.ca)
@@ -84,7 +82,7 @@ async def test_a_redirect_address_gets_no_token_in_plaintext(files: TlsFiles) ->
     for address, tls_of_it, expected in (
         ("127.0.0.1:1", None, sent),
         ("192.0.2.1:1", None, []),
-        ("192.0.2.1:1", ClientTls(files), sent),
+        ("192.0.2.1:1", ClientTls(files, check_interval_s=0.0), sent),
     ):
         connection = Connection(address, "t", tls_of_it)
         assert list(connection._auth(None)) == expected
