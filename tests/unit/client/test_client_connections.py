@@ -100,6 +100,7 @@ async def test_a_connection_attempt_continues_after_its_caller_gives_up(monkeypa
 
     class SlowDial:
         obstacle = "no answer"
+        is_wrong_port = False
 
         def __init__(self, *_: object, **__: object) -> None:
             self.connected = asyncio.Event()
