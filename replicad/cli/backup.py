@@ -1,28 +1,25 @@
-"""``replicad-cli backup``. :mod:`replicad.storage.backup` does the work."""
+"""``replicad-cli backup``. :mod:`replicad.admin.backup` does the work."""
 
 from __future__ import annotations
 
-import asyncio
 import time
-from contextlib import suppress
-from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
-from replicad.admin.evidence import config_policy
 from replicad.admin.proof_files import write_file
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output
-from replicad.cli.rebuild import repair_client
 from replicad.config.file import load_config
-from replicad.errors import OffsetExpired, ReplicadError, Unavailable
-from replicad.files import is_dir
-from replicad.log.checkpoint import Checkpoint
+from replicad.config.model import Config
+from replicad.errors import Unavailable
 from replicad.node.missing_keys import require_keys
-from replicad.security.keyring import keyring_of, policy_of
+from replicad.security.keyring import policy_of
 from replicad.storage.last_backup import record_backup
+
+if TYPE_CHECKING:
+    from replicad.storage.backup import Backup
 
 
 @click.command(
@@ -71,65 +68,58 @@ def command(session: Session, *, config_file: Path, out: Path, checkpoint_out: P
 
     The time of the backup is recorded in the data directory, and the node reports it in its metrics.
     """
-    from replicad.storage.backup import back_up  # noqa: PLC0415 - slow to import
+    from replicad.admin.backup import back_up_node  # noqa: PLC0415 - slow to import
 
     output = Output(session)
     config = load_config(config_file, signs=False, dials=False)
     require_keys(config, config_file)
-    if is_dir(out):
-        out /= f"{config.cluster}-{config.node}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.backup"
-    began, began_s, attempts = time.monotonic(), time.time(), 2
+    began = time.monotonic()
+    began_unix_s = time.time()
     with output.busy(f"backing up {config.data_dir} ..."):
-        copy = partial(back_up, Path(config.data_dir), out, cluster=config.cluster, keyring=keyring_of(config))
-        while True:
-            checkpoint, why_none = _checkpoint(config_file)
-            with suppress(*([OffsetExpired] if attempts else [])):  # retention has overtaken the copy
-                attempts -= 1
-                made = copy(checkpoint=checkpoint)
-                break
+        backup, why_no_checkpoint = back_up_node(config, config_file, out)
     try:
-        record_backup(Path(config.data_dir), began_s)
+        record_backup(Path(config.data_dir), began_unix_s)
     except OSError as exc:
         output.note(
             f"the backup is complete, but the node's metrics do not show it: cannot write to {config.data_dir}: "
             f"{exc.strerror}; check the free space, and run the command as root or as the daemon's user"
         )
-    note = made.checkpoint.note if made.checkpoint else ""
-    if not note:
-        why = why_none or "this node lacks records of the cluster's checkpoint"
-        if checkpoint_out is not None:  # the file may have the checkpoint of an earlier backup
-            raise Unavailable(f"{made.file} is complete, but has no checkpoint for {checkpoint_out}: {why}")
-        output.note(f"the backup has no checkpoint, so `restore` will need --unproved: {why}")
+    if backup.checkpoint is None:
+        if checkpoint_out is not None:  # the file may still have the checkpoint of an earlier backup
+            raise Unavailable(
+                f"{backup.file} is complete, but has no checkpoint for {checkpoint_out}: {why_no_checkpoint}"
+            )
+        output.note(f"the backup has no checkpoint, so `restore` will need --unproved: {why_no_checkpoint}")
     elif checkpoint_out is not None:
-        write_file(checkpoint_out, note.encode())
-    output.as_utf8()
-    output.show_completed(
-        f"{made.file}: node {made.node} of cluster {made.cluster}: {f'begin {made.begin}, ' * bool(made.begin)}"
-        f"size {made.size}, commit size {made.commit_size}, "
-        f"epoch {made.last_epoch}, root {made.root.hex()}  ({made.file_bytes} B, {time.monotonic() - began:.1f} s)"
-        + (note and f"\nkeep this checkpoint in another place:\n{note.rstrip()}"),
-        {
-            "file": str(made.file),
-            "bytes": made.file_bytes,
-            "cluster": made.cluster,
-            "node": made.node,
-            "begin": made.begin,
-            "size": made.size,
-            "commit_size": made.commit_size,
-            "last_epoch": made.last_epoch,
-            "root": made.root.hex(),
-            "checkpoint": note or None,
-            "policy": policy_of(config, made.checkpoint.origin) if made.checkpoint else None,
-        },
+        write_file(checkpoint_out, backup.checkpoint.note.encode())
+    output.as_utf8()  # a checkpoint is not ASCII, and must be printed unchanged
+    output.show_completed(_text(backup, time.monotonic() - began), _fields(backup, config))
+
+
+def _text(backup: Backup, seconds: float) -> str:
+    begin = f"begin {backup.begin}, " if backup.begin else ""
+    text = (
+        f"{backup.file}: node {backup.node} of cluster {backup.cluster}: "
+        f"{begin}size {backup.size}, commit size {backup.commit_size}, "
+        f"epoch {backup.last_epoch}, root {backup.root.hex()}  ({backup.file_bytes} B, {seconds:.1f} s)"
     )
+    if backup.checkpoint:
+        text += f"\nkeep this checkpoint in another place:\n{backup.checkpoint.note.rstrip()}"
+    return text
 
 
-def _checkpoint(config_file: Path) -> tuple[Checkpoint | None, str]:
-    """Return the cluster's checkpoint, verified with the keys of the config; or why there is none."""
-    try:
-        config = load_config(config_file, signs=False)
-        checkpoint = asyncio.run(repair_client(config).checkpoint())
-        config_policy(config, checkpoint).verify(checkpoint)
-    except ReplicadError as error:
-        return None, str(error)
-    return checkpoint, ""
+def _fields(backup: Backup, config: Config) -> dict[str, object]:
+    checkpoint = backup.checkpoint
+    return {
+        "file": str(backup.file),
+        "bytes": backup.file_bytes,
+        "cluster": backup.cluster,
+        "node": backup.node,
+        "begin": backup.begin,
+        "size": backup.size,
+        "commit_size": backup.commit_size,
+        "last_epoch": backup.last_epoch,
+        "root": backup.root.hex(),
+        "checkpoint": checkpoint.note if checkpoint else None,
+        "policy": policy_of(config, checkpoint.origin) if checkpoint else None,
+    }

@@ -8,8 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
-from replicad.admin.evidence import config_policy
-from replicad.admin.proof_files import read_checkpoint, read_policy
+from replicad.admin.evidence import gather_evidence
 from replicad.admin.text import cosigners_fields, cosigners_text, count_text, second_text
 from replicad.cli.options import FilePath
 from replicad.cli.proofs import policy_option
@@ -38,15 +37,16 @@ def evidence_options(function: _Function) -> _Function:
 
 def evidence_of(config: Config | None, policy_file: Path | None, checkpoint_files: Sequence[Path]) -> Evidence:
     """Return the evidence from the options. Raises click.UsageError, KeyFileError, VerificationError, OSError."""
-    kept = {str(path): read_checkpoint(path) for path in checkpoint_files}
-    if policy_file is not None:
-        _, policy = read_policy(policy_file)
-        return Evidence(lambda _: policy, is_required=True, kept=kept)
-    if config is not None:
-        return Evidence(lambda checkpoint: config_policy(config, checkpoint), kept=kept)
-    if kept:
+    evidence = gather_evidence(config, policy_file, checkpoint_files)
+    if evidence.kept and evidence.policy_for is None:
         raise click.UsageError("--checkpoint requires --policy or --config.")
-    return Evidence()
+    return evidence
+
+
+def records_text(report: Report) -> str:
+    """Return how many records a copy has, and where they begin."""
+    kept = count_text(max(0, report.records - report.begin), "record")
+    return f"{kept} from offset {report.begin} on" if report.begin else kept
 
 
 def proof_text(report: Report) -> str:
@@ -57,8 +57,10 @@ def proof_text(report: Report) -> str:
     _, cosigners, nodes = proof.cosigned
     when = f" as of {second_text(min(cosigners.values()))}" if cosigners else ""
     parts = [f"proved up to offset {proof.size - 1}{when}, by {cosigners_text(cosigners, nodes)}"]
-    if later := report.records - proof.size:
-        parts.append(f"{count_text(later, 'later record')} {'is' if later == 1 else 'are'} undamaged, not proved")
+    unproved = report.records - proof.size
+    if unproved:
+        verb = "is" if unproved == 1 else "are"
+        parts.append(f"{count_text(unproved, 'later record')} {verb} undamaged, not proved")
     if not proof.was_kept:
         parts.append("only a checkpoint that you have kept elsewhere shows that the copy is complete (--checkpoint)")
     return "; ".join(parts)

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 
+from replicad.admin.renewal import renew_certificates
 from replicad.cli.options import FilePath, Group, Session, count, epilog, output_option
 from replicad.cli.output import Output
-from replicad.config.units import DAY_S
-from replicad.errors import OperatorError
 from replicad.security import certificates, pki
 from replicad.security.pki import Authority, StoredCertificate
 
@@ -24,6 +23,7 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 def _dir_option(function: _Function) -> _Function:
+    """Add --dir and --output, which all of these commands have."""
     return click.option(
         "--dir",
         "directory",
@@ -92,8 +92,9 @@ def init(session: Session, directory: Path, name: str, days: int) -> None:
 
     An existing CA is not changed.
     """
-    authority, made = Authority.create(directory, name=name, days=days, now=_now())
-    _show(Output(session), authority.entries()[:1], made=made)
+    authority, is_new = Authority.create(directory, name=name, days=days, now=_now())
+    ca = authority.entries()[0]  # the CAs come before the certificates that they have issued
+    _show(Output(session), [ca], is_new=is_new)
 
 
 @command.group("issue", cls=Group, no_args_is_help=False)
@@ -184,9 +185,10 @@ def issue_client(session: Session, directory: Path, name: str, days: int, force:
 def _issue(
     session: Session, directory: Path, name: str, *, kind: str, hosts: tuple[str, ...], days: int, force: bool
 ) -> None:
+    """Issue a certificate of any kind, and print it."""
     with Authority.changing(directory) as authority:
-        entry, made = authority.issue(name, kind=kind, hosts=hosts, days=days, now=_now(), force=force)
-    _show(Output(session), [entry], made=made)
+        entry, is_new = authority.issue(name, kind=kind, hosts=hosts, days=days, now=_now(), force=force)
+    _show(Output(session), [entry], is_new=is_new)
 
 
 @command.command(
@@ -260,23 +262,14 @@ def renew(
     if drop_old:
         raise click.UsageError("--drop-old requires the name ca.")
     with Authority.changing(directory) as authority:
-        renewed = _renew_entries(authority, names, within=within, days=days or pki.LEAF_DAYS, keep_key=keep_key)
+        renewed = renew_certificates(
+            authority, names, within_days=within, days=days or pki.LEAF_DAYS, keep_key=keep_key, now=_now()
+        )
     output = Output(session)
     _show(output, renewed)
     if not renewed:
         reason = "there are no certificates" if within is None else f"none expires within {within} days"
         output.hint(f"no certificate was renewed: {reason}")
-
-
-def _renew_entries(
-    authority: Authority, names: Sequence[str], *, within: int | None, days: int, keep_key: bool
-) -> list[StoredCertificate]:
-    now = _now()
-    entries = [_entry(authority, name) for name in names] or [e for e in authority.entries() if e.kind != pki.CA]
-    if within is not None:
-        end_s = now.timestamp() + within * DAY_S
-        entries = [entry for entry in entries if entry.expires_s <= end_s]
-    return [authority.renew(entry, days=days, now=now, keep_key=keep_key) for entry in entries]
 
 
 @command.command(
@@ -302,20 +295,12 @@ def show(session: Session, directory: Path) -> None:
     _show(Output(session), Authority.open(directory).entries())
 
 
-def _entry(authority: Authority, name: str) -> StoredCertificate:
-    entry = authority.find(name)
-    if entry is None:
-        raise OperatorError(
-            f"{authority.directory}/{name}.crt does not exist; to list all names: replicad-cli pki show"
-        )
-    return entry
-
-
-def _show(output: Output, entries: list[StoredCertificate], *, made: bool | None = None) -> None:
-    if made is False:
+def _show(output: Output, entries: list[StoredCertificate], *, is_new: bool | None = None) -> None:
+    """Print certificates. ``is_new`` is only for the commands that create one, unless it exists already."""
+    if is_new is False:
         output.hint("nothing was changed, because the files already exist")
-    more = {} if made is None else {"made": made}
-    output.table(_TITLES, [(_cells(entry), _fields(entry) | more) for entry in entries])
+    extra_fields = {} if is_new is None else {"made": is_new}
+    output.table(_TITLES, [(_cells(entry), _fields(entry) | extra_fields) for entry in entries])
 
 
 def _fields(entry: StoredCertificate) -> dict[str, object]:
@@ -333,13 +318,16 @@ def _fields(entry: StoredCertificate) -> dict[str, object]:
 
 
 def _cells(entry: StoredCertificate) -> tuple[str, ...]:
+    """Return the cells for _TITLES. A replaced CA, and what it has issued, is marked as "old"."""
     old = "" if entry.current else " (old)"
     issuer = "itself" if entry.kind == pki.CA else entry.certificate.issuer.rfc4514_string()
-    subject, names = entry.certificate.subject.rfc4514_string(), ",".join(entry.names) or "-"
+    subject = entry.certificate.subject.rfc4514_string()
+    names = ",".join(entry.names) or "-"
     use = "+".join(pki.usages(entry.certificate))
-    ends = certificates.day(entry.expires_s)
-    return (entry.name, entry.kind + old, subject, names, use, ends, issuer, str(entry.file))
+    expires = certificates.day(entry.expires_s)
+    return (entry.name, entry.kind + old, subject, names, use, expires, issuer, str(entry.file))
 
 
 def _now() -> datetime:
+    """Return the time in whole seconds, as certificates store it."""
     return datetime.now(UTC).replace(microsecond=0)

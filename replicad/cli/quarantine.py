@@ -1,17 +1,17 @@
 """``replicad-cli quarantine``: list, show and resubmit quarantined records.
 
-:mod:`replicad.storage.quarantine` verifies them, and :mod:`replicad.cli.resubmit` posts them.
+:mod:`replicad.admin.quarantine` reads them, and :mod:`replicad.cli.resubmit` posts them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
+from replicad.admin.quarantine import entry_batches, entry_messages, entry_named, quarantine_entries, require_proven
+from replicad.cli.connect import find_encryption
 from replicad.cli.errors import Failure
 from replicad.cli.listing import KEY_FILE_HELP
 from replicad.cli.options import (
@@ -25,14 +25,11 @@ from replicad.cli.options import (
     write_concern_option,
 )
 from replicad.cli.output import Output
+from replicad.cli.resubmit import post_again
 from replicad.config.file import load_config
-from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode
+from replicad.storage.quarantine import QuarantineEntry
 from replicad.wire.json_text import time_text
-
-if TYPE_CHECKING:
-    from replicad.storage.quarantine import QuarantineEntry
-    from replicad.wire.records import Record
 
 COLUMNS = ("ENTRY", "STATE", "OFFSETS", "RECORDS", "EPOCH", "TIME", "REASON")
 
@@ -78,12 +75,12 @@ Examples:
 def list_(session: Session, *, config_file: Path) -> None:
     """List the entries and verify each of them."""
     output = Output(session)
-    found = _entries(load_config(config_file, signs=False, dials=False))
-    output.table(COLUMNS, [(_row(entry), _fields(entry)) for entry in found])
-    if not found and not session.json:
+    entries = quarantine_entries(load_config(config_file, signs=False, dials=False))
+    output.table(COLUMNS, [(_row(entry), _fields(entry)) for entry in entries])
+    if not entries and not session.json:
         output.write("the quarantine is empty\n")
     output.flush()
-    damaged = [entry for entry in found if entry.state == "damaged"]
+    damaged = [entry for entry in entries if entry.state == "damaged"]
     if damaged:
         raise Failure(
             "; ".join(entry.fault for entry in damaged),
@@ -108,25 +105,24 @@ Examples:
   replicad-cli quarantine show 3-1207-1310-0 --output json > lost.jsonl""",
     ),
 )
-@click.argument("entry")
+@click.argument("name", metavar="ENTRY")
 @_config_option
 @key_file_option(KEY_FILE_HELP)
 @output_option
 @click.pass_obj
-def show(session: Session, *, entry: str, config_file: Path, key_file: Path | None) -> None:
+def show(session: Session, *, name: str, config_file: Path, key_file: Path | None) -> None:
     """Print the records of an entry, with their former offsets."""
-    from replicad.cli.connect import find_encryption  # noqa: PLC0415 - imports gRPC
-
-    output, encryption = Output(session), find_encryption(key_file)
+    output = Output(session)
+    encryption = find_encryption(key_file)
     config = load_config(config_file, signs=False, dials=False)
-    found = _entry(config, entry)
+    entry = entry_named(config, name)
     try:
-        for records in _records(config, found):
+        for records in entry_batches(config, entry):
             output.records(map(encryption.open, records) if encryption else records)
     except DamagedError:
-        _require_verified(found)
+        require_proven(entry)  # if the damage is known, report it as a failed verification, not as a disk error
         raise
-    _require_verified(found)
+    require_proven(entry)  # only now, so that the records of an entry without a valid signature can be read
 
 
 @command.command(
@@ -147,63 +143,26 @@ Examples:
   replicad-cli quarantine resubmit 3-1207-1310-0 -w all --output json""",
     ),
 )
-@click.argument("entry")
+@click.argument("name", metavar="ENTRY")
 @_config_option
 @write_concern_option("majority", "How many nodes must store each message.")
 @click.option("--yes", is_flag=True, help="Do not ask if the records are older than the begin of the log.")
 @partial(common_options, address="REPLICAD_ADDRESS, else the config's nodes", ca="the config's CA")
 @click.pass_obj
-def resubmit(session: Session, *, entry: str, config_file: Path, write_concern: str, yes: bool) -> None:
+def resubmit(session: Session, *, name: str, config_file: Path, write_concern: str, yes: bool) -> None:
     """Post the messages of an entry again.
 
     They keep their ids and headers, and get new offsets at the end of the log. Their author is now the principal of
     AUTH_TOKEN. The entry stays in quarantine.
     """
-    from replicad.cli.resubmit import post_again  # noqa: PLC0415 - imports gRPC
-
     config = load_config(config_file, signs=False, dials=False)
-    _require_verified(found := _entry(config, entry))
-    messages = (record for records in _records(config, found) for record in records if not record.is_system)
-    post_again(session, config, messages, write_concern=write_concern, is_confirmed=yes)
-
-
-def _entries(config: Config) -> list[QuarantineEntry]:
-    from replicad.security.keyring import keys_by_node  # noqa: PLC0415 - slow to import
-    from replicad.storage.quarantine import entries  # noqa: PLC0415
-
-    return entries(Path(config.data_dir), cluster=config.cluster, keys=keys_by_node(config))
-
-
-def _entry(config: Config, name: str) -> QuarantineEntry:
-    """Return the entry with this name. Raises Failure if it does not exist."""
-    found = {entry.name: entry for entry in _entries(config)}
-    if name not in found:
-        raise Failure(
-            f"no entry {name} in {config.data_dir}/quarantine",
-            exit_code=ExitCode.NOT_FOUND,
-            remedy=f"check the name; existing entries: {', '.join(found) or 'none'}",
-        )
-    return found[name]
-
-
-def _require_verified(entry: QuarantineEntry) -> None:
-    if entry.state != "proven":
-        text = f"{entry.name}: {entry.fault}"
-        raise Failure(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see replicad-cli quarantine list")
-
-
-def _records(config: Config, entry: QuarantineEntry) -> Iterator[list[Record]]:
-    """Yield the records of an entry, one batch at a time. Raises DamagedError if they do not match its manifest."""
-    from replicad.storage.quarantine import read_quarantine  # noqa: PLC0415
-    from replicad.wire.frames import decode_batch  # noqa: PLC0415
-    from replicad.wire.records import decode_list_response, encode_list_response  # noqa: PLC0415
-
-    if entry.manifest is not None:
-        for batch in read_quarantine(Path(config.data_dir), entry.manifest, decode=decode_batch):
-            yield from decode_list_response(encode_list_response(0, [batch.body]))[1]
+    entry = entry_named(config, name)
+    require_proven(entry)
+    post_again(session, config, entry_messages(config, entry), write_concern=write_concern, is_confirmed=yes)
 
 
 def _row(entry: QuarantineEntry) -> tuple[str, ...]:
+    """Return the cells for COLUMNS. Without a manifest, which describes the records, only the fault is known."""
     manifest = entry.manifest
     if manifest is None:
         return (entry.name, entry.state, "", "", "", "", entry.fault)

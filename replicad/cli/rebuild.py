@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -13,13 +11,8 @@ from replicad.admin.text import count_text
 from replicad.cli.options import Session, config_option, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_config
-from replicad.config.model import Config
 from replicad.node.missing_keys import require_keys
-from replicad.process.logger import get_logger
 from replicad.security.keyring import keyring_of
-
-if TYPE_CHECKING:
-    from replicad.services.repair import RepairClient
 
 
 @click.command(
@@ -56,9 +49,11 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
     cannot be recovered, nothing is changed. The old file is kept as log.db.damaged-TIME. Delete it when you no longer
     need it.
     """
+    from replicad.admin.peers import repair_client  # noqa: PLC0415
     from replicad.node.rebuild import rebuild  # noqa: PLC0415 - slow to import; --help does not need it
 
-    output, config = Output(session), load_config(config_file, signs=False)
+    output = Output(session)
+    config = load_config(config_file, signs=False)
     client = repair_client(config)
     require_keys(config, config_file)
     with output.busy(f"rebuilding {config.data_dir} ..."):
@@ -72,9 +67,9 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
                 drop_older=drop_older,
             )
         )
-    records = count_text(result.size - result.begin, "record") + (
-        f" from offset {result.begin}" if result.begin else ""
-    )
+    records = count_text(result.size - result.begin, "record")
+    if result.begin:
+        records += f" from offset {result.begin}"
     output.show_completed(
         f"{config.data_dir}: node {result.node} has {records}: {result.own} kept, "
         f"{result.fetched} fetched from other nodes; root {result.root.hex()}",
@@ -88,13 +83,3 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
             "root": result.root.hex(),
         },
     )
-
-
-def repair_client(config: Config) -> RepairClient:
-    """Return a client that fetches batches from the other nodes, with this node's credentials."""
-    from replicad.config.live import LiveConfig  # noqa: PLC0415 - slow to import
-    from replicad.services.repair import RepairClient  # noqa: PLC0415
-    from replicad.transport import tls  # noqa: PLC0415
-
-    identity, log = tls.load(config, now_s=time.time()), get_logger("replicad")
-    return RepairClient(config, tls=tls.NodeTls(LiveConfig(config), identity, log=log) if identity else None)

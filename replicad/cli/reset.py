@@ -11,7 +11,6 @@ import click
 from replicad.admin.text import count_text
 from replicad.cli.options import FilePath, Session, config_option, epilog, output_option
 from replicad.cli.output import Output
-from replicad.cli.rebuild import repair_client
 from replicad.config.file import load_config
 from replicad.security import signing_key
 
@@ -48,22 +47,28 @@ def command(session: Session, *, config_file: Path, name: str, key_file: Path | 
     then starts empty, gets the log from the master, and has no vote until it is in sync.
     """
     from replicad.admin.follow import follow  # noqa: PLC0415 - slow to import
+    from replicad.admin.peers import repair_client  # noqa: PLC0415
 
-    output, config = Output(session), load_config(config_file, signs=key_file is None)
+    output = Output(session)
+    config = load_config(config_file, signs=key_file is None)
     others = [node.name for node in config.nodes if node.name != config.node]
     if name not in others:
         raise click.UsageError(f"--follow must name another node of the config: {', '.join(others) or 'it has none'}")
+    # The node's key signs the new quarantine entry.
     signer = signing_key.load_signer(key_file or config.key_file, config.node)
     signing_key.check_matches(signer, config.this_node.signing_keys)
     with output.busy(f"comparing the log with that of {name} ..."):
         result = asyncio.run(follow(config, name, fetch=repair_client(config).batches, signer=signer))
-    resubmit = f", then post them again: replicad-cli quarantine resubmit {result.entry}" if result.entry else ""
-    if result.entry and result.are_dropped:
-        resubmit = (
+    if not result.entry:
+        advice = ""
+    elif result.are_dropped:
+        advice = (
             f"; {name} has dropped these offsets, so do not post them again; keep or delete the entry {result.entry}"
         )
+    else:
+        advice = f", then post them again: replicad-cli quarantine resubmit {result.entry}"
     output.show_completed(
         f"{config.data_dir}: {count_text(result.quarantined, 'record')} moved to quarantine; "
-        f"start node {config.node}{resubmit}",
+        f"start node {config.node}{advice}",
         {"data_dir": str(config.data_dir), "node": config.node, **asdict(result)},
     )

@@ -1,23 +1,20 @@
-"""``replicad-cli quarantine resubmit``: post quarantined messages again."""
+"""``replicad-cli quarantine resubmit``. :mod:`replicad.admin.resubmit` does the work."""
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Iterable
-from contextlib import suppress
-from itertools import islice
 
+from replicad.admin.resubmit import Repost, RepostResult, repost_records
 from replicad.admin.text import count_text
 from replicad.cli.connect import fill_from_config, make_client, run
 from replicad.cli.errors import Failure, service_failure
 from replicad.cli.options import Session
 from replicad.cli.output import Output, confirm
-from replicad.client import AsyncClient, Record
+from replicad.client import Record
 from replicad.config.model import Config
-from replicad.errors import ExitCode, Forbidden, IdConflict, ServiceError
+from replicad.errors import ExitCode, ServiceError
 
-CONCURRENT_POSTS = 512  # the client sends them together in a few frames
 TIMEOUT_S = 30.0  # for each message; enough for a failover
 
 
@@ -25,37 +22,21 @@ def post_again(
     session: Session, config: Config, records: Iterable[Record], *, write_concern: str, is_confirmed: bool
 ) -> None:
     """Post each record with its id. Raises Failure if one cannot be posted, or has a conflict."""
-    output, results = Output(session), Counter[str]()
+    output = Output(session)
+    results = Counter[RepostResult]()
     fill_from_config(session, config)
 
+    def report(repost: Repost) -> None:
+        record, result, offset = repost
+        results[result] += 1
+        if session.json or result is RepostResult.CONFLICT:  # text output only counts the other results
+            text = f"{record.id}: conflict: offset {offset} has this id with different content"
+            output.show(text, {"id": record.id, "was_at": record.offset, "offset": offset, "result": result.value})
+
     async def work() -> None:
-        remaining = iter(records)
+        ask = None if is_confirmed else _confirm_dropped
         async with make_client(session, timeout_s=TIMEOUT_S) as client:
-
-            async def one(record: Record) -> tuple[str, int | None]:
-                try:
-                    posted = await client.repost(record, write_concern=write_concern)
-                except IdConflict as conflict:
-                    return "conflict", conflict.offset
-                return "present" if posted.duplicate else "posted", posted.offset
-
-            while some := list(islice(remaining, CONCURRENT_POSTS)):
-                if not (is_confirmed or results):
-                    await _confirm_if_dropped(client, some[0].offset)
-                answers = await asyncio.gather(*map(one, some), return_exceptions=True)
-                failed = None
-                for record, answer in zip(some, answers, strict=True):
-                    if isinstance(answer, BaseException):
-                        failed = failed or answer
-                        continue
-                    result, offset = answer
-                    results[result] += 1
-                    if session.json or result == "conflict":
-                        text = f"{record.id}: conflict: offset {offset} has this id with different content"
-                        fields = {"id": record.id, "was_at": record.offset, "offset": offset, "result": result}
-                        output.show(text, fields)
-                if failed is not None:
-                    raise failed
+            await repost_records(client, records, write_concern=write_concern, report=report, confirm_dropped=ask)
 
     try:
         run(work())
@@ -65,7 +46,7 @@ def post_again(
         raise failure from error
     if not session.json:
         output.write(f"{_summary(results)}\n")
-    if count := results["conflict"]:
+    if count := results[RepostResult.CONFLICT]:
         raise Failure(
             f"{count_text(count, 'message')} not posted: the log has the same id with different content",
             exit_code=ExitCode.CONFLICT,
@@ -73,13 +54,13 @@ def post_again(
         )
 
 
-async def _confirm_if_dropped(client: AsyncClient, offset: int) -> None:
-    """Ask the operator if the log has dropped this offset: it cannot tell duplicates then."""
-    with suppress(Forbidden):  # a token that may only post
-        if offset < (begin := (await client.status()).begin):
-            text = f"The log begins at offset {begin}, so these records may have been committed and dropped since."
-            confirm(f"{text}\nPost them again?", "yes")
+def _confirm_dropped(begin: int) -> None:
+    text = f"The log begins at offset {begin}, so these records may have been committed and dropped since."
+    confirm(f"{text}\nPost them again?", "yes")
 
 
-def _summary(results: Counter[str]) -> str:
-    return f"{results['posted']} posted, {results['present']} already in the log, {results['conflict']} conflicts"
+def _summary(results: Counter[RepostResult]) -> str:
+    return (
+        f"{results[RepostResult.POSTED]} posted, {results[RepostResult.PRESENT]} already in the log, "
+        f"{results[RepostResult.CONFLICT]} conflicts"
+    )

@@ -1,38 +1,38 @@
-"""``replicad-cli tokens``: manage the entries of a tokens file."""
+"""``replicad-cli tokens``: manage the entries of a tokens file. :mod:`replicad.admin.tokens` does the work."""
 
 from __future__ import annotations
 
 import json
 import re
 import time
+from collections.abc import Mapping
 from pathlib import Path
 
 import click
 
 from replicad.admin.text import count_text
-from replicad.cli.errors import Failure
+from replicad.admin.tokens import create_token, revoke_tokens
 from replicad.cli.options import FilePath, Group, Session, epilog, output_option, size
 from replicad.cli.output import Output
 from replicad.config.principals import RESERVED_NAMES, Principal, Role, Roles, time_text
 from replicad.config.units import DAY_S
 from replicad.config.values import is_name
-from replicad.errors import ExitCode
-from replicad.files import exists
 from replicad.security import tokens_file
-from replicad.security.roles import hash_of, new_token
 
 MAX_DAYS = 36_500  # as for certificates; omit --expires for a token that does not expire
+_UNIT_S = {"m": 60, "h": 3600, "d": DAY_S}
+_SHOWN_HASH_CHARS = len("sha256:") + 8  # enough to tell the tokens of one name apart
 _RELOAD = "to apply the change, run on each node that uses this file: systemctl reload replicad"
 _INVENTORY = "add this entry to the inventory's one list replicad_tokens, and run the playbook replicad.cluster.tokens:"
 
 
 def lifetime(text: str) -> int:
     """Return the seconds of ``90d``, ``12h`` or ``30m``."""
-    match = re.fullmatch("([1-9][0-9]{0,5})([mhd])", text)
-    seconds = int(match[1]) * {"m": 60, "h": 3600, "d": DAY_S}[match[2]] if match else 0
-    if not 0 < seconds <= MAX_DAYS * DAY_S:
-        raise click.BadParameter(f"{text!r} is not a lifetime; use 90d, 12h or 30m, at most {MAX_DAYS}d")
-    return seconds
+    if match := re.fullmatch("(?P<number>[1-9][0-9]{0,5})(?P<unit>[mhd])", text):
+        seconds = int(match["number"]) * _UNIT_S[match["unit"]]
+        if seconds <= MAX_DAYS * DAY_S:
+            return seconds
+    raise click.BadParameter(f"{text!r} is not a lifetime; use 90d, 12h or 30m, at most {MAX_DAYS}d")
 
 
 file_option = click.option(
@@ -122,26 +122,15 @@ def create(
         raise click.UsageError(
             f"{name!r} is not a valid name: use 1 to 64 of a-z 0-9 . _ -; reserved: {', '.join(RESERVED_NAMES)}."
         )
-    entries = tokens_file.load(path) if path and exists(path) else ()
-    first = next((each for each in entries if each.name == name), None)
-    token = new_token()
-    principal = Principal(
-        name,
-        frozenset(Role(role) for role in roles),
-        hash=hash_of(token),
-        expires_at=float(int(time.time()) + lifetime_s) if lifetime_s else 0.0,
-        rate=rate or (first.rate if first else 0),
-        rate_bytes=rate_bytes or (first.rate_bytes if first else 0),
+    token, principal = create_token(
+        name, map(Role, roles), lifetime_s=lifetime_s, rate=rate, rate_bytes=rate_bytes, path=path
     )
-    output, fields = Output(session), {**_fields(principal), "token": token, "hash": principal.hash}
+    output = Output(session)
+    fields = {**_fields(principal), "token": token, "hash": principal.hash}
     if path is None:
         output.show(token, fields)
-        # JSON strings, because YAML would read a name such as "no", or the time, as another type.
-        given = (key for key in ("name", "roles", "hash", "expires", "rate", "rate_bytes") if fields[key])
-        entry = "\n    ".join(f"{key}: {json.dumps(fields[key])}" for key in given)
-        output.hint(f"save the token now: it is not shown again; {_INVENTORY}\nreplicad_tokens:\n  - {entry}")
+        output.hint(f"save the token now: it is not shown again; {_INVENTORY}\n{_inventory_yaml(fields)}")
         return
-    tokens_file.add(path, principal)
     output.show_completed(
         token,
         fields,
@@ -167,15 +156,12 @@ Examples:
 @click.pass_obj
 def list_tokens(session: Session, path: Path) -> None:
     """List the entries of a tokens file, without the tokens themselves."""
-    principals, output, now_s = tokens_file.load(path), Output(session), time.time()
+    output = Output(session)
+    now_s = time.time()
     rows = []
-    for each in principals:
-        expires = time_text(each.expires_at) if each.expires_at else "never"
-        expires += " (expired)" if each.expired(now_s) else ""
-        source = each.certificate and f"certificate {each.certificate}"
-        rates = (str(each.rate or ""), str(each.rate_bytes or ""))
-        cells = (each.name, Roles("").show(each.roles), source or each.hash[: len("sha256:") + 8], expires, *rates)
-        rows.append((cells, {**_fields(each), "expired": each.expired(now_s)}))
+    for principal in tokens_file.load(path):
+        fields = {**_fields(principal), "expired": principal.expired(now_s)}
+        rows.append((_cells(principal, now_s), fields))
     output.table(("NAME", "ROLES", "CREDENTIAL", "EXPIRES", "RATE", "RATE BYTES"), rows)
 
 
@@ -203,19 +189,32 @@ def revoke(session: Session, name: str, every: bool, path: Path) -> None:
 
     When the nodes reload, they also close the streams that were opened with the revoked tokens.
     """
-    entries = [each for each in tokens_file.load(path) if each.name == name]
-    if not entries:
-        raise Failure(f"{path} has no entry for {name}", exit_code=ExitCode.NOT_FOUND)
-    if len(entries) == 1 and not every:
-        remedy = f"to revoke all access of {name}: replicad-cli tokens revoke {name} --all --file {path}"
-        raise Failure(f"{name} has only one token; nothing was revoked", exit_code=ExitCode.USAGE, remedy=remedy)
-    count = tokens_file.remove(path, name, keep_newest=not every)
+    revoked, lost_roles = revoke_tokens(path, name, keep_newest=not every)
     output = Output(session)
-    output.show(f"{name}: {count_text(count, 'token')} revoked", {"name": name, "revoked": count})
-    lost = {role for entry in entries for role in entry.roles} - entries[-1].roles
-    if lost and not every:
-        output.note(f"{name} has lost the role {', '.join(sorted(lost))}, which its newest token lacks")
+    output.show(f"{name}: {count_text(revoked, 'token')} revoked", {"name": name, "revoked": revoked})
+    if lost_roles:
+        output.note(f"{name} has lost the role {', '.join(sorted(lost_roles))}, which its newest token lacks")
     output.hint(_RELOAD)
+
+
+def _inventory_yaml(fields: Mapping[str, object]) -> str:
+    """Return the entry of a new token for Ansible's inventory, from its JSON fields."""
+    lines = []
+    for key in ("name", "roles", "hash", "expires", "rate", "rate_bytes"):
+        if fields[key]:
+            # JSON strings, because YAML would read a name such as "no", or the time, as another type.
+            lines.append(f"{key}: {json.dumps(fields[key])}")
+    return "replicad_tokens:\n  - " + "\n    ".join(lines)
+
+
+def _cells(principal: Principal, now_s: float) -> tuple[str, ...]:
+    """Return a row of ``tokens list``."""
+    roles = Roles("").show(principal.roles)  # as the tokens file writes them
+    credential = f"certificate {principal.certificate}" if principal.certificate else principal.hash[:_SHOWN_HASH_CHARS]
+    expires = time_text(principal.expires_at) if principal.expires_at else "never"
+    if principal.expired(now_s):
+        expires += " (expired)"
+    return (principal.name, roles, credential, expires, str(principal.rate or ""), str(principal.rate_bytes or ""))
 
 
 def _fields(principal: Principal) -> dict[str, object]:

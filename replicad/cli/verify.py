@@ -1,4 +1,4 @@
-"""``replicad-cli verify``. :mod:`replicad.storage.verify` does the work."""
+"""``replicad-cli verify``. :mod:`replicad.admin.verify` does the work."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from pathlib import Path
 import click
 
 from replicad.admin.proof_files import read_policy
-from replicad.admin.text import count_text, escape_text
+from replicad.admin.text import escape_text
+from replicad.admin.verify import CopyVerification, LogCopy, verify_copy
 from replicad.cli.errors import Failure
-from replicad.cli.evidence import evidence_of, evidence_options, proof_fields, proof_text
+from replicad.cli.evidence import evidence_of, evidence_options, proof_fields, proof_text, records_text
 from replicad.cli.options import FilePath, Session, epilog, offset, output_option
 from replicad.cli.output import Output
 from replicad.config.file import load_config
@@ -21,14 +22,13 @@ from replicad.files import is_file
 from replicad.log.checkpoint import cluster_of
 from replicad.log.keyring import Keyring, NodeKey, NoKeyring
 from replicad.log.public_key import parse_vkey
-from replicad.node.missing_keys import missing_keys
 from replicad.security.keyring import keyring_of
-from replicad.storage.verify import Report, verify_directory
+from replicad.storage.verify import Report
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log from the other nodes: replicad-cli rebuild"
 _OTHER_POLICY = "check that the policy is the one of the checkpoint's time"
-_POLICY_CHECKS = ("origin", "signature", "quorum")
+_POLICY_CHECKS = ("origin", "signature", "quorum")  # an intact checkpoint fails these with the wrong policy
 _COMPARE = "do not change the directory; run `replicad-cli verify` on the other nodes and compare the results"
 
 
@@ -103,115 +103,126 @@ def command(
     if config_file is not None and (key_lines or cluster):
         raise click.UsageError("--config already has the keys and the cluster's name: omit --key and --cluster.")
     config = None if config_file is None else load_config(config_file, signs=False, dials=False)
-    directory, name, keyring = _target(data_dir, config, key_lines, cluster, policy_file)
-    evidence, checks_signatures = evidence_of(config, policy_file, checkpoint_files), not isinstance(keyring, NoKeyring)
+    copy = _chosen_copy(data_dir, config, key_lines, cluster, policy_file)
+    evidence = evidence_of(config, policy_file, checkpoint_files)
     began = time.monotonic()
-    with output.busy(f"verifying {directory} ..."):
+    with output.busy(f"verifying {copy.path} ..."):
         try:
-            report = verify_directory(directory, cluster=name, keyring=keyring, evidence=evidence)
+            result = verify_copy(copy, evidence, config)
         except DamagedError as exc:
             raise Failure(
-                f"Verification failed: {directory} is damaged or incomplete: {exc}",
+                f"Verification failed: {copy.path} is damaged or incomplete: {exc}",
                 exit_code=ExitCode.VERIFY_FAILED,
-                remedy=_ANOTHER_COPY if is_file(directory) else _REBUILD,
+                remedy=_ANOTHER_COPY if is_file(copy.path) else _REBUILD,
             ) from exc
-    missing = missing_keys(config, directory) if config and report.fault and report.fault.unknown_key else []
-    text = _text(report, time.monotonic() - began, key_is_missing=bool(missing), checks_signatures=checks_signatures)
-    output.show(text, _fields(report, directory) | {"signatures_checked": checks_signatures})
-    if missing:
-        raise Failure(
-            f"Verification failed: {directory}: {'; '.join(each.fault for each in missing)}",
-            exit_code=ExitCode.VERIFY_FAILED,
-            remedy="; ".join(each.remedy for each in missing),
-        )
-    if report.fault is not None:
-        remedy = _ANOTHER_COPY if is_file(directory) else _COMPARE
-        where = "" if report.fault.offset is None else f"first bad offset {report.fault.offset}: "
-        raise Failure(
-            f"Verification failed: {directory}: {where}{report.fault.reason}",
-            exit_code=ExitCode.VERIFY_FAILED,
-            remedy=_OTHER_POLICY if report.fault.check in _POLICY_CHECKS else remedy,
-            facts={"offset": report.fault.offset, "check": report.fault.check or None},
-        )
+    output.show(_text(result, time.monotonic() - began), _fields(result, copy.path))
+    _require_valid(result, copy.path)
 
 
-def _target(
+def _require_valid(result: CopyVerification, path: Path) -> None:
+    """Raise Failure, with the remedy for its cause, if the verification has found a fault."""
+    fault = result.report.fault
+    if fault is None:
+        return
+    if result.missing_keys:
+        faults = "; ".join(key.fault for key in result.missing_keys)
+        remedy = "; ".join(key.remedy for key in result.missing_keys)
+        raise Failure(f"Verification failed: {path}: {faults}", exit_code=ExitCode.VERIFY_FAILED, remedy=remedy)
+    if fault.check in _POLICY_CHECKS:
+        remedy = _OTHER_POLICY
+    elif is_file(path):
+        remedy = _ANOTHER_COPY
+    else:
+        remedy = _COMPARE
+    where = "" if fault.offset is None else f"first bad offset {fault.offset}: "
+    raise Failure(
+        f"Verification failed: {path}: {where}{fault.reason}",
+        exit_code=ExitCode.VERIFY_FAILED,
+        remedy=remedy,
+        facts={"offset": fault.offset, "check": fault.check or None},
+    )
+
+
+def _chosen_copy(
     data_dir: Path | None,
     config: Config | None,
     key_lines: tuple[str, ...],
     cluster: str | None,
     policy_file: Path | None,
-) -> tuple[Path, str, Keyring]:
-    """Return the directory or file to verify, the cluster's name and the public keys by node."""
+) -> LogCopy:
+    """Return what to verify, and with which keys. Raises click.UsageError if the options do not say that."""
     if config is not None:
-        return data_dir or Path(config.data_dir), config.cluster, keyring_of(config)
+        return LogCopy(data_dir or Path(config.data_dir), config.cluster, keyring_of(config))
     if data_dir is None:
         raise click.UsageError("Missing data directory: give DATA_DIR, or --config FILE.")
     if policy_file is not None:
-        cluster = cluster or cluster_of(read_policy(policy_file)[1].logs[0].name)
+        if not cluster:
+            origin = read_policy(policy_file).policy.logs[0].name  # the log's name contains the cluster's
+            cluster = cluster_of(origin)
         if cluster and not key_lines:
-            return data_dir, cluster, NoKeyring()
+            return LogCopy(data_dir, cluster, NoKeyring())
     if not key_lines or not cluster:
         raise click.UsageError(
             "Missing public keys: give --config FILE, or --cluster NAME and a --key for each node, or --policy FILE."
         )
-    return data_dir, cluster, _keyring(key_lines)
+    return LogCopy(data_dir, cluster, _keyring(key_lines))
 
 
 def _keyring(key_lines: tuple[str, ...]) -> Keyring:
-    keys: dict[str, dict[str, NodeKey]] = {}  # by node and public line
-    for number, given in enumerate(key_lines, start=1):
-        line, at, until = given.partition("@")  # neither a node's name nor base64 has one
+    """Return the keys from the values of --key: VKEY, or VKEY@UNTIL for a key that is valid up to an offset."""
+    keys: dict[str, dict[str, NodeKey]] = {}  # by the node's name, then by VKEY
+    for number, key_line in enumerate(key_lines, start=1):
+        vkey, at_sign, until_text = key_line.partition("@")  # neither a node's name nor base64 has one
         try:
-            verifier, limit = parse_vkey(line), offset(until) if at else None
+            verifier = parse_vkey(vkey)
+            until = offset(until_text) if at_sign else None
         except (KeyFileError, click.BadParameter) as exc:
             text = f"--key number {number}: {exc}; `replicad-cli keys show` prints a valid key"
             raise click.UsageError(text) from exc
-        key = NodeKey(verifier.key_id.hex(), verifier, limit)
-        if keys.setdefault(verifier.name, {}).setdefault(verifier.line, key) != key:
+        key = NodeKey(verifier.key_id.hex(), verifier, until)
+        node_keys = keys.setdefault(verifier.name, {})
+        if verifier.line in node_keys and node_keys[verifier.line] != key:
             raise click.UsageError(
                 f"--key number {number}: this key of {verifier.name} was already given with another offset after @"
             )
-    return Keyring({node: list(each.values()) for node, each in keys.items()})
+        node_keys[verifier.line] = key
+    return Keyring({node: list(node_keys.values()) for node, node_keys in keys.items()})
 
 
-def _text(report: Report, seconds: float, *, key_is_missing: bool, checks_signatures: bool) -> str:
+def _text(result: CopyVerification, seconds: float) -> str:
+    """Return whether the copy is valid, and how much of it was verified."""
+    report = result.report
+    batches = "1 batch" if report.batches == 1 else f"{report.batches} batches"
     verified = (
-        f"{records_text(report)} in {report.batches} batch{'' if report.batches == 1 else 'es'}, "
-        f"epoch {report.last_epoch}, root {report.root.hex()}"
-        f"  ({seconds:.1f} s)"
+        f"{records_text(report)} in {batches}, epoch {report.last_epoch}, root {report.root.hex()}  ({seconds:.1f} s)"
     )
     node = f"node {escape_text(report.node)} of cluster {report.cluster}"
     if report.ok:
-        signers = _signers_text(report) if checks_signatures else "not checked; give --config or --key"
+        signers = _signers_text(report) if result.signatures_checked else "not checked; give --config or --key"
         return f"{proof_text(report)}\n{node}: {verified}\nsignatures of batches: {signers}"
-    if report.fault is not None and report.fault.check:
+    if report.fault is not None and report.fault.check:  # all records were read; a checkpoint has failed
         return f"INVALID: {node}: {verified}"
-    return (
-        f"{'not verified, a public key is missing' if key_is_missing else 'INVALID'}: {node}: verified only {verified}"
-    )
-
-
-def records_text(report: Report) -> str:
-    """Return how many records a copy has, and where they begin."""
-    kept = count_text(max(0, report.records - report.begin), "record")
-    return f"{kept} from offset {report.begin} on" if report.begin else kept
+    headline = "not verified, a public key is missing" if result.missing_keys else "INVALID"
+    return f"{headline}: {node}: verified only {verified}"
 
 
 def _signers_text(report: Report) -> str:
     """Return who has signed which epochs: "node-1 in epochs 1 to 3, node-2 in epoch 4"."""
     parts = []
-    for signer, run in groupby(report.signers, lambda each: each.signer):
-        first, *_, last = 2 * [each.epoch for each in run]
+    for signer, entries in groupby(report.signers, lambda entry: entry.signer):
+        epochs = [entry.epoch for entry in entries]
+        first = epochs[0]
+        last = epochs[-1]
         parts.append(f"{signer} in epoch {first}" if first == last else f"{signer} in epochs {first} to {last}")
     return ", ".join(parts) or "none"
 
 
-def _fields(report: Report, directory: Path) -> dict[str, object]:
+def _fields(result: CopyVerification, path: Path) -> dict[str, object]:
+    report = result.report
     return {
         "ok": report.ok,
         **proof_fields(report),
-        "data_dir": str(directory),
+        "data_dir": str(path),
         "cluster": report.cluster,
         "node": report.node,
         "begin": report.begin,
@@ -221,7 +232,8 @@ def _fields(report: Report, directory: Path) -> dict[str, object]:
         "last_epoch": report.last_epoch,
         "root": report.root.hex(),
         "commit_size": report.commit_size,
-        "signers": [each._asdict() for each in report.signers],
+        "signers": [signer._asdict() for signer in report.signers],
         "bad_offset": report.fault.offset if report.fault else None,
         "reason": report.fault.reason if report.fault else "",
+        "signatures_checked": result.signatures_checked,
     }

@@ -1,0 +1,59 @@
+"""Read the quarantine of a node on this host.
+
+A node moves records there when it removes them from its log, because the cluster went on without them. Each such move
+is an *entry*: a file with the records, and a *manifest* that describes them and is signed by the node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from replicad.config.model import Config
+from replicad.errors import CommandRefused, ExitCode
+from replicad.security.keyring import keys_by_node
+from replicad.storage.quarantine import QuarantineEntry, entries, read_quarantine
+from replicad.wire.frames import decode_batch
+from replicad.wire.records import Record, decode_list_response, encode_list_response
+
+
+def quarantine_entries(config: Config) -> list[QuarantineEntry]:
+    """Return all entries, each verified with the public keys in the config."""
+    return entries(Path(config.data_dir), cluster=config.cluster, keys=keys_by_node(config))
+
+
+def entry_named(config: Config, name: str) -> QuarantineEntry:
+    """Return the entry with this name. Raises CommandRefused if it does not exist."""
+    by_name = {entry.name: entry for entry in quarantine_entries(config)}
+    if name not in by_name:
+        raise CommandRefused(
+            f"no entry {name} in {config.data_dir}/quarantine",
+            exit_code=ExitCode.NOT_FOUND,
+            remedy=f"check the name; existing entries: {', '.join(by_name) or 'none'}",
+        )
+    return by_name[name]
+
+
+def require_proven(entry: QuarantineEntry) -> None:
+    """Raise CommandRefused unless the entry is complete, intact and signed by its node."""
+    if entry.state != "proven":
+        text = f"{entry.name}: {entry.fault}"
+        raise CommandRefused(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see replicad-cli quarantine list")
+
+
+def entry_batches(config: Config, entry: QuarantineEntry) -> Iterator[list[Record]]:
+    """Yield the records of an entry, one batch at a time. Raises DamagedError if they do not match its manifest."""
+
+    if entry.manifest is not None:
+        for batch in read_quarantine(Path(config.data_dir), entry.manifest, decode=decode_batch):
+            # Decode it as a client decodes a node's answer. With a commit size of 0, no record counts as committed.
+            _, batches = decode_list_response(encode_list_response(0, [batch.body]))
+            yield from batches
+
+
+def entry_messages(config: Config, entry: QuarantineEntry) -> Iterator[Record]:
+    """Yield the records of an entry that clients have posted, without replicad's own. Raises DamagedError."""
+    for records in entry_batches(config, entry):
+        for record in records:
+            if not record.is_system:
+                yield record

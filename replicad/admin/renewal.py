@@ -1,0 +1,45 @@
+"""Choose and renew certificates of the private CA. :mod:`replicad.security.pki` issues them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from replicad.config.units import DAY_S
+from replicad.errors import OperatorError
+from replicad.security.pki import CA, Authority, StoredCertificate
+
+
+def renew_certificates(
+    authority: Authority, names: Sequence[str], *, within_days: int | None, days: int, keep_key: bool, now: datetime
+) -> list[StoredCertificate]:
+    """Renew certificates, and return the new ones.
+
+    Args:
+        authority: The CA, opened for changes.
+        names: The certificates to renew; if it is empty, all but those of the CA itself.
+        within_days: Leave out those that are valid for longer than this; None leaves out none.
+        days: The lifetime of the new certificates.
+        keep_key: Whether they keep their private keys.
+        now: The current time.
+
+    Raises:
+        OperatorError: A name is unknown. Nothing was renewed then.
+    """
+    if names:
+        entries = [_entry(authority, name) for name in names]
+    else:
+        entries = [entry for entry in authority.entries() if entry.kind != CA]
+    if within_days is not None:
+        end_s = now.timestamp() + within_days * DAY_S
+        entries = [entry for entry in entries if entry.expires_s <= end_s]
+    return [authority.renew(entry, days=days, now=now, keep_key=keep_key) for entry in entries]
+
+
+def _entry(authority: Authority, name: str) -> StoredCertificate:
+    entry = authority.find(name)
+    if entry is None:
+        raise OperatorError(
+            f"{authority.directory}/{name}.crt does not exist; to list all names: replicad-cli pki show"
+        )
+    return entry

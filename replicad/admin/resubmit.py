@@ -1,0 +1,88 @@
+"""Post quarantined records again under their old ids, so that the log recognizes those that it has already."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from enum import StrEnum
+from itertools import islice
+from typing import NamedTuple
+
+from replicad.client import AsyncClient, Record
+from replicad.errors import Forbidden, IdConflict
+
+CONCURRENT_POSTS = 512  # the client sends them together in a few frames
+
+
+class RepostResult(StrEnum):
+    """What the log did with a record that was posted again."""
+
+    POSTED = "posted"
+    PRESENT = "present"  # it had this message already
+    CONFLICT = "conflict"  # it has the id with different content
+
+
+class Repost(NamedTuple):
+    """The answer for one record."""
+
+    record: Record
+    result: RepostResult
+    offset: int | None  # at which the log has its id now
+
+
+async def repost_records(
+    client: AsyncClient,
+    records: Iterable[Record],
+    *,
+    write_concern: str,
+    report: Callable[[Repost], None],
+    confirm_dropped: Callable[[int], None] | None,
+) -> None:
+    """Post the records, many at a time.
+
+    Args:
+        client: A client that may post.
+        records: In the order of their former offsets.
+        write_concern: For each post.
+        report: Gets each answer, in the order of the records.
+        confirm_dropped: Called with the log's oldest offset if the records are older than that, before any is posted.
+            The log may have had and dropped them, and would not recognize duplicates. It raises to stop the work.
+
+    Raises:
+        ServiceError: The first error other than a conflict. The concurrent posts that succeeded are reported first.
+    """
+    remaining = iter(records)
+    group = list(islice(remaining, CONCURRENT_POSTS))
+    if group and confirm_dropped is not None:
+        begin = await _known_begin(client)
+        if group[0].offset < begin:
+            confirm_dropped(begin)
+    while group:
+        posts = [_repost(client, record, write_concern) for record in group]
+        errors = []
+        for answer in await asyncio.gather(*posts, return_exceptions=True):
+            if isinstance(answer, BaseException):
+                errors.append(answer)
+            else:
+                report(answer)
+        if errors:
+            raise errors[0]
+        group = list(islice(remaining, CONCURRENT_POSTS))
+
+
+async def _known_begin(client: AsyncClient) -> int:
+    """Return the oldest offset that the log keeps; 0 if the client's token may only post."""
+    try:
+        status = await client.status()
+    except Forbidden:
+        return 0
+    return status.begin
+
+
+async def _repost(client: AsyncClient, record: Record, write_concern: str) -> Repost:
+    try:
+        posted = await client.repost(record, write_concern=write_concern)
+    except IdConflict as conflict:
+        return Repost(record, RepostResult.CONFLICT, conflict.offset)
+    result = RepostResult.PRESENT if posted.duplicate else RepostResult.POSTED
+    return Repost(record, result, posted.offset)
