@@ -1,7 +1,10 @@
 """The ``replicad`` command, also run by ``python -m replicad``.
 
-The order of the steps matters: SIGHUP handler, standard streams, gRPC's environment, and only then the imports that
-load gRPC.
+The order of the steps matters:
+
+1. Catch SIGHUP. It asks for a reload, but would end the process if it came during the slow imports.
+2. Open the standard streams that are closed, so that no other file gets their descriptors.
+3. Set gRPC's environment variables, and only then import the modules that load gRPC, which reads them once.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ def main() -> int:
 
         return command.main(hangup=hangup)
     except KeyboardInterrupt:  # before the node handles the signal itself
-        return 128 + signal.SIGINT
+        return 128 + signal.SIGINT  # as a shell reports Ctrl-C
 
 
 if __name__ == "__main__":

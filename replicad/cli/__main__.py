@@ -5,7 +5,11 @@ import sys
 
 
 def run() -> int:
-    """Run the command line. Most of a short run is imports, which leave little garbage, so none is collected then."""
+    """Run the command line, and return the exit code.
+
+    Most of a short run is imports, which leave little garbage. So the garbage collector is off until main.py has
+    imported the command's module.
+    """
     gc.disable()
     from replicad.cli.main import main  # noqa: PLC0415
 

@@ -14,6 +14,8 @@ from replicad.config.model import MAX_NODES
 from replicad.config.values import is_name
 from replicad.errors import OperatorError
 
+_STDIN_DESCRIPTOR = 0
+
 
 @click.group("bundle", cls=Group, no_args_is_help=False)
 @output_option
@@ -63,11 +65,15 @@ def create(session: Session, *, hosts: tuple[str, ...], cluster: str, gateway: b
         raise click.UsageError(f"{cluster!r} is not a valid name: use 1 to 64 of a-z 0-9 . _ -, a letter first.")
     if len(hosts) > MAX_NODES:
         raise click.UsageError(f"A cluster has at most {MAX_NODES} nodes.")
-    directory, output = directory or Path(cluster), Output(session)
-    made = bundle.create(directory, cluster=cluster, hosts=[host.split(",") for host in hosts], gateway=gateway)
-    rows = [{"node": each.config.node, "host": each.host, "file": str(path)} for path, each in made.items()]
-    output.table(("NODE", "HOST", "FILE"), [(tuple(row.values()), dict(row)) for row in rows])
-    if len(made) < 3:
+    directory = directory or Path(cluster)
+    output = Output(session)
+    bundles = bundle.create(directory, cluster=cluster, hosts=[host.split(",") for host in hosts], gateway=gateway)
+    rows = []
+    for path, host_bundle in bundles.items():
+        fields = {"node": host_bundle.config.node, "host": host_bundle.host, "file": str(path)}
+        rows.append((list(fields.values()), fields))
+    output.table(("NODE", "HOST", "FILE"), rows)
+    if len(bundles) < 3:
         output.hint(
             "with fewer than three nodes, posts stop when a node fails; to give more hosts, separate them by spaces"
         )
@@ -108,18 +114,21 @@ def install(session: Session, *, file: Path, no_host_check: bool, root: Path) ->
     The cluster needs no "replicad-cli init". It accepts posts when all nodes run.
     """
     is_piped = str(file) == "-"
-    with open(0 if is_piped else file, "rb", closefd=not is_piped) as stream:
-        found = bundle.parse_bundle(stream.read(bundle.BUNDLE_BYTES + 1))
-    config, output = found.config, Output(session)
-    if not no_host_check and not bundle.is_this_host(found.host):
+    with open(_STDIN_DESCRIPTOR if is_piped else file, "rb", closefd=not is_piped) as stream:
+        # One byte more than the limit lets the parser see that the file is too large.
+        host_bundle = bundle.parse_bundle(stream.read(bundle.BUNDLE_BYTES + 1))
+    config = host_bundle.config
+    output = Output(session)
+    if not no_host_check and not bundle.is_this_host(host_bundle.host):
         raise OperatorError(
-            f"the bundle of {config.node} is for the host {found.host}, which does not resolve to an address of this"
-            " host; use this host's bundle, or pass --no-host-check if it is behind NAT or not in DNS yet"
+            f"the bundle of {config.node} is for the host {host_bundle.host}, which does not resolve to an address"
+            " of this host; use this host's bundle, or pass --no-host-check if it is behind NAT or not in DNS yet"
         )
-    bundle.install(found, root)
+    bundle.install(host_bundle, root)
     output.show_completed(
         f"installed {config.node} of cluster {config.cluster}",
-        {"cluster": config.cluster, "node": config.node, "services": found.services},
+        {"cluster": config.cluster, "node": config.node, "services": host_bundle.services},
     )
-    output.hint(f"the bundle holds private keys: delete {'it' if is_piped else f'{file} and all its copies'}")
-    output.hint(f"to start the node: systemctl enable --now {' '.join(found.services)}")
+    copies = "it" if is_piped else f"{file} and all its copies"
+    output.hint(f"the bundle holds private keys: delete {copies}")
+    output.hint(f"to start the node: systemctl enable --now {' '.join(host_bundle.services)}")

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from replicad.address import DEFAULT_ADDRESS
 from replicad.cli.errors import TERMINATED, Interrupted
 from replicad.cli.options import Session
 from replicad.client import AsyncClient, Encryption, Status
@@ -33,25 +34,35 @@ _Result = TypeVar("_Result")
 def node_addresses(session: Session) -> tuple[str, ...]:
     """Return the addresses from --address, the environment, or this host's config. Raises click.UsageError."""
     use_local_config(session)
-    given = ",".join(session.addresses) if session.addresses else None
-    where = ADDRESS_VARIABLE if given is None else "--address"
+    if session.addresses:
+        source = "--address"
+        addresses = ",".join(session.addresses)
+    else:
+        source = ADDRESS_VARIABLE
+        addresses = os.environ.get(ADDRESS_VARIABLE) or DEFAULT_ADDRESS
     try:
-        return make_settings(
-            given,
+        # First the addresses alone, so that an error can say where they came from.
+        make_settings(addresses, token="", timeout_s=DEFAULT_TIMEOUT_S, write_concern=None, env={})
+    except ValueError as exc:
+        raise click.UsageError(f"{source}: {exc}") from exc
+    try:
+        # Then with the token and the options for TLS, so that the client will accept them.
+        settings = make_settings(
+            addresses,
             token=None,
-            timeout_s=1.0,
+            timeout_s=DEFAULT_TIMEOUT_S,
             write_concern=None,
             ca=session.ca,
             certificate=session.certificate,
             key=session.key,
-        ).addresses
+        )
     except ValueError as exc:
-        text = str(exc)
-        raise click.UsageError(f"{where}: {text}" if "address" in text[:12] else text) from exc
+        raise click.UsageError(str(exc)) from exc
+    return settings.addresses
 
 
 def address_for(session: Session, node: Node) -> str:
-    """Return the address of a node: with a client certificate, its mutual_address."""
+    """Return the address of a node. A caller with a client certificate needs its port for mutual TLS."""
     by_certificate = session.certificate or os.environ.get(CERTIFICATE_VARIABLE)
     return node.mutual_address if by_certificate and node.mutual_address else node.address
 
@@ -59,7 +70,7 @@ def address_for(session: Session, node: Node) -> str:
 def fill_from_config(session: Session, config: Config) -> None:
     """Take addresses and CA from a node's config if neither the command line nor the environment has them."""
     if not session.addresses and not os.environ.get(ADDRESS_VARIABLE):
-        nodes = sorted(config.nodes, key=lambda node: node.name != config.node)
+        nodes = sorted(config.nodes, key=lambda node: node.name != config.node)  # this host's node first
         session.addresses = [address_for(session, node) for node in nodes]
     if session.ca is None and not os.environ.get(CA_VARIABLE) and config.tls is not None:
         session.ca = config.tls.ca
@@ -70,8 +81,11 @@ def use_local_config(session: Session) -> Config | None:
 
     Returns None if nothing is lacking, if the host has no valid config, or if an address is not in that config.
     """
-    given = ",".join(session.addresses) or os.environ.get(ADDRESS_VARIABLE, "")
-    if (given and (session.ca is not None or os.environ.get(CA_VARIABLE))) or not os.access(DEFAULT_CONFIG, os.R_OK):
+    addresses = ",".join(session.addresses) or os.environ.get(ADDRESS_VARIABLE, "")
+    has_ca = session.ca is not None or bool(os.environ.get(CA_VARIABLE))
+    if addresses and has_ca:
+        return None
+    if not os.access(DEFAULT_CONFIG, os.R_OK):
         return None
     from replicad.config.file import load_as_unit  # noqa: PLC0415 - slow to import
 
@@ -79,8 +93,9 @@ def use_local_config(session: Session) -> Config | None:
         config = load_as_unit(Path(DEFAULT_CONFIG), "replicad")
     except ConfigError:  # such as the package's example
         return None
-    if given and not set(given.split(",")) <= {address_for(session, node) for node in config.nodes}:
-        return None
+    configured = {address_for(session, node) for node in config.nodes}
+    if addresses and not configured.issuperset(addresses.split(",")):
+        return None  # the user may mean another cluster, with another CA
     fill_from_config(session, config)
     return config
 
@@ -104,7 +119,10 @@ def make_client(session: Session, *, timeout_s: float, encryption: Encryption | 
 
 
 def status_by(client: AsyncClient) -> Callable[[str], Coroutine[Any, Any, Status]]:
-    """Return a function that asks the node at an address. A slow resolver does not count against the node's timeout."""
+    """Return a function that gets the status of the node at an address.
+
+    It resolves the host name first, so that a slow resolver does not count against the node's timeout.
+    """
 
     async def ask(address: str) -> Status:
         try:
@@ -147,11 +165,11 @@ def run_posts(work: Coroutine[Any, Any, _Result]) -> _Result:
             loop.call_soon_threadsafe(stop, Interrupted(TERMINATED))
 
         with stoppable() as stop:
-            before = signal.signal(signal.SIGTERM, terminate)
+            previous_handler = signal.signal(signal.SIGTERM, terminate)
             try:
                 return await work
             finally:
-                signal.signal(signal.SIGTERM, before)
+                signal.signal(signal.SIGTERM, previous_handler)
 
     return run(until_sigterm())
 
@@ -159,7 +177,8 @@ def run_posts(work: Coroutine[Any, Any, _Result]) -> _Result:
 @contextmanager
 def stoppable() -> Iterator[Callable[[Exception], None]]:
     """Yield a function that cancels the current task. The context then raises the exception that it was called with."""
-    task, reasons = asyncio.current_task(), list[Exception]()
+    task = asyncio.current_task()
+    reasons: list[Exception] = []
 
     def stop(reason: Exception) -> None:
         reasons.append(reason)

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import click
 
 from replicad.admin.text import count_text, escape_text
-from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
+from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
 from replicad.cli.errors import service_failure
 from replicad.cli.options import Group, Session, common_options, epilog, offset, period, timeout_option
 from replicad.cli.output import Output
@@ -28,7 +28,10 @@ _PLACE = "start|end|OFFSET|TIME"
 
 @contextmanager
 def without_remedy(name: str = "") -> Iterator[None]:
-    """Omit the usual remedies, which are about messages and tokens: the errors about a consumer have their own."""
+    """Replace the usual remedies, which are about messages and tokens, in the errors about a consumer.
+
+    ``name`` is the consumer whose records are being read, if any.
+    """
     try:
         yield
     except OffsetExpired as error:
@@ -43,26 +46,24 @@ def without_remedy(name: str = "") -> Iterator[None]:
 
 
 def _ask(session: Session, timeout_s: float, call: Callable[[AsyncClient], Awaitable[T]]) -> T:
-    async def work() -> T:
-        async with make_client(session, timeout_s=timeout_s) as client:
-            return await call(client)
-
+    """Return the result of one call about consumers."""
     with without_remedy():
-        return run(work())
+        return run_with_client(session, call, timeout_s=timeout_s)
 
 
-def _show(session: Session, done: str, consumer: Consumer) -> None:
+def _show(session: Session, verb: str, consumer: Consumer) -> None:
+    """Print a consumer after a change. ``verb`` names the change, such as "added"."""
     text = (
-        f"{done} the consumer {consumer.name}: position {consumer.position}, lag {count_text(consumer.lag, 'record')}"
+        f"{verb} the consumer {consumer.name}: position {consumer.position}, lag {count_text(consumer.lag, 'record')}"
     )
-    if consumer.given_up > consumer.begin:
+    if consumer.given_up > consumer.begin:  # --give-up-below covers records that the log still has
         text += f"; offsets {consumer.begin} to {consumer.given_up - 1} are given up"
     Output(session).show_completed(text, consumer._asdict())
 
 
 def note_archive(output: Output, consumer: Consumer) -> None:
     """Say that moving the consumer of an archiver skips nothing."""
-    if consumer.released is not None:
+    if consumer.released is not None:  # only an archiver releases records to retention
         output.hint(
             f"{consumer.name} is the consumer of an archiver, which continues at the end of its archive whatever the "
             "position is; only the archiver lets retention drop records"
@@ -70,10 +71,14 @@ def note_archive(output: Output, consumer: Consumer) -> None:
 
 
 def _options(function: Callable[..., None]) -> Callable[..., None]:
-    return timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")(common_options(click.pass_obj(function)))
+    """Add the options that all of these commands have, and pass the session."""
+    function = click.pass_obj(function)
+    function = common_options(function)
+    return timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")(function)
 
 
 def _settings(function: Callable[..., None]) -> Callable[..., None]:
+    """Add the options for a consumer's settings, which ``add`` and ``reset`` share."""
     function = click.option(
         "--plain/--no-plain",
         default=None,
@@ -115,17 +120,19 @@ def command(session: Session, timeout_s: float) -> None:
     """
     if click.get_current_context().invoked_subcommand:
         return
-    output, found = Output(session), _ask(session, timeout_s, lambda client: client.list_consumers())
+    output = Output(session)
+    consumers = _ask(session, timeout_s, lambda client: client.list_consumers())
     titles = ("NAME", "POSITION", "LAG", "AGE", "WARN-AFTER", "OWNER")
-    output.table(titles, [(_cells(each), each._asdict()) for each in found])
-    if not found:
+    output.table(titles, [(_cells(consumer), consumer._asdict()) for consumer in consumers])
+    if not consumers:
         output.hint("there are no consumers; to add one: replicad-cli consumers add NAME --from start")
 
 
 def _cells(consumer: Consumer) -> list[str]:
-    age, warn_after = (period_text(ms / 1000) for ms in (consumer.lag_ms, consumer.warn_after_ms))
-    cells = (consumer.name, consumer.position, consumer.lag, age if consumer.lag else "", warn_after, consumer.owner)
-    return [escape_text(str(each)) for each in cells]
+    age = period_text(consumer.lag_ms / 1000) if consumer.lag else ""
+    warn_after = period_text(consumer.warn_after_ms / 1000)
+    cells = (consumer.name, consumer.position, consumer.lag, age, warn_after, consumer.owner)
+    return [escape_text(str(cell)) for cell in cells]
 
 
 @command.command(
@@ -179,7 +186,7 @@ def reset(session: Session, /, *, name: str, timeout_s: float, **changes: Any) -
     """
     consumer = _ask(session, timeout_s, lambda client: client.reset_consumer(name, **changes))
     _show(session, "reset", consumer)
-    if changes["place"] not in (None, "start"):
+    if changes["place"] not in (None, "start"):  # the admin may have meant to skip records
         note_archive(Output(session), consumer)
 
 

@@ -95,7 +95,10 @@ _DISK_ERRORS = (errno.EIO, errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 
 
 class Interrupted(Exception):
-    """Ctrl-C or SIGTERM, raised after the work was cancelled. Click has its own message for KeyboardInterrupt."""
+    """Ctrl-C or SIGTERM, raised after the work was cancelled.
+
+    It replaces KeyboardInterrupt, which click would catch to print a message of its own.
+    """
 
     def __init__(self, exit_code: int = INTERRUPTED) -> None:
         super().__init__()
@@ -150,16 +153,24 @@ class Failure(Exception):
 
     def as_text(self) -> str:
         """Return up to three lines: the error, whether the message was applied, and what to do."""
-        what = "" if self.code is None else f" ({self.code} {self.name})"
-        lines = [f"error: {self.message}{what}"]
+        status = "" if self.code is None else f" ({self.code} {self.name})"
+        lines = [f"error: {self.message}{status}"]
         if self.applied is not Applied.NOT_A_POST:
-            offset, nodes = self.facts.get("offset"), self.facts.get("nodes")
-            where = f", at offset {offset}" if self.applied is Applied.YES and offset is not None else ""
-            where += f", on {nodes} node{'' if nodes == 1 else 's'}" if where and nodes else ""
-            lines.append(f"applied: {self.applied.value}{where}")
+            lines.append(f"applied: {self._applied_text()}")
         if self.remedy:
             lines.append(f"try: {self.remedy}")
         return "\n".join(lines)
+
+    def _applied_text(self) -> str:
+        """Return whether the message was applied; if so, also where, as far as that is known."""
+        text: str = self.applied.value
+        offset = self.facts.get("offset")
+        if self.applied is not Applied.YES or offset is None:
+            return text
+        text += f", at offset {offset}"
+        if nodes := self.facts.get("nodes"):
+            text += ", on 1 node" if nodes == 1 else f", on {nodes} nodes"
+        return text
 
 
 def input_failure(exc: OSError) -> Failure:
@@ -194,23 +205,23 @@ def post_failure(error: ServiceError, *, message_id: str) -> Failure:
     failure = service_failure(error).of_post(error)
     failure.facts["id"] = message_id
     quoted = shlex.quote(message_id)
-    again = f"--id {quoted}"
+    id_option = f"--id {quoted}"
     if isinstance(error, WriteConcernTimeout):
         # If another node becomes the master before a majority has the record, the record goes to quarantine.
         failure.remedy = (
             "replication continues; until a majority has the message, it can be lost; to wait for that, "
-            f"post the same message again with {again}"
+            f"post the same message again with {id_option}"
         )
     elif isinstance(error, IdConflict) and error.applied is Applied.UNKNOWN:  # no key decrypts the other message
         failure.remedy = (
-            f"provide all encryption keys, newest first, and post the message again with {again}; "
+            f"provide all encryption keys, newest first, and post the message again with {id_option}; "
             f"to see the message with this id: replicad-cli list --from {error.offset} --limit 1"
         )
     elif isinstance(error, OutcomeUnknown) or error.applied is Applied.UNKNOWN:
-        failure.remedy = f"replicad-cli outcome {quoted}, or post the same message again with {again}"
+        failure.remedy = f"replicad-cli outcome {quoted}, or post the same message again with {id_option}"
     elif isinstance(error, IdConflict):
-        look = "" if error.offset is None else f"; to see it: replicad-cli list --from {error.offset} --limit 1"
-        failure.remedy = f"use another --id, or omit --id{look}"
+        how_to_see = "" if error.offset is None else f"; to see it: replicad-cli list --from {error.offset} --limit 1"
+        failure.remedy = f"use another --id, or omit --id{how_to_see}"
     elif isinstance(error, TooLarge):
         failure.remedy = f"split the message, or {RAISE_LIMIT}"
     return failure
@@ -221,7 +232,9 @@ def interrupted_post(message_id: str, exit_code: int) -> Failure:
     failure = post_failure(
         OutcomeUnknown(f"interrupted while posting the message with id {message_id}"), message_id=message_id
     )
-    failure.exit_code, failure.name, failure.code = exit_code, "INTERRUPTED", None
+    failure.exit_code = exit_code
+    failure.name = "INTERRUPTED"
+    failure.code = None
     return failure
 
 
@@ -287,6 +300,7 @@ def unexpected_failure(exc: BaseException) -> Failure:
 
 
 def _remedy(error: ReplicadError) -> str:
+    """Return what the user can do about an error; "" if there is no advice."""
     if isinstance(error, Unauthorized) and os.environ.get("AUTH_TOKEN"):
         return "ask the operator for a new token in place of that in AUTH_TOKEN; a new one works after the nodes reload"
     if isinstance(error, NotMaster) and error.master_address:
@@ -303,7 +317,7 @@ def _remedy(error: ReplicadError) -> str:
 def _remedy_if_not_found(error: NotFound) -> str:
     if STORED_AS in error.message:
         return "use the whole id of a record; to see the records: replicad-cli list --id ID"
-    if error.offset:
+    if error.offset:  # the log has dropped the records below it
         return (
             "check the id, and look in the archive: replicad-archive receipt TARGET ID; a message with the id of a "
             "dropped record is stored again"
@@ -312,14 +326,15 @@ def _remedy_if_not_found(error: NotFound) -> str:
 
 
 def _remedy_if_unavailable(error: Unavailable) -> str:
-    if error.offset is not None:
+    if error.offset is not None:  # a read has met damaged records, which end there
         return f"continue after the damaged records: --from {error.offset}"
-    if error.master:
+    if error.master:  # a worker has answered, but the master that it names has not
         return f"start {error.master}; if it is lost, promote another node: replicad-cli promote NODE"
     return tls_errors.remedy(error.message) or _REMEDIES[Unavailable]
 
 
 def _facts(error: ServiceError) -> dict[str, object]:
+    """Return the values that the error has, as JSON fields."""
     known: dict[str, object] = {
         "offset": error.offset,
         "nodes": error.nodes or None,

@@ -96,8 +96,10 @@ def show(session: Session, file_or_node: str, node: str | None) -> None:
     The public key contains the node's name. Add it to the config of every node.
     """
     key_file = Path(file_or_node)
-    if not (os.sep in file_or_node or file_or_node.endswith(SUFFIX) or is_file(key_file)):
-        key_file, node = Path(f"{file_or_node}{SUFFIX}"), node or file_or_node
+    is_path = os.sep in file_or_node or file_or_node.endswith(SUFFIX) or is_file(key_file)
+    if not is_path:  # it names a node, whose key is where `keys generate` writes it by default
+        key_file = Path(f"{file_or_node}{SUFFIX}")
+        node = node or file_or_node
     if node is not None and not is_name(node):
         raise click.UsageError(f"{node!r} is not a valid node name; use --node NAME.")
     key = signing_key.load_signer(key_file, node).verifier

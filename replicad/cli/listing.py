@@ -47,8 +47,14 @@ KEY_FILE_HELP = "File with keys to decrypt payloads.  [default: FERNET_KEY, else
 
 
 def dropped_notes(output: Output) -> Callable[[OffsetExpired], None]:
-    """Return a function that reports that a read has reached the begin of the log."""
-    return lambda error: output.note(f"older records were dropped: {error.message.partition(': ')[2]}")
+    """Return a function that reports that a read has reached the oldest record that retention keeps."""
+
+    def report(error: OffsetExpired) -> None:
+        # An error has the form "what happened: why". Only the reason is shown: the user has asked for no offset.
+        _, _, reason = error.message.partition(": ")
+        output.note(f"older records were dropped: {reason}")
+
+    return report
 
 
 def filter_options(command: Callable[..., None], *, include_system: bool = False) -> Callable[..., None]:
@@ -87,7 +93,13 @@ def filter_options(command: Callable[..., None], *, include_system: bool = False
 
 
 #: What other search tools take as an operator. gateway/static/query.js has the same pattern.
-OPERATOR = re.compile(r"^(?:AND|OR|NOT|TO|&&)$|^[-+!(=~]|[*?<>|]|!=|[!)]$|~\d*$|(?:\d\.\d+|:[\da-fA-F]*)\/\d{1,3}$")
+OPERATOR = re.compile(
+    r"^(?:AND|OR|NOT|TO|&&)$"  # a keyword
+    r"|^[-+!(=~]"  # a prefix, as in -word
+    r"|[*?<>|]|!="  # a wildcard, a comparison or an alternative
+    r"|[!)]$|~\d*$"  # a suffix, as in the fuzzy word~2
+    r"|(?:\d\.\d+|:[\da-fA-F]*)\/\d{1,3}$"  # a range of IP addresses, as in 10.0.0.0/8
+)
 
 
 def note_operators(output: Output, filters: Mapping[str, Any]) -> None:
@@ -169,36 +181,36 @@ Examples:
 @timeout_option(DEFAULT_TIMEOUT, "How long to wait for an answer.")
 @partial(common_options, formats=(*FORMATS, "csv"))
 @click.pass_obj
-def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **wanted: Any) -> None:
+def command(session: Session, /, *, timeout_s: float, key_file: Path | None, **read_options: Any) -> None:
     """Print records of the log.
 
     The first node that answers serves them, in the order of their offsets. It may be a worker that lags behind the
     master: see --level and --min-offset. With filters, --last and --limit count the records that match.
     """
-    if wanted["last"] is not None and wanted["from_offset"]:
+    if read_options["last"] is not None and read_options["from_offset"]:
         raise click.UsageError(FROM_AND_LAST_ERROR)
     output = Output(session)
-    note_operators(output, wanted)
+    note_operators(output, read_options)
     encryption = find_encryption(key_file)
 
     async def work() -> None:
         client = make_client(session, timeout_s=timeout_s, encryption=encryption)
         head = CSV_HEAD if session.csv else ""  # after the first answer, so that an error leaves no output
         with closing(ProgressLine("searching", output)) as progress:
-            batches = client.list_batches(**wanted, progress=progress.show, dropped=dropped_notes(output))
-            async with client, aclosing(batches):  # also if the output is closed
+            batches = client.list_batches(**read_options, progress=progress.show, dropped=dropped_notes(output))
+            async with client, aclosing(batches):  # ends the read, also if the output is closed
                 async for records in batches:
-                    progress.close()
+                    progress.close()  # the records must not be printed into its line
                     if session.csv:
                         output.write(head + "".join(map(record_csv, records)), flush=output.terminal)
                         head = ""
                     else:
                         output.records(records, flush=output.terminal)
-        output.write(head)
+        output.write(head)  # a CSV file without records still has its titles
 
     if session.csv:
         output.as_utf8()
-    min_offset = wanted["min_offset"]
+    min_offset = read_options["min_offset"]
     try:
         run(work())
     except Unavailable as error:

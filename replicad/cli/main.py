@@ -13,6 +13,7 @@ import sys
 import traceback
 from collections.abc import Sequence
 from difflib import get_close_matches
+from typing import NamedTuple
 
 import click
 from click.shell_completion import CompletionItem
@@ -35,47 +36,55 @@ from replicad.net import grpc_tuning
 
 PROGRAM = "replicad-cli"
 
-#: By section of the help: each command's module in replicad.cli, and the first sentence of the command's help.
-SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
+
+class Listed(NamedTuple):
+    """What the help and shell completion know of a command without importing it."""
+
+    module: str  # in replicad.cli; it has the attribute `command`
+    summary: str  # the first sentence of the command's help
+
+
+#: The commands by section of the help.
+SECTIONS: dict[str, dict[str, Listed]] = {
     "Messages": {
-        "post": ("post", "Post a message, or one message per line of standard input."),
-        "list": ("listing", "Print records of the log."),
-        "tail": ("tail", "Print records of the log, and wait for new ones."),
-        "outcome": ("outcome", "Show whether a message is in the log, and at which offset."),
+        "post": Listed("post", "Post a message, or one message per line of standard input."),
+        "list": Listed("listing", "Print records of the log."),
+        "tail": Listed("tail", "Print records of the log, and wait for new ones."),
+        "outcome": Listed("outcome", "Show whether a message is in the log, and at which offset."),
     },
     "Consumers": {
-        "consume": ("consume", "Give each record to a command at least once, and keep the position."),
-        "consumers": ("consumers", "List, add, reset and remove named consumers."),
+        "consume": Listed("consume", "Give each record to a command at least once, and keep the position."),
+        "consumers": Listed("consumers", "List, add, reset and remove named consumers."),
     },
     "Proofs": {
-        "receipt": ("receipt", "Print the proof that a record is in the log."),
-        "verify-receipt": ("verify_receipt", "Verify a receipt offline."),
-        "policy": ("policy", "Print the public keys that verify receipts and checkpoints."),
-        "checkpoint": ("checkpoint", "Print the log's signed size and root, or compare them with saved ones."),
+        "receipt": Listed("receipt", "Print the proof that a record is in the log."),
+        "verify-receipt": Listed("verify_receipt", "Verify a receipt offline."),
+        "policy": Listed("policy", "Print the public keys that verify receipts and checkpoints."),
+        "checkpoint": Listed("checkpoint", "Print the log's signed size and root, or compare them with saved ones."),
     },
     "Cluster": {
-        "bundle": ("bundle", "Set up the hosts of a new cluster."),
-        "status": ("status", "Show the state of all nodes."),
-        "switchover": ("switchover", "Move the master role to another node without data loss."),
-        "promote": ("promote", "Make a node the master after the master has failed."),
+        "bundle": Listed("bundle", "Set up the hosts of a new cluster."),
+        "status": Listed("status", "Show the state of all nodes."),
+        "switchover": Listed("switchover", "Move the master role to another node without data loss."),
+        "promote": Listed("promote", "Make a node the master after the master has failed."),
     },
     "This host's node": {
-        "init": ("init", "Allow a node to begin the log of a new cluster."),
-        "doctor": ("doctor", "Check this host's node, and say what to do about each problem."),
-        "verify": ("verify", "Verify a data directory or a backup offline."),
-        "backup": ("backup", "Back up a node's log to a file while the node runs."),
-        "restore": ("restore", "Restore a node's log from a backup, after all nodes of a cluster were lost."),
-        "rebuild": ("rebuild", "Rebuild a damaged log with records from other nodes."),
-        "reset": ("reset", "Give up this node's history for that of another node."),
-        "quarantine": ("quarantine", "List, show and resubmit quarantined records."),
+        "init": Listed("init", "Allow a node to begin the log of a new cluster."),
+        "doctor": Listed("doctor", "Check this host's node, and say what to do about each problem."),
+        "verify": Listed("verify", "Verify a data directory or a backup offline."),
+        "backup": Listed("backup", "Back up a node's log to a file while the node runs."),
+        "restore": Listed("restore", "Restore a node's log from a backup, after all nodes of a cluster were lost."),
+        "rebuild": Listed("rebuild", "Rebuild a damaged log with records from other nodes."),
+        "reset": Listed("reset", "Give up this node's history for that of another node."),
+        "quarantine": Listed("quarantine", "List, show and resubmit quarantined records."),
     },
     "Credentials": {
-        "keys": ("keys", "Create, show and rotate keys."),
-        "tokens": ("tokens", "Create, list and revoke access tokens."),
-        "pki": ("pki", "Create a CA and certificates for nodes and clients."),
+        "keys": Listed("keys", "Create, show and rotate keys."),
+        "tokens": Listed("tokens", "Create, list and revoke access tokens."),
+        "pki": Listed("pki", "Create a CA and certificates for nodes and clients."),
     },
     "Shell": {
-        "completion": ("completion", "Print the completion script for a shell."),
+        "completion": Listed("completion", "Print the completion script for a shell."),
     },
 }
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
@@ -132,9 +141,9 @@ class Commands(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS:
             return None
-        command: click.Command = importlib.import_module(f"replicad.cli.{COMMANDS[cmd_name][0]}").command
+        command: click.Command = importlib.import_module(f"replicad.cli.{COMMANDS[cmd_name].module}").command
         if not gc.isenabled():  # __main__.py has paused it for the imports
-            gc.freeze()
+            gc.freeze()  # the imported objects stay, so no collection needs to look at them
             gc.enable()
         return command
 
@@ -142,9 +151,9 @@ class Commands(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
-        if name not in COMMANDS and not ctx.resilient_parsing:
-            similar = [f"{PROGRAM} {command}" for command in get_close_matches(name, COMMANDS, n=1, cutoff=0.7)]
-            if remedy := _MEANT.get(name) or "".join(similar):
+        if name not in COMMANDS and not ctx.resilient_parsing:  # which is set during shell completion
+            remedy = _suggestion(name)  # without one, click reports the error
+            if remedy:
                 raise Failure(f"No such command {name!r}", exit_code=ExitCode.USAGE, remedy=remedy)
         return super().resolve_command(ctx, args)
 
@@ -152,15 +161,22 @@ class Commands(click.Group):
         width = max(map(len, COMMANDS))
         for title, commands in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), help_line) for name, (_, help_line) in commands.items()])
+                formatter.write_dl([(name.ljust(width), entry.summary) for name, entry in commands.items()])
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         names = [
-            CompletionItem(name, help=help_line)
-            for name, (_, help_line) in COMMANDS.items()
-            if name.startswith(incomplete)
+            CompletionItem(name, help=entry.summary) for name, entry in COMMANDS.items() if name.startswith(incomplete)
         ]
-        return [*names, *click.Command.shell_complete(self, ctx, incomplete)]
+        options = click.Command.shell_complete(self, ctx, incomplete)  # the method of Group would import each command
+        return names + options
+
+
+def _suggestion(name: str) -> str:
+    """Return the command that a user probably means by an unknown one; "" if none is similar."""
+    if name in _MEANT:
+        return _MEANT[name]
+    similar = get_close_matches(name, COMMANDS, n=1, cutoff=0.7)
+    return f"{PROGRAM} {similar[0]}" if similar else ""
 
 
 @click.group(
@@ -188,13 +204,16 @@ def main(argv: Sequence[str] | None = None, *, program: click.Command = cli) -> 
         arguments = ["--help"]
     grpc_tuning.tune(os.environ)  # before a command's module imports gRPC
     escape_unencodable()
-    session, stdout = Session(json=wants_json(arguments)), sys.stdout
+    session = Session(json=wants_json(arguments))
+    original_stdout = sys.stdout
     try:
         result = program.main(arguments, prog_name=program.name, standalone_mode=False, obj=session)
         Output(session).flush()
         return result if isinstance(result, int) else ExitCode.OK
     except (OutputClosed, SystemExit) as exc:
-        if isinstance(exc, SystemExit) and sys.stdout is stdout:  # click replaces it to end `--help | true`
+        # If click itself meets a closed pipe, as in `--help | true`, it replaces sys.stdout and exits. Any other
+        # SystemExit has its own exit code.
+        if isinstance(exc, SystemExit) and sys.stdout is original_stdout:
             raise
         discard_output()
         return CLOSED_OUTPUT
@@ -205,7 +224,7 @@ def main(argv: Sequence[str] | None = None, *, program: click.Command = cli) -> 
         return INTERRUPTED
     except Exception as exc:  # every error ends in a message and an exit code
         try:
-            Output(session).flush()
+            Output(session).flush()  # the results so far come before the error
         except (OutputClosed, Failure):
             discard_output()
         return _report(exc, session)

@@ -44,7 +44,11 @@ class FilePath(click.Path):
 
 @dataclass(slots=True)
 class Session:
-    """The values of the options that all commands share."""
+    """The values of the options that all commands share.
+
+    These options can stand before or after the command's name. So they are not passed as arguments: their callbacks
+    collect them here.
+    """
 
     addresses: list[str] = field(default_factory=list)  # empty: use REPLICAD_ADDRESS, or the default
     json: bool = False
@@ -61,7 +65,8 @@ def _add_addresses(ctx: click.Context, _: click.Parameter, values: tuple[str, ..
 def _set_output(ctx: click.Context, _: click.Parameter, value: str | None) -> None:
     if value is not None:
         session = ctx.ensure_object(Session)
-        session.json, session.csv = value == "json", value == "csv"
+        session.json = value == "json"
+        session.csv = value == "csv"
 
 
 def output_option(function: _Function, formats: Sequence[str] = FORMATS) -> _Function:
@@ -90,6 +95,7 @@ def config_option(help_text: str) -> Callable[[_Function], _Function]:
 
 
 def _set_file(ctx: click.Context, parameter: click.Parameter, value: str | None) -> None:
+    """Store --ca, --certificate or --key in the session's attribute of the same name."""
     if value is not None:
         setattr(ctx.ensure_object(Session), str(parameter.name), value)
 
@@ -144,7 +150,7 @@ def wants_json(arguments: Sequence[str]) -> bool:
 
 def epilog(*paragraphs: str) -> str:
     """Return paragraphs for the end of a help page, without wrapping."""
-    # Click wraps everything after an empty line, but not after a line with a space.
+    # Click does not wrap a paragraph that begins with "\b". An empty line would end it, so such lines get a space.
     return "\n\n".join("\b\n" + paragraph.replace("\n\n", "\n \n") for paragraph in paragraphs)
 
 
@@ -189,7 +195,8 @@ def size(text: str) -> int:
 
 def offset(text: str, what: str = "an offset") -> int:
     """Return the offset of a record. ``what`` describes the valid values."""
-    if not (text.isascii() and text.isdigit() and len(text) <= 19 and int(text) <= MAX_INT64):
+    # The length is checked first, because int() raises ValueError for a very long text.
+    if not (text.isascii() and text.isdigit() and len(text) <= len(str(MAX_INT64)) and int(text) <= MAX_INT64):
         raise click.BadParameter(f"{text!r} is not {what}; use a number from 0 to {MAX_INT64}")
     return int(text)
 
@@ -214,6 +221,10 @@ def write_concern(text: str) -> str:
     return text
 
 
+def _complete_write_concern(_ctx: click.Context, _parameter: click.Parameter, prefix: str) -> list[str]:
+    return [value for value in ("1", "majority", "all") if value.startswith(prefix)]
+
+
 def write_concern_option(default: str | None, help_text: str) -> Callable[[_Function], _Function]:
     """Add --write-concern."""
     return click.option(
@@ -224,9 +235,7 @@ def write_concern_option(default: str | None, help_text: str) -> Callable[[_Func
         default=default,
         show_default=True,
         help=help_text,
-        shell_complete=lambda _ctx, _param, begun: [
-            each for each in ("1", "majority", "all") if each.startswith(begun)
-        ],
+        shell_complete=_complete_write_concern,
     )
 
 

@@ -5,10 +5,9 @@ from __future__ import annotations
 import click
 
 from replicad.admin.text import count_text
-from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
+from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output
-from replicad.client import Outcome
 from replicad.wire.json_text import time_text
 
 
@@ -36,23 +35,18 @@ def command(session: Session, message_id: str, timeout_s: float) -> None:
     ID is the id that the message was posted with. The exit code is 5 if the log has no message with this id.
     """
     output = Output(session)
-
-    async def ask() -> Outcome:
-        async with make_client(session, timeout_s=timeout_s) as client:
-            return await client.outcome(message_id)
-
-    outcome = run(ask())
+    outcome = run_with_client(session, lambda client: client.outcome(message_id), timeout_s=timeout_s)
     state = "committed" if outcome.committed else "uncommitted"
     time = time_text(outcome.time_ms)
     text = f"offset {outcome.offset}  epoch {outcome.epoch}  {time}  {state}  on {count_text(outcome.nodes, 'node')}"
     output.show(
-        text if outcome.epoch else f"offset {outcome.offset}  {time}  {state}",  # release 0.3 reports no more
+        text,
         {
             "id": outcome.id,
             "offset": outcome.offset,
-            "epoch": outcome.epoch or None,
+            "epoch": outcome.epoch,
             "time": time,
             "committed": outcome.committed,
-            "nodes": outcome.nodes or None,
+            "nodes": outcome.nodes,
         },
     )

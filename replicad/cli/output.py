@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import math
 import os
 import sys
 import time
@@ -28,7 +27,9 @@ if TYPE_CHECKING:  # the client imports gRPC, which takes long; offline commands
 
 RECORD_FIELDS = ("offset", "time", "state", "id", "author", "headers", "payload")
 
-COMMA, EQUALS = r"\x2c", r"\x3d"  # `printf %b` decodes them
+# Escapes for the separators of headers; `printf %b` decodes them.
+COMMA = r"\x2c"
+EQUALS = r"\x3d"
 
 ENCRYPTED = "(encrypted) "
 PROGRESS_S = 0.5  # work shows its progress after this time
@@ -46,7 +47,7 @@ class Output:
         self._stream = sys.stdout if stream is None else stream
         self.terminal = not self.json and self._stream.isatty()
         self._color = self.terminal and wants_color()
-        self._author_width = 0
+        self._author_width = 0  # of the longest author so far; the column grows, because later ones are unknown
 
     def show(self, text: str, fields: Mapping[str, object]) -> None:
         """Print a result: a line of text, or its fields as a JSON object."""
@@ -79,7 +80,8 @@ class Output:
             self.show(text, fields)
             self.flush()
         except Failure as failure:
-            failure.message += f"; {completed or f'the command has completed: {text}'}"
+            completed = completed or f"the command has completed: {text}"
+            failure.message += f"; {completed}"
             raise
 
     def note(self, text: str) -> None:
@@ -107,12 +109,17 @@ class Output:
 
     def records(self, records: Iterable[Record], *, flush: bool = False) -> None:
         """Print records, one per line."""
-        render: Callable[[Record], str] = (
-            record_json if self.json else self._record_pretty if self.terminal else record_text
-        )
+        render: Callable[[Record], str]
+        if self.json:
+            render = record_json
+        elif self.terminal:
+            render = self._record_pretty
+        else:
+            render = record_text
         self.write("".join([f"{render(record)}\n" for record in records]), flush=flush)
 
     def write(self, text: str, *, flush: bool = False) -> None:
+        """Print text as it is, in either format."""
         try:
             self._stream.write(text)
             if flush:
@@ -135,7 +142,7 @@ class Output:
         payload = payload_text(record)
         if record.encrypted and not record.decrypted:
             payload = self.style(payload, fg="yellow")
-        elif record.is_system and not payload:
+        elif record.is_system and not payload:  # the first record of a new master, as release 0.1 wrote it
             payload = self.style(f"(epoch {record.epoch} begins)", dim=True)
         parts = [
             self.style(f"{record.offset:>6}", fg="cyan"),
@@ -155,12 +162,17 @@ class ProgressLine:
     """A line on standard error that shows how far long work is, if that is a terminal."""
 
     def __init__(self, work: str, output: Output) -> None:
-        is_shown = not output.json and sys.stderr.isatty()
-        self._work, self._text, self._from = work, "", time.monotonic() + PROGRESS_S if is_shown else math.inf
+        self._work = work
+        self._is_enabled = not output.json and sys.stderr.isatty()
+        self._show_from = time.monotonic() + PROGRESS_S
+        self._text = ""  # what the terminal shows now
 
     def show(self, part: float) -> None:
-        """``part`` is from 0 to 1."""
-        if time.monotonic() >= self._from and (text := f"{self._work}: {part:.0%} of the records") != self._text:
+        """Show the part that is done, from 0 to 1."""
+        if not self._is_enabled or time.monotonic() < self._show_from:
+            return
+        text = f"{self._work}: {part:.0%} of the records"
+        if text != self._text:
             self._text = text
             print(f"\r{text}", end="", file=sys.stderr, flush=True)
 
@@ -230,17 +242,19 @@ def columns_text(rows: Sequence[Sequence[str]], style: Callable[[str, str], str]
     """
     cells = [[cell or "-" for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    return "".join(
-        "  ".join(style(cell, cell.ljust(width)) for cell, width in zip(row, widths, strict=True)).rstrip() + "\n"
-        for row in cells
-    )
+    lines = []
+    for row in cells:
+        padded = [style(cell, cell.ljust(width)) for cell, width in zip(row, widths, strict=True)]
+        lines.append("  ".join(padded).rstrip() + "\n")
+    return "".join(lines)
 
 
 def confirm(question: str, answer: str) -> None:
     """Ask the operator to type ``answer``. Raise click.UsageError for any other answer, or without a terminal."""
     if sys.stdin is None or not sys.stdin.isatty():
         raise click.UsageError("Confirmation required: pass --yes in non-interactive mode.")
-    if click.prompt(f"{question} Type {answer} to continue", default="", show_default=False, err=True) != answer:
+    typed = click.prompt(f"{question} Type {answer} to continue", default="", show_default=False, err=True)
+    if typed != answer:
         raise click.UsageError(f"The answer is not {answer}; nothing was changed.")
 
 
@@ -262,6 +276,7 @@ def discard_output() -> None:
 
 
 def _output_error(exc: OSError) -> Exception:
+    """Return the exception for a failed write. A reader that has gone is normal; a full disk is not."""
     if isinstance(exc, BrokenPipeError) or exc.errno == errno.EPIPE:
         return OutputClosed()
     return output_failure(exc)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
+from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.proofs import cosigners_option
@@ -33,10 +33,5 @@ def command(session: Session, *, cosigners: int | None, timeout_s: float) -> Non
     The policy has no secret. It changes with the keys and the voters, and after a restore or accepted data loss. Keep
     each version: a receipt needs the policy of its time.
     """
-
-    async def ask() -> str:
-        async with make_client(session, timeout_s=timeout_s) as client:
-            return await client.policy(cosigners=cosigners)
-
-    policy = run(ask())
+    policy = run_with_client(session, lambda client: client.policy(cosigners=cosigners), timeout_s=timeout_s)
     Output(session).document(policy, {"policy": policy})

@@ -173,34 +173,62 @@ def command(
         return
     if unique or line_max is not None:
         raise click.UsageError(f"{'--unique' if unique else '--line-max'} requires --lines.")
-    own_id = PROCESS_IDS.one() if message_id is None else message_id
+    _post_one(
+        session,
+        text,
+        message_id=PROCESS_IDS.one() if message_id is None else message_id,  # chosen here, so that errors can show it
+        headers=headers,
+        expected_size=expected_size,
+        write_concern=write_concern,
+        timeout_s=timeout_s or DEFAULT_TIMEOUT_S,
+        encryption=encryption,
+        receipt_file=receipt_file,
+        cosigners=cosigners,
+    )
 
-    done: list[Posted] = []
 
-    async def work(payload: bytes) -> None:
-        async with make_client(session, timeout_s=timeout_s or DEFAULT_TIMEOUT_S, encryption=encryption) as client:
-            done.append(
-                await client.post(
-                    payload, id=own_id, headers=headers, expected_size=expected_size, write_concern=write_concern
-                )
+def _post_one(
+    session: Session,
+    text: str | None,
+    *,
+    message_id: str,
+    headers: Mapping[str, str],
+    expected_size: int | None,
+    write_concern: str | None,
+    timeout_s: float,
+    encryption: Encryption | None,
+    receipt_file: Path | None,
+    cosigners: int | None,
+) -> None:
+    """Post one message, save its receipt if that is wanted, and print the result. Raises Failure."""
+    acknowledged: Posted | None = None  # once this is set, an error must not say that nothing was posted
+
+    async def post_and_prove(payload: bytes) -> Posted:
+        nonlocal acknowledged
+        async with make_client(session, timeout_s=timeout_s, encryption=encryption) as client:
+            acknowledged = await client.post(
+                payload, id=message_id, headers=headers, expected_size=expected_size, write_concern=write_concern
             )
             if receipt_file is not None:
-                receipt, record = await client.receipt(own_id, cosigners=cosigners, all_voters=True)
+                receipt, record = await client.receipt(message_id, cosigners=cosigners, all_voters=True)
                 plain = encryption.open(record) if encryption else record
-                if (plain.payload, plain.headers) != (payload, headers):
+                if plain.payload != payload or plain.headers != headers:
                     raise VerificationError("record", "the record with this id has another payload or other headers")
-                done[0] = done[0]._replace(offset=record.offset)  # a failover can move a post below a majority
+                # If less than a majority has acknowledged the post, a failover can give it another offset.
+                acknowledged = acknowledged._replace(offset=record.offset)
                 write_file(receipt_file, receipt.encode())
+            return acknowledged
 
     try:
-        run_posts(work(_payload(text)))
+        posted = run_posts(post_and_prove(_payload(text)))
     except (ReplicadError, OSError) as error:
-        if done:
-            raise _receipt_failure(error, done[0]) from error
-        raise post_failure(error, message_id=own_id) if isinstance(error, ServiceError) else error from None
+        if acknowledged is not None:
+            raise _receipt_failure(error, acknowledged) from error
+        if isinstance(error, ServiceError):
+            raise post_failure(error, message_id=message_id) from None
+        raise
     except Interrupted as interrupted:
-        raise interrupted_post(own_id, interrupted.exit_code) from None
-    [posted] = done
+        raise interrupted_post(message_id, interrupted.exit_code) from None
     try:
         Output(session).show_completed(posted_text(posted), posted_fields(posted))
     except Failure as failure:
@@ -209,19 +237,21 @@ def command(
 
 def _receipt_failure(error: Exception, posted: Posted) -> Failure:
     """Return the error for a message that was posted, but has no receipt."""
-    failure, quoted = expected_failure(error) or unexpected_failure(error), shlex.quote(posted.id)
-    if isinstance(error, NotFound | VerificationError):
+    failure = expected_failure(error) or unexpected_failure(error)
+    quoted = shlex.quote(posted.id)
+    if isinstance(error, NotFound | VerificationError):  # the message may have been lost since
         failure.message = f"the message was acknowledged, but its verification failed: {failure.message}"
         failure.remedy = f"post it again with --id {quoted} and -w majority"
         return failure
     failure.message = f"the message is in the log, but there is no receipt: {failure.message}"
     failure.remedy = f"replicad-cli receipt {quoted}"
-    if failure.exit_code in NOTHING_APPLIED:
+    if failure.exit_code in NOTHING_APPLIED:  # a script must not conclude that the message is missing
         failure.exit_code = ExitCode.CONCERN_TIMEOUT
     return failure.of_posted(posted)
 
 
 def _check_line_options(text: str | None, message_id: str | None, *, unique: bool, encrypt: bool) -> None:
+    """Raise click.UsageError for options that contradict --lines or --unique."""
     if text not in (None, "-"):
         raise click.UsageError("--lines reads standard input: omit TEXT, or omit --lines.")
     if unique and message_id is not None:
@@ -233,6 +263,7 @@ def _check_line_options(text: str | None, message_id: str | None, *, unique: boo
 
 
 def _encryption(key_file: Path | None, *, encrypt: bool) -> Encryption | None:
+    """Return the keys for --encrypt. Without that option, a key in the environment encrypts nothing."""
     if not encrypt:
         if key_file is not None:
             raise click.UsageError("--fernet-key-file requires --encrypt.")
@@ -247,6 +278,7 @@ def _encryption(key_file: Path | None, *, encrypt: bool) -> Encryption | None:
 
 
 def _payload(text: str | None) -> bytes:
+    """Return the payload of a single message: the argument TEXT, or all of standard input."""
     if text not in (None, "-"):
         return os.fsencode(text)  # the bytes of the command line, in any locale
     stream = _standard_input()

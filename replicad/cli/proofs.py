@@ -52,10 +52,11 @@ def record_options(function: _Function) -> _Function:
 
 def chosen_record(message_id: str | None, at: int | None) -> str | int:
     """Return the id or the offset of :func:`record_options`. Raises click.UsageError unless exactly one is given."""
-    given: list[str | int] = [value for value in (message_id, at) if value is not None]
-    if len(given) != 1:
-        raise click.UsageError("Give either ID or --offset N.")
-    return given[0]
+    if message_id is not None and at is None:
+        return message_id
+    if at is not None and message_id is None:
+        return at
+    raise click.UsageError("Give either ID or --offset N.")
 
 
 def show_receipt(output: Output, text: str, record: Record, payload_out: Path | None, *, bare: bool) -> None:

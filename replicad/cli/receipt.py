@@ -7,11 +7,11 @@ from pathlib import Path
 import click
 
 from replicad.admin.proof_files import read_policy
-from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
+from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, cosigners_option, policy_option, record_options, show_receipt
-from replicad.client import Receipt
+from replicad.client import AsyncClient, Receipt
 
 
 @click.command(
@@ -49,14 +49,13 @@ def command(
     Anyone who has the policy can check it with replicad-cli verify-receipt. The command needs the role reader, or
     writer for your own records.
     """
-    chosen_record(message_id, at)
-    policy = read_policy(policy_file)[0] if policy_file else None
+    chosen_record(message_id, at)  # raises unless exactly one of them is given
+    policy = read_policy(policy_file).text if policy_file else None
 
-    async def ask() -> Receipt:
-        async with make_client(session, timeout_s=timeout_s) as client:
-            return await client.receipt(
-                message_id, offset=at, cosigners=cosigners, all_voters=True, bare=bare, policy=policy
-            )
+    async def ask(client: AsyncClient) -> Receipt:
+        return await client.receipt(
+            message_id, offset=at, cosigners=cosigners, all_voters=True, bare=bare, policy=policy
+        )
 
-    text, record = run(ask())
+    text, record = run_with_client(session, ask, timeout_s=timeout_s)
     show_receipt(Output(session), text, record, payload_out, bare=bare)

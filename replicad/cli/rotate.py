@@ -30,6 +30,7 @@ def command() -> None:
 
 
 def _add_step(name: str, task: str, help_text: str) -> None:
+    """Add the command for one step; all steps have the same options. ``task`` is the title of its example."""
     examples = f"""\
 Examples:
   # {task}

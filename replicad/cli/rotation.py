@@ -18,8 +18,11 @@ from replicad.security.key_rotation import KeyFiles
 def run_step(name: str, session: Session, config_file: Path, key_file: Path | None, timeout_s: float) -> None:
     """Run the step with this name."""
     config = load_config(config_file, signs=key_file is None)
-    files = KeyFiles(config.node, (key_file or Path(config.key_file)).resolve())  # replaces the target of a link
-    options = f"--config {config_file}" + (f" --key {key_file}" if key_file else "")
+    key_path = key_file or Path(config.key_file)
+    files = KeyFiles(config.node, key_path.resolve())  # if it is a link, the new key replaces its target
+    options = f"--config {config_file}"  # for the commands that the result suggests
+    if key_file:
+        options += f" --key {key_file}"
     addresses = {node.name: address_for(session, node) for node in config.nodes}
     session.addresses = list(addresses.values())
     fill_from_config(session, config)
@@ -31,15 +34,17 @@ def run_step(name: str, session: Session, config_file: Path, key_file: Path | No
 
     view = run(step())
     _show(view, Output(session))
-    if name == "retire":
+    if name == "retire":  # only after the result is printed, so that the step can be repeated if printing fails
         delete_retired_keys(view)
 
 
 def _show(view: KeyView, output: Output) -> None:
     """Print the keys, the entry for the configs and the next step."""
-    entry, step = view.entry, next_step(view)
+    entry = view.entry
+    step = next_step(view)
     text = [f"key file:    {view.files.path}, key {view.current.key_id}"]
-    text += [f"next key:    {view.files.next_path}, key {view.following.key_id}"] if view.following else []
+    if view.following:
+        text.append(f"next key:    {view.files.next_path}, key {view.following.key_id}")
     text += [f"old key:     {path}" for path in view.old.values()]
     text.append(f"signs with:  {view.signs_with or 'unknown'}")
     text += [f"unreachable: {name}: {reason}" for name, reason in view.unreachable.items()]

@@ -10,7 +10,7 @@ import stat
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import click
 
@@ -28,12 +28,13 @@ from replicad.cli.options import Session, common_options, count, epilog, key_fil
 from replicad.cli.output import Output, OutputClosed
 from replicad.client.nodes import OnOutage
 from replicad.errors import ServiceError
-from replicad.log.limits import LEVELS
 
 
-def _start(text: str) -> int:
-    """Return the offset, or -1 for ``end``."""
-    return -1 if text == "end" else offset(text, "an offset or end")
+def _start(text: str) -> int | Literal["end"]:
+    """Return the value of --from."""
+    if text == "end":
+        return "end"
+    return offset(text, "an offset or end")
 
 
 @click.command(
@@ -54,7 +55,7 @@ Examples:
 )
 @click.option(
     "--from",
-    "from_offset",
+    "start",
     type=_start,
     metavar="N|end",
     help="Offset of the first record; end: only new records.  [default: the oldest one]",
@@ -62,7 +63,7 @@ Examples:
 @click.option("-n", "--last", type=count, metavar="N", help="Start with the last N records.")
 @click.option(
     "--level",
-    type=click.Choice(LEVELS[:2]),
+    type=click.Choice(("committed", "local")),
     default="committed",
     show_default=True,
     help="Which records to read; committed: those that cannot be lost; local: all that the node has.",
@@ -76,32 +77,35 @@ def command(
     session: Session,
     /,
     *,
-    from_offset: int | None,
+    start: int | Literal["end"] | None,
     last: int | None,
     timeout_s: float,
     key_file: Path | None,
-    **wanted: Any,
+    **read_options: Any,
 ) -> None:
     """Print records of the log, and wait for new ones.
 
     If a node fails, tail continues with another one, without a gap or a duplicate. If no node answers, it waits, and
     reports that on standard error. To stop it, press Ctrl-C; the exit code is then 130.
     """
-    if last is not None and from_offset:
+    if last is not None and start:
         raise click.UsageError(FROM_AND_LAST_ERROR)
-    if from_offset == -1:
-        from_offset, last = None, 0
+    if start == "end":
+        from_offset = None
+        last = 0  # none of the existing records
+    else:
+        from_offset = start
     output = Output(session)
-    note_operators(output, wanted)
+    note_operators(output, read_options)
     encryption = find_encryption(key_file)
 
     async def work() -> None:
         async with make_client(session, timeout_s=timeout_s, encryption=encryption) as client:
             batches = client.tail_batches(
-                from_offset, last=last, waits=outage_notes(output), dropped=dropped_notes(output), **wanted
+                from_offset, last=last, waits=outage_notes(output), dropped=dropped_notes(output), **read_options
             )
             with _stop_on_closed_output():
-                async with contextlib.aclosing(batches):  # also if the output is closed
+                async with contextlib.aclosing(batches):  # ends the read, also if the output is closed
                     async for records in batches:
                         output.records(records, flush=True)
 
@@ -123,7 +127,8 @@ def outage_notes(output: Output) -> OnOutage:
 @contextlib.contextmanager
 def _stop_on_closed_output() -> Iterator[None]:
     """Raise OutputClosed as soon as the reader closes the pipe. The next write, which would fail, may be hours away."""
-    loop, descriptor = asyncio.get_running_loop(), _output_pipe()
+    loop = asyncio.get_running_loop()
+    descriptor = _output_pipe()
     if descriptor is None:
         yield
         return
@@ -141,10 +146,14 @@ def _stop_on_closed_output() -> Iterator[None]:
 
 
 def _output_pipe() -> int | None:
-    """Return the descriptor of standard output if it is the writing end of a pipe, and only that."""
+    """Return the descriptor of standard output if it is a pipe that is open only for writing.
+
+    Any other descriptor can become readable while its reader is still there.
+    """
     try:
         descriptor = sys.stdout.fileno()
-        write_only = fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY
-        return descriptor if write_only and stat.S_ISFIFO(os.fstat(descriptor).st_mode) else None
-    except (OSError, ValueError):
+        access_mode = fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE
+        is_pipe = stat.S_ISFIFO(os.fstat(descriptor).st_mode)
+    except (OSError, ValueError):  # it is closed, or has no descriptor
         return None
+    return descriptor if is_pipe and access_mode == os.O_WRONLY else None

@@ -60,9 +60,14 @@ def command(
 def _text(verified: Verified, *, has_headers: bool) -> str:
     cosigners = verified.cosigners
     when = f", by {second_text(max(cosigners.values()))}" if cosigners else ""
-    headers = "proved" if has_headers else "none" if verified.headers_checked else "NOT CHECKED; give each --header"
+    if has_headers:
+        headers = "proved"
+    elif verified.headers_checked:  # the receipt proves that the record has no headers
+        headers = "none"
+    else:
+        headers = "NOT CHECKED; give each --header"
     lines = (
-        # The writer chooses the id, so nothing follows it.
+        # The writer chooses the id, so it ends its line: it cannot imitate text that would follow it.
         f"proved: offset {verified.offset} of {escape_text(verified.origin)} has the record {escape_text(verified.id)}",
         f"on disk: of {cosigners_text(cosigners, verified.nodes)}{when}",
         f"payload: {'proved' if verified.payload_checked else 'NOT CHECKED; give --payload FILE'}",

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import subprocess
 from collections.abc import Callable, Iterator
-from functools import partial
 from pathlib import Path
 
 from replicad.dev import process
@@ -20,17 +19,18 @@ EVERY = "10s"
 @contextlib.contextmanager
 def running_archiver(layout: Layout, target: Path, *, say: Callable[[str], None]) -> Iterator[None]:
     """Add the consumer ``archive`` to the running cluster, and archive to ``target``. Raises OperatorError."""
-    (directory := layout.directory / "archiver").mkdir(exist_ok=True)
-    archiver = DevNode("the archiver", "", "", directory)
-    nodes = ("--address", layout.client_env()["REPLICAD_ADDRESS"], "--ca", layout.ca_file or "")
-    cli, env = [*process.node_command("replicad.cli"), "consumers"], process.node_env(token=layout.token)
-    run = partial(subprocess.run, env=env, capture_output=True, text=True, check=False)
-    added = run([*cli, "add", "archive", "--from", "start", *nodes])
-    if added.returncode == ExitCode.CONFLICT and not any(target.glob("log=*")):  # it has archived elsewhere
-        added = run([*cli, "reset", "archive", "--to", "start", *nodes])
-    if added.returncode not in (ExitCode.OK, ExitCode.CONFLICT):
-        raise OperatorError(f"the consumer archive cannot be added: {added.stderr.strip()}")
-    command = [*process.node_command("replicad.archive"), "run", "--every", EVERY, str(target), *nodes]
+    directory = layout.directory / "archiver"
+    directory.mkdir(exist_ok=True)
+    archiver = DevNode("the archiver", role="", address="", directory=directory)  # no node, but started like one
+    _add_consumer(layout, target)
+    command = [
+        *process.node_command("replicad.archive"),
+        "run",
+        "--every",
+        EVERY,
+        str(target),
+        *layout.client_options(),
+    ]
     starting = process.launch(archiver, command, token=layout.token, ends_with_parent=True)
     try:
         with starting.notifications:
@@ -39,3 +39,19 @@ def running_archiver(layout: Layout, target: Path, *, say: Callable[[str], None]
         yield
     finally:
         stop_child(starting.child)
+
+
+def _add_consumer(layout: Layout, target: Path) -> None:
+    """Add the consumer in which the archiver keeps its position, unless an earlier run has. Raises OperatorError."""
+
+    def consumers(*arguments: str) -> subprocess.CompletedProcess[str]:
+        command = [*process.node_command("replicad.cli"), "consumers", *arguments, *layout.client_options()]
+        env = process.node_env(token=layout.token)
+        return subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+
+    result = consumers("add", "archive", "--from", "start")
+    if result.returncode == ExitCode.CONFLICT and not any(target.glob("log=*")):
+        # The consumer exists, but this target has no archive: the earlier run has archived elsewhere.
+        result = consumers("reset", "archive", "--to", "start")
+    if result.returncode not in (ExitCode.OK, ExitCode.CONFLICT):
+        raise OperatorError(f"the consumer archive cannot be added: {result.stderr.strip()}")

@@ -1,4 +1,8 @@
-"""Start, stop and kill the nodes of a cluster on one machine. All calls block."""
+"""Start, stop and kill the nodes of a cluster on one machine. All calls block.
+
+A node is *ready* when it has told us so, as it would tell systemd. A master is *open* when it accepts posts. A new node
+is *whole* once it has got the log; only then does it count in a majority.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from replicad.files import exists
 from replicad.net import grpc_tuning
 from replicad.net.listening import HELD_PORT_S
 
-READY_TIMEOUT_S = 30.0 + HELD_PORT_S
+READY_TIMEOUT_S = 30.0 + HELD_PORT_S  # a node may first wait for a port that an old connection still holds
 POLL_S = 0.05  # between two requests for the status
 STOP_TIMEOUT_S = 10.0  # a node stops within 10 s of SIGTERM unless it hangs
 
@@ -31,10 +35,19 @@ class DevCluster:
     2. A node that was killed is not restarted automatically.
     """
 
-    def __init__(self, found: layout.Layout, *, command: Sequence[str] | None = None) -> None:
-        """``command``: the node's program without ``--config FILE``; default: this package."""
-        self.layout = found
+    def __init__(
+        self, files: layout.Layout, *, command: Sequence[str] | None = None, report_s: float = process.REPORT_S
+    ) -> None:
+        """Take charge of a cluster, without starting it.
+
+        Args:
+            files: The cluster's directory.
+            command: The node's program without ``--config FILE``; by default that of this package.
+            report_s: A slow start is first reported after this time.
+        """
+        self.layout = files
         self._command = list(command or process.node_command())
+        self._report_s = report_s
         self._children: dict[int, subprocess.Popen[bytes]] = {}  # by pid
 
     def __enter__(self) -> Self:
@@ -90,19 +103,25 @@ class DevCluster:
         Returns False if ``interrupt_fd`` becomes readable first. ``say`` gets progress messages of slow starts. Raises
         OperatorError if a node already runs, ends, or is not ready in time; the other nodes keep running.
         """
-        starting: list[process.Starting] = []
-        is_new = not exists(self.master.log_file)
+        is_first_start = not exists(self.master.log_file)
+        nodes = self._named(names)
+        starts: list[process.Starting] = []
         try:
-            for node in self._named(names):
-                starting.append(process.spawn(node, command=self._command, token=self.layout.token))
-                self._children[starting[-1].child.pid] = starting[-1].child
-            ready = not wait or process.wait_ready(starting, timeout_s=timeout_s, interrupt_fd=interrupt_fd, say=say)
+            for node in nodes:
+                start = process.spawn(node, command=self._command, token=self.layout.token)
+                starts.append(start)
+                self._children[start.child.pid] = start.child
+            if not wait:
+                return True
+            is_ready = process.wait_ready(
+                starts, timeout_s=timeout_s, interrupt_fd=interrupt_fd, say=say, report_s=self._report_s
+            )
         finally:
-            for each in starting:
-                each.notifications.close()
-        if wait and ready and self.master in self._named(names) and len(self.running()) == len(self.nodes):
-            return self.wait_open(whole=is_new, timeout_s=timeout_s, interrupt_fd=interrupt_fd, say=say)
-        return ready
+            for start in starts:
+                start.notifications.close()
+        if is_ready and self.master in nodes and len(self.running()) == len(self.nodes):
+            return self.wait_open(whole=is_first_start, timeout_s=timeout_s, interrupt_fd=interrupt_fd, say=say)
+        return is_ready
 
     def wait_open(
         self,
@@ -119,17 +138,22 @@ class DevCluster:
         grpc_tuning.tune(os.environ)
         from replicad.dev.status import why_not_open  # noqa: PLC0415 - gRPC reads the environment when it is imported
 
-        began, report_s = time.monotonic(), process.REPORT_S
-        while why := why_not_open(self.layout, [self.node(name) for name in self.running()], whole=whole):
+        began = time.monotonic()
+        report_s = self._report_s
+        interrupts = [] if interrupt_fd is None else [interrupt_fd]
+        while True:
+            running_nodes = [self.node(name) for name in self.running()]
+            why = why_not_open(self.layout, running_nodes, whole=whole)
+            if not why:
+                return True
             waited_s = time.monotonic() - began
             if waited_s >= timeout_s:
                 raise OperatorError(f"the cluster is not ready after {timeout_s:g} s: {why}")
             if waited_s >= report_s:
                 report_s *= 2
                 say(f"the cluster is not ready yet: {why}")
-            if process.readable([] if interrupt_fd is None else [interrupt_fd], timeout_s=POLL_S):
+            if process.readable(interrupts, timeout_s=POLL_S):
                 return False
-        return True
 
     def send_signal(self, name: str, number: signal.Signals) -> None:
         """Send a signal to a node. Raises OperatorError if it is not running."""
@@ -151,7 +175,8 @@ class DevCluster:
         for role in ("worker", "master"):
             group = [node for node in nodes if node.role == role]
             # SIGCONT: a process paused by SIGSTOP does not handle SIGTERM
-            for node in self._end(group, signal.SIGTERM, signal.SIGCONT, timeout_s=timeout_s):
+            survivors = self._end(group, signal.SIGTERM, signal.SIGCONT, timeout_s=timeout_s)
+            for node in survivors:
                 if say:
                     say(f"{node.name} still runs {timeout_s:g} s after SIGTERM; killing it")
                 self.kill(node.name)
@@ -168,13 +193,14 @@ class DevCluster:
         return "has ended" if returncode is None else process.describe_exit(returncode)
 
     def _named(self, names: Sequence[str]) -> list[DevNode]:
+        """Return the nodes with these names; all nodes if there are no names."""
         return [self.node(name) for name in names] if names else list(self.nodes)
 
-    def _end(self, nodes: Sequence[DevNode], *numbers: signal.Signals, timeout_s: float) -> list[DevNode]:
+    def _end(self, nodes: Sequence[DevNode], *signals: signal.Signals, timeout_s: float) -> list[DevNode]:
         """Signal all nodes and wait for their end. Returns those that still run after ``timeout_s``."""
-        left = process.end(nodes, *numbers, timeout_s=timeout_s)
+        survivors = process.end(nodes, *signals, timeout_s=timeout_s)
         for child in self._children.values():
             child.poll()  # removes an ended process from the process table
         for node in nodes:
             process.remove_pid_file(node)
-        return left
+        return survivors

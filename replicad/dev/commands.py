@@ -12,10 +12,9 @@ import shlex
 import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
-from itertools import chain
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
@@ -50,11 +49,41 @@ To simulate a failure, kill a node and start it again:
 The log of each node is in DIR/NODE/log."""
 
 
-def main(argv: list[str], *, command: Sequence[str] | None = None) -> int:
-    """Run ``replicad dev`` with these arguments and return the exit code. ``command``: see :class:`DevCluster`."""
+@dataclass(frozen=True)
+class Launch:
+    """How nodes are started, apart from the user's options. Tests change these values."""
+
+    command: Sequence[str] | None = None  # the node's program; see DevCluster
+    report_s: float = process.REPORT_S  # a slow start is first reported after this time
+    base_port: int = DEFAULT_BASE_PORT  # without --base-port
+    metrics_port: int = DEFAULT_METRICS_PORT  # the first one of a cluster that has this base port
+
+    def cluster(self, files: layout.Layout) -> DevCluster:
+        return DevCluster(files, command=self.command, report_s=self.report_s)
+
+
+_DEFAULT_LAUNCH = Launch()
+
+
+class _Ports(NamedTuple):
+    """The ports of a new cluster. Each range has one for each node."""
+
+    clients: range
+    mutual: range  # for the other nodes; empty without TLS
+    metrics: range
+
+    def all(self) -> list[int]:
+        return [*self.clients, *self.mutual, *self.metrics]
+
+
+def main(argv: list[str], *, launch: Launch = _DEFAULT_LAUNCH) -> int:
+    """Run ``replicad dev`` with these arguments and return the exit code."""
+    program = dev
+    if argv and argv[0] == "start":
+        program = start
+        argv = argv[1:]
     try:
-        is_start = argv[:1] == ["start"]
-        exit_code: int = invoke(start if is_start else dev, argv[is_start:], obj=command)
+        exit_code: int = invoke(program, argv, obj=launch)
         return exit_code
     except ReplicadError as error:
         print(f"replicad dev: {error}", file=sys.stderr)
@@ -64,10 +93,11 @@ def main(argv: list[str], *, command: Sequence[str] | None = None) -> int:
         print(f"replicad dev: {what}; choose a --dir that you can write to", file=sys.stderr)
         return ExitCode.CONFIG
     except KeyboardInterrupt:
-        return 128 + signal.SIGINT
+        return 128 + signal.SIGINT  # as a shell reports Ctrl-C
 
 
 def _directory(text: str | Path) -> Path:
+    """Return the value of an option as an absolute path without links. The directory need not exist."""
     if not text:  # probably an unset shell variable
         raise click.BadParameter("the path is empty")
     try:
@@ -111,7 +141,7 @@ _dir_option = click.option(
     "--archive", type=_directory, metavar="DIR", help="Archive the log to this directory; needs replicad[archive]."
 )
 @click.pass_obj
-def dev(command: Sequence[str] | None, /, *, no_gateway: bool, **options: Any) -> int:
+def dev(launch: Launch, /, *, no_gateway: bool, **options: Any) -> int:
     """Run a cluster on this machine for development and tests.
 
     It has node-1, node-2, ... on consecutive ports of 127.0.0.1, and the HTTP gateway with its status page on port 8080
@@ -120,24 +150,25 @@ def dev(command: Sequence[str] | None, /, *, no_gateway: bool, **options: Any) -
     The first run creates keys, certificates, configurations and a token in DIR. Later runs continue with the data in
     DIR.
     """
-    return run(**options, gateway=not no_gateway, command=command)
+    return run(**options, gateway=not no_gateway, launch=launch)
 
 
 @click.command("replicad dev start")
 @click.argument("name", metavar="NODE")
 @_dir_option
 @click.pass_obj
-def start(command: Sequence[str] | None, *, name: str, directory: Path) -> int:
+def start(launch: Launch, *, name: str, directory: Path) -> int:
     """Start one node of a cluster that `replicad dev` created, and return when it is ready.
 
     NODE is node-1, node-2, ... A node is ready when it leads or follows a master, or after 3 seconds without one.
     """
-    cluster = DevCluster(layout.load(directory), command=command)
+    cluster = launch.cluster(layout.load(directory))
     node = cluster.node(name)
 
     def say(text: str) -> None:
+        """Report a slow start, and the stopped nodes that this one may be waiting for."""
         _say(text)
-        down = [each.name for each in cluster.nodes if cluster.pid(each.name) is None]
+        down = [other.name for other in cluster.nodes if cluster.pid(other.name) is None]
         if down:
             _say(f"not running: {', '.join(down)}; to start it: {_start_command(cluster, down[0])}")
 
@@ -154,7 +185,7 @@ def run(
     tls: bool | None = None,
     gateway: bool = True,
     archive: Path | None = None,
-    command: Sequence[str] | None = None,
+    launch: Launch = _DEFAULT_LAUNCH,
     then: Callable[[DevCluster], bool] | None = None,
 ) -> int:
     """Run a cluster in ``directory`` until a stop signal arrives, and return the exit code.
@@ -162,114 +193,134 @@ def run(
     ``then`` is called when all nodes are ready. If it returns False, the cluster stops.
     """
     with _stop_signals() as stop_fd:
-        cluster = _open_or_create(directory, nodes=nodes, base_port=base_port, tls=tls, command=command)
-        with process.locked(cluster.layout.directory, wait=False):
-            if running := cluster.running():
-                names = ", ".join(f"{name} (pid {pid})" for name, pid in running.items())
-                pids = " ".join(map(str, running.values()))
-                raise OperatorError(f"still running in {cluster.layout.directory}: {names}; to stop them: kill {pids}")
-            cluster.layout.env_file.unlink(missing_ok=True)  # written again when all nodes are ready
+        if has_dev_cluster(directory):
+            files = _reopen(directory, nodes=nodes, base_port=base_port, tls=tls)
+        else:
+            ports = _choose_ports(base_port, nodes or DEFAULT_NODES, launch, tls=True if tls is None else tls)
+            files = layout.create(
+                directory, ports=ports.clients, mutual_ports=ports.mutual, metrics_ports=ports.metrics
+            )
+        cluster = launch.cluster(files)
+        with process.locked(files.directory, wait=False):
+            _require_stopped(cluster)
+            files.env_file.unlink(missing_ok=True)  # written again when all nodes are ready
             try:
-                _say(f"starting {len(cluster.nodes)} nodes in {cluster.layout.directory} ...")
-                with contextlib.ExitStack() as helpers:
-                    url = helpers.enter_context(running_gateway(cluster.layout, say=_say)) if gateway else ""
-                    cluster.layout = replace(cluster.layout, http=url)
-                    if cluster.start(interrupt_fd=stop_fd, say=_say):
-                        if archive:
-                            helpers.enter_context(running_archiver(cluster.layout, archive, say=_say))
-                        cluster.layout.publish_env()
-                        if then is None or then(cluster):
-                            running = cluster.running()
-                            _say(_welcome(cluster, running))
-                            _watch(cluster, running, stop_fd)
-                    _say("stopping all nodes ...")
+                _serve(cluster, stop_fd, gateway=gateway, archive=archive, then=then)
             finally:
                 cluster.stop(say=_say)
             _say(f"stopped; to continue with the same data: replicad dev --dir {_shell_path(cluster)}")
     return ExitCode.OK
 
 
-def _open_or_create(
-    directory: Path, *, nodes: int | None, base_port: int | None, tls: bool | None, command: Sequence[str] | None
-) -> DevCluster:
-    if not has_dev_cluster(directory):
-        ports, mutual_ports, metrics_ports = _choose_ports(base_port, nodes or DEFAULT_NODES, tls=tls is not False)
-        made = layout.create(directory, ports=ports, mutual_ports=mutual_ports, metrics_ports=metrics_ports)
-        return DevCluster(made, command=command)
-    cluster = DevCluster(layout.load(directory), command=command)
-    if cluster.layout.tls:
-        layout.renew_certificates(cluster.layout.directory, [node.name for node in cluster.nodes])
-    port = int(cluster.nodes[0].address.rpartition(":")[2])
-    for option, asked, there in (
-        ("--nodes", nodes, len(cluster.nodes)),
-        ("--base-port", base_port, port),
-        ("--tls", tls, cluster.layout.tls),
+def _require_stopped(cluster: DevCluster) -> None:
+    """Raise OperatorError if nodes are left from an earlier run, or from ``replicad dev start``."""
+    if running := cluster.running():
+        names = ", ".join(f"{name} (pid {pid})" for name, pid in running.items())
+        pids = " ".join(map(str, running.values()))
+        raise OperatorError(f"still running in {cluster.layout.directory}: {names}; to stop them: kill {pids}")
+
+
+def _serve(
+    cluster: DevCluster, stop_fd: int, *, gateway: bool, archive: Path | None, then: Callable[[DevCluster], bool] | None
+) -> None:
+    """Start all programs, and wait for a stop signal. Stop gateway and archiver then; the caller stops the nodes."""
+    _say(f"starting {len(cluster.nodes)} nodes in {cluster.layout.directory} ...")
+    with contextlib.ExitStack() as helpers:
+        if gateway:  # first, because its start forks, and waiting for the nodes starts gRPC's threads
+            url = helpers.enter_context(running_gateway(cluster.layout, say=_say))
+            cluster.layout = replace(cluster.layout, http=url)
+        is_ready = cluster.start(interrupt_fd=stop_fd, say=_say)
+        if is_ready:
+            if archive:
+                helpers.enter_context(running_archiver(cluster.layout, archive, say=_say))
+            cluster.layout.publish_env()
+            if then is None or then(cluster):
+                running = cluster.running()
+                _say(_welcome(cluster, running))
+                _watch(cluster, running, stop_fd)
+        _say("stopping all nodes ...")
+
+
+def _reopen(directory: Path, *, nodes: int | None, base_port: int | None, tls: bool | None) -> layout.Layout:
+    """Return an existing cluster, with valid certificates. Raises OperatorError if an option contradicts it."""
+    files = layout.load(directory)
+    if files.tls:
+        layout.renew_certificates(files.directory, [node.name for node in files.nodes])
+    _, _, first_port = files.nodes[0].address.rpartition(":")
+    for option, requested, actual in (
+        ("--nodes", nodes, len(files.nodes)),
+        ("--base-port", base_port, int(first_port)),
+        ("--tls", tls, files.tls),
     ):
-        if asked not in (None, there):
+        if requested is not None and requested != actual:
             raise OperatorError(
                 f"{directory} already contains a cluster with other settings; leave out {option} to use it, or create a"
                 " new cluster in another --dir"
             )
-    return cluster
+    return files
 
 
-def _choose_ports(base_port: int | None, nodes: int, *, tls: bool) -> tuple[range, range, range]:
-    """Return the ports of a new cluster: for clients, for the other nodes, and for metrics. Raises OperatorError."""
-    ports = _ports_from(base_port or DEFAULT_BASE_PORT, nodes, tls=tls)
-    taken = [port for port in chain(*ports) if bind_error("127.0.0.1", port)]
-    if base_port or not taken:
+def _choose_ports(base_port: int | None, nodes: int, launch: Launch, *, tls: bool) -> _Ports:
+    """Return the ports from the user's ``base_port`` on; without it, the default ones, or free ones if need be."""
+    if base_port:
+        return _ports_from(base_port, nodes, launch, tls=tls)
+    ports = _ports_from(launch.base_port, nodes, launch, tls=tls)
+    taken = [port for port in ports.all() if bind_error("127.0.0.1", port)]
+    if not taken:
         return ports
-    first = layout.free_base_port(sum(map(len, ports)))
+    first = layout.free_base_port(len(ports.all()))
     _say(f"port {taken[0]} is in use, so the nodes have the ports from {first} on")
-    return _ports_from(first, nodes, tls=tls)
+    return _ports_from(first, nodes, launch, tls=tls)
 
 
-def _ports_from(first: int, nodes: int, *, tls: bool) -> tuple[range, range, range]:
-    ports = range(first, first + nodes)
-    mutual_ports = range(ports.stop, ports.stop + (nodes if tls else 0))
+def _ports_from(first: int, nodes: int, launch: Launch, *, tls: bool) -> _Ports:
+    """Return the ports from ``first`` on. Raises OperatorError if there are not enough above it."""
+    clients = range(first, first + nodes)
+    mutual_count = nodes if tls else 0
+    mutual = range(clients.stop, clients.stop + mutual_count)
     # A second cluster on this machine has another base port, and needs other metrics ports, too.
-    first_metrics = DEFAULT_METRICS_PORT if first == DEFAULT_BASE_PORT else mutual_ports.stop
-    metrics_ports = range(first_metrics, first_metrics + nodes)
-    needed = len(ports) + len(mutual_ports) + len(metrics_ports)
+    first_metrics = launch.metrics_port if first == launch.base_port else mutual.stop
+    ports = _Ports(clients, mutual, metrics=range(first_metrics, first_metrics + nodes))
+    needed = len(ports.all())
     if first + needed - 1 > MAX_PORT:
         raise OperatorError(
             f"{needed} ports from {first} on exceed the highest port, {MAX_PORT}; choose a lower --base-port"
         )
-    return ports, mutual_ports, metrics_ports
+    return ports
 
 
 def _welcome(cluster: DevCluster, running: dict[str, int]) -> str:
+    """Return the list of the nodes, and what to try first. ``running`` has the pids by name."""
     width = max(len(node.name) for node in cluster.nodes)
-    directory, last = _shell_path(cluster), cluster.nodes[-1].name
-    page = (
-        f"Open the status page of the HTTP gateway: {cluster.layout.http}/",
-        f"  to get its token:        cat {directory}/token",
-        f"  to see a node turn red:  kill -9 $(cat {directory}/{last}/pid)",
-        f"  to see it come back:     . {directory}/env && {_start_command(cluster, last)}",
-    )
-    return "\n".join(
-        (
-            "all nodes are ready:",
-            *(f"  {node.name:{width}}  {node.address}  pid {running.get(node.name, '-')}" for node in cluster.nodes),
-            f"To use them from another terminal: . {directory}/env && replicad-cli status",
-            *(page if cluster.layout.http else ()),
-            "Ctrl-C stops all nodes.",
-        )
-    )
+    directory = _shell_path(cluster)
+    lines = ["all nodes are ready:"]
+    for node in cluster.nodes:
+        lines.append(f"  {node.name:{width}}  {node.address}  pid {running.get(node.name, '-')}")
+    lines.append(f"To use them from another terminal: . {directory}/env && replicad-cli status")
+    if cluster.layout.http:
+        last = cluster.nodes[-1].name
+        lines += [
+            f"Open the status page of the HTTP gateway: {cluster.layout.http}/",
+            f"  to get its token:        cat {directory}/token",
+            f"  to see a node turn red:  kill -9 $(cat {directory}/{last}/pid)",
+            f"  to see it come back:     . {directory}/env && {_start_command(cluster, last)}",
+        ]
+    lines.append("Ctrl-C stops all nodes.")
+    return "\n".join(lines)
 
 
 def _watch(cluster: DevCluster, known: dict[str, int], stop_fd: int) -> None:
     """Report nodes that end or start, until a stop signal arrives. ``known`` are the pids by name at the beginning."""
     while stop_fd not in process.readable([stop_fd], timeout_s=POLL_S):
-        now = cluster.running()
+        running = cluster.running()
         for name, pid in known.items():
-            if now.get(name) != pid:
+            if running.get(name) != pid:
                 how = cluster.describe_exit(pid)
                 _say(f"{name} (pid {pid}) {how}; to start it again: {_start_command(cluster, name)}")
-        for name, pid in now.items():
+        for name, pid in running.items():
             if known.get(name) != pid:
                 _say(f"{name} is running again (pid {pid})")
-        known = now
+        known = running
 
 
 @contextlib.contextmanager
@@ -280,13 +331,15 @@ def _stop_signals() -> Iterator[int]:
     """
     receiver, sender = os.pipe()
     signals = [signal.SIGINT, signal.SIGTERM]
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # as under nohup
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup ignores it, and it must stay ignored
         signals.append(signal.SIGHUP)
-    before = {number: signal.signal(number, lambda *_: os.write(sender, b"x")) for number in signals}
+    previous_handlers = {}
+    for number in signals:
+        previous_handlers[number] = signal.signal(number, lambda *_: os.write(sender, b"x"))
     try:
         yield receiver
     finally:
-        for number, handler in before.items():
+        for number, handler in previous_handlers.items():
             signal.signal(number, handler)
         os.close(receiver)
         os.close(sender)

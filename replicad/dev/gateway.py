@@ -29,29 +29,40 @@ def running_gateway(
         say(f"no HTTP gateway: {missing}")
         yield ""
         return
-    (directory := layout.directory / "gateway").mkdir(exist_ok=True)
-    nodes = ("--address", layout.client_env()["REPLICAD_ADDRESS"], "--ca", layout.ca_file or "")
-    id_key = ("--id-key", layout.id_key_file or "")
-    fingerprint = load_config(layout.nodes[0].config_file, env={}).id_key_fingerprint
-    if fingerprint and not layout.id_key_file:
-        say(f"{layout.directory}/id.key is missing, so sources are refused; put back the key {fingerprint}")
-    elif not fingerprint:
-        say('the configs of this cluster have no id key; see "The id key" in docs/operate/gateway.md')
-    for tried in (port, *free_ports(1)):
-        gateway = DevNode("the gateway", "", f"127.0.0.1:{tried}", directory)
-        command = [*process.node_command("replicad.gateway"), "--listen", gateway.address, *nodes, *id_key]
+    directory = layout.directory / "gateway"
+    directory.mkdir(exist_ok=True)
+    options = [*layout.client_options(), "--id-key", layout.id_key_file or ""]
+    _report_missing_id_key(layout, say)
+    [spare_port] = free_ports(1)
+    for candidate in (port, spare_port):
+        # The gateway is no node, but is started like one.
+        gateway = DevNode("the gateway", role="", address=f"127.0.0.1:{candidate}", directory=directory)
+        command = [*process.node_command("replicad.gateway"), "--listen", gateway.address, *options]
         starting = process.launch(gateway, command, ends_with_parent=ends_with_parent)
         try:
-            if _is_listening(starting, may_be_taken=tried == port, say=say):
-                if tried != port:
-                    say(f"port {port} is in use, so the HTTP gateway has port {tried}")
+            if _is_listening(starting, may_be_taken=candidate == port, say=say):
+                if candidate != port:
+                    say(f"port {port} is in use, so the HTTP gateway has port {candidate}")
                 yield f"http://{gateway.address}"
                 return
         finally:
             stop_child(starting.child)
 
 
+def _report_missing_id_key(layout: Layout, say: Callable[[str], None]) -> None:
+    """Say so if the cluster lacks the key with which the gateway makes the ids for the events of log shippers."""
+    fingerprint = load_config(layout.nodes[0].config_file, env={}).id_key_fingerprint
+    if not fingerprint:
+        say('the configs of this cluster have no id key; see "The id key" in docs/operate/gateway.md')
+    elif not layout.id_key_file:
+        say(f"{layout.directory}/id.key is missing, so sources are refused; put back the key {fingerprint}")
+
+
 def _is_listening(starting: process.Starting, *, may_be_taken: bool, say: Callable[[str], None]) -> bool:
+    """Wait until the gateway is ready. Raises OperatorError if it fails to start.
+
+    With ``may_be_taken``, a port in use is no error, and the result is False.
+    """
     try:
         with starting.notifications:
             return process.wait_ready([starting], timeout_s=READY_TIMEOUT_S, say=say)

@@ -105,16 +105,23 @@ class Layout:
             env["REPLICAD_METRICS"] = ",".join(metrics)
         if self.http:
             env["REPLICAD_HTTP"] = self.http
-        return env | ({"AUTH_TOKEN": self.token} if self.token else {})
+        if self.token:
+            env["AUTH_TOKEN"] = self.token
+        return env
+
+    def client_options(self) -> list[str]:
+        """Return the options with which one of our programs reaches this cluster. An empty --ca turns TLS off."""
+        return ["--address", self.client_env()["REPLICAD_ADDRESS"], "--ca", self.ca_file or ""]
 
     def publish_env(self) -> None:
-        """Write DIR/env."""
+        """Write DIR/env, which sets the variables for clients, and puts this installation's replicad-cli on PATH."""
         scripts = Path(sysconfig.get_path("scripts"))  # of this installation
         cli = scripts / "replicad-cli"
         # The shell that sources the file decides: its PATH may differ from that of this process.
         is_found = f'[ "$(command -v {cli.name})" = {shlex.quote(str(cli))} ]'
-        path = f'{is_found} || export PATH={shlex.quote(str(scripts))}:"$PATH"'
-        write_env(self.env_file, self.client_env(), *([path] if exists(cli) else []))
+        extend_path = f'{is_found} || export PATH={shlex.quote(str(scripts))}:"$PATH"'
+        shell_lines = [extend_path] if exists(cli) else []
+        write_env(self.env_file, self.client_env(), *shell_lines)
 
 
 def create(
@@ -128,12 +135,21 @@ def create(
     mark: bool = True,
     with_id_key: bool = True,
 ) -> Layout:
-    """Create a cluster of ``len(ports)`` nodes on 127.0.0.1, the first one the master. Keeps existing keys.
+    """Create a cluster on 127.0.0.1, whose first node is the master. Existing keys are kept.
 
-    ``mutual_ports``: one port for each node to enable TLS. ``metrics_ports``: one for each node to enable metrics.
-    ``token``: "" for none, None for a random one. ``settings``: additional keys for every node's configuration.
-    ``mark``: do what ``replicad-cli init`` does, unless a node has a data directory. ``with_id_key``: create an id
-    key, with the same exception. Raises OSError and ReplicadError.
+    Args:
+        directory: Where to create it.
+        ports: One for each node, for clients.
+        mutual_ports: One for each node, for the other nodes. Giving them turns on TLS.
+        metrics_ports: One for each node. Giving them turns on metrics.
+        token: The token of nodes and clients; "" for none, None for a random one.
+        settings: Additional keys for every node's configuration.
+        mark: Do what ``replicad-cli init`` does, unless a node has a data directory.
+        with_id_key: Create the gateway's id key, unless a node has a data directory.
+
+    Raises:
+        OSError: The directory cannot be written.
+        ReplicadError: An existing key or the settings are invalid.
     """
     directory = directory.resolve()
     names = [f"node-{number}" for number in range(1, len(ports) + 1)]
@@ -147,31 +163,37 @@ def create(
     id_settings = id_key_settings(directory / id_key.FILE_NAME, is_new_cluster=is_new) if with_id_key else {}
     members = []
     for index, name in enumerate(names):
-        address, mutual = f"127.0.0.1:{ports[index]}", f"127.0.0.1:{mutual_ports[index]}" if mutual_ports else ""
-        config = {
-            "listen": address,
-            "data_dir": "data",
-            "key": "key",
-            "reflection": True,
-            **({"metrics": {"listen": f"127.0.0.1:{metrics_ports[index]}"}} if metrics_ports else {}),
-            **id_settings,
-            **(settings or {}),
-            **(_tls_section(name, mutual, (settings or {}).get("tls")) if mutual else {}),
-        }
-        members.append(Member(name, directory / name / "key", address, mutual, config))
+        address = f"127.0.0.1:{ports[index]}"
+        config: dict[str, object] = {"listen": address, "data_dir": "data", "key": "key", "reflection": True}
+        if metrics_ports:
+            config["metrics"] = {"listen": f"127.0.0.1:{metrics_ports[index]}"}
+        config.update(id_settings)
+        config.update(settings or {})
+        mutual_address = ""
+        if mutual_ports:
+            mutual_address = f"127.0.0.1:{mutual_ports[index]}"
+            config["tls"] = _tls_section(name, mutual_address, overrides=config.get("tls"))
+        members.append(Member(name, directory / name / "key", address, mutual_address, config))
     configs = create_configs(CLUSTER, members)
     if mark and is_new:
         mark_new_cluster(directory / FIRST_NODE / "data", cluster=CLUSTER, node=FIRST_NODE)
-    for name in reversed(names):
+    for name in reversed(names):  # the first node's config comes last, because it marks the cluster as complete
         text = "# Created by `replicad dev`. You may change it while the cluster is stopped.\n"
         _write(directory / name / "replicad.yaml", text + configs[name])
     return load(directory)
 
 
-def _tls_section(name: str, mutual_address: str, settings: object) -> dict[str, object]:
-    more = settings if isinstance(settings, Mapping) else {}
-    files = {"certificate": f"../{PKI}/{name}.crt", "key": f"../{PKI}/{name}.key", "ca": f"../{PKI}/ca.crt"}
-    return {"tls": {**files, "mutual_listen": mutual_address, **more}}
+def _tls_section(name: str, mutual_address: str, *, overrides: object) -> dict[str, object]:
+    """Return the section ``tls`` of a node's config. ``overrides`` is that section of the caller's settings, if any."""
+    section: dict[str, object] = {
+        "certificate": f"../{PKI}/{name}.crt",
+        "key": f"../{PKI}/{name}.key",
+        "ca": f"../{PKI}/ca.crt",
+        "mutual_listen": mutual_address,
+    }
+    if isinstance(overrides, Mapping):
+        section.update(overrides)
+    return section
 
 
 def renew_certificates(directory: Path, names: Sequence[str]) -> None:
@@ -190,8 +212,9 @@ def load(directory: Path) -> Layout:
     nodes = []
     for name in names:
         config = load_config(directory / name / "replicad.yaml", env={})
-        this, metrics = config.this_node, config.metrics.listen if config.metrics else ""
-        nodes.append(DevNode(name, config.role, this.address, directory / name, this.mutual_address, metrics))
+        node = config.this_node
+        metrics = config.metrics.listen if config.metrics else ""
+        nodes.append(DevNode(name, config.role, node.address, directory / name, node.mutual_address, metrics))
     try:
         token = (directory / "token").read_text().strip()
     except FileNotFoundError:
@@ -208,9 +231,9 @@ def free_ports(count: int, *, among: range = TEST_PORTS) -> list[int]:
         ports: list[int] = []
         while len(ports) < count:
             port = secrets.choice(among)
-            each = stack.enter_context(socket.socket())
+            probe = stack.enter_context(socket.socket())  # it stays bound, so that no port is chosen twice
             with contextlib.suppress(OSError):
-                each.bind(("127.0.0.1", port))
+                probe.bind(("127.0.0.1", port))
                 ports.append(port)
         return ports
 

@@ -1,7 +1,8 @@
 """Start, signal and stop the process of one node.
 
 The pid in a pid file may belong to another process by now. So a pidfd is opened first, then the process's command line
-is compared with the node's configuration file, and signals are sent through the pidfd.
+is compared with the node's configuration file, and signals are sent through the pidfd. A pidfd is Linux's
+descriptor of one process; it becomes readable when that process ends.
 """
 
 from __future__ import annotations
@@ -28,21 +29,27 @@ from replicad.dev.layout import DevNode
 from replicad.errors import OperatorError
 from replicad.net.listening import bind_error, is_held
 
-DATAGRAM_BYTES = 4096
-EXIT_TIMEOUT_S = 5.0
+DATAGRAM_BYTES = 4096  # the longest notification that we read from a node
+EXIT_TIMEOUT_S = 5.0  # for the kernel to remove a process that is already ending
 LOG_LINES = 15  # of the node's output in an error message
 REPORT_S = 3.0  # a slow start is reported after this time; the interval doubles each time
 
 #: Variables that configure a daemon: nodes must not inherit them from our environment.
 NOT_INHERITED = (
-    *("PORT", "MACHINE_ID", "AUTH_TOKEN", "CREDENTIALS_DIRECTORY"),
-    *("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"),
-    *("REPLICAD_GATEWAY_TLS_CERT", "REPLICAD_GATEWAY_TLS_KEY"),
+    "PORT",
+    "MACHINE_ID",
+    "AUTH_TOKEN",
+    "CREDENTIALS_DIRECTORY",
+    "NOTIFY_SOCKET",
+    "WATCHDOG_USEC",
+    "WATCHDOG_PID",
+    "REPLICAD_GATEWAY_TLS_CERT",
+    "REPLICAD_GATEWAY_TLS_KEY",
 )
 
-
 #: System calls with the same number on all processors (Linux's include/uapi/asm-generic/unistd.h).
-_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+_PIDFD_SEND_SIGNAL = 424
+_PIDFD_OPEN = 434
 _PR_SET_PDEATHSIG = 1  # prctl(2)
 
 
@@ -56,20 +63,18 @@ class OpenProcess(NamedTuple):
 @contextlib.contextmanager
 def open_process(node: DevNode) -> Iterator[OpenProcess | None]:
     """Open the node's process for the duration of the context; None if it is not running."""
-    pid, pidfd = 0, -1
-    try:
-        pid = int(node.pid_file.read_text())
-        pidfd = pidfd_open(pid)
-        command_line = Path(f"/proc/{pid}/cmdline").read_bytes()
-        if not command_line:  # it is ending, but still uses its port and data directory
-            readable([pidfd], timeout_s=EXIT_TIMEOUT_S)
-    except (OSError, ValueError):  # no pid file, no pid in it, or no such process
-        command_line = b""
-    try:
-        yield OpenProcess(pid, pidfd) if os.fsencode(node.config_file) in command_line.split(b"\0") else None
-    finally:
-        if pidfd >= 0:
-            os.close(pidfd)
+    with contextlib.ExitStack() as stack:
+        process = None
+        with contextlib.suppress(OSError, ValueError):  # no pid file, no pid in it, or no such process
+            pid = int(node.pid_file.read_text())
+            pidfd = pidfd_open(pid)
+            stack.callback(os.close, pidfd)
+            command_line = Path(f"/proc/{pid}/cmdline").read_bytes()
+            if not command_line:  # It is ending, but still uses its port and data directory. Wait for its end.
+                readable([pidfd], timeout_s=EXIT_TIMEOUT_S)
+            elif os.fsencode(node.config_file) in command_line.split(b"\0"):
+                process = OpenProcess(pid, pidfd)
+        yield process
 
 
 def pidfd_open(pid: int) -> int:
@@ -96,20 +101,25 @@ def pid_of(node: DevNode) -> int | None:
         return process.pid if process else None
 
 
-def end(nodes: Iterable[DevNode], *numbers: signal.Signals, timeout_s: float) -> list[DevNode]:
+def end(nodes: Iterable[DevNode], *signals: signal.Signals, timeout_s: float) -> list[DevNode]:
     """Send the signals to the nodes and wait for their end. Returns those that still run after ``timeout_s``."""
     deadline = time.monotonic() + timeout_s
     with contextlib.ExitStack() as stack:
-        found = [(node, stack.enter_context(open_process(node))) for node in nodes]
-        left = {process.pidfd: node for node, process in found if process}
-        for pidfd in left:
-            for number in numbers:
+        running: dict[int, DevNode] = {}  # by pidfd
+        for node in nodes:
+            if process := stack.enter_context(open_process(node)):
+                running[process.pidfd] = node
+        for pidfd in running:
+            for number in signals:
                 with contextlib.suppress(ProcessLookupError):
                     pidfd_send_signal(pidfd, number)
-        while left and (left_s := deadline - time.monotonic()) > 0:
-            for pidfd in readable(left, timeout_s=left_s):
-                del left[pidfd]
-        return list(left.values())
+        while running:
+            left_s = deadline - time.monotonic()
+            if left_s <= 0:
+                break
+            for pidfd in readable(running, timeout_s=left_s):
+                del running[pidfd]
+        return list(running.values())
 
 
 def remove_pid_file(node: DevNode) -> None:
@@ -163,7 +173,7 @@ def spawn(node: DevNode, *, command: Sequence[str], token: str) -> Starting:
             raise OperatorError(f"{node.name} is already running (pid {pid})")
         _check_ports(node)
         starting = launch(node, [*command, "--config", str(node.config_file)], token=token)
-        draft = node.pid_file.with_name(".pid")
+        draft = node.pid_file.with_name(".pid")  # renamed, so that no reader sees an empty pid file
         draft.write_text(f"{starting.child.pid}\n")
         draft.replace(node.pid_file)
     return starting
@@ -195,41 +205,49 @@ def launch(node: DevNode, command: Sequence[str], *, token: str = "", ends_with_
 
 
 def wait_ready(
-    starting: Sequence[Starting], *, timeout_s: float, interrupt_fd: int | None = None, say: Callable[[str], None]
+    starting: Sequence[Starting],
+    *,
+    timeout_s: float,
+    interrupt_fd: int | None = None,
+    say: Callable[[str], None],
+    report_s: float = REPORT_S,
 ) -> bool:
     """Wait until all nodes are ready. Returns False if ``interrupt_fd`` becomes readable first.
 
-    ``say`` gets a message for each node that takes longer than :data:`REPORT_S`. Raises OperatorError with the end of
+    ``say`` gets a message for each node that takes longer than ``report_s``. Raises OperatorError with the end of
     the node's log if it ends or is not ready after ``timeout_s``.
     """
-    began, report_s = time.monotonic(), REPORT_S
+    began = time.monotonic()
     with contextlib.ExitStack() as stack:
-        ends = {}
-        for each in starting:
-            pidfd = pidfd_open(each.child.pid)
+        by_pidfd = {}
+        for start in starting:
+            pidfd = pidfd_open(start.child.pid)
             stack.callback(os.close, pidfd)
-            ends[pidfd] = each
+            by_pidfd[pidfd] = start
         interrupts = [] if interrupt_fd is None else [interrupt_fd]
-        while waiting := [each for each in starting if not each.ready]:
-            sockets = {each.notifications.fileno(): each for each in waiting}
+        waiting = [start for start in starting if not start.ready]
+        while waiting:
+            by_socket = {start.notifications.fileno(): start for start in waiting}
+            # Sleep until a node notifies us or ends, we are interrupted, or a report or the timeout is due.
             left_s = max(0.0, began + min(timeout_s, report_s) - time.monotonic())
-            ready_fds = readable([*sockets, *ends, *interrupts], timeout_s=left_s)
+            ready_fds = readable([*by_socket, *by_pidfd, *interrupts], timeout_s=left_s)
             if interrupt_fd in ready_fds:
                 return False
-            for descriptor in ready_fds & sockets.keys():
-                sockets[descriptor].take_notification()
-            for descriptor in ready_fds & ends.keys():
-                ended = ends[descriptor]
+            for descriptor in ready_fds & by_socket.keys():
+                by_socket[descriptor].take_notification()
+            for descriptor in ready_fds & by_pidfd.keys():
+                ended = by_pidfd[descriptor]
                 raise ended.failed(f"{describe_exit(ended.child.wait())} before it was ready")
             waited_s = time.monotonic() - began
-            waiting = [each for each in waiting if not each.ready]
+            waiting = [start for start in waiting if not start.ready]
             if waiting and waited_s >= timeout_s:
-                status = f" ({waiting[0].status})" if waiting[0].status else ""
-                raise waiting[0].failed(f"(pid {waiting[0].child.pid}) is not ready after {timeout_s:g} s{status}")
+                late = waiting[0]
+                status = f" ({late.status})" if late.status else ""
+                raise late.failed(f"(pid {late.child.pid}) is not ready after {timeout_s:g} s{status}")
             if waited_s >= report_s:
                 report_s *= 2
-                for each in waiting:
-                    say(f"{each.node.name} is not ready yet: {each.status or 'starting'}")
+                for start in waiting:
+                    say(f"{start.node.name} is not ready yet: {start.status or 'starting'}")
     return True
 
 
@@ -240,15 +258,22 @@ def describe_exit(returncode: int) -> str:
 
 def node_command(module: str = "replicad") -> list[str]:
     """Return the command that runs this package's daemon or another module, isolated (-I) if this process is."""
-    return [sys.executable, *(["-I"] if sys.flags.isolated else []), "-m", module]
+    if sys.flags.isolated:
+        return [sys.executable, "-I", "-m", module]
+    return [sys.executable, "-m", module]
 
 
 def node_env(env: Mapping[str, str] = os.environ, *, token: str) -> dict[str, str]:
     """Return the environment for a program of the cluster."""
-    inherited = {name: value for name, value in env.items() if name not in NOT_INHERITED}
+    child_env = {name: value for name, value in env.items() if name not in NOT_INHERITED}
     package = str(Path(replicad.__file__).resolve().parent.parent)  # replicad may not be installed
-    paths = [package, *filter(None, [env.get("PYTHONPATH", "")])]
-    return inherited | {"PYTHONPATH": os.pathsep.join(paths)} | ({"AUTH_TOKEN": token} if token else {})
+    paths = [package]
+    if env.get("PYTHONPATH"):
+        paths.append(env["PYTHONPATH"])
+    child_env["PYTHONPATH"] = os.pathsep.join(paths)
+    if token:
+        child_env["AUTH_TOKEN"] = token
+    return child_env
 
 
 def _check_ports(node: DevNode) -> None:
@@ -256,7 +281,7 @@ def _check_ports(node: DevNode) -> None:
     for address in filter(None, (node.address, node.mutual_address, node.metrics_address)):
         host, _, port = address.rpartition(":")
         if is_held(host, int(port)):
-            continue  # the node waits for it
+            continue  # only a connection holds the port, not a listener; the node waits until it is free
         if error := bind_error(host, int(port)):
             raise OperatorError(
                 f"{node.name} cannot listen on {address}: {os.strerror(error)}; stop the program that uses the port, or"

@@ -124,13 +124,13 @@ def test_a_payload_above_the_hard_limit_suggests_splitting(
 def test_oversized_stdin_reports_no_length_that_was_not_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("replicad.cli.post.MAX_PAYLOAD_BYTES", 1 << 20)
-    (tmp_path / "file").write_bytes(bytes(3 << 20))
+    with (tmp_path / "file").open("wb") as sparse:
+        sparse.truncate(192 << 20)
     with (tmp_path / "file").open() as file:
         monkeypatch.setattr("sys.stdin", file)
         assert main(["--address", "127.0.0.1:1", "post", "--id", "x"]) == 2
     assert capsys.readouterr().err == (
-        "error: standard input is longer than 1 MiB, the maximum for a message (413 TOO_LARGE)\n"
+        "error: standard input is longer than 64 MiB, the maximum for a message (413 TOO_LARGE)\n"
         "applied: no\n"
         f"try: {SPLIT}\n"
     )

@@ -16,8 +16,8 @@ from tests.support.ports import free_base_port, free_ports, held_by_a_connection
 
 STAND_IN = [sys.executable, str(Path(__file__).with_name("stand_in_node.py"))]
 RUN_DEV = (
-    "import sys; from replicad.dev import main, process; process.REPORT_S = 0.1;"
-    "sys.exit(main(sys.argv[3:], command=sys.argv[1:3]))"
+    "import sys; from replicad.dev import commands, main;"
+    "sys.exit(main(sys.argv[3:], launch=commands.Launch(sys.argv[1:3], report_s=0.1)))"
 )
 
 Dev = subprocess.Popen[str]
@@ -94,14 +94,13 @@ def test_the_first_run_creates_the_requested_nodes_from_the_base_port(dev: Calla
 
 @pytest.mark.parametrize("held", [0, 1, 2, 3], ids=["clients", "nodes", "metrics", "unrelated"])
 def test_a_new_cluster_takes_free_ports_if_a_default_one_is_in_use(
-    held: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    held: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     default = free_base_port(4)
-    monkeypatch.setattr(commands, "DEFAULT_BASE_PORT", default)
-    monkeypatch.setattr(commands, "DEFAULT_METRICS_PORT", default + 2)
+    launch = commands.Launch(STAND_IN, base_port=default, metrics_port=default + 2)
 
     with held_by_a_connection(f"127.0.0.1:{default + held}"):
-        assert commands.run(tmp_path, nodes=1, gateway=False, command=STAND_IN, then=lambda _: False) == 0
+        assert commands.run(tmp_path, nodes=1, gateway=False, launch=launch, then=lambda _: False) == 0
 
     first = int(load(tmp_path).nodes[0].address.rpartition(":")[2])
     note = f"port {default + held} is in use, so the nodes have the ports from {first} on"
