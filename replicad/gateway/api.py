@@ -1,13 +1,20 @@
-"""The endpoints of the gateway; openapi.yaml describes them."""
+"""The endpoints of the gateway; openapi.yaml describes them.
+
+Most endpoints take the same steps: requests.py parses the request, ``TokenLimits.admitted`` verifies the token and
+reserves memory, cluster.py calls a node, and responses.py sends the answer. Work that takes much processor time runs in
+the token's *turn* (net/turns.py), which slows down a token that uses more than its share.
+
+``peer`` is the client's address, written as gRPC names a peer.
+"""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
 from importlib.resources import files
 from itertools import chain
+from typing import NamedTuple
 
 import yaml
 from aiohttp import web
@@ -25,12 +32,12 @@ from replicad.errors import (
 )
 from replicad.gateway import requests
 from replicad.gateway.body import Body
-from replicad.gateway.cluster import TIMEOUT_S, Cluster
+from replicad.gateway.cluster import TIMEOUT_S, ClusterClient
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.ingest import Ingest
 from replicad.gateway.limits import TokenLimits
 from replicad.gateway.logins import Logins, require_role
-from replicad.gateway.metrics import METRICS, Meter
+from replicad.gateway.metrics import METRICS, GatewayMeter
 from replicad.gateway.page import page_files
 from replicad.gateway.problems import (
     HEADERS,
@@ -40,6 +47,7 @@ from replicad.gateway.problems import (
     problem_json,
     service_error,
 )
+from replicad.gateway.responses import end_stream, in_chunks, send, send_json, text_response, write, write_all
 from replicad.gateway.settings import Settings
 from replicad.gateway.sources import OTHER, SOURCES, WEBHOOK
 from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of
@@ -54,19 +62,24 @@ from replicad.wire.public import record_of
 from replicad.wire.records import Record
 
 BODY_TIMEOUT_S = 20.0  # for a body to arrive: the largest payload of 64 MiB at 30 Mbit/s
-SEND_TIMEOUT_S = 60.0  # for the client to read a response, or a part of a stream
 STATUS_TIMEOUT_S = 3.0  # to verify a token for the status, which must report an outage quickly
-WRITE_BYTES = 64 << 10  # of a response that are encoded and sent at a time
 
 NEXT_OFFSET = "Replicad-Next-Offset"  # the header of a page of CSV after which there may be more records
 BEGIN = "Replicad-Begin"  # the header of CSV and of a stream, if older records were dropped
 
-_RECORD, _RECEIPT = "/v1/records/", "/v1/receipts/"  # an id follows
+_RECORD = "/v1/records/"  # an id follows
+_RECEIPT = "/v1/receipts/"  # an id follows
 _CONSUMER = "/v1/consumers/"  # a name follows, and for a change its action
+_POST = ("POST",)
 _GET = ("GET", "HEAD")
 _PROBE = (*_GET, "OPTIONS")  # the default method of HAProxy's checks
 
 Endpoint = Callable[[web.BaseRequest, str], Awaitable[web.StreamResponse]]
+
+
+class _Route(NamedTuple):
+    methods: tuple[str, ...]
+    endpoint: Endpoint
 
 
 class Api:
@@ -75,10 +88,14 @@ class Api:
     No body is read before a node has accepted the token. A body or page counts for the memory limits until answered.
     """
 
-    def __init__(self, cluster: Cluster, settings: Settings) -> None:
-        self.stopping = False  # streams end
-        self._cluster, self._logins, self._payload_bytes = cluster, Logins(cluster), settings.payload_bytes
-        self._limits, self.meter = TokenLimits(self._logins, settings.payload_bytes), Meter()
+    def __init__(self, cluster: ClusterClient, settings: Settings) -> None:
+        self.stopping = False  # when this is set, each stream ends after its next write
+        self.meter = GatewayMeter()
+        self._cluster = cluster
+        self._logins = Logins(cluster)
+        self._limits = TokenLimits(self._logins, settings.payload_bytes)
+        self._payload_bytes = settings.payload_bytes
+        self._page_bytes = max(READ_BYTES, settings.payload_bytes)  # a page can be one record of the largest size
         self.id_key = IdKeyFile(settings.id_key)
         self._ingest = Ingest(
             cluster, self._logins, self._limits, self.meter, self.id_key, payload_bytes=settings.payload_bytes
@@ -87,26 +104,26 @@ class Api:
         document["info"]["version"] = __version__
         self._document = to_json(document)
         self._files = page_files()
-        self._routes: dict[str, tuple[tuple[str, ...], Endpoint]] = {
-            **dict.fromkeys(self._files, (_GET, self._page)),
-            "/v1/messages": (("POST",), self._post),
-            **dict.fromkeys(SOURCES, (("POST",), self._receive)),
-            "/v1/records": (_GET, self._list),
-            _RECORD: (_GET, self._record),
-            "/v1/histogram": (_GET, self._histogram),
-            "/v1/stream": (_GET, self._stream),
-            "/v1/receipts": (_GET, self._receipt),
-            _RECEIPT: (_GET, self._receipt),
-            "/v1/checkpoint": (_GET, self._checkpoint),
-            "/v1/policy": (_GET, self._policy),
-            "/v1/consumers": (_GET, self._consumers),
-            _CONSUMER: (_GET, self._consumers),
-            **{f"{_CONSUMER}/{action}": (("POST",), self._consumers) for action in requests.CONSUMER_ACTIONS},
-            "/v1/status": (_GET, self._status),
-            "/metrics": (_GET, self._metrics),
-            "/livez": (_PROBE, self._live),
-            "/readyz": (_PROBE, self._ready),
-            "/openapi.json": (_GET, self._openapi),
+        self._routes: dict[str, _Route] = {
+            **dict.fromkeys(self._files, _Route(_GET, self._page)),
+            "/v1/messages": _Route(_POST, self._post),
+            **dict.fromkeys(SOURCES, _Route(_POST, self._receive)),
+            "/v1/records": _Route(_GET, self._list),
+            _RECORD: _Route(_GET, self._record),
+            "/v1/histogram": _Route(_GET, self._histogram),
+            "/v1/stream": _Route(_GET, self._stream),
+            "/v1/receipts": _Route(_GET, self._receipt),
+            _RECEIPT: _Route(_GET, self._receipt),
+            "/v1/checkpoint": _Route(_GET, self._checkpoint),
+            "/v1/policy": _Route(_GET, self._policy),
+            "/v1/consumers": _Route(_GET, self._consumers),
+            _CONSUMER: _Route(_GET, self._consumers),
+            **{f"{_CONSUMER}/{action}": _Route(_POST, self._consumers) for action in requests.CONSUMER_ACTIONS},
+            "/v1/status": _Route(_GET, self._status),
+            "/metrics": _Route(_GET, self._metrics),
+            "/livez": _Route(_PROBE, self._live),
+            "/readyz": _Route(_PROBE, self._ready),
+            "/openapi.json": _Route(_GET, self._openapi),
         }
 
     async def handle(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
@@ -115,24 +132,34 @@ class Api:
         try:
             if (route := self._routes.get(_route_of(path))) is None:
                 raise NotFound("the gateway does not have this path; see /openapi.json")
-            methods, endpoint = route
-            if request.method not in methods:
-                raise MethodNotAllowed(", ".join(methods))
-            return await endpoint(request, peer)
+            if request.method not in route.methods:
+                raise MethodNotAllowed(", ".join(route.methods))
+            return await route.endpoint(request, peer)
         except Exception as exc:
             error = service_error(exc)
             if error.code in (404, 405) and request.method in ("POST", "PUT") and "Authorization" in request.headers:
                 self.meter.refused(OTHER, error, request, peer)  # a sender with a wrong URL
-            return await _send(request, problem(error, is_post=path == "/v1/messages"))
+            return await send(request, problem(error, is_post=path == "/v1/messages"))
 
     async def _post(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        post, is_webhook, name = pb.PostRequest(), bool(request.rel_url.raw_query_string), ""
+        """Post the body as one message.
+
+        A request with a query is a *webhook*: its sender cannot set our headers, so the query says how to derive the
+        id and the headers. Webhooks count as a source in the metrics.
+        """
+        post = pb.PostRequest()
+        is_webhook = bool(request.rel_url.raw_query_string)
+        principal_name = ""
         try:
-            if is_webhook:  # first: a stranger's mistakes must not look like a sender's
-                async with self._limits.admitted(request, token := requests.token_of(request), peer):
-                    name = (await self._logins.principal(token)).name
+            if is_webhook:
+                # The token is checked first, so that the metrics do not count a stranger's mistakes as a sender's.
+                token = requests.token_of(request)
+                async with self._limits.admitted(request, token, peer):
+                    principal = await self._logins.principal(token)
+                    principal_name = principal.name
             post.id = requests.message_id(request)
-            token, key = requests.token_of(request), requests.fill_post(request, post)
+            token = requests.token_of(request)
+            key = requests.fill_post(request, post)
             body = Body(request, max_bytes=self._payload_bytes, remedy="post a smaller one, or raise --max-payload")
             size_bytes = self._payload_bytes if body.size_bytes is None else body.size_bytes
             timeout_s = post.timeout_ms / 1000 or TIMEOUT_S
@@ -148,15 +175,17 @@ class Api:
             error = service_error(exc)
             error.id = post.id
             if is_webhook:
-                self.meter.refused(WEBHOOK, error, request, peer, name)
-            return await _send(request, problem(error, is_post=True))
+                self.meter.refused(WEBHOOK, error, request, peer, principal_name)
+            return await send(request, problem(error, is_post=True))
         if is_webhook:
-            self.meter.without_id[WEBHOOK] += key is None and "id" in request.query
-            self.meter.stored(WEBHOOK, name, records=1, duplicates=posted.duplicate)
+            if key is None and "id" in request.query:  # the request lacks the header that id= names
+                self.meter.without_id[WEBHOOK] += 1
+            self.meter.stored(WEBHOOK, principal_name, records=1, duplicates=int(posted.duplicate))
         fields = {"id": post.id, "offset": posted.offset, "duplicate": posted.duplicate, "nodes": posted.nodes}
-        return await _send(request, json_response(to_json(fields), status=200 if posted.duplicate else 201))
+        return await send(request, json_response(to_json(fields), status=200 if posted.duplicate else 201))
 
     async def _post_under_a_free_id(self, token: str, post: pb.PostRequest) -> pb.PostResponse:
+        """Post, and change ``post.id`` while another message has it. A webhook cannot choose another id itself."""
         while True:
             try:
                 return await self._cluster.post(token, post)
@@ -164,53 +193,54 @@ class Api:
                 post.id = id_after_conflict(post.id)
 
     async def _receive(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        return await _send(request, await self._ingest.receive(SOURCES[request.rel_url.raw_path], request, peer))
+        """Store the events of a log shipper."""
+        source = SOURCES[request.rel_url.raw_path]
+        response = await self._ingest.receive(source, request, peer)
+        return await send(request, response)
 
     async def _list(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        token, (query, is_csv) = requests.token_of(request), requests.list_request(request)
+        """Send one page of records, as JSON or CSV."""
+        token = requests.token_of(request)
+        query, is_csv = requests.list_request(request)
 
         async def send_page() -> web.StreamResponse:
             page = await self._cluster.list_records(token, query)
-            if not is_csv:
-                return await _send_json(request, _page_parts(page))
-            headers = {**HEADERS, "Content-Type": "text/csv; charset=utf-8"}
-            headers |= {BEGIN: str(page.begin)} if page.begin else {}
-            response = web.StreamResponse(
-                headers=headers | ({NEXT_OFFSET: str(page.next_offset)} if page.has_more else {})
-            )
-            if request.method != "HEAD":
-                await _write_all(
-                    request, response, _chunks(chain([CSV_HEAD], map(record_csv, map(record_of, page.records))))
-                )
-            return await _end_stream(request, response)
+            if is_csv:
+                return await _send_csv(request, page)
+            return await send_json(request, _page_parts(page))
 
-        async with self._limits.admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
+        async with self._limits.admitted(request, token, peer, self._page_bytes):
             return await self._limits.turn(token).run(send_page())
 
     async def _histogram(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        token, query = requests.token_of(request), requests.histogram_request(request)
+        """Send the counts of records by time."""
+        token = requests.token_of(request)
+        query = requests.histogram_request(request)
         async with self._limits.admitted(request, token, peer):
-            found = await self._cluster.histogram(token, query)
-        times = {
-            name: time_text(ms_rounded_up(getattr(found, name)))
-            for name in ("since", "until", "next_time")
-            if found.HasField(name)
-        }
-        return await _send(
-            request, json_response(to_json(times | {"bucket_ms": found.bucket_ms, "counts": list(found.counts)}))
-        )
+            histogram = await self._cluster.histogram(token, query)
+        fields: dict[str, object] = {}
+        for name in ("since", "until", "next_time"):
+            if histogram.HasField(name):
+                fields[name] = time_text(ms_rounded_up(getattr(histogram, name)))
+        fields["bucket_ms"] = histogram.bucket_ms
+        fields["counts"] = list(histogram.counts)
+        return await send(request, json_response(to_json(fields)))
 
     async def _record(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        """Send the record whose id is in the path."""
         token = requests.token_of(request)
         requests.no_query(request)
-        if not (wanted := requests.percent_decoded(request.rel_url.raw_path.removeprefix(_RECORD))):
+        record_id = requests.percent_decoded(request.rel_url.raw_path.removeprefix(_RECORD))
+        if not record_id:
             raise BadRequest("the id is empty; use /v1/records/ID")
-        async with self._limits.admitted(request, token, peer, max(READ_BYTES, self._payload_bytes)):
-            record = await record_with_id(wanted, partial(self._cluster.list_records, token))
-            return await self._limits.turn(token).run(_send_json(request, record_parts(record)))
+        async with self._limits.admitted(request, token, peer, self._page_bytes):
+            record = await record_with_id(record_id, partial(self._cluster.list_records, token))
+            return await self._limits.turn(token).run(send_json(request, record_parts(record)))
 
     async def _stream(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        token, cursor = requests.token_of(request), Search(requests.tail_range(request))
+        """Send records as server-sent events, until the client leaves or the gateway stops."""
+        token = requests.token_of(request)
+        cursor = Search(requests.tail_range(request))
         # X-Accel-Buffering: nginx would hold the events back.
         response = web.StreamResponse(
             headers={**HEADERS, "Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
@@ -221,9 +251,10 @@ class Api:
                 async for records in pages:
                     if cursor.skipped and not response.prepared:
                         response.headers[BEGIN] = str(cursor.skipped.offset)
-                    if request.method == "HEAD" or not await _write_all(request, response, _chunks(_events(records))):
+                    if request.method == "HEAD":
                         return
-                    if self.stopping:
+                    is_connected = await write_all(request, response, in_chunks(_events(records)))
+                    if not is_connected or self.stopping:
                         return
 
         try:
@@ -233,162 +264,129 @@ class Api:
         except Exception as exc:
             if not response.prepared:
                 raise
-            await _write(request, response, f"event: problem\ndata: {problem_json(service_error(exc))}\n\n".encode())
-        return await _end_stream(request, response)
+            # The status line is already sent, so the error becomes the last event.
+            await write(request, response, f"event: problem\ndata: {problem_json(service_error(exc))}\n\n".encode())
+        return await end_stream(request, response)
 
     async def _receipt(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        token, path = requests.token_of(request), request.rel_url.raw_path
-        wanted = requests.percent_decoded(path.removeprefix(_RECEIPT)) if path.startswith(_RECEIPT) else None
-        query = requests.receipt_request(request, wanted)
+        """Send the proof that a record is in the log. The path or the query names the record."""
+        token = requests.token_of(request)
+        path = request.rel_url.raw_path
+        record_id = requests.percent_decoded(path.removeprefix(_RECEIPT)) if path.startswith(_RECEIPT) else None
+        query = requests.receipt_request(request, record_id)
         async with self._limits.admitted(request, token, peer, self._payload_bytes):  # the node also sends the record
             receipt = await self._cluster.receipt(token, query)
-        return await _send(request, _text_response(receipt))
+        return await send(request, text_response(receipt))
 
     async def _checkpoint(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        token, query = requests.token_of(request), requests.checkpoint_request(request)
+        """Send a signed checkpoint; with ``old_size``, also the proof that the log has only grown since."""
+        token = requests.token_of(request)
+        query = requests.checkpoint_request(request)
         async with self._limits.admitted(request, token, peer):
-            found = await self._cluster.checkpoint(token, query)
-        with_proof = Consistency(query.old_size, found.consistency_proof, parse_checkpoint(found.checkpoint))
-        return await _send(
-            request, _text_response(with_proof.text if "old_size" in request.query else found.checkpoint)
-        )
+            answer = await self._cluster.checkpoint(token, query)
+        with_proof = Consistency(query.old_size, answer.consistency_proof, parse_checkpoint(answer.checkpoint))
+        text = with_proof.text if "old_size" in request.query else answer.checkpoint
+        return await send(request, text_response(text))
 
     async def _policy(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        token, cosigners = requests.token_of(request), requests.policy_cosigners(request)
+        """Send the keys with which receipts and checkpoints are verified."""
+        token = requests.token_of(request)
+        cosigners = requests.policy_cosigners(request)
         async with self._limits.admitted(request, token, peer):
             policy = await self._cluster.policy(token, cosigners)
-        return await _send(request, _text_response(policy))
+        return await send(request, text_response(policy))
 
     async def _consumers(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
-        token, path = requests.token_of(request), request.rel_url.raw_path
-        name, action = (*path.split("/")[3:], None, None)[:2]
+        """Serve /v1/consumers[/NAME[/ACTION]]: list the consumers, show one, or change one."""
+        token = requests.token_of(request)
+        path = request.rel_url.raw_path
+        name = None
+        action = ""
+        if path.startswith(_CONSUMER):
+            name, _, action = path.removeprefix(_CONSUMER).partition("/")
         query = requests.consumer_request(request, name, action)
         async with self._limits.admitted(request, token, peer):
-            found = [each._asdict() for each in await self._cluster.consumers(token, query)]
-        return await _send(request, json_response(to_json(found[0] if query.name else {"consumers": found})))
+            consumers = await self._cluster.consumers(token, query)
+        documents = [consumer._asdict() for consumer in consumers]
+        document = documents[0] if query.name else {"consumers": documents}
+        return await send(request, json_response(to_json(document)))
 
     async def _status(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        """Send the status of all nodes."""
         token = requests.token_of(request)
         requests.no_query(request)
         async with self._limits.admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
             answers = await self._cluster.survey(token)
-        return await _send(request, json_response(to_json(status_fields(answers, self.id_key))))
+        return await send(request, json_response(to_json(status_fields(answers, self.id_key))))
 
     async def _metrics(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        """Send the gateway's own metrics. No node sees this request, so the gateway checks the role itself."""
         token = requests.token_of(request)
         async with self._limits.admitted(request, token, peer, timeout_s=STATUS_TIMEOUT_S):
             require_role(await self._logins.principal(token), Role.MONITOR)
-            await (turn := self._limits.turn(token)).wait()
+            turn = self._limits.turn(token)
+            await turn.wait()
             with turn:
                 text = exposition.text_of(METRICS, self.meter.values())
-        return await _send(
+        return await send(
             request, web.Response(body=text, headers={**HEADERS, "Content-Type": exposition.CONTENT_TYPE})
         )
 
     async def _page(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
-        return await _send(request, self._files[request.rel_url.raw_path].response())
+        """Send a file of the status page."""
+        return await send(request, self._files[request.rel_url.raw_path].response())
 
     async def _live(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
-        return await _send(request, json_response('{"status":"ok"}'))
+        return await send(request, json_response('{"status":"ok"}'))
 
     async def _ready(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        """Succeed only if the cluster accepts posts."""
         if why := self._cluster.why_not_ready:
             raise Unavailable(why, retry_after_s=1)
         return await self._live(request, peer)
 
     async def _openapi(self, request: web.BaseRequest, _: str) -> web.StreamResponse:
-        return await _send(request, json_response(self._document))
+        return await send(request, json_response(self._document))
 
 
 def _route_of(path: str) -> str:
-    """Return the path without its id or name."""
+    """Return the key of a path's route: the path without its id or name, such as /v1/consumers//reset."""
     if path.startswith(_CONSUMER):
-        return _CONSUMER + "".join(path.removeprefix(_CONSUMER).partition("/")[1:])
-    return next(filter(path.startswith, (_RECORD, _RECEIPT)), path)
+        _name, slash, action = path.removeprefix(_CONSUMER).partition("/")
+        return _CONSUMER + slash + action
+    for prefix in (_RECORD, _RECEIPT):
+        if path.startswith(prefix):
+            return prefix
+    return path
 
 
-def _text_response(text: str) -> web.Response:
-    return web.Response(text=text, headers=HEADERS)
-
-
-async def _send_json(request: web.BaseRequest, parts: Iterable[str]) -> web.StreamResponse:
-    """Send a JSON text. A large one is encoded only as fast as the client reads it."""
-    chunks = _chunks(parts)
-    if len(first := next(chunks)) < WRITE_BYTES:
-        return await _send(request, json_response(first.decode()))
-    response = web.StreamResponse(headers={**HEADERS, "Content-Type": "application/json"})
+async def _send_csv(request: web.BaseRequest, page: pb.ListResponse) -> web.StreamResponse:
+    """Send a page as CSV. That format has no place for the page's own fields, so they are headers."""
+    headers = {**HEADERS, "Content-Type": "text/csv; charset=utf-8"}
+    if page.begin:
+        headers[BEGIN] = str(page.begin)
+    if page.has_more:
+        headers[NEXT_OFFSET] = str(page.next_offset)
+    response = web.StreamResponse(headers=headers)
     if request.method != "HEAD":
-        await _write_all(request, response, chain([first], chunks, [b"\n"]))
-    return await _end_stream(request, response)
-
-
-async def _end_stream(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
-    # For HEAD, aiohttp 3.8 would send the last chunk of a StreamResponse.
-    return await _send(request, web.Response(headers=response.headers) if request.method == "HEAD" else response)
-
-
-async def _write_all(request: web.BaseRequest, response: web.StreamResponse, chunks: Iterable[bytes]) -> bool:
-    """Send parts of a response. Return False if the client has left or does not read."""
-    for chunk in chunks:
-        if not await _write(request, response, chunk):
-            return False
-        await asyncio.sleep(0)  # a write to a fast client never waits
-    return True
-
-
-async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
-    """Send a response, or the end of a stream."""
-    if response.status == 401 and not request.headers.get("Authorization", "").lower().startswith("bearer"):
-        # For the status page, which sends Bearer, this would make the browser show its own password dialog.
-        response.headers.add("WWW-Authenticate", 'Basic realm="replicad"')
-    if not request.content.is_eof():
-        response.force_close()  # the client may or may not send the rest of its body
-    await _write(request, response, None)
-    return response
-
-
-async def _write(request: web.BaseRequest, response: web.StreamResponse, data: bytes | None) -> bool:
-    """Send a part of a response; None ends it. Return False, and drop the client, if it has left or does not read."""
-    transport = request.transport
-    if transport is None or transport.is_closing():
-        return False
-    try:
-        async with asyncio.timeout(SEND_TIMEOUT_S):
-            await response.prepare(request)
-            if data is None:
-                await response.write_eof()
-            else:
-                await response.write(data)
-    except OSError:  # also TimeoutError
-        transport.abort()
-        return False
-    return True
-
-
-def _chunks(parts: Iterable[str]) -> Iterator[bytes]:
-    """Yield the text in chunks of at least WRITE_BYTES; only the last one may be smaller."""
-    pending: list[str] = []
-    size_bytes = 0
-    for part in parts:
-        pending.append(part)
-        if (size_bytes := size_bytes + len(part)) >= WRITE_BYTES:
-            yield "".join(pending).encode()
-            pending, size_bytes = [], 0
-    if pending:
-        yield "".join(pending).encode()
+        rows = map(record_csv, map(record_of, page.records))
+        await write_all(request, response, in_chunks(chain([CSV_HEAD], rows)))
+    return await end_stream(request, response)
 
 
 def _page_parts(page: pb.ListResponse) -> Iterator[str]:
+    """Yield the JSON text of a page in parts, so that it is never in memory as a whole."""
     yield '{"records":['
     for index, record in enumerate(page.records):
-        yield "," if index else ""
+        if index:
+            yield ","
         yield from record_parts(record_of(record))
     yield f'],"next_offset":{page.next_offset},"has_more":{to_json(page.has_more)},"stale":{to_json(page.stale)},'
     yield f'"begin":{page.begin}}}'
 
 
 def _events(records: Sequence[Record]) -> Iterator[str]:
-    """Yield the records as server-sent events; without any, a comment."""
+    """Yield the records as server-sent events; without any, a comment that keeps the connection in use."""
     if not records:
         yield ":\n\n"
     for record in records:

@@ -12,8 +12,10 @@ from replicad.errors import TooLarge
 from replicad.gateway.compression import Coding, Decompressor
 from replicad.gateway.problems import IncompleteBody, RequestTimeout, UnsupportedEncoding
 
-PART_BYTES = 128 << 10  # that are read at a time
-MAX_MEMBERS = 1024  # of a single message; each costs time, even if it is empty. bgzip writes one for each 64 KiB
+PART_BYTES = 128 << 10  # this much is read at a time
+#: The most members (separately compressed pieces) of a single message. Each costs time, even if it is empty. bgzip
+#: writes one for each 64 KiB.
+MAX_MEMBERS = 1024
 
 _CODINGS = {coding.value: coding for coding in Coding} | {"x-gzip": Coding.GZIP, "zlib": Coding.DEFLATE}
 
@@ -26,7 +28,7 @@ class Body:
         max_bytes: The limit for the body, both as it is sent and decoded.
         remedy: What to do about a larger body.
         has_events: Decompress the body also if it does not say that it is compressed, and allow any number of members.
-            The caller must run in the token's turn.
+            The caller must then limit the processor time, with ``TokenLimits.turn``.
 
     Raises:
         BadRequest, TooLarge: Also from each method.
@@ -38,12 +40,13 @@ class Body:
         self._remedy = remedy
         self._check_size(request.content_length or 0)
         declared = _declared_coding(request)
-        self._layers: list[Decompressor] = []
+        self._layers: list[Decompressor] = []  # the outermost compression first
         if has_events:  # two layers, because a sender can compress a compressed file again
             self._layers = [Decompressor(declared, detects=True), Decompressor(None, detects=True)]
         elif declared:
             self._layers = [Decompressor(declared, detects=False, max_members=MAX_MEMBERS)]
         self._received_bytes = 0
+        # Such a client sends its body only after the interim response "100 Continue".
         self._must_ask = (
             request.headers.get("Expect", "").lower() == "100-continue" and request.version == HttpVersion11
         )
@@ -60,9 +63,10 @@ class Body:
 
     async def whole(self, *, timeout_s: float) -> bytes:
         """Return the body, which must arrive within ``timeout_s``."""
-        content, parts = self._request.content, []
+        content = self._request.content
         if content.is_eof() and self.size_bytes == content.total_bytes and not content.exception():
-            return content.read_nowait()  # it came with the head
+            return content.read_nowait()  # all of it has arrived and is not compressed, so no timer is needed
+        parts = []
         try:
             async with asyncio.timeout(timeout_s):
                 while part := await self._next_part(self._layers):
@@ -88,10 +92,11 @@ class Body:
             if layer.needs_input:
                 layer.add(await self._next_part(outer_layers))
             else:
-                await asyncio.sleep(0)  # a small input can be much work
+                await asyncio.sleep(0)  # lets other requests run: a small input can be much work
             part = layer.read()
             if layer.coding and any(outer.coding is Coding.ZSTD for outer in outer_layers):
-                # Its window could fill while this layer returns nothing, so before the caller has reserved memory.
+                # The caller reserves memory for zstd's window when it gets a part. That window could fill while this
+                # inner layer returns nothing, and its memory would not be counted.
                 raise UnsupportedEncoding("the zstd body contains compressed data; compress it only once")
             if part:
                 self._check_size(layer.content_bytes)
@@ -99,6 +104,7 @@ class Body:
         return b""
 
     async def _receive(self) -> bytes:
+        """Return the next bytes as they were sent; b"" at the end."""
         if self._must_ask:
             self._must_ask = False
             with suppress(ConnectionError):
@@ -120,7 +126,7 @@ def _declared_coding(request: web.BaseRequest) -> Coding | None:
     """Return the request's Content-Encoding. Raises UnsupportedEncoding."""
     content = _codings(request, "Content-Encoding")
     transfer = _codings(request, "Transfer-Encoding")
-    coding = _CODINGS.get(",".join(content))
+    coding = _CODINGS.get(",".join(content))  # None if there are several
     if (content and not coding) or transfer not in ([], ["chunked"]):
         raise UnsupportedEncoding(
             f"the gateway cannot decode {', '.join(content + transfer)[:32]!r}; send the body as it is, or with one"
@@ -130,5 +136,7 @@ def _declared_coding(request: web.BaseRequest) -> Coding | None:
 
 
 def _codings(request: web.BaseRequest, header: str) -> list[str]:
-    names = (each.strip(" \t").lower() for each in ",".join(request.headers.getall(header, [])).split(","))
+    """Return the codings that all headers of this name list, except those that mean "not compressed"."""
+    listed = ",".join(request.headers.getall(header, []))
+    names = (name.strip(" \t").lower() for name in listed.split(","))
     return [name for name in names if name not in ("", "identity", "none", "utf-8")]  # the last two are common mistakes

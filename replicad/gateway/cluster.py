@@ -50,7 +50,7 @@ _SERVING = HealthCheckResponse(status=HealthCheckResponse.SERVING).SerializeToSt
 _log = get_logger("replicad.gateway")
 
 
-class Cluster:
+class ClusterClient:
     """Calls one node until it fails; that node forwards calls to the master if necessary. Posts go to the master.
 
     A node stops trusting a connection that sends a wrong token, so unverified tokens use separate connections.

@@ -51,6 +51,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _option(name: str, variable: str, metavar: str, text: str, default: str = "") -> Callable[[Any], Any]:
+    """Return the decorator for an option that an environment variable can also set."""
     return click.option(
         name, envvar=variable, show_envvar=True, default=default, show_default=bool(default), metavar=metavar, help=text
     )
@@ -86,12 +87,23 @@ def command(**options: Any) -> Settings:
     try:
         return _checked(SimpleNamespace(**options))
     except ValueError as exc:
-        # The systemd unit has only the variables.
-        named = ", ".join(f"{each.opts[0]} is {each.envvar}" for each in command.params if each.opts[0] in str(exc))
-        raise click.UsageError(f"{exc} (in the environment, {named})" if named else str(exc)) from exc
+        raise click.UsageError(_with_variables(str(exc))) from exc
+
+
+def _with_variables(message: str) -> str:
+    """Add the environment variable of each option that the message mentions: the systemd unit sets only variables."""
+    hints = []
+    for parameter in command.params:
+        option = parameter.opts[0]
+        if option in message:
+            hints.append(f"{option} is {parameter.envvar}")
+    if not hints:
+        return message
+    return f"{message} (in the environment, {', '.join(hints)})"
 
 
 def _checked(options: SimpleNamespace) -> Settings:
+    """Return the settings. Raises ValueError if an option is invalid, or tokens would travel unencrypted."""
     from replicad.client.settings import checked_address  # noqa: PLC0415 - imports gRPC
 
     addresses = tuple(map(checked_address, _items(options.address)))
@@ -103,7 +115,8 @@ def _checked(options: SimpleNamespace) -> Settings:
         raise ValueError(f"--listen {options.listen!r} is not HOST:PORT; write it like 127.0.0.1:8080 or [::]:8443")
     if bool(options.tls_cert) != bool(options.tls_key):
         raise ValueError("HTTPS needs a certificate and its key; give both --tls-cert and --tls-key")
-    if not (options.tls_cert or options.plain_http or is_loopback(listen[0])):
+    listen_host, _ = listen
+    if not (options.tls_cert or options.plain_http or is_loopback(listen_host)):
         raise ValueError(
             f"callers would send their tokens to {options.listen} unencrypted; give --tls-cert and --tls-key, or"
             " --plain-http behind a proxy that terminates TLS"
@@ -119,9 +132,17 @@ def _checked(options: SimpleNamespace) -> Settings:
     if not 1 <= payload_bytes <= MAX_PAYLOAD_BYTES:
         raise ValueError(f"--max-payload {options.max_payload} is out of range; give 1B to 64MiB")
     return Settings(
-        addresses, options.ca, listen, options.tls_cert, options.tls_key, proxies, payload_bytes, options.id_key
+        addresses=addresses,
+        ca=options.ca,
+        listen=listen,
+        tls_cert=options.tls_cert,
+        tls_key=options.tls_key,
+        trusted_proxies=proxies,
+        payload_bytes=payload_bytes,
+        id_key=options.id_key,
     )
 
 
 def _items(text: str) -> list[str]:
+    """Return the items of a list with commas or spaces, in order and without repetitions."""
     return list(dict.fromkeys(text.replace(",", " ").split()))

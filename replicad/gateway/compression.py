@@ -18,8 +18,8 @@ from replicad.errors import BadRequest
 
 STEP_BYTES = 128 << 10  # also the most that a block of zstd can have
 ZSTD_WINDOW_BYTES = 8 << 20  # the limit for HTTP (RFC 9659); `zstd -19` stays within it
-STEPS = 64  # of one read: empty members and blocks cost time, and return nothing
-INPUT_BYTES = 16 << 10  # of one step of zlib, which copies what it has not used
+STEPS = 64  # the most steps of one read: empty members and blocks cost time, and return nothing
+INPUT_BYTES = 16 << 10  # the input for one step of zlib, which copies what it has not used
 
 
 class Coding(StrEnum):
@@ -29,6 +29,11 @@ class Coding(StrEnum):
     DEFLATE = "deflate"
     ZSTD = "zstd"
 
+
+# zlib's argument `wbits` also selects the header that it expects.
+_GZIP_WBITS = 16 + zlib.MAX_WBITS
+_ZLIB_WBITS = zlib.MAX_WBITS
+_RAW_DEFLATE_WBITS = -zlib.MAX_WBITS
 
 _MAGIC_BYTES = 4
 _SKIPPABLE_FRAME = re.compile(rb"[\x50-\x5f]\x2a\x4d\x18")  # pzstd begins with one
@@ -53,13 +58,13 @@ class Decompressor:
         self.coding = declared
         self.needs_input = True
         self.is_done = False
-        self.content_bytes = 0  # that were read
+        self.content_bytes = 0  # how much read() has returned
         self._must_detect = detects
         self._max_members = max_members
-        self._unread = bytearray()
+        self._unread = bytearray()  # input that is not decompressed yet
         self._has_all_input = False
-        self._member: _ZlibMember | _ZstdFrame | None = None
-        self._members = 0
+        self._member: _ZlibMember | _ZstdFrame | None = None  # None between two members
+        self._members = 0  # how many have begun
 
     @property
     def window_bytes(self) -> int:
@@ -82,7 +87,7 @@ class Decompressor:
         for _ in range(STEPS):
             piece = self._step()
             if piece is None:
-                self._starve()
+                self._handle_lack_of_input()
                 break
             content += piece
             if len(content) >= STEP_BYTES:
@@ -98,12 +103,12 @@ class Decompressor:
             self._must_detect = False
             self.coding = self._detected()
         if self.coding is None:
-            self._members = 1
+            self._members = 1  # content that is not compressed counts as one member, so it may be empty
             return _take(self._unread, STEP_BYTES) or None
         if self._member is None:
             if self._members and self._unread.startswith(b"\0"):  # some programs fill the last block of a file
                 self._unread = self._unread.lstrip(b"\0")
-            if len(self._unread) < 2:  # which tell the two kinds of deflate apart
+            if len(self._unread) < 2:  # _next_member() needs two bytes to tell the two kinds of deflate apart
                 return None
             self._member = self._next_member()
         try:
@@ -115,6 +120,7 @@ class Decompressor:
         return piece
 
     def _detected(self) -> Coding | None:
+        """Return the coding that the first bytes show; None if the input is not compressed."""
         for coding, magic in _MAGIC.items():
             if magic.match(self._unread):
                 return coding
@@ -122,22 +128,24 @@ class Decompressor:
         return Coding.DEFLATE if self.coding is Coding.DEFLATE and self._unread else None
 
     def _next_member(self) -> _ZlibMember | _ZstdFrame:
+        """Return a decoder for the member with which the unread input begins."""
         self._members += 1
         if self._members > self._max_members:
             raise BadRequest(f"the body has more than {self._max_members} members; compress it in one piece")
         if self.coding is Coding.ZSTD:
             return _ZstdFrame(self._zstd)
         if self.coding is Coding.GZIP:
-            return _ZlibMember(16 + zlib.MAX_WBITS)
-        # Some senders omit the header of RFC 1950 (RFC 9110, section 8.4.1.2).
+            return _ZlibMember(_GZIP_WBITS)
+        # Some senders omit the header of RFC 1950 (RFC 9110, section 8.4.1.2). That header has the method in its low
+        # four bits, and its two bytes are a multiple of 31.
         has_header = self._unread[0] & 0x0F == zlib.DEFLATED and int.from_bytes(self._unread[:2]) % 31 == 0
-        return _ZlibMember(zlib.MAX_WBITS if has_header else -zlib.MAX_WBITS)
+        return _ZlibMember(_ZLIB_WBITS if has_header else _RAW_DEFLATE_WBITS)
 
     @cached_property
     def _zstd(self) -> zstandard.ZstdDecompressor:
         return zstandard.ZstdDecompressor()
 
-    def _starve(self) -> None:
+    def _handle_lack_of_input(self) -> None:
         """Ask for more input, or end if there is none."""
         if not self._has_all_input:
             self.needs_input = True
@@ -148,6 +156,8 @@ class Decompressor:
 
 
 class _ZlibMember:
+    """Decodes one member of gzip or deflate."""
+
     def __init__(self, wbits: int) -> None:
         self._decoder = zlib.decompressobj(wbits)
 
@@ -157,27 +167,31 @@ class _ZlibMember:
 
     def step(self, unread: bytearray) -> bytes | None:
         """Decode and remove the beginning of ``unread``. Return None if it needs more."""
-        given = bytes(unread[:INPUT_BYTES])
-        content = self._decoder.decompress(given, STEP_BYTES)
+        compressed = bytes(unread[:INPUT_BYTES])
+        content = self._decoder.decompress(compressed, STEP_BYTES)
         unused = self._decoder.unused_data if self._decoder.eof else self._decoder.unconsumed_tail
-        del unread[: len(given) - len(unused)]
-        return content if content or given else None
+        del unread[: len(compressed) - len(unused)]
+        return content if content or compressed else None
 
 
 class _ZstdFrame:
-    """python-zstandard cannot limit its output, and four bytes can become 128 KiB. So it gets one block at a time."""
+    """Decodes one frame of zstd.
+
+    python-zstandard cannot limit its output, and four bytes can become 128 KiB. So it gets one *section* at a time: the
+    frame's header, one block, or the checksum at the end.
+    """
 
     _LONGEST_HEADER_BYTES = 18
     _SKIPPABLE_HEADER_BYTES = 8  # every frame has at least so many
     _BLOCK_HEADER_BYTES = 3
     _CHECKSUM_BYTES = 4
-    _RLE_BLOCK = 1
+    _RLE_BLOCK = 1  # the type of a block that stores one byte; its size says how often that is repeated
 
     def __init__(self, decompressor: zstandard.ZstdDecompressor) -> None:
         self._decoder = decompressor.decompressobj()
         self._has_header = False
         self._has_last_block = False
-        self._section_bytes = 0  # that the decoder has yet to get of a header, a block or the checksum
+        self._section_bytes = 0  # how much of the current section the decoder has yet to get
 
     @property
     def is_complete(self) -> bool:
@@ -187,11 +201,11 @@ class _ZstdFrame:
         """Decode and remove the beginning of ``unread``. Return None if it needs more."""
         if not self._section_bytes:
             self._section_bytes = self._next_section(bytes(unread[: self._LONGEST_HEADER_BYTES]))
-        given = _take(unread, self._section_bytes)
-        if not given:
+        compressed = _take(unread, self._section_bytes)
+        if not compressed:
             return None
-        self._section_bytes -= len(given)
-        return self._decoder.decompress(given)
+        self._section_bytes -= len(compressed)
+        return self._decoder.decompress(compressed)
 
     def _next_section(self, head: bytes) -> int:
         """Return the size of the section that begins with ``head``; 0 if that is too short to tell."""
@@ -205,10 +219,13 @@ class _ZstdFrame:
             return 0
         bits = int.from_bytes(head[: self._BLOCK_HEADER_BYTES], "little")  # RFC 8878, section 3.1.1.2
         self._has_last_block = bool(bits & 1)
-        is_one_byte = (bits >> 1) & 3 == self._RLE_BLOCK
-        return self._BLOCK_HEADER_BYTES + (1 if is_one_byte else bits >> 3)
+        block_type = (bits >> 1) & 0b11
+        block_size = bits >> 3
+        stored_bytes = 1 if block_type == self._RLE_BLOCK else block_size
+        return self._BLOCK_HEADER_BYTES + stored_bytes
 
     def _header_size(self, head: bytes) -> int:
+        """Return the size of the frame's header, or of a whole skippable frame; 0 if ``head`` is too short to tell."""
         if len(head) < self._SKIPPABLE_HEADER_BYTES:
             return 0
         if _SKIPPABLE_FRAME.match(head):
@@ -225,6 +242,7 @@ class _ZstdFrame:
 
 
 def _take(unread: bytearray, size_bytes: int) -> bytes:
+    """Remove and return the first bytes."""
     taken = bytes(unread[:size_bytes])
     del unread[:size_bytes]
     return taken

@@ -2,6 +2,9 @@
 
 The gateway accepts sockets itself, so that a connection counts before its TLS handshake, and gets the current
 certificate.
+
+A connection that waits for a request has a deadline: IDLE_TIMEOUT_S until the first byte, and then HEAD_TIMEOUT_S for
+the *head*, which is the request line with the headers. While a request is handled, the timeouts of its endpoint apply.
 """
 
 from __future__ import annotations
@@ -33,7 +36,7 @@ IDLE_TIMEOUT_S = 75.0  # between two requests: longer than the 60 s after which 
 HEAD_BYTES = 32 << 10  # of an incomplete head; aiohttp alone would keep 1 MiB
 MAX_PIPELINED = 16  # queued requests; aiohttp 3.8 has no limit
 BUFFER_BYTES = 16 << 10  # aiohttp stops reading a body that has twice as many unread bytes
-LEFT_S = 1.0  # for which a request goes on without its client: some send a post, and wait for no answer
+LEFT_S = 1.0  # how long a request goes on without its client: some send a post, and wait for no answer
 ACCEPT_RETRY_S = 0.1
 WATCH_S = 1.0  # between two checks of a connection's deadline; timers for each request would cost more
 
@@ -48,24 +51,29 @@ _NO_LOG = logging.Logger("aiohttp", logging.CRITICAL)  # aiohttp would log malfo
 def client_of(peer: Address, forwarded_for: Sequence[str], proxies: Sequence[Network]) -> Address:
     """Return the last address in X-Forwarded-For that a trusted proxy has added; ``peer`` if it is not one."""
     hops = ",".join(forwarded_for).split(",")
-    with suppress(ValueError):
+    # Each proxy appends the address of its own client. So go backwards while the address is a trusted proxy.
+    with suppress(ValueError):  # a hop that is no address ends the search
         while hops and any(peer in network for network in proxies):
             peer = _address(hops.pop().strip())
     return peer
 
 
 def _address(text: str) -> Address:
+    """Return the address; ::ffff:a.b.c.d, as a socket for IPv6 reports a client with IPv4, becomes a.b.c.d."""
     address = ipaddress.ip_address(text)
-    return getattr(address, "ipv4_mapped", None) or address
+    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped:
+        return address.ipv4_mapped
+    return address
 
 
 def _peer_name(address: Address) -> str:
+    """Return the address as gRPC names a peer, which net/guard.py expects. The port does not matter."""
     return f"ipv{address.version}:{join_address(str(address), 0)}"
 
 
 def while_connected(request: web.BaseRequest) -> AbstractAsyncContextManager[None]:
     """Return a context that ends with RequestTimeout, LEFT_S after the request's client has left."""
-    return cast(_Connection, request.protocol).while_connected()
+    return cast(_HttpConnection, request.protocol).while_connected()
 
 
 class Listener:
@@ -73,10 +81,11 @@ class Listener:
 
     def __init__(self, handler: Handler, *, tls: ssl.SSLContext | None, proxies: Sequence[Network]) -> None:
         self.tls = tls  # for new connections
-        self._handler, self._proxies = handler, proxies
+        self._handler = handler
+        self._proxies = proxies
         self._server = web.Server(self._handle)
-        self._open: dict[asyncio.Task[None], _Connection] = {}
-        self._of_address: Counter[str] = Counter()
+        self._open: dict[asyncio.Task[None], _HttpConnection] = {}
+        self._open_by_address: Counter[str] = Counter()
 
     async def run(self, server: socket.socket) -> None:
         """Accept connections until cancelled; then close ``server``."""
@@ -99,26 +108,30 @@ class Listener:
             await asyncio.wait(self._open, timeout=grace_s)
 
     def _admit(self, accepted: socket.socket, peer: Address) -> None:
-        address, is_proxy = host_of(_peer_name(peer)), any(peer in network for network in self._proxies)
-        if len(self._open) >= CONNECTIONS or (self._of_address[address] >= ADDRESS_CONNECTIONS and not is_proxy):
+        """Serve a new connection in a task, or close it if it is beyond a limit."""
+        address = host_of(_peer_name(peer))
+        is_proxy = any(peer in network for network in self._proxies)
+        is_address_full = self._open_by_address[address] >= ADDRESS_CONNECTIONS and not is_proxy
+        if len(self._open) >= CONNECTIONS or is_address_full:
             accepted.close()
             _log.warning("gateway_full", f"a connection from {address} was closed: too many are open", peer=address)
             return
 
         def forget(task: asyncio.Task[None]) -> None:
             del self._open[task]
-            self._of_address[address] -= 1
-            if not self._of_address[address]:
-                del self._of_address[address]
+            self._open_by_address[address] -= 1
+            if not self._open_by_address[address]:
+                del self._open_by_address[address]
 
-        connection = _Connection(self._server, peer)
+        connection = _HttpConnection(self._server, peer)
         task = asyncio.create_task(connection.serve(accepted, self.tls))
         self._open[task] = connection
-        self._of_address[address] += 1
+        self._open_by_address[address] += 1
         task.add_done_callback(forget)
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        connection = cast(_Connection, request.protocol)
+        """Pass a request to the handler, with its real client if it came through a trusted proxy."""
+        connection = cast(_HttpConnection, request.protocol)
         hops = request.headers.getall("X-Forwarded-For", None)
         client = _peer_name(client_of(connection.peer, hops, self._proxies)) if hops else connection.peer_name
         connection.begin_request()
@@ -128,7 +141,7 @@ class Listener:
             connection.end_request()
 
 
-class _Connection(web.RequestHandler):
+class _HttpConnection(web.RequestHandler):
     """An HTTP connection. While no request is handled, it has a deadline at which it is dropped."""
 
     def __init__(self, server: web.Server, peer: Address) -> None:
@@ -136,15 +149,23 @@ class _Connection(web.RequestHandler):
         super().__init__(
             server, loop=loop, logger=_NO_LOG, access_log=_NO_LOG, read_bufsize=BUFFER_BYTES, auto_decompress=False
         )
-        self.peer, self.peer_name = peer, _peer_name(peer)
-        self._link: asyncio.Transport | None = None  # aiohttp forgets its transport before the last bytes are sent
-        self._now, self._drop_at = loop.time, math.inf
-        self._disconnected, self._handling = asyncio.Event(), False
+        self.peer = peer
+        self.peer_name = _peer_name(peer)
+        # aiohttp forgets its own reference to the transport before the last bytes are sent.
+        self._open_transport: asyncio.Transport | None = None
+        self._disconnected = asyncio.Event()
+        self._finishing = False  # the gateway is stopping: close after the current request
+
+        # The wait for the next request.
+        self._now = loop.time
+        self._drop_at = math.inf
+        self._body: StreamReader | None = None  # of the newest request; bytes after its end belong to the next head
+        self._head_bytes = 0  # how much of an incomplete head has arrived
+
+        # The request that is being handled.
+        self._handling = False
         self._handled = asyncio.Event()
-        self._finishing = False
-        self._body: StreamReader | None = None  # of the newest request
-        self._head_bytes = 0
-        self._request_timeout: asyncio.Timeout | None = None
+        self._request_timeout: asyncio.Timeout | None = None  # set inside while_connected()
 
     async def serve(self, accepted: socket.socket, tls: ssl.SSLContext | None) -> None:
         """Return when the connection is closed, and its request has ended."""
@@ -157,11 +178,13 @@ class _Connection(web.RequestHandler):
                 await self._handled.wait()
 
     def begin_request(self) -> None:
+        """Suspend the deadline while a request is handled."""
         self._handling = True
         self._handled.clear()
         self._drop_at = math.inf
 
     def end_request(self) -> None:
+        """Begin to wait for the next request, or close the connection if the gateway is stopping."""
         self._handling = False
         self._handled.set()
         self._drop_at = self._now() + IDLE_TIMEOUT_S
@@ -170,8 +193,10 @@ class _Connection(web.RequestHandler):
 
     @asynccontextmanager
     async def while_connected(self) -> AsyncIterator[None]:
+        """Run the block under a timeout that gets its deadline only when the client leaves."""
         try:
-            async with asyncio.timeout(None) as self._request_timeout:
+            async with asyncio.timeout(None) as timeout:
+                self._request_timeout = timeout
                 if self._disconnected.is_set():
                     self._end_request_soon()
                 yield
@@ -181,44 +206,52 @@ class _Connection(web.RequestHandler):
             self._request_timeout = None
 
     def _end_request_soon(self) -> None:
+        """Let the block of :meth:`while_connected` end after LEFT_S, unless it already has a deadline."""
         if self._request_timeout is not None and self._request_timeout.when() is None:
             self._request_timeout.reschedule(asyncio.get_running_loop().time() + LEFT_S)
 
     def finish(self) -> None:
         """Close the connection, after its current request."""
         self._finishing = True
-        if self._link is not None and not self._handling:
-            self._link.close()
+        if self._open_transport is not None and not self._handling:
+            self._open_transport.close()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._link = cast(asyncio.Transport, transport)
+        self._open_transport = cast(asyncio.Transport, transport)
         self._drop_at = self._now() + HEAD_TIMEOUT_S
-        self._watch()
+        self._check_deadline()
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        self._link = None
+        self._open_transport = None
         self._disconnected.set()
         self._end_request_soon()
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        if data and (self._body is None or self._body.is_eof()):
-            if not self._head_bytes and not self._handling:
+        """Let aiohttp parse the bytes. Drop a client whose head is too large, or who queues too many requests."""
+        is_in_head = self._body is None or self._body.is_eof()
+        if data and is_in_head:
+            if not self._head_bytes and not self._handling:  # the first bytes after an idle time
                 self._drop_at = self._now() + HEAD_TIMEOUT_S
             self._head_bytes += len(data)
-        waiting = self._messages  # aiohttp has no public name for the requests that it has parsed
-        before = len(waiting)
+        # This is aiohttp's private queue of parsed requests. Its public hooks, the handler and the request factory,
+        # see a request only after all earlier ones are answered. Until then they can neither count it, nor tell its
+        # body from an endless head. tests/integration/test_gateway_limits.py covers these limits.
+        queued = self._messages
+        queued_before = len(queued)
         super().data_received(data)
-        if len(waiting) > before:
-            self._body, self._head_bytes = waiting[-1][1], 0
-        if self._head_bytes > HEAD_BYTES or len(waiting) > MAX_PIPELINED:
+        if len(queued) > queued_before:  # a head is complete
+            _head, body = queued[-1]
+            self._body = body
+            self._head_bytes = 0
+        if self._head_bytes > HEAD_BYTES or len(queued) > MAX_PIPELINED:
             self._drop()
 
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:
-        """Answer a request that aiohttp cannot parse. Its ``message`` may quote a token."""
+        """Answer a request that aiohttp cannot parse. Its ``message`` is not used: it may quote a token."""
         if status == BadRequest.code:
             response = problem(BadRequest("the request is not valid HTTP/1.1, or a line of its head is too long"))
         else:
@@ -227,12 +260,13 @@ class _Connection(web.RequestHandler):
         response.force_close()
         return response
 
-    def _watch(self) -> None:
+    def _check_deadline(self) -> None:
+        """Drop the connection if its deadline has passed; otherwise check again later."""
         if self._now() >= self._drop_at:
             self._drop()
-        elif self._link is not None:
-            asyncio.get_running_loop().call_later(WATCH_S, self._watch)
+        elif self._open_transport is not None:
+            asyncio.get_running_loop().call_later(WATCH_S, self._check_deadline)
 
     def _drop(self) -> None:
-        if self._link is not None:
-            self._link.abort()
+        if self._open_transport is not None:
+            self._open_transport.abort()

@@ -15,16 +15,18 @@ GROUP_POSTS = 32  # a full group is sent at once, so that the next one fills dur
 POST_BYTES = 16 << 10  # a larger post is sent alone, so that a group fits into a request
 GATHER_S = 0.01  # the longest wait of a group for more posts
 
-#: Posts with their results. The result None means that the post must be sent alone.
-_Group = list[tuple[pb.PostRequest, asyncio.Future[pb.PostResponse | ServiceError | None]]]
+#: The future result of a post in a group. The result None means that the post must be sent alone.
+_Waiter = asyncio.Future[pb.PostResponse | ServiceError | None]
+#: Posts that are sent in one call.
+_Group = list[tuple[pb.PostRequest, _Waiter]]
 
 
 @dataclass(slots=True)
 class _Lane:
-    """The posts of one token with one write concern and one timeout."""
+    """The posts of one token with one write concern and one timeout. Only such posts can share a call."""
 
-    unanswered: int = 0
-    group: _Group = field(default_factory=list)  # the one that accepts posts
+    unanswered: int = 0  # posts that are sent, or wait in a group
+    group: _Group = field(default_factory=list)  # the newest group; empty once it is sent
 
 
 class PostGroups:
@@ -38,19 +40,22 @@ class PostGroups:
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
-        self._lanes: dict[tuple[str, str, int], _Lane] = {}
-        self._sending: set[asyncio.Task[None]] = set()
+        self._lanes: dict[tuple[str, str, int], _Lane] = {}  # by token, write concern and timeout
+        self._sending: set[asyncio.Task[None]] = set()  # asyncio keeps only weak references to tasks
 
     async def post(self, token: str, request: pb.PostRequest) -> pb.PostResponse:
         """Post as :meth:`Nodes.post` does."""
         key = token, request.write_concern, request.timeout_ms
-        lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane())
+        lane = self._lanes.get(key)
+        if lane is None:
+            lane = _Lane()
+            self._lanes[key] = lane
         lane.unanswered += 1
         try:
             if lane.unanswered > 1 and request.ByteSize() <= POST_BYTES and not request.HasField("expected_size"):
                 result = await self._join(lane, token, request)
                 if isinstance(result, ServiceError):
-                    raise copy_error(result)
+                    raise copy_error(result)  # the group may share one error, and each caller sets its own id in it
                 if result is not None:
                     return result
             return await self._nodes.post(request, token=token)
@@ -59,19 +64,22 @@ class PostGroups:
             if not lane.unanswered:
                 del self._lanes[key]
 
-    def _join(
-        self, lane: _Lane, token: str, request: pb.PostRequest
-    ) -> asyncio.Future[pb.PostResponse | ServiceError | None]:
-        if not 0 < len(lane.group) < GROUP_POSTS:
+    def _join(self, lane: _Lane, token: str, request: pb.PostRequest) -> _Waiter:
+        """Add the post to the lane's group. Begin a new group if there is none, or it is full."""
+        if not lane.group or len(lane.group) >= GROUP_POSTS:
             lane.group = []
-            self._sending.add(task := asyncio.create_task(self._send(lane, lane.group, token)))
+            task = asyncio.create_task(self._send(lane, lane.group, token))
+            self._sending.add(task)
             task.add_done_callback(self._sending.discard)
-        lane.group.append((request, result := asyncio.get_running_loop().create_future()))
-        return result
+        waiter: _Waiter = asyncio.get_running_loop().create_future()
+        lane.group.append((request, waiter))
+        return waiter
 
     async def _send(self, lane: _Lane, group: _Group, token: str) -> None:
+        """Wait for more posts, send the group, and give each post its result."""
         await _gather(lane, group)
-        batch = pb.PostStreamRequest(write_concern=group[0][0].write_concern, timeout_ms=group[0][0].timeout_ms)
+        first_request, _ = group[0]
+        batch = pb.PostStreamRequest(write_concern=first_request.write_concern, timeout_ms=first_request.timeout_ms)
         for request, _ in group:
             batch.messages.add(id=request.id, payload=request.payload, headers=request.headers or None)
         try:
@@ -80,8 +88,10 @@ class PostGroups:
             for _, waiter in group:
                 if waiter.done():  # its client has left
                     continue
-                if isinstance(exc, ServiceError):
-                    waiter.set_result(None if isinstance(exc, BadRequest | TooLarge) else exc)
+                if isinstance(exc, BadRequest | TooLarge):  # possibly the fault of another post: rule 3
+                    waiter.set_result(None)
+                elif isinstance(exc, ServiceError):
+                    waiter.set_result(exc)
                 else:
                     waiter.set_exception(exc)
         else:
@@ -92,10 +102,15 @@ class PostGroups:
 
 async def _gather(lane: _Lane, group: _Group) -> None:
     """Return when the group must be sent. It then accepts no more posts."""
-    now, size = asyncio.get_running_loop().time, 0
-    until = now() + GATHER_S
-    while len(group) < GROUP_POSTS and (size < len(group) or lane.unanswered > len(group)) and now() < until:
-        size = len(group)
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + GATHER_S
+    previous_size = 0
+    while len(group) < GROUP_POSTS and loop.time() < deadline:
+        is_growing = len(group) > previous_size
+        has_other_posts = lane.unanswered > len(group)
+        if not is_growing and not has_other_posts:
+            break
+        previous_size = len(group)
         await asyncio.sleep(TICK_S)
     if lane.group is group:
         lane.group = []

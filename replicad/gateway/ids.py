@@ -1,11 +1,14 @@
-"""Use the id key only if the nodes name it, so that all gateways give an event the same id."""
+"""Use the id key only if the nodes name it, so that all gateways give an event the same id.
+
+The *id key* is the secret with which sources/entry.py derives the id of an event. The nodes have only its fingerprint.
+"""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 from replicad.errors import Unavailable
-from replicad.gateway.sources.entry import Sender
+from replicad.gateway.sources.entry import SenderIdentity
 from replicad.security.id_key import IdKey, load_id_key
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
@@ -34,7 +37,7 @@ class IdKeyFile:
         if self._path:
             self._key = load_id_key(Path(self._path))
 
-    def sender(self, principal: PrincipalResponse) -> Sender:
+    def sender(self, principal: PrincipalResponse) -> SenderIdentity:
         """Return the name and the key for the ids of a caller's events.
 
         Args:
@@ -44,7 +47,7 @@ class IdKeyFile:
             Unavailable: The node and this gateway differ in the key, or only one of them has a key.
         """
         self.check(principal.id_key_fingerprint)
-        return Sender(principal.name, self._key.secret if self._key else None)
+        return SenderIdentity(principal.name, self._key.secret if self._key else None)
 
     def check(self, expected: str) -> None:
         """Raise Unavailable unless this gateway has the key with a node's fingerprint; for "", no key."""

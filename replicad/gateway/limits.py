@@ -20,6 +20,7 @@ from replicad.process.logger import get_logger
 from replicad.security.roles import hash_of
 
 TOKEN_BODIES_BYTES = 16 << 20  # of a token's posts and pages in flight; in memory they take several times as much
+FULL_TOKENS = 4  # the common memory suffices for this many tokens at their limit
 MAX_STREAMS = 256  # a stream whose client does not read holds about 5 MiB
 TOKEN_STREAMS = MAX_STREAMS // 4
 HASH_CHARS = len("sha256:") + 8  # in the log: enough to find the principal in the tokens file
@@ -30,14 +31,17 @@ _log = get_logger("replicad.gateway")
 class Reservation:
     """The memory that one request holds, of its token's quota and of the common one."""
 
-    def __init__(self, own: Quota, common: Quota, name: str, peer: str) -> None:
-        self._own, self._common, self._name, self._peer = own, common, name, peer
-        self._shares: tuple[Share, ...] = ()
+    def __init__(self, token_quota: Quota, common_quota: Quota, token_hash: str, peer: str) -> None:
+        self._token_quota = token_quota
+        self._common_quota = common_quota
+        self._token_hash = token_hash
+        self._peer = peer
+        self._shares: tuple[Share, ...] = ()  # what the request holds of each quota; empty if nothing
 
     async def hold(self, size_bytes: int, *, timeout_s: float) -> None:
         """Wait until the request holds exactly ``size_bytes``. Raises RateLimited.
 
-        It first returns what it holds, so that two requests never wait for each other.
+        To get more, it first returns what it holds, so that two requests never wait for each other.
         """
         if self._shares and size_bytes <= self._shares[-1].held_bytes:
             for share in self._shares:
@@ -46,14 +50,15 @@ class Reservation:
         self.close()
         if size_bytes <= BUFFER_BYTES:  # each connection may buffer as much anyway
             return
-        self._shares = self._own.share(self._name), self._common.share("")
+        # A quota has a limit for each name. In the common one, all requests use the same name.
+        self._shares = (self._token_quota.share(self._token_hash), self._common_quota.share(""))
         try:
             async with asyncio.timeout(timeout_s):
                 for share in self._shares:
                     await share.take(size_bytes)
         except TimeoutError as exc:
             text = "too many large requests are in flight; try again"
-            raise _refusal("memory", text, self._name, self._peer) from exc
+            raise _refusal("memory", text, self._token_hash, self._peer) from exc
 
     def close(self) -> None:
         """Return all memory."""
@@ -67,12 +72,15 @@ class TokenLimits:
 
     def __init__(self, logins: Logins, payload_bytes: int) -> None:
         token_bytes = max(TOKEN_BODIES_BYTES, payload_bytes)
-        self._logins, self._memory, self._token_memory = logins, Quota(4 * token_bytes), Quota(token_bytes)
-        self._requests, self._streams = Shares(), Shares()
-        self._turns = Turns(_slowed)
+        self._logins = logins
+        self._memory = Quota(FULL_TOKENS * token_bytes)
+        self._token_memory = Quota(token_bytes)
+        self._requests = Shares()
+        self._streams = Shares()
+        self._turns = Turns(_log_slowed)
 
     def turn(self, token: str) -> Turn:
-        """Return the turn of a verified token."""
+        """Return the turn of a verified token. Work in it is slowed down beyond a share of the processor."""
         return self._turns.of(hash_of(token))
 
     @asynccontextmanager
@@ -80,38 +88,40 @@ class TokenLimits:
         self, request: web.BaseRequest, token: str, peer: str, size_bytes: int = 0, *, timeout_s: float = TIMEOUT_S
     ) -> AsyncIterator[Reservation]:
         """Enter when the token is verified, and ``size_bytes`` of memory are reserved. Raises ServiceError."""
-        name = hash_of(token)
+        token_hash = hash_of(token)
         async with self._logins.verified(token, peer, timeout_s=timeout_s), while_connected(request):
-            if not self._requests.has_room(name, CONNECTIONS):
-                raise _refusal("calls", "this token has its share of the open requests; try again", name, peer)
-            memory = Reservation(self._token_memory, self._memory, name, peer)
-            with _held(self._requests, name), closing(memory):
+            if not self._requests.has_room(token_hash, CONNECTIONS):
+                raise _refusal("calls", "this token has its share of the open requests; try again", token_hash, peer)
+            memory = Reservation(self._token_memory, self._memory, token_hash, peer)
+            with _held(self._requests, token_hash), closing(memory):
                 await memory.hold(size_bytes, timeout_s=timeout_s)
                 yield memory
 
     def stream(self, token: str, peer: str) -> AbstractContextManager[None]:
         """Count a stream while the context lasts. Raises RateLimited."""
-        name = hash_of(token)
-        if self._streams.total >= MAX_STREAMS or self._streams.of(name) >= TOKEN_STREAMS:
+        token_hash = hash_of(token)
+        if self._streams.total >= MAX_STREAMS or self._streams.of(token_hash) >= TOKEN_STREAMS:
             text = f"too many streams: the limits are {TOKEN_STREAMS} for a token and {MAX_STREAMS} in all; close one"
-            raise _refusal("streams", text, name, peer)
-        return _held(self._streams, name)
+            raise _refusal("streams", text, token_hash, peer)
+        return _held(self._streams, token_hash)
 
 
 @contextmanager
-def _held(shares: Shares, name: str) -> Iterator[None]:
-    shares.take(name)
+def _held(shares: Shares, token_hash: str) -> Iterator[None]:
+    """Count one request or stream of the token while the context lasts."""
+    shares.take(token_hash)
     try:
         yield
     finally:
-        shares.give(name)
+        shares.give(token_hash)
 
 
-def _refusal(limit: str, text: str, name: str, peer: str) -> RateLimited:
-    _log.warning("limit_reached", text, reason=limit, principal=name[:HASH_CHARS], peer=host_of(peer))
+def _refusal(limit: str, text: str, token_hash: str, peer: str) -> RateLimited:
+    """Log that the token has reached a limit, and return the error for its request."""
+    _log.warning("limit_reached", text, reason=limit, principal=token_hash[:HASH_CHARS], peer=host_of(peer))
     return RateLimited(text, retry_after_s=1)
 
 
-def _slowed(name: str) -> None:
+def _log_slowed(token_hash: str) -> None:
     text = "requests of this token wait: they use more than a share of the processor"
-    _log.warning("limit_reached", text, reason="processor", principal=name[:HASH_CHARS])
+    _log.warning("limit_reached", text, reason="processor", principal=token_hash[:HASH_CHARS])

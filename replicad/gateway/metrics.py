@@ -45,7 +45,7 @@ REASONS = {
     415: "malformed",
     429: "rate",
 }
-PATH_CHARS = 64  # in the log
+PATH_CHARS = 64  # this much of a path is logged
 
 #: What may be a token, or its beginning, which a sender has put into its URL. No word of a message is so long.
 _SECRET = re.compile(r"[\w+=%-]{20,}")
@@ -53,16 +53,24 @@ _SECRET = re.compile(r"[\w+=%-]{20,}")
 _log = get_logger("replicad.gateway")
 
 
-class Meter:
+class GatewayMeter:
     """Counts since the start. Each series exists from the start, so that Prometheus sees its first increase."""
 
     def __init__(self) -> None:
-        sources, reasons = [*(each.name for each in SOURCES.values()), WEBHOOK], {*REASONS.values(), "cluster"}
-        self.without_id = Counter(dict.fromkeys(sources, 0))
-        self._records = Counter({f"{source},{result}": 0 for source in sources for result in ("new", "duplicate")})
-        self._refusals = Counter(
-            {f"{source},{reason}": 0 for source in sources for reason in sorted(reasons - {"path"})}
-        )
+        sources = [source.name for source in SOURCES.values()]
+        sources.append(WEBHOOK)
+        reasons = {*REASONS.values(), "cluster"}
+        reasons.remove("path")  # a request with a wrong path belongs to no source
+        # The key of a series is the values of its labels, joined by commas.
+        self.without_id: Counter[str] = Counter()
+        self._records: Counter[str] = Counter()
+        self._refusals: Counter[str] = Counter()
+        for source in sources:
+            self.without_id[source] = 0
+            self._records[f"{source},new"] = 0
+            self._records[f"{source},duplicate"] = 0
+            for reason in sorted(reasons):
+                self._refusals[f"{source},{reason}"] = 0
         self._refusals[f"{OTHER},path"] = 0
         self._last_entry_s: dict[str, float] = {}  # by principal
         self.certificate_expires_s: float | None = None

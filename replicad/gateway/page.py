@@ -24,7 +24,9 @@ _HEADERS = {
 _TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 
 
-class File(NamedTuple):
+class PageFile(NamedTuple):
+    """A file of the page, in memory."""
+
     content_type: str
     content: bytes
 
@@ -33,12 +35,12 @@ class File(NamedTuple):
         return web.Response(body=self.content, content_type=self.content_type, charset="utf-8", headers=_HEADERS)
 
 
-def page_files() -> dict[str, File]:
+def page_files() -> dict[str, PageFile]:
     """Return the files by the path of their URL."""
-    found = {
-        f"/static/{file.name}": File(content_type, file.read_bytes())
-        for file in files("replicad.gateway").joinpath("static").iterdir()
-        if (content_type := _TYPES.get(file.name.rpartition(".")[2]))
-    }
-    found["/"] = found.pop("/static/index.html")
-    return found
+    by_path = {}
+    for file in files("replicad.gateway").joinpath("static").iterdir():
+        _, _, extension = file.name.rpartition(".")
+        if content_type := _TYPES.get(extension):
+            by_path[f"/static/{file.name}"] = PageFile(content_type, file.read_bytes())
+    by_path["/"] = by_path.pop("/static/index.html")
+    return by_path

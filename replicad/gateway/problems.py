@@ -19,7 +19,10 @@ _log = get_logger("replicad.gateway")
 
 
 class MethodNotAllowed(BadRequest):
-    code, name = 405, "METHOD_NOT_ALLOWED"
+    """The path exists, but only for the ``allowed`` methods."""
+
+    code = 405
+    name = "METHOD_NOT_ALLOWED"
 
     def __init__(self, allowed: str) -> None:
         super().__init__(f"this path does not have that method; use {allowed}")
@@ -27,7 +30,10 @@ class MethodNotAllowed(BadRequest):
 
 
 class RequestTimeout(BadRequest):
-    code, name = 408, "REQUEST_TIMEOUT"
+    """The client was too slow, or has left."""
+
+    code = 408
+    name = "REQUEST_TIMEOUT"
 
 
 class IncompleteBody(BadRequest):
@@ -35,7 +41,10 @@ class IncompleteBody(BadRequest):
 
 
 class UnsupportedEncoding(BadRequest):
-    code, name = 415, "UNSUPPORTED_ENCODING"
+    """The gateway cannot decode the compression or the type of the body."""
+
+    code = 415
+    name = "UNSUPPORTED_ENCODING"
 
 
 def service_error(exc: Exception) -> ServiceError:
@@ -47,7 +56,11 @@ def service_error(exc: Exception) -> ServiceError:
 
 
 def _forget_frames(exc: BaseException | None) -> None:
-    """Free the request's buffers now. Frames that refer to their exception would keep them until a rare collection."""
+    """Drop the tracebacks, to free the request's buffers now.
+
+    A stack frame that refers to its own exception is a reference cycle. It would keep its local variables until the
+    garbage collector runs, which service.py makes rare.
+    """
     while exc is not None:
         exc.__traceback__ = None
         exc = exc.__context__

@@ -1,15 +1,17 @@
 """Turn the headers and the query of an HTTP request into a request of replicad.v1.Log. Raises BadRequest.
 
-An unknown or repeated option is an error: a misspelt filter or condition must not be ignored.
+An unknown or repeated option is an error: a misspelt filter or condition must not be ignored. Error messages quote
+only the first 32 characters of what the client has sent.
 """
 
 from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
+from typing import NamedTuple
 from urllib.parse import unquote
 
 from aiohttp import web
@@ -51,16 +53,26 @@ _FILTERS = ("id", "author", "text", "since", "until", "include_system")
 _POST_HEADERS = ("replicad-write-concern", "replicad-timeout-ms", "replicad-expected-size")
 
 
+class _Selectors(NamedTuple):
+    """Where a webhook or a batch has the values that identify its events, and those that become their headers."""
+
+    ids: list[str]  # the values of id=
+    headers: dict[str, str]  # the values of header=KEY:VALUE, by key
+    options: dict[str, str]  # the rest of the query
+
+
 def token_of(request: web.BaseRequest) -> str:
     """Return the bearer token, or the password of basic authentication. Raises Unauthorized or Forbidden."""
     scheme, _, token = request.headers.get("Authorization", "").partition(" ")
-    scheme, token = scheme.lower(), token.strip(" ")
+    scheme = scheme.lower()
+    token = token.strip(" ")
     if scheme == "basic":
         # A browser adds a cached password to the posts of any page (CSRF). It also adds Origin, unlike other programs.
         if request.method == "POST" and "Origin" in request.headers:
             raise Forbidden("a browser must not post with basic authentication; send `Authorization: Bearer TOKEN`")
         try:
-            token = base64.b64decode(token, validate=True).decode("latin-1").partition(":")[2]
+            credentials = base64.b64decode(token, validate=True).decode("latin-1")
+            _user, _, token = credentials.partition(":")
         except ValueError:
             token = ""
     if scheme not in ("basic", "bearer") or not _TOKEN.fullmatch(token):
@@ -71,33 +83,63 @@ def token_of(request: web.BaseRequest) -> str:
 def message_id(request: web.BaseRequest) -> str:
     """Return the Idempotency-Key, or a new id. With ``id=``, that header is the sender's own, and is not used."""
     keys = None if "id" in request.query else request.headers.getall("Idempotency-Key", None)
-    key, *more = keys or [PROCESS_IDS.one()]
-    if fault := ("it is repeated; send one" if more else id_fault(key := key.strip(" \t"))):
+    if not keys:
+        return PROCESS_IDS.one()
+    if len(keys) > 1:
+        raise BadRequest("Idempotency-Key: it is repeated; send one")
+    key = keys[0].strip(" \t")
+    if fault := id_fault(key):
         raise BadRequest(f"Idempotency-Key: {fault}")
     return key
 
 
 def fill_post(request: web.BaseRequest, post: pb.PostRequest) -> str | None:
-    """Set the headers and the options of a post. Return the key of a webhook's event, if ``id=`` gives it one."""
-    if ours := [(name.lower(), value.strip(" \t")) for name, value in request.headers.items() if _OURS.match(name)]:
-        options, lists = _options(ours, _POST_HEADERS, repeatable="replicad-headers")
-        pairs = _pairs(filter(None, (pair.strip(" \t") for each in lists for pair in each.split(","))))
-        post.headers.update({percent_decoded(key): percent_decoded(value) for key, value in pairs.items()})
-        post.write_concern = checked_concern(options.get("replicad-write-concern"))
-        post.timeout_ms = _number(options, "replicad-timeout-ms", least=1, most=MAX_TIMEOUT_MS) or 0
-        if (expected_size := _number(options, "replicad-expected-size")) is not None:
-            post.expected_size = expected_size
+    """Set the headers and the options of a post, from the HTTP headers Replicad-* and from the query of a webhook.
+
+    Returns:
+        The key from which the id of a webhook's event is derived (sources/entry.py); None unless ``id=`` gives it one.
+    """
+    our_headers = [(name.lower(), value.strip(" \t")) for name, value in request.headers.items() if _OURS.match(name)]
+    if our_headers:
+        _fill_from_headers(post, our_headers)
     if not request.query:
         return None
-    _, ids, headers = _selection(request)
-    found = {key: _header_value(request, name) for key, name in headers.items()}
-    post.headers.update({key: value for key, value in found.items() if value})
-    if wrong := [each for each in ids if each != "body" and not each.startswith("header:")]:
-        raise BadRequest(f"id is {wrong[0][:32]!r}; write id=header:NAME or id=body")
-    return key_of([each if each == "body" else _header_value(request, each.removeprefix("header:")) for each in ids])
+    selectors = _selectors(request)
+    for key, http_name in selectors.headers.items():
+        if value := _header_value(request, http_name):
+            post.headers[key] = value
+    return _webhook_key(request, selectors.ids)
+
+
+def _fill_from_headers(post: pb.PostRequest, http_headers: Iterable[tuple[str, str]]) -> None:
+    """Apply the HTTP headers Replicad-*, whose names must be in lower case."""
+    options, header_lists = _options(http_headers, _POST_HEADERS, repeatable="replicad-headers")
+    items = [item.strip(" \t") for item in ",".join(header_lists).split(",")]
+    for encoded_key, encoded_value in _pairs(item for item in items if item).items():
+        key = percent_decoded(encoded_key)
+        post.headers[key] = percent_decoded(encoded_value)
+    post.write_concern = checked_concern(options.get("replicad-write-concern"))
+    post.timeout_ms = _number(options, "replicad-timeout-ms", least=1, most=MAX_TIMEOUT_MS) or 0
+    if (expected_size := _number(options, "replicad-expected-size")) is not None:
+        post.expected_size = expected_size
+
+
+def _webhook_key(request: web.BaseRequest, id_selectors: Sequence[str]) -> str | None:
+    """Return the key that the values of ``id=`` select; None if there are none, or a selected header is missing."""
+    for selector in id_selectors:
+        if selector != "body" and not selector.startswith("header:"):
+            raise BadRequest(f"id is {selector[:32]!r}; write id=header:NAME or id=body")
+    values = []
+    for selector in id_selectors:
+        if selector == "body":
+            values.append("body")  # the word is enough: each derived id ends with a hash of the payload
+        else:
+            values.append(_header_value(request, selector.removeprefix("header:")))
+    return key_of(values)
 
 
 def _header_value(request: web.BaseRequest, name: str) -> str:
+    """Return the value of an HTTP header in a form that can be stored in the log; "" if it is missing."""
     if not _HEADER_NAME.fullmatch(name):
         raise BadRequest(f"{name[:32]!r} is not the name of an HTTP header; write one like X-GitHub-Event")
     if name.lower() in _SECRET_HEADERS:
@@ -108,29 +150,31 @@ def _header_value(request: web.BaseRequest, name: str) -> str:
 
 def batch_parser(request: web.BaseRequest) -> Parser:
     """Return the parser for the body of a batch or a file."""
-    options, ids, headers = _selection(request, "each", "file")
+    selectors = _selectors(request, "each", "file")
     selection = Selection(
-        [_pointer("id", text) for text in ids], {key: _pointer("header", text) for key, text in headers.items()}
+        key=[_pointer("id", text) for text in selectors.ids],
+        headers={key: _pointer("header", text) for key, text in selectors.headers.items()},
     )
-    each = _pointer("each", options["each"]) if options.get("each") else ()
+    options = selectors.options
+    array_pointer = _pointer("each", options["each"]) if options.get("each") else ()
     if "file" in options and not 0 < len(options["file"].encode()) <= FILE_NAME_BYTES:
         raise BadRequest(f"file is empty or has more than {FILE_NAME_BYTES} bytes; give a name that no other file has")
-    if "\ufffd" in options.get("file", ""):  # two such names could be taken for one
+    if "\ufffd" in options.get("file", ""):  # it replaces invalid bytes, so two names could be taken for one
         raise BadRequest("file is not UTF-8; rename the file")
-    return partial(parse_batch, selection=selection, each=each, file=options.get("file", ""))
+    return partial(parse_batch, selection=selection, array_pointer=array_pointer, file=options.get("file", ""))
 
 
-def _selection(request: web.BaseRequest, *known: str) -> tuple[dict[str, str], list[str], dict[str, str]]:
-    """Return the ``known`` options, all values of ``id=``, and those of ``header=KEY:VALUE`` by key."""
+def _selectors(request: web.BaseRequest, *known: str) -> _Selectors:
+    """Return the query of a webhook or a batch, which may have the ``known`` options besides id= and header=."""
     ids = request.query.getall("id", [])
-    options, texts = _options((each for each in request.query.items() if each[0] != "id"), (*known, "id"), "header")
+    options, texts = _options(_query_without(request, "id"), (*known, "id"), repeatable="header")
     headers = _pairs(texts, separator=":")
     if max(len(ids), len(headers)) > MAX_SELECTED:
         raise BadRequest(f"the query has more than {MAX_SELECTED} of id or of header; give fewer")
     for key in headers:
         if key in OWN_HEADERS or len(key.encode()) > MAX_HEADER_KEY_BYTES:
             raise BadRequest(f"header {key[:32]!r} is reserved or too long; choose another key")
-    return options, ids, headers
+    return _Selectors(ids, headers, options)
 
 
 def _pointer(option: str, text: str) -> Pointer:
@@ -142,13 +186,15 @@ def _pointer(option: str, text: str) -> Pointer:
 
 def list_request(request: web.BaseRequest) -> tuple[pb.ListRequest, bool]:
     """Return the request for a page of records, and whether it must be CSV."""
-    options, match = _filtered(
+    options, record_filter = _filtered(
         request, "from", "before", "newest_first", "scan", "limit", "level", "min_offset", "format"
     )
-    if (level := LEVEL_NUMBERS.get(options.get("level", "committed"))) is None:
+    level = LEVEL_NUMBERS.get(options.get("level", "committed"))
+    if level is None:
         raise BadRequest(f"level {options['level'][:32]!r} is unknown; use {', '.join(LEVEL_NUMBERS)}")
-    if (name := options.get("format", "json")) not in ("json", "csv"):
-        raise BadRequest(f"format {name[:32]!r} is unknown; use json or csv")
+    page_format = options.get("format", "json")
+    if page_format not in ("json", "csv"):
+        raise BadRequest(f"format {page_format[:32]!r} is unknown; use json or csv")
     query = pb.ListRequest(
         from_offset=_number(options, "from"),
         before_offset=_number(options, "before"),
@@ -157,22 +203,25 @@ def list_request(request: web.BaseRequest) -> tuple[pb.ListRequest, bool]:
         limit=_number(options, "limit", least=1, most=PAGE_RECORDS),
         level=level,
         min_offset=_number(options, "min_offset"),
-        filter=match.encode(),
+        filter=record_filter.encode(),
     )
-    return query, name == "csv"
+    return query, page_format == "csv"
 
 
 def tail_range(request: web.BaseRequest) -> Range:
     """Return the records of a stream. Last-Event-ID takes precedence over ``from``."""
-    options, match = _filtered(request, "from")
-    start, last = _number(options, "from"), _number(request.headers, "Last-Event-ID")
-    start = start if last is None else last + 1
-    return Range(start or 0, filter=match, follow=True, from_begin=start is None)
+    options, record_filter = _filtered(request, "from")
+    start = _number(options, "from")
+    last_received = _number(request.headers, "Last-Event-ID")  # a client sends it when it reconnects
+    if last_received is not None:
+        start = last_received + 1
+    return Range(start or 0, filter=record_filter, follow=True, from_begin=start is None)
 
 
 def histogram_request(request: web.BaseRequest) -> pb.HistogramRequest:
     """Return the request for the counts of records by time."""
     options, _ = _options(request.query.items(), ("since", "until", "buckets", "from_time"))
+    # The filters only convert the times to protobuf, in the same way as for a search.
     times = Filter.of(since=_time(options, "since"), until=_time(options, "until")).encode()
     return pb.HistogramRequest(
         since=times.since if "since" in options else None,
@@ -182,17 +231,19 @@ def histogram_request(request: web.BaseRequest) -> pb.HistogramRequest:
     )
 
 
-def receipt_request(request: web.BaseRequest, wanted_id: str | None) -> pb.ReceiptRequest:
+def receipt_request(request: web.BaseRequest, record_id: str | None) -> pb.ReceiptRequest:
     """Return the request for a receipt. Without an id from the path, ``id`` or ``offset`` names the record."""
-    known = ("cosigners", "all_voters", "timeout_ms", "bare", *(["id", "offset"] if wanted_id is None else []))
+    known = ["cosigners", "all_voters", "timeout_ms", "bare"]
+    if record_id is None:
+        known += ["id", "offset"]
     options, _ = _options(request.query.items(), known)
-    wanted_id = options.get("id", wanted_id)
-    if wanted_id is not None and "offset" in options:
+    record_id = options.get("id", record_id)
+    if record_id is not None and "offset" in options:
         raise BadRequest("the request has both id and offset; give one of them")
-    if not wanted_id and "offset" not in options:
+    if not record_id and "offset" not in options:
         raise BadRequest("the request names no record; use /v1/receipts?id=ID or /v1/receipts?offset=N")
     return pb.ReceiptRequest(
-        id=wanted_id,
+        id=record_id,
         offset=_number(options, "offset"),
         cosigners=_cosigners(options),
         all_voters=_flag(options, "all_voters"),
@@ -214,15 +265,18 @@ def checkpoint_request(request: web.BaseRequest) -> pb.CheckpointRequest:
 
 def policy_cosigners(request: web.BaseRequest) -> int:
     """Return how many cosignatures the policy must require; 0 for a majority."""
-    return _cosigners(_options(request.query.items(), ("cosigners",))[0])
+    options, _ = _options(request.query.items(), ("cosigners",))
+    return _cosigners(options)
 
 
-def consumer_request(request: web.BaseRequest, name: str | None, action: str | None) -> Request:
-    """Return the request for all consumers, for one, or for one of CONSUMER_ACTIONS."""
+def consumer_request(request: web.BaseRequest, name: str | None, action: str) -> Request:
+    """Return the request for one of CONSUMER_ACTIONS; with the action "", for one consumer or all of them."""
     options, _ = _options(request.query.items(), CONSUMER_ACTIONS[action] if action else ())
     name = "" if name is None else checked_name(percent_decoded(name))
-    text, warn_after_ms = options.get("from", options.get("to")), _number(options, "warn_after_ms", least=1)
-    place, owner = None if text is None else place_of(text), options.get("owner")
+    warn_after_ms = _number(options, "warn_after_ms", least=1)
+    place_text = options.get("from" if action == "add" else "to")
+    place = None if place_text is None else place_of(place_text)
+    owner = options.get("owner")
     plain = _flag(options, "plain") if "plain" in options else None
     if action == "add":
         return pb.AddConsumerRequest(
@@ -238,8 +292,9 @@ def consumer_request(request: web.BaseRequest, name: str | None, action: str | N
         return reset
     if action == "remove":
         return pb.RemoveConsumerRequest(name=name)
-    if action is None:
+    if not action:
         return pb.ListConsumersRequest(name=name)
+    # The remaining action is "commit".
     if (position := _number(options, "position")) is None:
         raise BadRequest("position is missing; give the next_offset of the last page that you have processed")
     return pb.CommitConsumerRequest(
@@ -259,25 +314,29 @@ def no_query(request: web.BaseRequest) -> None:
 
 def no_post_headers(request: web.BaseRequest) -> None:
     """Check that the request has no header that only a single post can have."""
-    for name in filter(_OURS.match, request.headers):
-        raise BadRequest(f"this path does not take the header {name[:32]!r}; omit it, or post to /v1/messages")
+    for name in request.headers:
+        if _OURS.match(name):
+            raise BadRequest(f"this path does not take the header {name[:32]!r}; omit it, or post to /v1/messages")
 
 
 def percent_decoded(text: str) -> str:
     """Return the text without percent-encoding."""
     try:
-        return unquote(text.encode(errors="surrogateescape").decode(), errors="strict")
+        # aiohttp passes on bytes that it cannot decode as surrogates. They must be UTF-8 too.
+        sent_bytes = text.encode(errors="surrogateescape")
+        return unquote(sent_bytes.decode(), errors="strict")
     except UnicodeError as exc:
         raise BadRequest(f"{text[:32]!r} is not UTF-8; percent-encode its UTF-8 bytes") from exc
 
 
 def _options(
-    given: Iterable[tuple[str, str]], known: tuple[str, ...], repeatable: str | None = None
+    pairs: Iterable[tuple[str, str]], known: Sequence[str], repeatable: str | None = None
 ) -> tuple[dict[str, str], list[str]]:
     """Return the ``known`` options by name, and all values of the option ``repeatable``."""
-    options, values = {}, []
-    for name, value in given:
-        if re.search("[\ud800-\udfff]", value):
+    options = {}
+    values = []
+    for name, value in pairs:
+        if re.search("[\ud800-\udfff]", value):  # surrogates stand for bytes that aiohttp could not decode
             raise BadRequest(f"{name[:32]!r} is not UTF-8; percent-encode its UTF-8 bytes")
         if name == repeatable:
             values.append(value)
@@ -290,6 +349,7 @@ def _options(
 
 
 def _pairs(texts: Iterable[str], separator: str = "=") -> dict[str, str]:
+    """Return the headers of a record from texts of the form KEY=VALUE."""
     pairs = {}
     for text in texts:
         key, equals, value = text.partition(separator)
@@ -300,6 +360,7 @@ def _pairs(texts: Iterable[str], separator: str = "=") -> dict[str, str]:
 
 
 def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int = MAX_INT64) -> int | None:
+    """Return an option as a number within these limits; None if it is missing."""
     if (text := options.get(name)) is None:
         return None
     if not re.fullmatch("[0-9]{1,19}", text) or not least <= int(text) <= most:
@@ -309,8 +370,7 @@ def _number(options: Mapping[str, str], name: str, *, least: int = 0, most: int 
 
 def _filtered(request: web.BaseRequest, *known: str) -> tuple[dict[str, str], Filter]:
     """Return the ``known`` options of a read, and its filter."""
-    given = (each for each in request.query.items() if each[0] != "text")
-    options, headers = _options(given, (*known, *_FILTERS), "header")
+    options, headers = _options(_query_without(request, "text"), (*known, *_FILTERS), repeatable="header")
     return options, Filter.of(
         id=options.get("id"),
         author=options.get("author"),
@@ -322,8 +382,14 @@ def _filtered(request: web.BaseRequest, *known: str) -> tuple[dict[str, str], Fi
     )
 
 
+def _query_without(request: web.BaseRequest, repeatable: str) -> list[tuple[str, str]]:
+    """Return the query without an option that may be repeated, and that the caller reads itself."""
+    return [(name, value) for name, value in request.query.items() if name != repeatable]
+
+
 def _flag(options: Mapping[str, str], name: str) -> bool:
-    if (text := options.get(name, "false")) not in ("true", "false"):
+    text = options.get(name, "false")
+    if text not in ("true", "false"):
         raise BadRequest(f"{name} is {text[:32]!r}; give true or false")
     return text == "true"
 

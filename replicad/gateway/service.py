@@ -13,9 +13,9 @@ from replicad.address import join_address
 from replicad.config.units import DAY_S
 from replicad.errors import OperatorError
 from replicad.gateway.api import Api
-from replicad.gateway.cluster import Cluster
+from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.connections import Listener
-from replicad.gateway.metrics import Meter
+from replicad.gateway.metrics import GatewayMeter
 from replicad.gateway.settings import Settings
 from replicad.net.listening import listening_socket, raise_file_limit
 from replicad.process.hangup import Hangup
@@ -24,16 +24,20 @@ from replicad.process.systemd import Notifier
 from replicad.security import certificates
 
 STOP_TIMEOUT_S = 8.0  # for open requests to end: long enough for a failover
-WARN_BEFORE_S, WARN_EVERY_S = 7 * DAY_S, 6 * 3600.0  # of the certificate's expiry, as a node does by default
+# The gateway warns of its certificate's expiry as early and as often as a node does by default.
+WARN_BEFORE_S = 7 * DAY_S
+WARN_EVERY_S = 6 * 3600.0
 
 _log = get_logger("replicad.gateway")
 
 
 async def serve(settings: Settings, hangup: Hangup) -> None:
     """Serve until SIGTERM or SIGINT. Raises OperatorError if a file or the listen address cannot be used."""
-    loop, notifier, stop = asyncio.get_running_loop(), Notifier(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    notifier = Notifier()
+    stop = asyncio.Event()
     raise_file_limit()
-    cluster = Cluster(settings.addresses, ca_file=settings.ca)
+    cluster = ClusterClient(settings.addresses, ca_file=settings.ca)
     api = Api(cluster, settings)
     listener = Listener(api.handle, tls=_server_tls(settings, api.meter), proxies=settings.trusted_proxies)
     url = f"{'https' if listener.tls else 'http'}://{join_address(*settings.listen)}"
@@ -59,24 +63,20 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
         _warn_of_expiry(settings, api.meter)
         loop.call_later(WARN_EVERY_S, warn_regularly)
 
-    for number, handler in ((signal.SIGTERM, stop.set), (signal.SIGINT, stop.set), (signal.SIGHUP, reload)):
-        loop.add_signal_handler(number, handler)
-    gc.freeze()
-    gc.set_threshold(20_000)  # the objects of open requests alone would start a collection every few requests
+    loop.add_signal_handler(signal.SIGTERM, stop.set)
+    loop.add_signal_handler(signal.SIGINT, stop.set)
+    loop.add_signal_handler(signal.SIGHUP, reload)
+    _make_collections_rare()
     server = listening_socket(*settings.listen, key="--listen")
     async with asyncio.TaskGroup() as tasks:
-        connecting, accepting = tasks.create_task(cluster.run()), tasks.create_task(listener.run(server))
+        connecting = tasks.create_task(cluster.run())
+        accepting = tasks.create_task(listener.run(server))
         _log.info("listening", f"the gateway listens on {url}", address=url)
-        if not settings.id_key:
-            _log.warning(
-                "no_id_key",
-                "the gateway has no --id-key, so the id of an event from a source lets anybody test guesses of its"
-                ' content; see "The id key" in docs/operate/gateway.md',
-            )
+        _warn_without_id_key(settings)
         notifier.status(status)
         notifier.ready()
         warn_regularly()
-        if hangup.received:
+        if hangup.received:  # a SIGHUP came during the start
             reload()
         await stop.wait()
         _log.info("stopping", "the gateway is stopping")
@@ -87,13 +87,29 @@ async def serve(settings: Settings, hangup: Hangup) -> None:
         connecting.cancel()
 
 
-def _warn_of_expiry(settings: Settings, meter: Meter) -> None:
-    if (expires_s := meter.certificate_expires_s) and expires_s - time.time() < WARN_BEFORE_S:
+def _make_collections_rare() -> None:
+    """Tune the garbage collector. The objects of open requests alone would start it every few requests."""
+    gc.freeze()  # it skips the objects of the start from now on
+    gc.set_threshold(20_000)
+
+
+def _warn_without_id_key(settings: Settings) -> None:
+    if not settings.id_key:
+        _log.warning(
+            "no_id_key",
+            "the gateway has no --id-key, so the id of an event from a source lets anybody test guesses of its"
+            ' content; see "The id key" in docs/operate/gateway.md',
+        )
+
+
+def _warn_of_expiry(settings: Settings, meter: GatewayMeter) -> None:
+    expires_s = meter.certificate_expires_s
+    if expires_s and expires_s - time.time() < WARN_BEFORE_S:
         text = f"{settings.tls_cert} is valid only until {certificates.day(expires_s)}"
         _log.warning("certificate_expiry", f"{text}; renew it, replace the file, and reload the gateway")
 
 
-def _server_tls(settings: Settings, meter: Meter) -> ssl.SSLContext | None:
+def _server_tls(settings: Settings, meter: GatewayMeter) -> ssl.SSLContext | None:
     """Return the context for HTTPS, and give ``meter`` the expiry of its certificate. Raises OperatorError."""
     if not settings.tls_cert:
         return None
@@ -108,6 +124,6 @@ def _server_tls(settings: Settings, meter: Meter) -> ssl.SSLContext | None:
         ) from exc
     try:
         meter.certificate_expires_s = certificates.not_after_s(certificates.parse_certificates(pem)[0])
-    except (ValueError, IndexError):  # OpenSSL accepts more forms
+    except (ValueError, IndexError):  # OpenSSL accepts more forms than our parser; only the expiry is unknown then
         meter.certificate_expires_s = None
     return context

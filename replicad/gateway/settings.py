@@ -12,11 +12,11 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 class Settings:
     """Validated options. ``tls_cert`` and ``tls_key`` are both set or both "". Without ``ca``, all nodes are local."""
 
-    addresses: tuple[str, ...]
-    ca: str
-    listen: tuple[str, int]
+    addresses: tuple[str, ...]  # HOST:PORT of the nodes
+    ca: str  # the path of the CA bundle for the nodes
+    listen: tuple[str, int]  # host and port
     tls_cert: str
     tls_key: str
     trusted_proxies: tuple[Network, ...]
-    payload_bytes: int
-    id_key: str = ""  # its file
+    payload_bytes: int  # the largest payload of a message
+    id_key: str = ""  # the path of the id key; "" for none

@@ -130,7 +130,9 @@ async def test_a_token_gets_a_share_of_the_requests_which_is_free_when_its_clien
 
 
 async def test_slow_clients_are_dropped(cluster: DevCluster, tmp_path: Path) -> None:
-    short = {f"{name}_TIMEOUT_S": 1.0 for name in ("api__BODY", "api__SEND", "connections__HEAD", "connections__IDLE")}
+    short = {
+        f"{name}_TIMEOUT_S": 1.0 for name in ("api__BODY", "responses__SEND", "connections__HEAD", "connections__IDLE")
+    }
     with running_gateway(tmp_path, cluster.client_env(), limits__MAX_STREAMS=1, **short) as gateway:
 
         async def until_closed(data: str, *, trickle: bytes = b"") -> bytes:

@@ -24,7 +24,7 @@ from replicad.client import Client, NotFound, Record
 from replicad.config.principals import Role
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest
-from replicad.gateway.sources.entry import Entry, Flaw, Sender, id_of
+from replicad.gateway.sources.entry import Entry, Flaw, SenderIdentity, id_of
 from replicad.security import tokens_file
 from replicad.security.id_key import generate_id_key
 from tests.packaging.user import readme_block
@@ -215,7 +215,7 @@ async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path:
             assert await accepts(http)
             assert [(await http.call("POST", webhook, data=event)).status for _ in range(2)] == [201, 200]
             stored = (await http.get(URL("/v1/records?text=123456"))).json["records"]
-    sender = Sender(stored[0]["author"], second_key.secret)
+    sender = SenderIdentity(stored[0]["author"], second_key.secret)
     assert [record["id"] for record in stored] == [id_of(Entry(key, event, {}), sender) for key in ("pin", "body")]
     assert "event=no_id_key" not in gateway.log_file.read_text()
 
@@ -296,7 +296,7 @@ async def test_a_large_entry_is_stored_once_in_parts(stage: Stage, http: Http) -
 async def test_an_event_whose_id_another_writer_took_is_stored_once(stage: Stage, http: Http) -> None:
     token, event, ping = await stage.token("victim"), b'{"id": "predictable"}', b"ping"
     ids = [
-        id_of(Entry(key, payload, {}), Sender("victim", None))
+        id_of(Entry(key, payload, {}), SenderIdentity("victim", None))
         for key, payload in (("predictable", event), ("body", ping))
     ]
     for taken in (*ids, f"{ids[0]}~2"):

@@ -69,7 +69,9 @@ def test_an_event_has_one_id_in_every_framing_encoding_and_compression(
     framing: str, contents: list[Any], indent: int | None, random: Random
 ) -> None:
     events = [json.dumps({"id": number, "content": value}, indent=indent) for number, value in enumerate(contents)]
-    parser = partial(BATCH, each=("Records",) if "Records" in framing else (), file=random.choice(["", "name"]))
+    parser = partial(
+        BATCH, array_pointer=("Records",) if "Records" in framing else (), file=random.choice(["", "name"])
+    )
     compression = COMPRESSIONS[random.choice(list(COMPRESSIONS))]
     body = compression.compress(FRAMINGS[framing](events).encode(random.choice(ENCODINGS)))
     parts = in_parts(body, random.randint(1, 100))

@@ -1,16 +1,23 @@
-"""Batches and files of JSON or lines. Each entry keeps its own bytes; framing.py finds them."""
+"""Parse the bodies of /v1/batch: batches and files of JSON or lines.
+
+framing.py divides the body into frames, and each frame becomes an entry with exactly its bytes. In its query, the
+sender announces with JSON pointers what identifies an event (``id=``, the entry's *key*), which values become headers
+(``header=``), and where each document has its array of events (``each=``). An entry that does not fit this announcement
+is stored all the same, and is marked with a *flaw*.
+
+The functions are generators that pause, as stream.py explains.
+"""
 
 from __future__ import annotations
 
 import json
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from typing import Any
 
 from replicad.gateway.sources import FILE
 from replicad.gateway.sources.entry import Entry, Flaw, key_of, marked, short_text
-from replicad.gateway.sources.framing import Frame, Framer, Kind
+from replicad.gateway.sources.framing import Frame, FrameKind, Framer
 from replicad.gateway.sources.json_stream import Pointer, decoded, index_of, is_small, value_at
 from replicad.gateway.sources.lookahead import Lookahead
 from replicad.gateway.sources.stream import Stream, Work
@@ -25,31 +32,36 @@ class Selection:
     def __init__(self, key: Sequence[Pointer], headers: Mapping[str, Pointer]) -> None:
         self.key = key
         self.pointers = [*key, *headers.values()]
-        self._names = list(headers)
+        self._header_names = list(headers)
 
     def entry(self, payload: bytes, document: Any = None) -> Work[Entry]:
         """Return the entry with this payload, which need not be JSON. ``document`` saves decoding it again."""
         if not self.pointers:
             return Entry(None, payload, {})
         if document is not None or is_small(payload):
-            document = decoded(payload) if document is None else document
+            if document is None:
+                document = decoded(payload)
             values = [_text_at(document, pointer) for pointer in self.pointers]
         else:
             values = []
             for pointer in self.pointers:
-                values.append((yield from _searched(payload, pointer)))
-        named = zip(self._names, values[len(self.key) :], strict=True)
-        headers = {name: short_text(value) for name, value in named if value}
-        return Entry(key_of(values[: len(self.key)]), payload, headers)
+                text = yield from _search_text_at(payload, pointer)
+                values.append(text)
+        key_values = values[: len(self.key)]
+        header_values = zip(self._header_names, values[len(self.key) :], strict=True)
+        headers = {name: short_text(value) for name, value in header_values if value}
+        return Entry(key_of(key_values), payload, headers)
 
 
-def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = (), file: str = "") -> Iterator[Entry | None]:
+def parse_batch(
+    stream: Stream, *, selection: Selection, array_pointer: Pointer = (), file: str = ""
+) -> Iterator[Entry | None]:
     """Yield the entries of a body, and None for a pause.
 
     Args:
         stream: The body.
         selection: The values that are each entry's key and headers.
-        each: Where each document has its array of entries.
+        array_pointer: Where each document has its array of entries (``each=``); () if the sender names no place.
         file: The name of the file that the body is. Its entries are yielded while it arrives, and those without a key
             get the name and their position as one. Without a name, any body is accepted, and it is read first.
 
@@ -60,10 +72,13 @@ def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = (), fil
     yield from body.detect_encoding()
     if not file:
         yield from body.fill()  # a body that turns out too large or damaged must leave no records
+    # A pointer that begins with an index, such as id=/0, shows that each event is an array.
+    pointers = selection.key or selection.pointers
+    events_are_arrays = any(index_of(pointer[0]) is not None for pointer in pointers)
     framer = Framer(
         body,
-        each=each,
-        events_are_arrays=any(index_of(pointer[0]) is not None for pointer in selection.key or selection.pointers),
+        array_pointer=array_pointer,
+        events_are_arrays=events_are_arrays,
         max_bytes=FILE.max_bytes if file else sys.maxsize,
     )
     is_first = True
@@ -71,12 +86,13 @@ def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = (), fil
         if frame is None:
             yield None
             continue
-        if frame.kind is Kind.PIECE:
+        if frame.kind is FrameKind.PIECE:
             entry = Entry(None, frame.content, {})
         else:
             entry = yield from selection.entry(frame.content, frame.document)
-        is_as_announced = entry.key is not None and not each
-        if not is_as_announced and (flaw := _flaw_of(frame, entry, selection, each)):
+        # The usual entry cannot have a flaw, and skips the search for one.
+        is_as_announced = entry.key is not None and not array_pointer
+        if not is_as_announced and (flaw := _flaw_of(frame, entry, selection, array_pointer)):
             if file and is_first:
                 _check_first_entry(flaw)
             entry = marked(entry, flaw)
@@ -88,17 +104,17 @@ def parse_batch(stream: Stream, *, selection: Selection, each: Pointer = (), fil
         raise ValueError("it ends inside an array; export it again")
 
 
-def _flaw_of(frame: Frame, entry: Entry, selection: Selection, each: Pointer) -> Flaw | None:
+def _flaw_of(frame: Frame, entry: Entry, selection: Selection, array_pointer: Pointer) -> Flaw | None:
     """Return how the entry differs from what the sender has announced, if it does."""
     if entry.key is None:
-        if frame.kind is Kind.BINARY:
+        if frame.kind is FrameKind.BINARY:
             return Flaw.BINARY
-        if frame.kind is Kind.PIECE:
+        if frame.kind is FrameKind.PIECE:
             return Flaw.TOO_LARGE
-        must_be_json = bool(selection.pointers) or frame.kind is not Kind.LINE
+        must_be_json = bool(selection.pointers) or frame.kind is not FrameKind.LINE
         if must_be_json and not _is_json(frame):
             return Flaw.NOT_JSON
-    if each and frame.kind is not Kind.SELECTED:
+    if array_pointer and frame.kind is not FrameKind.SELECTED:
         return Flaw.NO_ARRAY
     if selection.key and entry.key is None:
         return Flaw.NO_ID
@@ -106,15 +122,20 @@ def _flaw_of(frame: Frame, entry: Entry, selection: Selection, each: Pointer) ->
 
 
 def _is_json(frame: Frame) -> bool:
-    if frame.document is not None or frame.content == b"null":
+    """Return whether the frame is JSON. If it is too large to decode, matching brackets are enough."""
+    if frame.document is not None or frame.content == b"null":  # decoded() returns None for null, as for an error
         return True
     if is_small(frame.content):
         return decoded(frame.content) is not None
-    return frame.kind in (Kind.SELECTED, Kind.JSON)
+    return frame.kind in (FrameKind.SELECTED, FrameKind.JSON)
 
 
 def _check_first_entry(flaw: Flaw) -> None:
-    """Refuse a file before it leaves records that nobody can delete. Unlike a shipper's batch, a file is not lost."""
+    """Raise ValueError if this flaw of a file's first entry shows that the file or the query is wrong.
+
+    Otherwise the file would leave useless records that nobody can delete. Only files are refused: a person can send a
+    file again, but a log shipper would drop its batch.
+    """
     if flaw is Flaw.BINARY:
         raise ValueError(
             "it begins with binary data that is neither gzip nor zstd; unpack it first, or remove that data"
@@ -134,11 +155,19 @@ def _text_at(value: Any, pointer: Pointer) -> str:
             value = value[index]
         else:
             return ""
-    return value if isinstance(value, str) else json.dumps(value) if isinstance(value, bool) else ""
-
-
-def _searched(payload: bytes, pointer: Pointer) -> Work[str]:
-    with suppress(ValueError):
-        if (found := (yield from value_at(payload, pointer))) and not found.startswith((b"{", b"[")):
-            return _text_at(decoded(found), ())
+    if isinstance(value, str):  # also a number, which decoded() leaves as text
+        return value
+    if isinstance(value, bool):
+        return json.dumps(value)
     return ""
+
+
+def _search_text_at(payload: bytes, pointer: Pointer) -> Work[str]:
+    """Return what :func:`_text_at` would, for a payload that is too large to decode as a whole."""
+    try:
+        value = yield from value_at(payload, pointer)
+    except ValueError:  # the payload is not JSON
+        return ""
+    if not value or value.startswith((b"{", b"[")):
+        return ""
+    return _text_at(decoded(value), ())

@@ -1,4 +1,10 @@
-"""Turn an entry of a source into messages, with ids that are the same in each retry (docs/understand/formats.md)."""
+"""Turn an entry of a source into messages, with ids that are the same in each retry (docs/understand/formats.md).
+
+Log shippers repeat a request whose answer they did not get. The cluster stores each id only once, so the gateway
+derives the id from the event: NAME~HASH. NAME is made of the entry's *key*, which identifies the event in its source.
+HASH covers the sender's name, the key, the headers and the payload. If the cluster has an *id key*, a secret that all
+its gateways share, HASH is an HMAC.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +26,14 @@ from replicad.log.source_ids import HASH_CHARS, name_of
 LAST_SUBSTITUTE = 4  # ID~2 to ID~4 are tried after a conflict
 CUT_BYTES = 1024  # a part ends at white space if there is some in so many bytes before its limit
 
-PART = "part"
-TRUNCATED = "truncated"
-UNRECOGNIZED = "unrecognized"
+# The headers that the gateway sets itself.
+PART = "part"  # "2/3" in the second of three messages of one entry
+TRUNCATED = "truncated"  # how many bytes of the event were dropped
+UNRECOGNIZED = "unrecognized"  # the entry's Flaw
 OWN_HEADERS = (PART, TRUNCATED, UNRECOGNIZED)
 
+_SUBSTITUTE = re.compile(r"~(\d)$")
+_MAX_CHARACTER_BYTES = 4  # in UTF-8
 _TOKEN = re.compile(TOKEN_PREFIX.encode() + b"[A-Za-z0-9_-]{43,}")
 _ENCODE = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=False, check_circular=False).encode
 
@@ -68,14 +77,14 @@ class Entry(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Sender:
+class SenderIdentity:
     """The inputs of an id other than the entry: the principal's name, and the cluster's id key if it has one."""
 
     name: str
     id_key: bytes | None = field(repr=False)
 
 
-class Message(NamedTuple):
+class EntryMessage(NamedTuple):
     """An entry, or a part of one, that a node accepts."""
 
     id: str
@@ -87,7 +96,8 @@ def short_text(text: str) -> str:
     """Return the text as a valid value of a header: without lone surrogates, and cut at MAX_HEADER_VALUE_BYTES."""
     if len(text) <= MAX_HEADER_VALUE_BYTES and text.isascii():
         return text
-    return text[:MAX_HEADER_VALUE_BYTES].encode(errors="replace")[:MAX_HEADER_VALUE_BYTES].decode(errors="ignore")
+    encoded = text[:MAX_HEADER_VALUE_BYTES].encode(errors="replace")
+    return encoded[:MAX_HEADER_VALUE_BYTES].decode(errors="ignore")  # the cut may be inside a character
 
 
 def key_of(values: Sequence[str]) -> str | None:
@@ -108,11 +118,11 @@ def canonical_json(value: object) -> bytes:
 
 
 def without_tokens(content: bytes) -> bytes:
-    """Return the content with each token of replicad replaced: the log cannot forget."""
+    """Return the content with each token of replicad replaced, because nobody could delete it from the log."""
     return _TOKEN.sub(b"[token]", content)
 
 
-def id_of(entry: Entry, sender: Sender) -> str:
+def id_of(entry: Entry, sender: SenderIdentity) -> str:
     """Return the id of an entry of this sender; without a key, a new one each time.
 
     The key keeps equal events apart, and the ids of a source close to each other in the index. The hash turns a key
@@ -123,13 +133,16 @@ def id_of(entry: Entry, sender: Sender) -> str:
     if key is None:
         return PROCESS_IDS.one()
     if hash_in_key and sender.id_key:
-        # With the name, or another writer could send guesses and compare the ids of its own records.
+        # The sender's name is hashed too. Otherwise another writer could send guesses of the content, and compare the
+        # ids of its own records with this one.
         hidden = _hash(sender.name.encode() + b"\xfd" + hash_in_key.encode(), sender.id_key)
         key = key.replace(hash_in_key, hidden)
     texts = [sender.name, key]
     for pair in sorted(headers.items()):
         texts += pair
-    digest = _hash(b"\xff".join(map(str.encode, texts)) + b"\xfe" + payload, sender.id_key)  # UTF-8 has neither byte
+    # The bytes FD, FE and FF do not occur in UTF-8, so they separate texts without ambiguity.
+    content = b"\xff".join(map(str.encode, texts)) + b"\xfe" + payload
+    digest = _hash(content, sender.id_key)
     return f"{name_of(key)}~{digest}"
 
 
@@ -138,24 +151,34 @@ def _hash(content: bytes, id_key: bytes | None) -> str:
     return digest.hexdigest()[:HASH_CHARS]
 
 
-def id_after_conflict(taken: str) -> str:
+def id_after_conflict(taken_id: str) -> str:
     """Return the id to try if the log has another message with this one: ID~2 to ID~4, then an unpredictable one."""
-    first, number = (taken[:-2], int(taken[-1])) if re.search(r"~\d$", taken) else (taken, 1)
-    return f"{first}~{number + 1}" if number < LAST_SUBSTITUTE else PROCESS_IDS.one()
+    suffix = _SUBSTITUTE.search(taken_id)
+    if suffix is None:
+        return f"{taken_id}~2"
+    number = int(suffix[1])
+    if number >= LAST_SUBSTITUTE:
+        return PROCESS_IDS.one()
+    original_id = taken_id[: suffix.start()]
+    return f"{original_id}~{number + 1}"
 
 
-def messages_of(entry: Entry, sender: Sender, *, payload_bytes: int) -> Iterator[Message]:
+def messages_of(entry: Entry, sender: SenderIdentity, *, payload_bytes: int) -> Iterator[EntryMessage]:
     """Yield the entry as one message; if it has more than ``payload_bytes``, as parts with the ids ID.1, ID.2, ..."""
-    whole = Message(id_of(entry, sender), entry.payload, entry.headers)
+    whole = EntryMessage(id_of(entry, sender), entry.payload, entry.headers)
     if len(whole.payload) <= payload_bytes:
         yield whole
         return
     cuts = [0]
     while cuts[-1] < len(whole.payload):
         cuts.append(_end_of_part(whole.payload, cuts[-1], payload_bytes))
+    part_count = len(cuts) - 1
+    max_id_chars = MAX_ID_BYTES - len("~2")  # leaves room for id_after_conflict()
     for number, (start, end) in enumerate(pairwise(cuts), start=1):
-        part_id = f"{whole.id}.{number}"[-(MAX_ID_BYTES - len("~2")) :]
-        yield Message(part_id, whole.payload[start:end], {**whole.headers, PART: f"{number}/{len(cuts) - 1}"})
+        # An id that is too long loses its beginning, because the hash and the number make it unique.
+        part_id = f"{whole.id}.{number}"[-max_id_chars:]
+        headers = {**whole.headers, PART: f"{number}/{part_count}"}
+        yield EntryMessage(part_id, whole.payload[start:end], headers)
 
 
 def _end_of_part(payload: bytes, start: int, payload_bytes: int) -> int:
@@ -164,6 +187,11 @@ def _end_of_part(payload: bytes, start: int, payload_bytes: int) -> int:
     if end >= len(payload):
         return len(payload)
     earliest = end - min(CUT_BYTES, payload_bytes // 2)
-    if (space := max(payload.rfind(each, earliest, end) for each in (b" ", b"\n", b"\t"))) >= 0:
-        return space + 1
-    return next((at for at in range(end, max(earliest, end - 4), -1) if payload[at] & 0xC0 != 0x80), end)
+    last_space = max(payload.rfind(space, earliest, end) for space in (b" ", b"\n", b"\t"))
+    if last_space >= 0:
+        return last_space + 1
+    for position in range(end, max(earliest, end - _MAX_CHARACTER_BYTES), -1):
+        continues_character = payload[position] & 0xC0 == 0x80  # in UTF-8, such a byte is 10xxxxxx
+        if not continues_character:
+            return position
+    return end

@@ -1,7 +1,9 @@
 """The Journal Export Format, which systemd-journal-upload sends (https://systemd.io/JOURNAL_EXPORT_FORMATS/).
 
 An entry is its fields and an empty line. A field is the line NAME=VALUE, or else the line NAME, the value's length as
-u64 little-endian, the value, and a line feed.
+u64 little-endian, the value, and a line feed. A name can occur several times in one entry.
+
+The functions are generators that pause, as stream.py explains.
 """
 
 from __future__ import annotations
@@ -14,36 +16,45 @@ from replicad.gateway.sources import JOURNAL
 from replicad.gateway.sources.entry import TRUNCATED, Entry, canonical_json, short_text, without_tokens
 from replicad.gateway.sources.stream import Stream, Work
 
-SHORT_BYTES = (
-    1024  # are kept of each field of an entry that is too large: the fields that name its process may come last
-)
+#: Even in an entry that is too large, each field keeps this much: the fields that name its process may come last.
+SHORT_BYTES = 1024
 MAX_FIELDS = 2048  # journald stores at most 1024 of a client, and adds its own
+#: The headers of a record, and the journal's fields from which they come.
 HEADERS = {"host": "_HOSTNAME", "unit": "_SYSTEMD_UNIT", "identifier": "SYSLOG_IDENTIFIER", "priority": "PRIORITY"}
 
-_CURSOR = re.compile("s=([0-9a-f]{32});i=([0-9a-f]{1,16})(;|$)")
+_LENGTH_BYTES = 8
+#: A cursor begins with the id of a sequence and the entry's number in it. Together they identify the entry.
+_CURSOR = re.compile("s=(?P<sequence>[0-9a-f]{32});i=(?P<number>[0-9a-f]{1,16})(;|$)")
 _IS_NAME = re.compile(rb"[A-Za-z0-9_]{1,64}").fullmatch
-_IN_CURSOR = (b"__SEQNUM", b"__SEQNUM_ID")  # only some releases also send these
+#: These repeat the cursor, and only some releases of systemd send them. They are dropped, so that ids stay the same.
+_IN_CURSOR = (b"__SEQNUM", b"__SEQNUM_ID")
 _INCOMPLETE = "it ends inside a field"
 
 
 def parse_journal(stream: Stream, *, max_bytes: int = JOURNAL.max_bytes) -> Iterator[Entry | None]:
     """Yield each entry when it has arrived. Beyond ``max_bytes``, its fields are cut. Raises ValueError."""
     fields: dict[bytes, list[bytes]] = {}
-    count = size_bytes = cut_bytes = 0
+    field_count = 0
+    size_bytes = 0  # what is kept of the current entry
+    cut_bytes = 0  # what is dropped of it
     while True:
         keep_bytes = max(max_bytes - size_bytes, SHORT_BYTES)
-        line, missing = yield from _line(stream, keep_bytes)
-        if not line:
+        line, dropped_bytes = yield from _line(stream, keep_bytes)
+        if not line:  # an empty line or the end of the body ends the entry
             yield _entry(fields, cut_bytes) if fields else None
             if line is None:
                 return
-            fields, count, size_bytes, cut_bytes = {}, 0, 0, 0
+            fields = {}
+            field_count = 0
+            size_bytes = 0
+            cut_bytes = 0
             continue
         name, equals, value = line.partition(b"=")
         if not equals:
-            value, missing = yield from _binary_value(stream, name, keep_bytes)
-        count, cut_bytes = count + 1, cut_bytes + missing
-        if count > MAX_FIELDS:
+            value, dropped_bytes = yield from _binary_value(stream, name, keep_bytes)
+        field_count += 1
+        cut_bytes += dropped_bytes
+        if field_count > MAX_FIELDS:
             cut_bytes += len(name) + len(value)
         elif name not in _IN_CURSOR:
             fields.setdefault(name, []).append(without_tokens(value))
@@ -52,14 +63,18 @@ def parse_journal(stream: Stream, *, max_bytes: int = JOURNAL.max_bytes) -> Iter
 
 def _line(stream: Stream, keep_bytes: int) -> Work[tuple[bytes | None, int]]:
     """Return the first ``keep_bytes`` of the next line, or None at the end, and the number of its other bytes."""
-    kept, size_bytes = bytearray(), 0
+    kept = bytearray()
+    size_bytes = 0
     while True:
-        end = stream.data.find(b"\n", stream.at)
-        piece = stream.data[stream.at : end if end >= 0 else None]
+        line_feed = stream.data.find(b"\n", stream.at)
+        end = line_feed if line_feed >= 0 else len(stream.data)
+        piece = stream.data[stream.at : end]
         kept += piece[: keep_bytes - len(kept)]
-        stream.at, size_bytes = stream.at + len(piece) + (end >= 0), size_bytes + len(piece)
-        if end >= 0:
+        size_bytes += len(piece)
+        if line_feed >= 0:
+            stream.at = line_feed + 1
             return bytes(kept), size_bytes - len(kept)
+        stream.at = end
         if not (yield from stream.more()):
             if size_bytes:
                 raise ValueError(_INCOMPLETE)
@@ -67,12 +82,16 @@ def _line(stream: Stream, keep_bytes: int) -> Work[tuple[bytes | None, int]]:
 
 
 def _binary_value(stream: Stream, name: bytes, keep_bytes: int) -> Work[tuple[bytes, int]]:
+    """Read what follows the line NAME. Return the value's first ``keep_bytes``, and the number of its other bytes."""
     if not _IS_NAME(name):
         raise ValueError("a line is neither NAME=VALUE nor the name of a field")
-    length, _ = yield from stream.read(8, keep_bytes=8)
+    length, _ = yield from stream.read(_LENGTH_BYTES, keep_bytes=_LENGTH_BYTES)
     value, size_bytes = yield from stream.read(int.from_bytes(length, "little"), keep_bytes=keep_bytes)
-    if (end := (yield from stream.read(1, keep_bytes=1))[0]) != b"\n":
-        raise ValueError("a field is longer than it declares" if end else _INCOMPLETE)
+    terminator, _ = yield from stream.read(1, keep_bytes=1)
+    if not terminator:
+        raise ValueError(_INCOMPLETE)
+    if terminator != b"\n":
+        raise ValueError("a field is longer than it declares")
     return value, size_bytes - len(value)
 
 
@@ -81,10 +100,11 @@ def _entry(fields: Mapping[bytes, list[bytes]], cut_bytes: int) -> Entry:
     document: dict[str, str | list[str]] = {}
     for field, values in fields.items():
         name = field.decode(errors="replace")
-        values.sort()  # their order depends on the journal's file
+        values.sort()  # their order depends on the journal's file, and must not change the id
         try:
             texts = list(map(bytes.decode, values))
         except UnicodeDecodeError:
+            # Keep both a text that can be searched, and the exact bytes.
             texts = [value.decode(errors="replace") for value in values]
             document[f"{name}.base64"] = _one_or_all([b64encode(value).decode() for value in values])
         document[name] = _one_or_all(texts)
@@ -92,7 +112,8 @@ def _entry(fields: Mapping[bytes, list[bytes]], cut_bytes: int) -> Entry:
     if cut_bytes:
         headers[TRUNCATED] = str(cut_bytes)
     cursor = _CURSOR.match(_first(document.get("__CURSOR", "")))
-    return Entry(f"journal/{cursor[1]}/{cursor[2]:0>16}" if cursor else None, canonical_json(document), headers)
+    key = f"journal/{cursor['sequence']}/{cursor['number']:0>16}" if cursor else None
+    return Entry(key, canonical_json(document), headers)
 
 
 def _one_or_all(texts: list[str]) -> str | list[str]:

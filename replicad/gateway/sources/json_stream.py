@@ -1,7 +1,11 @@
 """Find values in a JSON text (RFC 8259) without building them, so that any size and any depth take little memory.
 
 Only the way to a value is checked. Of the value itself, and of those that are skipped, only the brackets are counted.
-All functions that pause raise ValueError.
+A value ends where its *depth*, the number of open brackets outside of strings, returns to 0.
+
+The text arrives in windows, and the functions that return ``Work`` pause between them, as stream.py explains. All of
+these raise ValueError if the text is not what they expect. ``keep_bytes`` is how much of a value is returned; the rest
+is read and dropped.
 """
 
 from __future__ import annotations
@@ -17,10 +21,10 @@ from typing import Any, NamedTuple
 
 from replicad.gateway.sources.stream import Stream, Work
 
-MAX_STEPS = 32  # of a pointer
+MAX_STEPS = 32  # the longest pointer
 NAME_BYTES = 64 << 10  # a longer name is in no pointer
-SCALAR_BYTES = 1024  # of a number
-FEW_BRACKETS = 256  # are counted one by one; more of them, in pieces of PIECE_BYTES
+SCALAR_BYTES = 1024  # the longest number
+FEW_BRACKETS = 256  # this many are counted one by one; more of them are counted in pieces of PIECE_BYTES
 PIECE_BYTES = 4096
 #: A larger text, or one with more brackets, is searched and not decoded. The limits are far below those of Python's
 #: decoder, which depend on its release.
@@ -31,13 +35,16 @@ DECODED_BRACKETS = 500
 Pointer = tuple[str, ...]
 
 _SPACE = re.compile(rb"[ \t\r\n]*").match
+#: Begins inside a string, and ends before its closing quote.
 _TO_QUOTE = re.compile(rb'[^"\\]*(?:\\.[^"\\]*)*', re.DOTALL).match
 #: Ends at a bracket, or at a string that does not end in the window.
 _TO_BRACKET = re.compile(rb'[^"\[\]{}]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"\[\]{}]*)*', re.DOTALL).match
+#: The longest text that does not end inside a string.
 _WHOLE_STRINGS = re.compile(rb'[^"]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"]*)*', re.DOTALL).match
 _STRING = re.compile(rb'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
 #: For bytes.translate: brackets become the signed bytes 1 and -1, and all other bytes are deleted.
-_SIGNS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff"), bytes(set(range(256)) - set(b"[{]}"))
+_SIGNS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+_NOT_BRACKETS = bytes(set(range(256)) - set(b"[{]}"))
 _WORD = re.compile(rb"[-+.0-9A-Za-z]*").match
 _IS_SCALAR = re.compile(rb"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?|true|false|null").fullmatch
 _IS_INDEX = re.compile("0|[1-9][0-9]{0,8}").fullmatch
@@ -85,12 +92,16 @@ def decoded(text: bytes) -> Any:
 def value_at(content: bytes, pointer: Pointer) -> Work[bytes | None]:
     """Return the bytes of the value at the pointer; None if there is none."""
     stream = Stream(content)
-    return (yield from _value(stream)).content if (yield from _go_to(stream, pointer)) else None
+    if not (yield from _go_to(stream, pointer)):
+        return None
+    value = yield from _value(stream)
+    return value.content
 
 
 def check_one_value(content: bytes) -> Work[None]:
     """Check that the content is exactly one value."""
-    yield from _value(stream := Stream(content), keep_bytes=0)
+    stream = Stream(content)
+    yield from skip_value(stream)
     yield from _end(stream)
 
 
@@ -99,9 +110,10 @@ def elements_at(stream: Stream, pointer: Pointer, *, keep_bytes: int = sys.maxsi
     yield from enter_array(stream, pointer)
     has_more = not (yield from _take(stream, b"]"))
     while has_more:
-        yield (yield from _value(stream, keep_bytes=keep_bytes))
+        element = yield from _value(stream, keep_bytes=keep_bytes)
+        yield element
         has_more = yield from _comma(stream, b"]")
-    if pointer:
+    if pointer:  # each of its steps has opened one bracket
         yield from _enclosed(stream, depth=len(pointer), keep_bytes=0)
     yield from _end(stream)
 
@@ -116,7 +128,7 @@ def leave_array(stream: Stream, pointer: Pointer) -> Work[None]:
     """Read from the closing bracket of the array at the pointer to the end of its document."""
     if not (yield from _take(stream, b"]")):
         raise ValueError("] is missing")
-    open_brackets = len(pointer)
+    open_brackets = len(pointer)  # each step has opened one
     while open_brackets:
         if (yield from _take(stream, b",")):
             name = yield from _value(stream, keep_bytes=NAME_BYTES)
@@ -146,22 +158,24 @@ def _go_to(stream: Stream, pointer: Pointer) -> Work[bool]:
     """Read up to the value at the pointer. Return whether there is one."""
     for step in pointer:
         if (yield from _take(stream, b"{")):
-            found = yield from _go_to_member(stream, step)
+            exists = yield from _go_to_member(stream, step)
+        elif (index := index_of(step)) is not None and (yield from _take(stream, b"[")):
+            exists = yield from _go_to_index(stream, index)
         else:
-            index = index_of(step)
-            found = index is not None and (yield from _take(stream, b"[")) and (yield from _go_to_index(stream, index))
-        if not found:
+            exists = False
+        if not exists:
             return False
     return True
 
 
-def _go_to_member(stream: Stream, wanted: str) -> Work[bool]:
+def _go_to_member(stream: Stream, member_name: str) -> Work[bool]:
+    """Read from an object's opening bracket up to the value of this member. Return whether there is one."""
     has_more = not (yield from _take(stream, b"}"))
     while has_more:
         name = yield from _value(stream, keep_bytes=NAME_BYTES)
         if not (name.content.startswith(b'"') and (yield from _take(stream, b":"))):
             raise ValueError("a member of an object has no name")
-        if not name.cut_bytes and json.loads(name.content.decode(errors="replace"), strict=False) == wanted:
+        if not name.cut_bytes and json.loads(name.content.decode(errors="replace"), strict=False) == member_name:
             return True
         yield from _value(stream, keep_bytes=0)
         has_more = yield from _comma(stream, b"}")
@@ -170,6 +184,7 @@ def _go_to_member(stream: Stream, wanted: str) -> Work[bool]:
 
 
 def _go_to_index(stream: Stream, index: int) -> Work[bool]:
+    """Read from an array's opening bracket up to this element. Return whether there is one."""
     if (yield from _take(stream, b"]")):
         return False
     for _ in range(index):
@@ -189,31 +204,38 @@ def _peek(stream: Stream) -> Work[bytes]:
 
 
 def _take(stream: Stream, byte: bytes) -> Work[bool]:
-    """Read the next byte if it is this one."""
-    is_next = (yield from _peek(stream)) == byte
-    stream.at += is_next
-    return is_next
+    """Read the next byte if it is this one. Return whether it was."""
+    next_byte = yield from _peek(stream)
+    if next_byte != byte:
+        return False
+    stream.at += 1
+    return True
 
 
 def _comma(stream: Stream, closing: bytes) -> Work[bool]:
     """Read a comma or the closing bracket. Return whether it was a comma."""
-    if (byte := (yield from _peek(stream))) not in (b",", closing):
+    byte = yield from _peek(stream)
+    if byte not in (b",", closing):
         raise ValueError(f"a comma or {closing.decode()} is missing")
     stream.at += 1
     return byte == b","
 
 
 def _end(stream: Stream) -> Work[None]:
+    """Check that only white space is left."""
     if (yield from _peek(stream)):
         raise ValueError("it continues after its JSON value")
 
 
 def _value(stream: Stream, *, keep_bytes: int = sys.maxsize) -> Work[Value]:
-    if (yield from _peek(stream)) in (b"{", b"[", b'"'):
+    """Read the next value. A number, true, false or null is returned whole, whatever ``keep_bytes`` is."""
+    first_byte = yield from _peek(stream)
+    if first_byte in (b"{", b"[", b'"'):
         return (yield from _enclosed(stream, depth=0, keep_bytes=keep_bytes))
     while True:
         word = stream.data[stream.at : _end_of(_WORD(stream.data, stream.at))]
-        if stream.at + len(word) < len(stream.data) or len(word) > SCALAR_BYTES or not (yield from stream.more()):
+        ends_in_window = stream.at + len(word) < len(stream.data)
+        if ends_in_window or len(word) > SCALAR_BYTES or not (yield from stream.more()):
             break
     if len(word) > SCALAR_BYTES or not _IS_SCALAR(word):
         raise ValueError("a value is missing or is not JSON")
@@ -223,17 +245,22 @@ def _value(stream: Stream, *, keep_bytes: int = sys.maxsize) -> Work[Value]:
 
 def _enclosed(stream: Stream, *, depth: int, keep_bytes: int) -> Work[Value]:
     """Read until ``depth`` open brackets are closed; with 0, read the string, object or array that begins here."""
-    kept, cut_bytes, cut_hash, in_string = bytearray(), 0, None, False
+    kept = bytearray()
+    cut_bytes = 0
+    cut_hash = None  # created only for a value that is cut
+    in_string = False
     while True:
         start = stream.at
         stream.at, depth, in_string, is_done = _scan(stream.data, start, depth, in_string)
         if is_done and not kept and stream.at - start <= keep_bytes:
-            return Value(stream.data[start : stream.at])
+            return Value(stream.data[start : stream.at])  # the usual case: the value is within one window
         if keep_bytes:
             cut_at = min(stream.at, start + keep_bytes - len(kept))
             kept += stream.data[start:cut_at]
             if cut_at < stream.at:
-                cut_bytes, cut_hash = cut_bytes + stream.at - cut_at, cut_hash or sha256()
+                cut_bytes += stream.at - cut_at
+                if cut_hash is None:
+                    cut_hash = sha256()
                 cut_hash.update(stream.data[cut_at : stream.at])
         if is_done:
             return Value(bytes(kept), cut_bytes, cut_hash.hexdigest() if cut_hash else "")
@@ -242,41 +269,58 @@ def _enclosed(stream: Stream, *, depth: int, keep_bytes: int) -> Work[Value]:
 
 
 def _scan(data: bytes, at: int, depth: int, in_string: bool) -> tuple[int, int, bool, bool]:
-    """Scan one window. Return the new ``at``, ``depth`` and ``in_string``, and whether the value has ended."""
+    """Count the brackets of one window, from ``at`` until the value or the window ends.
+
+    Returns:
+        The new ``at``, ``depth`` and ``in_string``, and whether the value has ended. This is a plain tuple, because
+        it is built for every name and value.
+    """
     brackets = 0
     while True:
         if in_string:
             at = _end_of(_TO_QUOTE(data, at))
-            if data[at : at + 1] != b'"':  # a last backslash stays for the next window
-                return at, depth, True, False
-            at, in_string = at + 1, False
+            if data[at : at + 1] != b'"':
+                # The window ends in the string. If its last byte is a backslash, that stays for the next window.
+                return at, depth, in_string, False
+            at += 1
+            in_string = False
         else:
-            at = _end_of(_TO_BRACKET(data, at)) if depth else at
+            if depth:  # at depth 0, the value begins here, and a string must not be skipped
+                at = _end_of(_TO_BRACKET(data, at))
             if at == len(data):
-                return at, depth, False, False
-            byte, at = data[at : at + 1], at + 1
-            if in_string := byte == b'"':
+                return at, depth, in_string, False
+            byte = data[at : at + 1]
+            at += 1
+            if byte == b'"':
+                in_string = True
                 continue
             depth += 1 if byte in b"[{" else -1
-            if depth and (brackets := brackets + 1) % FEW_BRACKETS == 0:
-                at, depth = _skip(data, at, depth)
+            brackets += 1
+            if depth and brackets % FEW_BRACKETS == 0:
+                at, depth = _skip_pieces(data, at, depth)
         if not depth:
-            return at, 0, False, True
+            return at, depth, in_string, True
 
 
-def _skip(data: bytes, at: int, depth: int) -> tuple[int, int]:
+def _skip_pieces(data: bytes, at: int, depth: int) -> tuple[int, int]:
     """Skip the pieces in which the value does not end. Return the new ``at``, which is in no string, and ``depth``.
 
-    This is twenty times as fast for a text of brackets, with which a stranger could make the sender's request time out.
+    An attacker can put a text that consists of brackets into an event, to make the sender's request time out. This
+    counts them without a loop in Python, twenty times as fast as :func:`_scan`.
     """
-    size_bytes = PIECE_BYTES
-    while (end := _end_of(_WHOLE_STRINGS(data, at, at + size_bytes))) > at:
-        depths = list(accumulate(array("b", _STRING.sub(b"", data[at:end]).translate(*_SIGNS)), initial=depth))
-        if 0 in depths:
-            size_bytes //= 2
+    piece_bytes = PIECE_BYTES
+    while True:
+        end = _end_of(_WHOLE_STRINGS(data, at, at + piece_bytes))
+        if end <= at:
+            return at, depth
+        without_strings = _STRING.sub(b"", data[at:end])
+        depth_changes = array("b", without_strings.translate(_SIGNS, _NOT_BRACKETS))
+        depths = list(accumulate(depth_changes, initial=depth))
+        if 0 in depths:  # the value ends in this piece; try its first half
+            piece_bytes //= 2
         else:
-            at, depth = end, depths[-1]
-    return at, depth
+            at = end
+            depth = depths[-1]
 
 
 def _end_of(match: re.Match[bytes] | None) -> int:

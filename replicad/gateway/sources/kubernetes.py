@@ -15,7 +15,9 @@ from replicad.gateway.sources.json_stream import elements_at
 from replicad.gateway.sources.stream import Stream
 from replicad.log.source_ids import HASH_CHARS
 
-_SELECTION = Selection([("stageTimestamp",), ("auditID",)], {"user": ("user", "username"), "verb": ("verb",)})
+_SELECTION = Selection(
+    key=[("stageTimestamp",), ("auditID",)], headers={"user": ("user", "username"), "verb": ("verb",)}
+)
 
 
 def parse_events(stream: Stream, *, max_bytes: int = KUBERNETES.max_bytes) -> Iterator[Entry | None]:
@@ -25,7 +27,8 @@ def parse_events(stream: Stream, *, max_bytes: int = KUBERNETES.max_bytes) -> It
             yield None
             continue
         entry = yield from _SELECTION.entry(event.content)
-        if event.cut_bytes:  # its time is near its end
+        if event.cut_bytes:
+            # stageTimestamp is near the end of an event, and was cut off. The hash of the missing bytes is the key.
             headers = {**entry.headers, TRUNCATED: str(event.cut_bytes)}
             cut_hash = event.cut_hash[:HASH_CHARS]
             entry = Entry(f"{TRUNCATED}/{cut_hash}", entry.payload, headers, hash_in_key=cut_hash)

@@ -1,4 +1,7 @@
-"""A body as UTF-8, for a parser that must look at bytes before it knows what they are."""
+"""A body as UTF-8, for a parser that must look at bytes before it knows what they are.
+
+The methods that return ``Work`` pause, as stream.py explains.
+"""
 
 from __future__ import annotations
 
@@ -30,9 +33,9 @@ class Lookahead:
         self.data = bytearray()
         self.position = 0
         self.is_at_line_start = True
-        self.converted_from = ""  # the encoding, unless it is UTF-8
+        self.converted_from = ""  # the encoding in which the body was sent; "" for UTF-8
         self._stream = stream
-        self._has_all = False
+        self._has_all = False  # the stream was read to its end
         self._decoder: codecs.IncrementalDecoder | None = None
 
     def detect_encoding(self) -> Work[None]:
@@ -62,6 +65,7 @@ class Lookahead:
         """Return where the first match from ``start`` on begins; ``end`` or the end of the body if that is earlier."""
         while True:
             window_end = min(start + WINDOW_BYTES, end)
+            # A match that begins in this window may reach into the next one.
             yield from self.fill(window_end + MATCH_BYTES)
             match = pattern.search(self.data, start, window_end + MATCH_BYTES)
             if match and match.start() < window_end:
@@ -74,7 +78,7 @@ class Lookahead:
     def skip(self, size_bytes: int) -> None:
         """Remove the first bytes of ``data``."""
         self.is_at_line_start = self.data.endswith(b"\n", 0, size_bytes)
-        del self.data[:size_bytes]  # which moves no memory
+        del self.data[:size_bytes]  # cheap: a bytearray only advances its start
         self.position += size_bytes
 
     def _as_utf8(self, part: bytes) -> bytes:

@@ -1,7 +1,15 @@
 """OpenTelemetry's ExportLogsServiceRequest, as protobuf or JSON (https://opentelemetry.io/docs/specs/otlp/).
 
+A request has three levels:
+
+    resourceLogs[]        with a resource: the service and host that logged
+        scopeLogs[]       with a scope: the library or logger
+            logRecords[]
+
+Each log record becomes one entry. Its payload is JSON, the same for both encodings, and repeats its resource and scope.
+
 The request is taken apart down to its log records, and each is decoded alone. So one record that cannot be decoded
-costs no other one, and is itself kept as it was sent.
+costs no other one, and is itself kept as it was sent. The generators pause, as stream.py explains.
 """
 
 from __future__ import annotations
@@ -25,18 +33,19 @@ from replicad.wire.v1 import otlp_pb2 as pb
 
 MAX_FIELDS = 50_000  # of a record, a resource or a scope that is decoded: each takes time and memory
 MAX_DEPTH = 24  # of nested values; each takes three of the 100 levels that protobuf libraries allow
-HEADERS = ("service.name", "host.name")  # attributes of the resource
-UID = "log.record.uid"
-UNDECODED = "undecoded"
+HEADERS = ("service.name", "host.name")  # these attributes of the resource become headers
+UID = "log.record.uid"  # the attribute with which a sender identifies a record
+UNDECODED = "undecoded"  # the field of a payload that has what could not be decoded
 
 Fields = dict[str, Any]
 
-_NUMBERS = {"resourceLogs": 1, "resource": 1, "scopeLogs": 2, "scope": 1, "logRecords": 2}  # of the fields in protobuf
+_FIELD_NUMBERS = {"resourceLogs": 1, "resource": 1, "scopeLogs": 2, "scope": 1, "logRecords": 2}
+#: Decoding does not check the types in JSON first, so an invalid record can raise any of these.
 _UNDECODABLE = (ValueError, TypeError, AttributeError, OverflowError, RecursionError, ServiceError)
 
 
 class Encoding(NamedTuple):
-    """How to read a request. The names of fields are those in JSON."""
+    """How to read a request in protobuf or in JSON. The names of fields are those in JSON."""
 
     children: Callable[[bytes, str], Iterator[bytes | None]]  # the values of a repeated field, and pauses
     child: Callable[[bytes, str], Work[bytes]]  # the value of a single field
@@ -47,37 +56,59 @@ class Encoding(NamedTuple):
 
 def parse_logs(stream: Stream, *, encoding: Encoding) -> Iterator[Entry | None]:
     """Yield an entry for each log record, with its resource and its scope. Raises ValueError."""
-    content = (yield from stream.rest()).removeprefix(BOM_UTF8)
-    request_hash, index = sha256(content).hexdigest()[:HASH_CHARS], 0
+    content = yield from stream.rest()
+    content = content.removeprefix(BOM_UTF8)
+    if not content:
+        return
+    request_hash = sha256(content).hexdigest()[:HASH_CHARS]
+    record_count = 0
     has_unknown_form = False
-    for resource_logs in encoding.children(content, "resourceLogs") if content else ():
+    for resource_logs in encoding.children(content, "resourceLogs"):
         yield None
         if resource_logs is None:
             continue
-        first_index = index
+        count_before = record_count
         for record in _records(resource_logs, encoding):
-            yield None if record is None else _entry(record, request_hash, index)
-            index += record is not None
-        if index == first_index and b'"body"' in resource_logs:  # JSON with other names, as older drafts of OTLP had
+            if record is None:
+                yield None
+            else:
+                yield _entry(record, request_hash, index=record_count)
+                record_count += 1
+        if record_count == count_before and b'"body"' in resource_logs:
+            # This is JSON with records under other names, as older drafts of OTLP had. Store it as it is.
             has_unknown_form = True
-            yield _entry({UNDECODED: encoding.as_text(resource_logs)}, request_hash, index)
-    if not (index or has_unknown_form) and b"".join(content[:64].split()) not in (b"", b"{}", b'{"resourceLogs":[]}'):
-        raise ValueError("it has no logRecords in resourceLogs and scopeLogs")  # a success would hide that
+            yield _entry({UNDECODED: encoding.as_text(resource_logs)}, request_hash, index=record_count)
+    if not record_count and not has_unknown_form and not _is_empty_request(content):
+        # A success would hide from the sender that nothing was stored.
+        raise ValueError("it has no logRecords in resourceLogs and scopeLogs")
+
+
+def _is_empty_request(content: bytes) -> bool:
+    """Return whether the request is meant to have no records. Such a request is short, so its beginning decides."""
+    without_space = b"".join(content[:64].split())
+    return without_space in (b"", b"{}", b'{"resourceLogs":[]}')
 
 
 def _records(resource_logs: bytes, encoding: Encoding) -> Iterator[Fields | None]:
-    resource = _decoded((yield from encoding.child(resource_logs, "resource")), "resource", encoding)
+    """Yield the log records of one resource, each with the resource and its scope, and None for a pause."""
+    encoded_resource = yield from encoding.child(resource_logs, "resource")
+    resource = _decoded(encoded_resource, "resource", encoding)
     for scope_logs in encoding.children(resource_logs, "scopeLogs"):
         yield None
         if scope_logs is None:
             continue
-        scope = _decoded((yield from encoding.child(scope_logs, "scope")), "scope", encoding)
+        encoded_scope = yield from encoding.child(scope_logs, "scope")
+        scope = _decoded(encoded_scope, "scope", encoding)
         shared = _without_empty({"resource": resource, "scope": scope})
         for record in encoding.children(scope_logs, "logRecords"):
-            yield None if record is None else _decoded(record, "logRecords", encoding) | shared
+            if record is None:
+                yield None
+            else:
+                yield _decoded(record, "logRecords", encoding) | shared
 
 
 def _decoded(content: bytes, kind: str, encoding: Encoding) -> Fields:
+    """Return the fields of a "resource", a "scope" or one of the "logRecords"; if it is invalid, its bytes as text."""
     try:
         return encoding.decode(content, kind)
     except _UNDECODABLE:
@@ -89,22 +120,36 @@ def _entry(record: Fields, request_hash: str, index: int) -> Entry:
     uid = record.get("attributes", {}).get(UID)
     key = None
     hash_in_key = ""
-    if uid != "" and type(uid) in (str, int):
+    if uid != "" and type(uid) in (str, int):  # isinstance() would also accept a bool
         key = short_text(str(uid))
-        record.pop("observed_time", None)  # a sender that reads its file again has another one
-    elif any(not record.get(name, "000000Z").endswith("000000Z") for name in ("time", "observed_time")):
-        key = f"{request_hash}/{index:06x}"  # with whole milliseconds, two equal events could be two equal requests
+        record.pop(
+            "observed_time", None
+        )  # a sender that reads its file again has another one, which would change the id
+    elif _has_precise_time(record):
+        # An equal request is then a retry. With whole milliseconds, it could as well be a second, equal event.
+        key = f"{request_hash}/{index:06x}"
         hash_in_key = request_hash
     resource = record.get("resource", {})
     headers = {name: short_text(resource[name]) for name in HEADERS if isinstance(resource.get(name), str)}
-    if key and "body" in record:  # OTLP says to ignore unknown fields, and the payload of such a record is in its id
+    if key and "body" in record:
+        # The record was decoded, but may have unknown fields. OTLP says to ignore them, and keeping them would change
+        # the payload from which the id is derived.
         record.pop(UNDECODED, None)
     is_undecoded = any(UNDECODED in fields for fields in (record, resource, record.get("scope", {})))
     entry = Entry(key, canonical_json(record), headers, hash_in_key)
     return marked(entry, Flaw.UNDECODED) if is_undecoded else entry
 
 
+def _has_precise_time(record: Fields) -> bool:
+    """Return whether one of the record's times has a fraction of a millisecond."""
+    for name in ("time", "observed_time"):  # noqa: SIM110 - runs for each record, and any() needs a generator
+        if name in record and not record[name].endswith("000000Z"):
+            return True
+    return False
+
+
 def _record(*, body: object, time: int, observed_time: int, **others: object) -> Fields:
+    """Return the fields of a log record. Empty ones are left out, but a body such as 0 or "" is a value and stays."""
     fields = _without_empty({"time": _time_text(time), "observed_time": _time_text(observed_time), **others})
     return fields if body is None else fields | {"body": body}
 
@@ -117,15 +162,20 @@ def _time_text(time_ns: int) -> str:
     """Return RFC 3339 with nanoseconds, because many programs round so large a number; "" for no time."""
     if not 0 <= time_ns < 1 << 64:
         raise ValueError("a time is out of range")
+    if not time_ns:
+        return ""
     seconds, nanoseconds = divmod(time_ns, 10**9)
-    return f"{datetime.fromtimestamp(seconds, UTC).isoformat()[:19]}.{nanoseconds:09}Z" if time_ns else ""
+    date_and_time = datetime.fromtimestamp(seconds, UTC).isoformat().removesuffix("+00:00")
+    return f"{date_and_time}.{nanoseconds:09}Z"
 
 
 def _double(value: float) -> float | str:
+    """Return the number; NaN and the infinities as text, because JSON does not have them."""
     return value if math.isfinite(value) else json.dumps(value)
 
 
 def _deeper(depth: int) -> int:
+    """Return the depth of the values inside an array or a map. Raises ValueError beyond MAX_DEPTH."""
     if depth >= MAX_DEPTH:
         raise ValueError("values are nested too deeply")
     return depth + 1
@@ -135,12 +185,14 @@ def _deeper(depth: int) -> int:
 
 
 def _protobuf_children(content: bytes, name: str) -> Iterator[bytes | None]:
+    """Yield the values of the field with this name, and a pause for each other field."""
     for number, value in fields_in(memoryview(content), "OTLP"):
-        yield bytes(value) if number == _NUMBERS[name] and value is not None else None
+        yield bytes(value) if number == _FIELD_NUMBERS[name] and value is not None else None
 
 
 def _protobuf_child(content: bytes, name: str) -> Work[bytes]:
-    merged = bytearray()  # a single field may come in pieces
+    """Return the value of a single field. If it occurs several times, protobuf merges the values as if joined."""
+    merged = bytearray()
     for value in _protobuf_children(content, name):
         merged += value or b""
         yield
@@ -157,7 +209,7 @@ def _protobuf_decode(content: bytes, kind: str) -> Fields:
         )
     record = parse_request(pb.OtlpLogRecord, content, fields=MAX_FIELDS)
     return _record(
-        body=_protobuf_value(record.body, 0),
+        body=_protobuf_value(record.body, depth=0),
         time=record.time_unix_nano,
         observed_time=record.observed_time_unix_nano,
         severity_number=record.severity_number,
@@ -176,12 +228,16 @@ def _protobuf_map(pairs: Iterable[pb.OtlpKeyValue], depth: int = 0) -> Fields:
 
 
 def _protobuf_value(value: pb.OtlpValue, depth: int) -> object:
+    """Return OTLP's AnyValue as a value for JSON; None if it is empty."""
     kind = value.WhichOneof("value")
     if kind == "array_value":
-        return [_protobuf_value(each, _deeper(depth)) for each in value.array_value.values]
+        return [_protobuf_value(element, _deeper(depth)) for element in value.array_value.values]
     if kind == "kvlist_value":
         return _protobuf_map(value.kvlist_value.values, _deeper(depth))
-    return None if kind is None else _PROTOBUF_SCALARS[kind](getattr(value, kind))
+    if kind is None:
+        return None
+    convert = _PROTOBUF_SCALARS[kind]
+    return convert(getattr(value, kind))
 
 
 def _protobuf_response(warning: str) -> bytes:
@@ -211,47 +267,53 @@ _PROTOBUF_SCALARS: Mapping[str, Callable[[Any], object]] = {
 
 
 def _json_children(content: bytes, name: str) -> Iterator[bytes | None]:
-    if name == "resourceLogs":
+    """Yield the elements of the array with this name, and pauses. A missing array or null has none."""
+    if name == "resourceLogs":  # the content is the whole request; whatever follows its first value would be lost
         yield from check_one_value(content)
-    if (array := (yield from value_at(content, (name,)))) not in (None, b"null"):
-        for element in elements_at(Stream(array or b""), ()):
-            yield element and element.content
+    array = yield from value_at(content, (name,))
+    if array is None or array == b"null":
+        return
+    for element in elements_at(Stream(array), ()):
+        yield None if element is None else element.content
 
 
 def _json_child(content: bytes, name: str) -> Work[bytes]:
-    found = yield from value_at(content, (name,))
-    return b"{}" if found is None or found == b"null" else found
+    """Return the object with this name; an empty one if it is missing or null."""
+    child = yield from value_at(content, (name,))
+    return b"{}" if child is None or child == b"null" else child
 
 
 def _json_decode(content: bytes, kind: str) -> Fields:
+    # Each value follows a comma or an opening bracket, so their number is an upper bound.
     if len(content) > MAX_FIELDS and sum(map(content.count, (b",", b"[", b"{"))) > MAX_FIELDS:
         raise ValueError("too many fields")
-    given = _without_null(json.loads(content.decode(errors="replace"), strict=False))
-    attributes = _json_map(given.get("attributes", ()))
+    members = _without_null(json.loads(content.decode(errors="replace"), strict=False))
+    attributes = _json_map(members.get("attributes", ()))
     if kind == "resource":
         return attributes
     if kind == "scope":
-        return _without_empty(
-            {name: _string(given.get(name, "")) for name in ("name", "version")} | {"attributes": attributes}
-        )
+        name = _string(members.get("name", ""))
+        version = _string(members.get("version", ""))
+        return _without_empty({"name": name, "version": version, "attributes": attributes})
+    unknown_names = members.keys() - _JSON_FIELDS
     return _record(
-        undecoded=_text(content) if given.keys() - _JSON_FIELDS else "",
-        body=_json_value(given.get("body", {}), 0),
-        time=int(given.get("timeUnixNano", 0)),
-        observed_time=int(given.get("observedTimeUnixNano", 0)),
-        severity_number=_json_severity(given.get("severityNumber", 0)),
-        severity_text=_string(given.get("severityText", "")),
+        undecoded=_text(content) if unknown_names else "",
+        body=_json_value(members.get("body", {}), depth=0),
+        time=int(members.get("timeUnixNano", 0)),
+        observed_time=int(members.get("observedTimeUnixNano", 0)),
+        severity_number=_json_severity(members.get("severityNumber", 0)),
+        severity_text=_string(members.get("severityText", "")),
         attributes=attributes,
-        dropped_attributes_count=int(given.get("droppedAttributesCount", 0)),
-        flags=int(given.get("flags", 0)),
-        trace_id=given.get("traceId", "").lower(),
-        span_id=given.get("spanId", "").lower(),
-        event_name=_string(given.get("eventName", "")),
+        dropped_attributes_count=int(members.get("droppedAttributesCount", 0)),
+        flags=int(members.get("flags", 0)),
+        trace_id=members.get("traceId", "").lower(),
+        span_id=members.get("spanId", "").lower(),
+        event_name=_string(members.get("eventName", "")),
     )
 
 
 def _json_severity(value: Any) -> int:
-    """OTLP requires the number, but protobuf's own JSON has the name."""
+    """Return the severity as a number from 1. OTLP requires the number, but protobuf's own JSON has the name."""
     return _SEVERITIES.index(value) + 1 if value in _SEVERITIES else int(value)
 
 
@@ -260,11 +322,12 @@ def _json_map(pairs: Iterable[Any], depth: int = 0) -> Fields:
 
 
 def _json_value(value: Any, depth: int) -> object:
+    """Return OTLP's AnyValue, such as {"intValue": "1"}, as a plain value; None if it is empty."""
     if not (fields := _without_null(value)):
         return None
-    [(kind, content)] = fields.items()
+    [(kind, content)] = fields.items()  # raises ValueError if the value has several types
     if kind == "arrayValue":
-        return [_json_value(each, _deeper(depth)) for each in content.get("values") or ()]
+        return [_json_value(element, _deeper(depth)) for element in content.get("values") or ()]
     if kind == "kvlistValue":
         return _json_map(content.get("values") or (), _deeper(depth))
     if kind not in _JSON_SCALARS:

@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 from replicad.errors import BadRequest
 from replicad.gateway.compression import STEP_BYTES
-from replicad.gateway.sources.entry import Entry, Sender, messages_of
+from replicad.gateway.sources.entry import Entry, SenderIdentity, messages_of
 from replicad.gateway.sources.framing import Framer
 from replicad.gateway.sources.journal import parse_journal
 from replicad.gateway.sources.json_stream import parse_pointer
@@ -31,7 +31,7 @@ def check_accepted(entries: Iterable[Entry]) -> None:
     for entry in entries:
         messages = [
             pb.Message(**each._asdict())
-            for each in messages_of(entry, Sender("sender", None), payload_bytes=PAYLOAD_BYTES)
+            for each in messages_of(entry, SenderIdentity("sender", None), payload_bytes=PAYLOAD_BYTES)
         ]
         checked = checked_messages(messages, payload_bytes=PAYLOAD_BYTES, frame_bytes=4 << 20)
         assert b"".join(checked.payloads) == entry.payload
@@ -82,7 +82,7 @@ def _target(name: str, parser: Parser, covers: str, seeds: str, *, refuses: bool
 
 
 TARGETS = (
-    _target("batch", partial(BATCH, each=("items",)), "batch.parse_batch", "[ks]*.json*", refuses=False),
+    _target("batch", partial(BATCH, array_pointer=("items",)), "batch.parse_batch", "[ks]*.json*", refuses=False),
     Target(
         "sources.framing",
         lambda data: check_nothing_lost(b"first\n" + data),
@@ -92,7 +92,7 @@ TARGETS = (
     ),
     Target(
         "sources.file",
-        partial(_parse, partial(BATCH, each=("Records",), file="name")),
+        partial(_parse, partial(BATCH, array_pointer=("Records",), file="name")),
         (ValueError,),
         ("gateway.sources.batch.parse_batch",),
         lambda: [FRAMINGS["Records in each file"](["{}", '{"id": 1}']).encode(encoding) for encoding in ENCODINGS],

@@ -57,11 +57,15 @@ def test_damage_is_kept_and_costs_no_other_event(body: bytes, wanted: list[str |
 
 def test_an_export_that_is_cut_off_does_not_hide_the_next_one() -> None:
     body = b'{"Records": [{"id": 1}], "next": "ab\n{"Records": [{"id": 2, "a": "}"}]}'
-    assert keys_or_payloads(entries_of(partial(BATCH, each=("Records",)), body)) == ["1", b'], "next": "ab', "2"]
+    assert keys_or_payloads(entries_of(partial(BATCH, array_pointer=("Records",)), body)) == [
+        "1",
+        b'], "next": "ab',
+        "2",
+    ]
 
 
 def test_a_second_array_with_the_same_name_is_kept() -> None:
-    entries = entries_of(partial(BATCH, each=("all",)), b'{"all": [{"id": 1}], "all": [{"id": 2}]}')
+    entries = entries_of(partial(BATCH, array_pointer=("all",)), b'{"all": [{"id": 1}], "all": [{"id": 2}]}')
     assert keys_or_payloads(entries) == ["1", b'], "all": [{"id": 2}]}']
 
 
@@ -100,7 +104,7 @@ def test_otlp_with_unknown_names_is_kept_and_marked(resource: bytes) -> None:
 
 
 def test_a_misspelt_each_is_reported_and_changes_no_id() -> None:
-    parser = partial(BATCH, each=("records",))
+    parser = partial(BATCH, array_pointer=("records",))
     without_id, with_id = entries_of(parser, b'{"Records": [{"id": 1}]}\n{"id": 7, "Records": []}')
     assert (without_id.flaw, without_id.headers) == (Flaw.NO_ARRAY, {"unrecognized": "no_array"})
     assert (with_id.flaw, with_id.key, with_id.headers) == (Flaw.NO_ARRAY, "7", {})
@@ -173,7 +177,7 @@ def test_a_file_has_the_same_entries_however_it_arrives_and_after_it_has_grown(e
 
 def test_a_file_is_refused_if_it_needs_another_each() -> None:
     with pytest.raises(ValueError, match="no array at each="):
-        entries_of(partial(BATCH, file="name", each=("records",)), b'{"Records": [{"id": 1}]}')
+        entries_of(partial(BATCH, file="name", array_pointer=("records",)), b'{"Records": [{"id": 1}]}')
     with pytest.raises(ValueError, match=r"its first entry has more than .* each="):
         entries_of(partial(BATCH, file="name"), b'{"Records": ["%b"]}' % (b"x" * (16 << 20)))
 

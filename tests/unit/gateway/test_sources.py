@@ -17,7 +17,7 @@ import pytest
 
 from replicad.gateway.sources import stream
 from replicad.gateway.sources.batch import Selection, parse_batch
-from replicad.gateway.sources.entry import Entry, Sender, id_after_conflict, id_of, messages_of
+from replicad.gateway.sources.entry import Entry, SenderIdentity, id_after_conflict, id_of, messages_of
 from replicad.gateway.sources.journal import MAX_FIELDS, SHORT_BYTES, parse_journal
 from replicad.gateway.sources.json_stream import parse_pointer
 from replicad.gateway.sources.kubernetes import parse_events
@@ -42,7 +42,7 @@ DEEP = b"[" * 100_000 + b"]" * 100_000
 
 def fixed_form(entry: Entry) -> dict[str, object]:
     return {
-        "id": entry.key and id_of(entry, Sender("sender", None)),
+        "id": entry.key and id_of(entry, SenderIdentity("sender", None)),
         "headers": entry.headers,
         "payload": entry.payload.decode(),
     }
@@ -67,7 +67,7 @@ def test_an_id_with_an_id_key_is_made_as_the_formats_page_says() -> None:
     hidden = hmac.digest(ID_KEY, b"shop\xfdc0ffee", "sha256").hex()[:24]
     digest = hmac.digest(ID_KEY, b"shop\xff%b/1\xffa\xff1\xfehello" % hidden.encode(), "sha256").hex()[:24]
     entry = Entry("c0ffee/1", b"hello", {"a": "1"}, hash_in_key="c0ffee")
-    assert id_of(entry, Sender("shop", ID_KEY)) == f"{hidden}/1~{digest}"
+    assert id_of(entry, SenderIdentity("shop", ID_KEY)) == f"{hidden}/1~{digest}"
 
 
 @pytest.mark.parametrize(
@@ -85,25 +85,29 @@ def test_no_hash_in_an_id_confirms_a_guess_without_the_id_key(
 ) -> None:
     [entry] = entries_of(parser, body)
 
-    def hashes(sender: Sender) -> set[str]:
+    def hashes(sender: SenderIdentity) -> set[str]:
         return set(re.findall(r"\b[0-9a-f]{24}\b", id_of(entry, sender)))
 
-    stored = hashes(Sender("shop", ID_KEY))
+    stored = hashes(SenderIdentity("shop", ID_KEY))
     assert len(stored) == hashes_in_id
-    for guesser in Sender("shop", None), Sender("shop", bytes(32)), Sender("another-writer", ID_KEY):
+    for guesser in (
+        SenderIdentity("shop", None),
+        SenderIdentity("shop", bytes(32)),
+        SenderIdentity("another-writer", ID_KEY),
+    ):
         assert stored.isdisjoint(hashes(guesser))
 
 
 def test_an_id_is_made_as_the_formats_page_says() -> None:
     digest = sha256(b"shop\xffreplicad:7 \xc3\xbc\xffa\xff1\xffb\xff2\xfehello").hexdigest()
     assert (
-        id_of(Entry("replicad:7 ü", b"hello", {"b": "2", "a": "1"}), Sender("shop", None))
+        id_of(Entry("replicad:7 ü", b"hello", {"b": "2", "a": "1"}), SenderIdentity("shop", None))
         == f"replicad%3A7%20%C3%BC~{digest[:24]}"
     )
 
 
 def test_ids_after_conflicts_are_predictable_three_times() -> None:
-    ids = [id_of(Entry("k" * 500, b"", {}), Sender("shop", None))]
+    ids = [id_of(Entry("k" * 500, b"", {}), SenderIdentity("shop", None))]
     while len(ids) < 5:
         ids.append(id_after_conflict(ids[-1]))
     assert ids[1:4] == [f"{ids[0]}~{number}" for number in (2, 3, 4)]
@@ -114,10 +118,13 @@ def test_ids_after_conflicts_are_predictable_three_times() -> None:
 @pytest.mark.parametrize("text", ["one two three four five", "ü" * 20, "€" * 13 + "x"])
 def test_a_large_entry_is_cut_between_words_or_characters(text: str) -> None:
     entry = Entry("7", text.encode(), {"host": "a"})
-    parts = list(messages_of(entry, Sender("shop", None), payload_bytes=11))
+    parts = list(messages_of(entry, SenderIdentity("shop", None), payload_bytes=11))
     assert "".join(part.payload.decode() for part in parts) == text
     assert " " not in text or all(part.payload.endswith(b" ") for part in parts[:-1])
-    assert parts[1][::2] == (f"{id_of(entry, Sender('shop', None))}.2", {"host": "a", "part": f"2/{len(parts)}"})
+    assert parts[1][::2] == (
+        f"{id_of(entry, SenderIdentity('shop', None))}.2",
+        {"host": "a", "part": f"2/{len(parts)}"},
+    )
 
 
 @pytest.mark.parametrize(
@@ -144,7 +151,7 @@ def test_a_large_entry_is_cut_between_words_or_characters(text: str) -> None:
 def test_the_entries_of_a_batch_keep_their_bytes(body: bytes, wanted: list[Any]) -> None:
     """An entry is written as its payload, or as its key and its payload; None is the whole body."""
     pairs = [each if isinstance(each, tuple) else (None, each) for each in wanted]
-    found = entries_of(partial(BATCH, each=("all",)), body)
+    found = entries_of(partial(BATCH, array_pointer=("all",)), body)
     assert [entry[:2] for entry in found] == [
         (key, text or body.removeprefix(b"\xef\xbb\xbf").strip()) for key, text in pairs
     ]
@@ -181,7 +188,7 @@ def test_a_caller_of_kubernetes_cannot_hide_an_event() -> None:
     body = b'{"kind": "EventList", "items": [%b]}' % b",".join(events)
     found = entries_of(partial(parse_events, max_bytes=250_000), body)
     assert [entry.payload for entry in found] == [each[:250_000] for each in events]
-    assert len({id_of(entry, Sender("api", None)) for entry in found}) == len(events)
+    assert len({id_of(entry, SenderIdentity("api", None)) for entry in found}) == len(events)
     assert [entry.key for entry in found[:3]] == ["1/a"] * 3
     assert found[-1].headers == {"user": "eve", "verb": "get", "truncated": str(len(events[-1]) - 250_000)}
 
