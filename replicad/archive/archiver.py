@@ -1,5 +1,10 @@
 """Keep the archive equal to the log, and let retention drop only what the archive has (docs/understand/adr/0051).
 
+The archiver is a consumer of the log: the cluster keeps its *position*, the offset up to which it has archived. Each
+commit of the position carries a *note* with the path and the SHA-256 of one file (notes.py). The files are in TARGET, a
+directory or a bucket, and form a *chain*: each begins where the one before ends. The log's *begin* is the oldest offset
+that the nodes still keep.
+
 The archiver trusts the files, not its position. Each *round* does three things:
 
 1. **Walk** the chain of files from the begin of the log on. A missing or damaged file is written again from the log.
@@ -18,44 +23,48 @@ from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple, Protocol
 
-from replicad.archive.inventory import Inventory, Kind, start_of
+from replicad.archive.inventory import FileState, Inventory, first_held_offset
 from replicad.archive.keys import keys_prefix, store_keys
-from replicad.archive.layout import FileName, folder_of
-from replicad.archive.notes import Ledger, Note
-from replicad.archive.target import Stored, Target, find, sha256_of
+from replicad.archive.layout import FileName
+from replicad.archive.notes import FileNote
+from replicad.archive.position import ArchivePosition
+from replicad.archive.target import StoredFile, Target, find, sha256_of
 from replicad.archive.writing import write_file
-from replicad.client import Client, Consumer, archiving
+from replicad.client import Client, Consumer
 from replicad.errors import (
     CommandRefused,
     ExitCode,
     IdConflict,
-    OffsetExpired,
     TargetError,
-    Unavailable,
     UnreadableFileError,
     VerificationError,
 )
 from replicad.log.base import check_kept
-from replicad.log.position import CONSUMER_HEADER, NOTE_CHARS, POSITION_PREFIX, parse_position
+from replicad.log.position import NOTE_CHARS
 
 RENEW_MS = 3_600_000  # a release whose records are still kept after this time is checked again
-MAX_RACES = 20  # in a row without any commit; then no other archiver is the cause
-
-_OLD_MASTER = "the master runs an older version of replicad than the archiver; upgrade the nodes"
+MAX_RACES = 20  # after this many interrupted rounds without anybody's commit, no other archiver can be the cause
 
 
-class Done(NamedTuple):
+class RecordedFile(NamedTuple):
     """A file that is verified, and recorded in the log."""
 
-    note: Note
+    note: FileNote
     is_new: bool  # False: it was there, from an interrupted run or another archiver
     locked_until: datetime | None
 
 
 class Observer(Protocol):
-    def progress(self, offset: int) -> None: ...
-    def done(self, file: Done) -> None: ...
-    def warn(self, text: str) -> None: ...
+    """Receives what the archiver has to tell its user."""
+
+    def progress(self, offset: int) -> None:
+        """The file that is being written has reached this offset."""
+
+    def recorded(self, file: RecordedFile) -> None:
+        """A file is complete."""
+
+    def warn(self, text: str) -> None:
+        """Something was wrong, and the archiver goes on."""
 
 
 class _Break(NamedTuple):
@@ -72,7 +81,7 @@ class _FileChanged(Exception):
 def is_release_due(consumer: Consumer) -> bool:
     """Return whether retention waits for the archiver to read files again."""
     size = min(consumer.expired, consumer.position)
-    if size <= start_of(consumer):
+    if size <= first_held_offset(consumer):
         return False
     return size > (consumer.released or 0) or consumer.release_age_ms >= RENEW_MS
 
@@ -88,7 +97,7 @@ class Archiver:
         self._client = client
         self._target = target
         self._observer = observer
-        self._position = _Position(client, name)
+        self._position = ArchivePosition(client, name)
 
     def prepare(self) -> None:
         """Check the token and TARGET."""
@@ -104,12 +113,16 @@ class Archiver:
         races = 0
         while True:
             version = self._position.consumer.version
-            known = self._position.ledger.newest
-            races = races + 1 if self._position.refresh().version == version else 0
+            previous_note = self._position.ledger.newest
+            consumer = self._position.refresh()
+            if consumer.version == version:
+                races += 1
+            else:  # somebody has committed, so the archive makes progress
+                races = 0
             self._check_target()
-            self._check_other_archivers(known)
+            self._check_other_archivers(previous_note)
             try:
-                _Round(self._client, self._target, self._position, self._observer).run(is_due)
+                _ArchiveRound(self._client, self._target, self._position, self._observer).run(is_due)
                 return self._position.consumer
             except (IdConflict, _FileChanged) as error:
                 if races >= MAX_RACES:
@@ -118,26 +131,27 @@ class Archiver:
     def _check_target(self) -> None:
         """Refuse a TARGET without any trace of the archive: a mistyped path, or a disk that is not mounted."""
         last = self._position.ledger.newest
-        if last is None or last.name.folder in self._target.folders():
+        if last is None or last.name.directory in self._target.directories():
             return
-        if not self._target.list(keys_prefix(self._position.folder)):
+        # Each round stores the public keys. If they are there, this is the right TARGET, and its files are mended.
+        if not self._target.list(keys_prefix(self._position.directory)):
             self._take_back_release(last)
             raise self._wrong_target(last, "which the consumer has archived last")
 
-    def _take_back_release(self, last: Note) -> None:
+    def _take_back_release(self, last: FileNote) -> None:
         """Hold retention, because the archive may be lost. An archiver that finds it releases the records again."""
         consumer = self._position.consumer
         if (consumer.released or 0) > consumer.begin and consumer.origin == self._position.origin:
             with suppress(IdConflict):  # another archiver works
                 self._position.commit(consumer.position, last, released=0, fault="an archiver has found TARGET empty")
 
-    def _check_other_archivers(self, known: Note | None) -> None:
+    def _check_other_archivers(self, previous_note: FileNote | None) -> None:
         """Refuse to share the consumer with an archiver of another TARGET: each would mend after the other."""
         last = self._position.ledger.newest
-        if last and last != known and not find(self._target, last.name.path):
+        if last and last != previous_note and not find(self._target, last.name.path):
             raise self._wrong_target(last, "which another archiver has just recorded")
 
-    def _wrong_target(self, note: Note, why: str) -> CommandRefused:
+    def _wrong_target(self, note: FileNote, why: str) -> CommandRefused:
         return CommandRefused(
             f"{self._target} does not have {note.name.path}, {why}",
             remedy="check TARGET, and give each one a consumer of its own with --consumer; to write all records that "
@@ -146,104 +160,51 @@ class Archiver:
         )
 
 
-class _Position:
-    """The archiver's consumer, with the notes of all its kept position records."""
-
-    consumer: Consumer
-
-    def __init__(self, client: Client, name: str) -> None:
-        self._client = client
-        self._name = name
-        self._read_size = 0  # the ledger has the position records below it
-        self.origin = ""
-        self.ledger = Ledger()
-
-    @property
-    def folder(self) -> str:
-        return folder_of(self.origin)
-
-    def refresh(self) -> Consumer:
-        # In this order: after a restore between the two calls, each commit fails.
-        self.consumer = self._client.consumer(self._name)
-        origin = self._client.checkpoint().origin
-        if origin != self.origin:
-            self.origin = origin
-            self.ledger = Ledger()
-            self._read_size = 0
-        try:
-            self._read_notes()
-        except OffsetExpired as error:
-            if self.consumer.released is None and not self.consumer.begin:  # such a master reports neither
-                raise Unavailable(_OLD_MASTER) from error
-            raise
-        self.ledger.forget_below(self.consumer.begin)
-        return self.consumer
-
-    def commit(self, position: int, note: Note | None, *, released: int | None = None, fault: str = "") -> None:
-        """Write a position record. Raises IdConflict if the consumer has changed."""
-        text = note.encode() if note else ""
-        self.consumer = archiving.commit_archive(
-            self._client, self.consumer, position, note=text, released=released, fault=fault
-        )
-        if self.consumer.released is None:
-            raise Unavailable(_OLD_MASTER)
-        self._read_notes()
-
-    def _read_notes(self) -> None:
-        size = self.consumer.commit_size
-        start = max(self._read_size, self.consumer.begin)
-        if start >= size:
-            return
-        for record in self._client.list(
-            start, before_offset=size, min_offset=size - 1, headers={CONSUMER_HEADER: self._name}, include_system=True
-        ):
-            if record.id.startswith(POSITION_PREFIX):
-                self.ledger.add(record.offset, parse_position(record.id, record.payload))
-            self._read_size = record.offset + 1
-        self._read_size = size
-
-
-class _Round:
+class _ArchiveRound:
     """One round. It raises IdConflict or _FileChanged if somebody else has acted meanwhile."""
 
-    def __init__(self, client: Client, target: Target, position: _Position, observer: Observer) -> None:
+    def __init__(self, client: Client, target: Target, position: ArchivePosition, observer: Observer) -> None:
         self._client = client
         self._target = target
         self._position = position
         self._ledger = position.ledger
         self._observer = observer
-        self._inventory = self._look()
-        self._end = 0  # of the chain, as far as it was walked
-        self._last: Note | None = None  # the file that ends there
+        self._inventory = self._new_inventory()
+        self._end = 0  # the end of the chain, as far as it was walked
+        self._last: FileNote | None = None  # the file that ends there
         self._break: _Break | None = None
 
     @property
     def _consumer(self) -> Consumer:
         return self._position.consumer
 
-    def _look(self) -> Inventory:
-        return Inventory(self._client, self._target, self._consumer, self._ledger, self._position.folder)
+    def _new_inventory(self) -> Inventory:
+        """Return a view of TARGET that has no cached listings."""
+        return Inventory(self._client, self._target, self._consumer, self._ledger, self._position.directory)
 
     def run(self, is_due: Callable[[Consumer], bool]) -> None:
-        # An admin must see it if retention has not waited.
+        """Walk, extend and release. Raises TargetError at the end if the chain has a break."""
+        # This fails if retention has dropped records that were neither archived nor given up. An admin must see that.
         check_kept(max(self._consumer.position, self._consumer.given_up), self._consumer.begin)
         try:
-            store_keys(self._target, self._position.folder, self._client.status().public_keys)
+            store_keys(self._target, self._position.directory, self._client.status().public_keys)
         except TargetError as error:  # a restore can do without them, but not without the records
             self._observer.warn(f"the public keys were not stored: {error}")
         if self._consumer.released is None or self._consumer.origin != self._position.origin:
-            self._position.commit(self._consumer.position, None)
+            # This is the first round for this consumer, or the first after a restore. The commit marks the consumer as
+            # an archive of this log.
+            self._position.commit(self._consumer.position, note=None)
         try:
             self._walk(read_below=0)
             self._extend(is_due)
             if is_release_due(self._consumer):
                 self._release()
         except (VerificationError, CommandRefused) as error:
-            self._found_break(str(error))
+            self._report_break(str(error))
             raise
         if self._break:
             raise TargetError(self._break.text)
-        if self._consumer.fault:
+        if self._consumer.fault:  # an earlier break is mended; a commit without a fault clears it
             self._position.commit(self._end, self._last)
 
     # --- the three steps ----------------------------------------------------------------------------------------------
@@ -253,8 +214,11 @@ class _Round:
         self._end = self._consumer.begin
         self._last = None
         while self._end < self._consumer.commit_size:
+            must_read = self._end < read_below and not self._break  # nothing is released behind a break
             try:
-                if not (self._take_file(must_read=self._end < read_below and not self._break) or self._mend()):
+                if self._take_file(must_read=must_read):
+                    continue
+                if not self._mend():
                     break
             except TargetError as error:
                 self._pass_break(error)
@@ -267,38 +231,41 @@ class _Round:
             self._commit()
 
     def _extend(self, is_due: Callable[[Consumer], bool]) -> None:
+        """Add files to the end of the chain while ``is_due``."""
         stop = self._consumer.commit_size  # on a busy log, a file may always be due
         # `verify` accepts a file that was written again only when the archive has its new note.
-        while (self._end < stop and is_due(self._consumer)) or self._end <= self._ledger.correction_at:
+        while (self._end < stop and is_due(self._consumer)) or self._ledger.has_correction_from(self._end):
             if not self._take_file(must_read=False):
                 self._write(self._consumer.commit_size)
             if self._consumer.position != self._end:
                 self._commit()
 
     def _release(self) -> None:
+        """Read the files of the expired records, and let retention drop those before the first break."""
         size = min(self._consumer.expired, self._end)
-        self._inventory = self._look()
+        self._inventory = self._new_inventory()
         self._walk(read_below=size)
-        self._extend(lambda _: False)
+        self._extend(is_due=lambda _: False)  # only for the notes of files that the walk has written again
         size = min(size, self._break.offset if self._break else self._end)
-        if size > start_of(self._consumer):
+        if size > first_held_offset(self._consumer):
             self._commit(released=size)
 
     # --- one link of the chain ----------------------------------------------------------------------------------------
 
     def _take_file(self, *, must_read: bool) -> bool:
         """Continue the chain with a file that is there. Return False if none has the next record."""
-        parted = list[Note]()
+        parted: list[FileNote] = []  # files whose later records differ from the log; they count only if no other fits
         for name, stored in self._inventory.candidates(self._end):
             if stored.current is None:
                 self._put_back(name, stored)
                 continue
             kind, note, reason = self._inventory.examine(name, stored, must_read=must_read)
-            if kind is Kind.UNREADABLE and (name.first == self._end or self._ledger.of(name)):
+            if kind is FileState.UNREADABLE and (name.first == self._end or self._ledger.of(name)):
+                # Its name or its note shows that it is the next link. It may be intact, so it is not replaced.
                 raise UnreadableFileError(f"{self._target}/{name.path}: {reason}")
-            if kind is Kind.DAMAGED:
+            if kind is FileState.DAMAGED:
                 self._set_aside(name, stored, reason)
-            elif note and kind is Kind.PARTED:
+            elif note and kind is FileState.PARTED:
                 parted.append(note)
             elif note and note.end > self._end:
                 self._append(note, is_new=False)
@@ -313,7 +280,7 @@ class _Round:
     def _mend(self) -> bool:
         """Write the next file again. Return False if there never was one."""
         if lost := self._ledger.binding_for(self._end, self._end + 1):
-            if lost.name.first < self._end == self._consumer.begin:
+            if self._end == self._consumer.begin and lost.name.first < self._end:
                 self._observer.warn(
                     f"offsets {lost.name.first} to {self._end - 1} are LOST with {self._target}/{lost.name.path}: "
                     "the log has dropped them; look for a copy of that file"
@@ -328,16 +295,16 @@ class _Round:
         return True
 
     def _write(self, stop: int) -> None:
+        """Write the next file, which ends at ``stop`` at the latest, and make it the next link."""
         self._warn_of_late_start()
-        offsets = range(
-            self._end, self._inventory.next_file_at(self._end, default=min(stop, self._consumer.commit_size))
-        )
-        note = write_file(self._client, self._target, self._position.folder, offsets, self._observer.progress)
-        if note is None:
+        stop = min(stop, self._consumer.commit_size)
+        offsets = range(self._end, self._inventory.next_file_at(self._end, default=stop))
+        note = write_file(self._client, self._target, self._position.directory, offsets, self._observer.progress)
+        if note is None:  # another archiver was faster
             raise _FileChanged(f"offset {self._end}")
         self._append(note, is_new=True)
 
-    def _append(self, note: Note, *, is_new: bool) -> None:
+    def _append(self, note: FileNote, *, is_new: bool) -> None:
         """Make a file the next link, and record it unless the log has its note."""
         is_recorded = note in self._ledger.binding and not is_new
         locked_until = None if is_recorded else self._target.protect(note.name.path)
@@ -345,23 +312,28 @@ class _Round:
         self._last = note
         if not is_recorded:
             self._commit()
-            self._observer.done(Done(note, is_new, locked_until))
+            self._observer.recorded(RecordedFile(note, is_new, locked_until))
 
     def _commit(self, *, released: int | None = None) -> None:
+        """Set the position to the end of the chain. A reported fault stays."""
         self._position.commit(self._end, self._last, released=released, fault=self._consumer.fault)
 
     # --- what is wrong ------------------------------------------------------------------------------------------------
 
-    def _set_aside(self, name: FileName, stored: Stored, reason: str) -> None:
+    def _set_aside(self, name: FileName, stored: StoredFile, reason: str) -> None:
         """Take a damaged file out of the archive. Always raises _FileChanged, so that TARGET is listed again."""
         if find(self._target, name.path) == stored:  # otherwise another archiver has mended it
             place = self._target.set_aside(stored)
             self._observer.warn(f"{self._target}/{name.path}: {reason}; it is kept aside as {place}")
-            self._commit()  # ends a release of its records
+            self._commit()  # moves the position back to this file, which also takes back a release of its records
         raise _FileChanged(name.path)
 
-    def _put_back(self, name: FileName, stored: Stored) -> None:
-        """Bring back the true version of a file that is deleted in a bucket. It may also have dropped records."""
+    def _put_back(self, name: FileName, stored: StoredFile) -> None:
+        """Bring back the recorded version of a file that is deleted in a bucket, and then raise _FileChanged.
+
+        That is better than writing the file again, because it may have records that the nodes have dropped. Without
+        such a version, nothing happens.
+        """
         hashes = {note.sha256 for note in self._ledger.of(name)}
         for version in reversed(stored.versions):
             with suppress(UnreadableFileError), self._target.open(name.path, version) as content:
@@ -377,11 +349,11 @@ class _Round:
         if lost is None:
             raise error
         if lost.end > self._consumer.given_up:
-            self._found_break(f"offsets {self._end} to {lost.end - 1} are not safe in the archive: {error}")
+            self._report_break(f"offsets {self._end} to {lost.end - 1} are not safe in the archive: {error}")
         self._end = lost.end
         self._last = None
 
-    def _found_break(self, text: str) -> None:
+    def _report_break(self, text: str) -> None:
         """Report the first break to the cluster, and take back the release of the records from there on."""
         if self._break:
             return
@@ -390,13 +362,15 @@ class _Round:
         if fault != self._consumer.fault or (self._consumer.released or 0) > self._end:
             self._position.commit(self._end, self._last, fault=fault)
 
-    def _check_parting(self, note: Note) -> None:
+    def _check_parting(self, note: FileNote) -> None:
         """Stop at a file with other records than the log has, unless the operator knows of that history."""
         place = f"{self._target}/{note.name.path}"
-        if note.name.folder == self._position.folder:  # it is forged, or it is the evidence that the log was rewritten
+        if (
+            note.name.directory == self._position.directory
+        ):  # it is forged, or it is the evidence that the log was rewritten
             text = f"{place}: its records differ from those of the log from offset {note.end} on"
             raise VerificationError("root", f"{text}; find out who has written it, and move it out of the archive")
-        has_own_files = self._position.folder in self._target.folders()
+        has_own_files = self._position.directory in self._target.directories()
         if note.end >= self._end and not has_own_files and self._position.origin not in self._ledger.reset_in:
             raise CommandRefused(
                 f"the log was restored or has lost data: from offset {note.end} on, its records are not those of "
@@ -407,6 +381,7 @@ class _Round:
             )
 
     def _warn_of_late_start(self) -> None:
+        """Warn if the next file will have no predecessor, because the nodes have dropped the records before it."""
         if self._last or not self._end:
             return
         before = self._ledger.binding_for(self._end - 1, self._end)

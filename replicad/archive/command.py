@@ -22,7 +22,7 @@ from replicad.admin.text import escape_text
 from replicad.archive import report
 from replicad.archive.keys import BatchKeys, policy_keys, stored_keys
 from replicad.archive.target import Directory, Target
-from replicad.archive.verify import COLD, UNREADABLE, Problem, Wanted
+from replicad.archive.verify import COLD, UNREADABLE, ArchiveProblem, VerifyOptions
 from replicad.cli import main as cli_main
 from replicad.cli.errors import TERMINATED, Failure
 from replicad.cli.options import (
@@ -51,7 +51,8 @@ PROGRAM = "replicad-archive"
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the program and return its exit code."""
-    return cli_main.main(list(sys.argv[1:] if argv is None else argv) or ["--help"], program=program)
+    arguments = list(sys.argv[1:] if argv is None else argv)
+    return cli_main.main(arguments or ["--help"], program=program)
 
 
 @click.group(
@@ -73,6 +74,7 @@ def program() -> None:
 
 
 def _target_options(function: Callable[..., None]) -> Callable[..., None]:
+    """Add the argument TARGET, and the options that all commands have."""
     function = timeout_option("30s", "How long to wait for an answer of a server.")(function)
     function = click.option(
         "--consumer", default="archive", show_default=True, metavar="NAME", help="The consumer that writes this TARGET."
@@ -90,19 +92,26 @@ _policy_option = click.option(
 )
 
 
-def _open(url: str, timeout_s: float, lock_s: float | None = None) -> Target:
+def _open_target(url: str, timeout_s: float, lock_s: float | None = None) -> Target:
+    """Return the directory or the bucket.
+
+    It also reports a missing library, so a command must call it before it imports a module that needs pyarrow.
+    """
     if lock_s is not None and lock_s < DAY_S:
         raise click.UsageError(f"--lock is {period_text(lock_s)}; give at least 1d. The unit m is minutes, not months.")
     is_bucket = url.startswith("s3://")
-    if missing := [each for each in ("pyarrow", *["boto3"] * is_bucket) if find_spec(each) is None]:
+    libraries = ["pyarrow", "boto3"] if is_bucket else ["pyarrow"]
+    missing = [library for library in libraries if find_spec(library) is None]
+    if missing:
         text = f"{PROGRAM} needs {' and '.join(missing)}"
         raise Failure(text, exit_code=ExitCode.CONFIG, remedy="pip install 'replicad[archive]'")
-    if not url.removeprefix("s3://") or (not is_bucket and ":/" in url):
+    has_other_scheme = not is_bucket and ":/" in url
+    if url in ("", "s3://") or has_other_scheme:
         raise click.UsageError(f"TARGET is {url!r}; give a directory or s3://BUCKET/PREFIX.")
     if is_bucket:
-        from replicad.archive.s3 import Bucket
+        from replicad.archive.s3 import S3Bucket
 
-        return Bucket(url, timeout_s=timeout_s, lock_s=lock_s)
+        return S3Bucket(url, timeout_s=timeout_s, lock_s=lock_s)
     if lock_s is not None:
         raise click.UsageError("--lock needs a bucket; give s3://BUCKET/PREFIX, or omit it.")
     return Directory(Path(url))
@@ -148,7 +157,9 @@ Examples:
 )
 @common_options
 @click.pass_obj
-def run(session: Session, /, *, url: str, timeout_s: float, lock_s: float | None, **options: Any) -> None:
+def run(
+    session: Session, /, *, url: str, timeout_s: float, lock_s: float | None, consumer: str, once: bool, every_s: float
+) -> None:
     """Copy the log to TARGET, and keep doing so.
 
     A missing or damaged file is written again while the log has its records. Retention drops records only after this
@@ -156,17 +167,19 @@ def run(session: Session, /, *, url: str, timeout_s: float, lock_s: float | None
 
     This needs a token with the role reader that owns the consumer. It is safe to kill it, and to run several.
     """
-    target = _open(url, timeout_s, lock_s)
-    from replicad.archive.service import Service
+    target = _open_target(url, timeout_s, lock_s)
+    from replicad.archive.service import ArchiveService
     from replicad.cli.connect import node_addresses
     from replicad.cli.consumers import without_remedy
     from replicad.client import Client
 
-    addresses, certificate = node_addresses(session), session.certificate
-    client = Client(addresses, timeout_s=timeout_s, ca=session.ca, certificate=certificate, key=session.key)
-    with client, without_remedy(options["consumer"]):
-        signal.signal(signal.SIGTERM, lambda *_: os._exit(ExitCode.OK if not options["once"] else TERMINATED))
-        Service(client, target, Output(session), **options).run()
+    addresses = node_addresses(session)
+    client = Client(addresses, timeout_s=timeout_s, ca=session.ca, certificate=session.certificate, key=session.key)
+    with client, without_remedy(consumer):
+        # It is safe to stop at any moment. That is how a service ends, but with --once it leaves work undone.
+        exit_code = TERMINATED if once else ExitCode.OK
+        signal.signal(signal.SIGTERM, lambda *_: os._exit(exit_code))
+        ArchiveService(client, target, Output(session), consumer=consumer, once=once, every_s=every_s).run()
 
 
 @program.command(
@@ -224,29 +237,32 @@ def verify(
     config_file: Path | None,
     checkpoint_files: Sequence[Path],
     cluster: str | None,
-    **options: Any,
+    consumer: str,
+    from_offset: int,
 ) -> None:
     """Verify all files in TARGET, without a cluster."""
-    target, output = _open(url, timeout_s), Output(session)
+    target = _open_target(url, timeout_s)
+    output = Output(session)
     from replicad.archive import reading
 
     config = load_config(config_file, signs=False, dials=False) if config_file else None
-    wanted = _wanted(
+    options = _verify_options(
         _policies(policy_files),
         config,
         keyring=keyring_of(config) if config else None,
-        kept={str(each): read_checkpoint(each) for each in checkpoint_files},
+        kept={str(file): read_checkpoint(file) for file in checkpoint_files},
         cluster=config.cluster if config else cluster or "",
-        **options,
+        consumer=consumer,
+        from_offset=from_offset,
     )
     with closing(ProgressLine("verifying", output)) as progress:
-        result = reading.verify(target, wanted, progress.show)
-    report.show(result, target, wanted, output)
+        result = reading.verify(target, options, progress.show)
+    report.show(result, target, options, output)
     if result.problems:
         raise _verification_failure(target, result.problems)
 
 
-def _verification_failure(target: Target, problems: Sequence[Problem]) -> Failure:
+def _verification_failure(target: Target, problems: Sequence[ArchiveProblem]) -> Failure:
     """Return the error of ``verify``. A file that cannot be read may be intact, so it has another exit code."""
     lines = "\n  ".join(report.problem_lines(target, problems))
     facts: dict[str, object] = {"problems": [problem._asdict() for problem in problems]}
@@ -300,14 +316,16 @@ def restore(
     policy_files: Sequence[Path],
     log: str | None,
     unproved: bool,
-    **options: Any,
+    consumer: str,
+    before_offset: int | None,
 ) -> None:
     """Write a backup file with the log of a cluster in TARGET.
 
     Use it after all nodes are lost. It needs only a policy, or a config with the cluster's public keys. Records that
     retention has dropped stay in the archive only.
     """
-    target, output = _open(url, timeout_s), Output(session)
+    target = _open_target(url, timeout_s)
+    output = Output(session)
     from replicad.archive.reading import ArchiveReader
     from replicad.archive.restore import history_to_restore, write_backup
     from replicad.storage.backup import check_missing
@@ -316,10 +334,10 @@ def restore(
     config = load_config(config_file, signs=False, dials=False) if config_file else None
     policies = _policies(policy_files)
     cluster = _cluster_of(policies, config)
-    wanted = _wanted(policies, config, cluster=cluster, **options)
+    options = _verify_options(policies, config, cluster=cluster, consumer=consumer, before_offset=before_offset)
     with closing(ProgressLine("verifying", output)) as progress:
-        archive, history = history_to_restore(ArchiveReader(target, wanted, progress.show), log=log, unproved=unproved)
-    report.note_problems(archive, history, target, wanted, output)
+        archive, history = history_to_restore(ArchiveReader(target, options, progress.show), log=log, unproved=unproved)
+    report.note_problems(archive, history, target, options, output)
     candidates = [key for policy in policies for key in policy_keys(policy)]
     keys = BatchKeys(cluster, [*candidates, *stored_keys(target, cluster)], config)
     with closing(ProgressLine("writing", output)) as progress:
@@ -362,14 +380,17 @@ def receipt(
     The receipt reveals no other record, and replicad-cli verify-receipt checks it. For an ID, all files are searched;
     for --offset, only the record's own. Without --policy, the signatures are not checked.
     """
-    target, output = _open(url, timeout_s), Output(session)
+    target = _open_target(url, timeout_s)
+    output = Output(session)
     from replicad.archive.reading import ArchiveReader
     from replicad.archive.receipt import receipt_of
 
     chosen = chosen_record(message_id, at)
     policies = _policies(policy_files)
-    wanted = _wanted(policies, None, cluster=_cluster_of(policies, None) if policies else "", consumer=consumer)
-    proof, record = receipt_of(ArchiveReader(target, wanted), chosen, lambda text: output.note(escape_text(text)))
+    options = _verify_options(
+        policies, None, cluster=_cluster_of(policies, None) if policies else "", consumer=consumer
+    )
+    proof, record = receipt_of(ArchiveReader(target, options), chosen, lambda text: output.note(escape_text(text)))
     show_receipt(output, proof.encode(bare=bare), record, payload_out, bare=bare)
 
 
@@ -378,6 +399,7 @@ def _policies(files: Sequence[Path]) -> list[Policy]:
 
 
 def _origins(policies: Sequence[Policy]) -> list[str]:
+    """Return the names of the logs for which the policies have keys."""
     return sorted({key.name for policy in policies for key in policy.logs})
 
 
@@ -393,12 +415,14 @@ def _cluster_of(policies: Sequence[Policy], config: Config | None) -> str:
     return clusters.pop()
 
 
-def _wanted(policies: Sequence[Policy], config: Config | None, **options: Any) -> Wanted:
-    trusted = [partial(_always, policy) for policy in policies]
+def _verify_options(policies: Sequence[Policy], config: Config | None, **fields: Any) -> VerifyOptions:
+    """Return options that trust the policies and the keys of the config, with these other ``fields``."""
+    trusted = [partial(_fixed_policy, policy) for policy in policies]
     if config:
         trusted.append(partial(config_policy, config))
-    return Wanted(trusted, origins=_origins(policies), **options)
+    return VerifyOptions(trusted, origins=_origins(policies), **fields)
 
 
-def _always(policy: Policy, _: Checkpoint) -> Policy:
+def _fixed_policy(policy: Policy, _: Checkpoint) -> Policy:
+    """Return the policy of a file. Unlike that of a config, it does not depend on the checkpoint."""
     return policy

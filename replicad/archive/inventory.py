@@ -1,5 +1,9 @@
 """Find out what TARGET has of a running log. Nothing here changes a file or the consumer.
 
+TARGET is the archive's directory or bucket. A *note* is what the log records of a file (notes.py), and a *stamp* is a
+file's size with its ETag or time of modification. A restored cluster writes to a new directory, so its older records
+can be in the directories of other logs of the same cluster.
+
 A file has the records of one day, and its path names that day. So only the days of kept records are listed, however old
 the archive is. A file is recognized in the cheapest way that is enough:
 
@@ -16,16 +20,18 @@ from enum import Enum, auto
 from typing import BinaryIO, NamedTuple
 
 from replicad.archive import parquet
-from replicad.archive.layout import FileName, cluster_in, day_of, day_prefix, folder_of, name_of
-from replicad.archive.notes import Ledger, Note
-from replicad.archive.target import Stored, Target, sha256_of
+from replicad.archive.layout import FileName, cluster_in, day_of, day_prefix, directory_of, name_of
+from replicad.archive.notes import FileNote, Ledger
+from replicad.archive.target import StoredFile, Target, sha256_of
 from replicad.archive.writing import batches_of
 from replicad.client import Client, Consumer, archiving
 from replicad.errors import ColdFileError, UnreadableFileError, VerificationError
 from replicad.log.policy import parse_policy
 
 
-class Kind(Enum):
+class FileState(Enum):
+    """What a file is to the running log."""
+
     INTACT = auto()  # it has records of the log
     PARTED = auto()  # it has those of the log up to some offset, and then those of another history
     DAMAGED = auto()  # it should have records of the log, and does not
@@ -33,103 +39,132 @@ class Kind(Enum):
     FOREIGN = auto()  # it is no concern of this log; `verify` judges it
 
 
-class Finding(NamedTuple):
-    kind: Kind
-    note: Note | None = None  # of an intact or parted file
+class Examination(NamedTuple):
+    """The result of examining one file."""
+
+    kind: FileState
+    note: FileNote | None = None  # of an intact or parted file
     reason: str = ""  # for a damaged or unreadable one
 
 
-def start_of(consumer: Consumer) -> int:
+def first_held_offset(consumer: Consumer) -> int:
     """Return the first offset that the nodes keep until the archiver releases it."""
     return max(consumer.begin, consumer.given_up)
 
 
-class Inventory:
-    """One look at TARGET, for the log with the folder ``folder``. Calls raise TargetError and ServiceError."""
+def _note_with_stamp(notes: Sequence[FileNote], stamp: str) -> FileNote | None:
+    for note in notes:
+        if note.stamp == stamp:
+            return note
+    return None
 
-    def __init__(self, client: Client, target: Target, consumer: Consumer, ledger: Ledger, folder: str) -> None:
+
+class Inventory:
+    """One look at TARGET, for the log with the directory ``directory``. Calls raise TargetError and ServiceError."""
+
+    def __init__(self, client: Client, target: Target, consumer: Consumer, ledger: Ledger, directory: str) -> None:
         self._client = client
         self._target = target
         self._consumer = consumer
         self._ledger = ledger
-        self._folder = folder
-        self._folders = [other for other in target.folders() if cluster_in(other) == cluster_in(folder)]
-        self._proved_folders = {folder, *map(folder_of, ledger.origins)}
-        self._day_at = {note.name.first: note.name.day for note in ledger.binding}
-        self._days: dict[str, dict[FileName, Stored]] = {}
+        self._directory = directory
+        self._directories = [other for other in target.directories() if cluster_in(other) == cluster_in(directory)]
+        # Anybody can make up a directory. These belong to this log, or to one that its own records name.
+        self._proved_directories = {directory, *map(directory_of, ledger.origins)}
+        self._day_at = {note.name.first: note.name.day for note in ledger.binding}  # by offset; saves calls
+        self._days: dict[str, dict[FileName, StoredFile]] = {}  # the listings so far, by day
 
-    def _files_near(self, offset: int) -> dict[FileName, Stored]:
+    def _files_near(self, offset: int) -> dict[FileName, StoredFile]:
         """Return the files of the day of a record."""
         if offset not in self._day_at:
             batches, _ = archiving.stored_batches(self._client, offset)
             self._day_at[offset] = day_of(batches[0].time_ms)
         day = self._day_at[offset]
         if day not in self._days:
-            listed = (stored for folder in self._folders for stored in self._target.list(day_prefix(folder, day)))
-            self._days[day] = {name: stored for stored in listed if (name := name_of(stored.path))}
+            files = {}
+            for directory in self._directories:
+                for stored in self._target.list(day_prefix(directory, day)):
+                    if name := name_of(stored.path):
+                        files[name] = stored
+            self._days[day] = files
         return self._days[day]
 
-    def candidates(self, offset: int) -> list[tuple[FileName, Stored]]:
+    def candidates(self, offset: int) -> list[tuple[FileName, StoredFile]]:
         """Return the files that may have a record: those with a note first, then those of this log."""
         files = self._files_near(offset)
         names = sorted(name for name in files if name.first <= offset)
         noted = [name for name in names if any(note.end > offset for note in self._ledger.of(name))]
-        last_of_folder = {name.folder: name for name in names if files[name].current is not None}
-        others = [name for name in last_of_folder.values() if not self._ledger.of(name)]
-        others.sort(key=lambda name: name.folder != self._folder)
+        # Without a note, the end of a file is unknown. Files of one directory do not overlap, so only the last one that
+        # begins at or before the offset can have it.
+        last_of_directory = {name.directory: name for name in names if files[name].current is not None}
+        others = [name for name in last_of_directory.values() if not self._ledger.of(name)]
+        others.sort(key=lambda name: name.directory != self._directory)
         return [(name, files[name]) for name in (*noted, *others)]
 
     def next_file_at(self, offset: int, *, default: int) -> int:
         """Return where a new file that begins at this offset must end, so that it overlaps no other."""
         files = self._files_near(offset)
-        return min([default, *(name.first for name in files if name.first > offset)])
+        later_firsts = [name.first for name in files if offset < name.first < default]
+        return min(later_firsts, default=default)
 
-    def examine(self, name: FileName, stored: Stored, *, must_read: bool) -> Finding:
-        """Return what the current version of a file is to this log."""
-        # The first archivers, whose notes have no stamp, took files from any folder.
-        notes = [note for note in self._ledger.of(name) if note.stamp or name.folder in self._proved_folders]
-        is_ours = bool(notes) or (name.folder == self._folder and name.first >= self._consumer.begin)
-        unchanged = next((note for note in notes if note.stamp == stored.stamp), None)
+    def examine(self, name: FileName, stored: StoredFile, *, must_read: bool) -> Examination:
+        """Return what the current version of a file is to this log. With ``must_read``, its stamp is not enough."""
+        # A note without a stamp is from an early version of the archiver, which took files from any directory. So it
+        # counts only in a proved one.
+        notes = [note for note in self._ledger.of(name) if note.stamp or name.directory in self._proved_directories]
+        is_ours = bool(notes) or (name.directory == self._directory and name.first >= self._consumer.begin)
+        unchanged = _note_with_stamp(notes, stored.stamp)
         if unchanged in self._ledger.binding and not must_read:
-            return Finding(Kind.INTACT, unchanged)
+            return Examination(FileState.INTACT, unchanged)
         try:
             with self._target.open(name.path) as content:
                 return self._read(content, name, stored, notes)
         except VerificationError as error:
-            finding = Finding(Kind.DAMAGED, reason=str(error))
+            finding = Examination(FileState.DAMAGED, reason=str(error))
         except ColdFileError as error:
-            if notes and not notes[0].stamp and not must_read:  # nothing speaks against it until its release
+            # If the newest note has no stamp to compare, the file counts as intact until its records are released.
+            if notes and not notes[0].stamp and not must_read:
                 unchanged = notes[0]
-            finding = Finding(Kind.INTACT, unchanged) if unchanged else Finding(Kind.UNREADABLE, reason=str(error))
+            finding = (
+                Examination(FileState.INTACT, unchanged)
+                if unchanged
+                else Examination(FileState.UNREADABLE, reason=str(error))
+            )
         except UnreadableFileError as error:
             # In a bucket, a writer can put a version over the file that only that writer can read.
             is_overwritten = not unchanged and len(stored.versions) > 1 and any(note.stamp for note in notes)
-            finding = Finding(Kind.DAMAGED if is_overwritten else Kind.UNREADABLE, reason=str(error))
-        return finding if is_ours else Finding(Kind.FOREIGN)
+            finding = Examination(FileState.DAMAGED if is_overwritten else FileState.UNREADABLE, reason=str(error))
+        return finding if is_ours else Examination(FileState.FOREIGN)
 
-    def _read(self, content: BinaryIO, name: FileName, stored: Stored, notes: Sequence[Note]) -> Finding:
-        reader = parquet.Reader(content, name)
+    def _read(self, content: BinaryIO, name: FileName, stored: StoredFile, notes: Sequence[FileNote]) -> Examination:
+        """Recognize a file by its SHA-256, or else by its batches. Raises VerificationError if it is damaged."""
+        reader = parquet.FileReader(content, name)
         sha256 = sha256_of(content)
         for note in notes:
             if note.sha256 == sha256:
-                return Finding(Kind.INTACT, Note(name, sha256, min(note.end, reader.footer.end), stored.stamp))
-        if not (notes or name.folder in self._proved_folders or self._is_cosigned(reader)):
-            return Finding(Kind.FOREIGN)
+                return Examination(
+                    FileState.INTACT, FileNote(name, sha256, min(note.end, reader.footer.end), stored.stamp)
+                )
+        if not (notes or name.directory in self._proved_directories or self._is_cosigned(reader)):
+            return Examination(FileState.FOREIGN)
         end = self._shared_end(reader, name)
         reader.check_encoding()
-        note = Note(name, sha256, end or name.first, stored.stamp)
+        note = FileNote(name, sha256, end or name.first, stored.stamp)
         is_whole = end == reader.footer.end
         if notes and not is_whole:
             raise VerificationError("root", "it was replaced by a file with other records")
-        # Its checkpoint may be the only one that a restore has. Former keys may have signed it, but a new file is safe.
-        is_replaceable = (notes or name.folder == self._folder) and name.first >= start_of(self._consumer)
+        # The file's checkpoint may be the only proof that a restore has. If the current keys have not signed it, it is
+        # forged or from former keys. In both cases it is safe to write the file again, while the log has its records.
+        is_replaceable = (notes or name.directory == self._directory) and name.first >= first_held_offset(
+            self._consumer
+        )
         if is_whole and is_replaceable and not self._is_cosigned(reader):
             raise VerificationError("signature", "the current keys of the nodes have not signed its checkpoint")
-        if end is None and name.folder != self._folder:
-            return Finding(Kind.FOREIGN)
-        return Finding(Kind.INTACT if is_whole else Kind.PARTED, note)
+        if end is None and name.directory != self._directory:
+            return Examination(FileState.FOREIGN)
+        return Examination(FileState.INTACT if is_whole else FileState.PARTED, note)
 
-    def _is_cosigned(self, reader: parquet.Reader) -> bool:
+    def _is_cosigned(self, reader: parquet.FileReader) -> bool:
         """Return whether nodes with the keys of this cluster have signed the file's checkpoint, and so its origin."""
         policy = parse_policy(self._client.policy())
         try:
@@ -138,26 +173,30 @@ class Inventory:
             return False
         return True
 
-    def _shared_end(self, reader: parquet.Reader, name: FileName) -> int | None:
+    def _shared_end(self, reader: parquet.FileReader, name: FileName) -> int | None:
         """Return the offset up to which a file has the log's records; None if not even its start is of this log.
 
         Raises VerificationError if the file is damaged.
         """
         start = max(name.first, self._consumer.begin)
-        size = self._client.consumer(self._consumer.name).commit_size  # its writer has known of no more records
+        # The size is read again, because another archiver may have written the file after this round began.
+        size = self._client.consumer(self._consumer.name).commit_size
         logged = batches_of(self._client, start, size)
-        end = None
-        for head, _, _ in reader.batches():  # to the last one, which alone shows that the file is not damaged
+        end = None  # where the first batch begins that the log does not have
+        # The loop never ends early: only after the last batch does the reader know that the file is not damaged.
+        for head, _, _ in reader.batches():
             if head.end <= start or end is not None:
                 continue
             batch = next(logged, None)
             if batch is None or batch.root != head.root:
                 end = head.first_offset
-            elif name.folder == self._folder and replace(batch, body=b"") != head:  # a restore can sign again
+            elif name.directory == self._directory and replace(batch, body=b"") != head:
+                # Signatures are compared only in the log's own directory: a restore can sign older batches again.
                 raise VerificationError("signature", f"the signature at offset {head.end - 1} is not that of the log")
         if end is None:
             return reader.footer.end
         if end > start:
             return end
+        # Already the first batch differs. The file is of this log only if the trees before that batch are equal.
         _, edge = archiving.stored_batches(self._client, start, with_edge=True)
         return end if end > 0 and list(edge) == list(reader.footer.edge) else None

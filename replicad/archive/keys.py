@@ -29,15 +29,16 @@ from replicad.security.signing_key import Signer
 MAX_KEYS = 100  # of one node: each may cost a verification for each batch
 
 
-def keys_prefix(folder: str) -> str:
-    """Return how the paths with the keys of a log begin; for the beginning of a folder's name, of several logs."""
-    return f"_keys/{folder.removeprefix('log=')}"
+def keys_prefix(directory: str) -> str:
+    """Return the prefix of the paths with a log's keys. With only "CLUSTER-", it covers all logs of that cluster."""
+    return f"_keys/{directory.removeprefix('log=')}"
 
 
-def store_keys(target: Target, folder: str, lines: Iterable[str]) -> None:
+def store_keys(target: Target, directory: str, lines: Iterable[str]) -> None:
     """Store these public keys, unless TARGET has them. Raises TargetError."""
     content = "".join(f"{line}\n" for line in sorted(lines)).encode()
-    path = f"{keys_prefix(folder)}-{hashlib.sha256(content).hexdigest()[:16]}.keys"
+    # A file is never replaced, so each set of keys gets its own name.
+    path = f"{keys_prefix(directory)}-{hashlib.sha256(content).hexdigest()[:16]}.keys"
     if not find(target, path):
         target.create(path, BytesIO(content))
 
@@ -47,20 +48,26 @@ def stored_keys(target: Target, cluster: str) -> Iterator[Verifier]:
     with suppress(TargetError):
         for stored in target.list(keys_prefix(f"{cluster}-")):
             with suppress(TargetError, KeyFileError), target.open(stored.path, stored.versions[0]) as file:
-                yield from map(parse_vkey, (file.read(MAX_TEXT_BYTES) or b"").decode(errors="replace").splitlines())
+                content = file.read(MAX_TEXT_BYTES) or b""  # a FIFO in place of the file can return None
+                for line in content.decode(errors="replace").splitlines():
+                    yield parse_vkey(line)
 
 
 def policy_keys(policy: Policy) -> list[Verifier]:
     """Return the keys of a policy under the names of their nodes."""
-    return [make_verifier(key.name.rpartition("/")[2], key.public_key) for key in policy.witnesses.values()]
+    keys = []
+    for witness in policy.witnesses.values():
+        _, _, node = witness.name.rpartition("/")
+        keys.append(make_verifier(node, witness.public_key))
+    return keys
 
 
-class FormerKey(NamedTuple):
-    """An entry that the config of a restored node needs."""
+class NeededKey(NamedTuple):
+    """An entry of `former_keys` that the config of a restored node needs."""
 
     node: str
     public_key: str
-    until: int
+    until: int  # the key has signed only batches below this offset
 
 
 class BatchKeys:
@@ -74,8 +81,8 @@ class BatchKeys:
         self._cluster = cluster
         self._configured = keyring_of(config) if config else Keyring({})
         self._candidates: dict[str, list[Verifier]] = {}  # by node; the one that matched last is the first
-        self._needed: dict[str, FormerKey] = {}  # by public key
-        self.substitutes: dict[str, Signer] = {}  # by node
+        self._needed: dict[str, NeededKey] = {}  # by public key
+        self.substitutes: dict[str, Signer] = {}  # the new keys that stand in for lost ones, by node
         known = set(public_lines(config)) if config else set()
         for key in candidates:
             keys = self._candidates.setdefault(key.name, [])
@@ -84,12 +91,20 @@ class BatchKeys:
                 keys.append(key)
 
     @property
-    def needed(self) -> list[FormerKey]:
-        """By node, the newest first."""
+    def needed(self) -> list[NeededKey]:
+        """The keys that have signed a batch and are not in the config, sorted by node, the newest first."""
         return sorted(self._needed.values(), key=lambda key: (key.node, -key.until))
 
     def signed(self, batch: Batch, *, is_proved: bool) -> Batch:
-        """Return the batch with a signature by a key of the config, or of :attr:`needed`. Raises PeerError."""
+        """Return the batch with a signature by a key of the config, or of :attr:`needed`.
+
+        Args:
+            batch: The next batch, in the order of the log.
+            is_proved: A checkpoint that the user trusts covers its records, so it may be signed again.
+
+        Raises:
+            PeerError: No key matches, and the batch is not proved.
+        """
         statement = signed_bytes(batch, cluster=self._cluster)
         try:
             self._configured.check(batch, statement)
@@ -103,13 +118,14 @@ class BatchKeys:
                 self.substitutes[batch.signer] = Signer(batch.signer, Ed25519PrivateKey.generate())
             key = self.substitutes[batch.signer].verifier
             batch = replace(batch, signature=self.substitutes[batch.signer].sign(statement))
-        self._needed[key.line] = FormerKey(batch.signer, key.line, until=batch.end)
+        self._needed[key.line] = NeededKey(batch.signer, key.line, until=batch.end)
         return batch
 
     def _key_of(self, batch: Batch, statement: bytes) -> Verifier | None:
+        """Return the candidate that has signed the batch, if any."""
         keys = self._candidates.get(batch.signer, [])
         for index, key in enumerate(keys):
             if key.verify(batch.signature, statement):
-                keys.insert(0, keys.pop(index))
+                keys.insert(0, keys.pop(index))  # the next batch most likely has the same key
                 return key
         return None

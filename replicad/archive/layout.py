@@ -1,4 +1,9 @@
-"""The paths of an archive's files, and their footers (docs/understand/formats.md)."""
+"""The paths of an archive's files, and their footers (docs/understand/formats.md).
+
+    log=CLUSTER-LOGID-HISTORY/day=2026-01-31/00000000000000001000.parquet
+
+The first directory is the *origin* of the log, its name in checkpoints. The file is named by its first offset.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +19,7 @@ from replicad.log.checkpoint import Consistency, from_base64, parse_consistency,
 FORMAT = 1
 
 _PATH = re.compile(
-    r"(?P<folder>log=[a-z0-9._-]+-[0-9a-f]{16}-[0-9a-f]{16})/day=(?P<day>[0-9-]{10})/(?P<first>[0-9]{20})\.parquet"
+    r"(?P<directory>log=[a-z0-9._-]+-[0-9a-f]{16}-[0-9a-f]{16})/day=(?P<day>[0-9-]{10})/(?P<first>[0-9]{20})\.parquet"
 )
 
 
@@ -22,34 +27,36 @@ class FileName(NamedTuple):
     """The place of a file in an archive. Names sort by their first offset."""
 
     first: int
-    folder: str  # log=CLUSTER-LOGID-HISTORY
+    directory: str  # log=CLUSTER-LOGID-HISTORY
     day: str  # of its records, in UTC
 
     @property
     def path(self) -> str:
-        return f"{day_prefix(self.folder, self.day)}{self.first:020}.parquet"
+        return f"{day_prefix(self.directory, self.day)}{self.first:020}.parquet"
 
     @property
     def cluster(self) -> str:
-        return cluster_in(self.folder)
+        return cluster_in(self.directory)
 
     @property
     def log_id(self) -> int:
-        return int(self.folder.rsplit("-", 2)[1], 16)
+        _cluster, log_id, _history = self.directory.rsplit("-", 2)
+        return int(log_id, 16)
 
 
 def name_of(path: str) -> FileName | None:
     """Return the name with this path; None if no file of an archive has it."""
-    found = _PATH.fullmatch(path)
-    return FileName(int(found["first"]), found["folder"], found["day"]) if found else None
+    match = _PATH.fullmatch(path)
+    return FileName(int(match["first"]), match["directory"], match["day"]) if match else None
 
 
-def folder_of(origin: str) -> str:
-    """Return the folder of a log."""
+def directory_of(origin: str) -> str:
+    """Return the directory of a log."""
     return f"log={origin.removeprefix('replicad/').replace('/', '-')}"
 
 
 def day_of(time_ms: int) -> str:
+    """Return the day in UTC, as YYYY-MM-DD."""
     return time.strftime("%Y-%m-%d", time.gmtime(time_ms // 1000))
 
 
@@ -58,14 +65,16 @@ class Footer(NamedTuple):
 
     first: int
     root: bytes  # of the log up to the file's end
-    edge: Sequence[bytes]  # of the tree before ``first``
-    consistency: Consistency  # from the file's end to a cosigned checkpoint
+    edge: Sequence[bytes]  # the right edge of the Merkle tree before ``first``: enough to continue that tree
+    consistency: Consistency  # the proof from the file's end to a cosigned checkpoint
 
     @property
     def end(self) -> int:
+        """The offset after the file's last record."""
         return self.consistency.old_size
 
     def encode(self) -> str:
+        """Return the footer as JSON. No other spelling of it is accepted."""
         fields = {"format": FORMAT, "first": self.first, "end": self.end, "root": self.root.hex()}
         return json.dumps(fields | {"edge": list(map(to_base64, self.edge)), "checkpoint": self.consistency.text})
 
@@ -78,7 +87,7 @@ def parse_footer(text: bytes) -> Footer:
             raise VerificationError(
                 "format", f"it has the format {fields['format']!r:.20}; use a newer replicad-archive"
             )
-        edge = [from_base64(each, "edge") for each in fields["edge"]]
+        edge = [from_base64(encoded, "edge") for encoded in fields["edge"]]
         footer = Footer(
             int(fields["first"]), bytes.fromhex(fields["root"]), edge, parse_consistency(fields["checkpoint"])
         )
@@ -89,11 +98,12 @@ def parse_footer(text: bytes) -> Footer:
     return footer
 
 
-def day_prefix(folder: str, day: str) -> str:
+def day_prefix(directory: str, day: str) -> str:
     """Return the beginning of the paths of one day."""
-    return f"{folder}/day={day}/"
+    return f"{directory}/day={day}/"
 
 
-def cluster_in(folder: str) -> str:
-    """Return the cluster that a folder names."""
-    return folder.removeprefix("log=").rsplit("-", 2)[0]
+def cluster_in(directory: str) -> str:
+    """Return the cluster that a directory names."""
+    cluster, *_ids = directory.removeprefix("log=").rsplit("-", 2)  # the name of a cluster can have hyphens
+    return cluster

@@ -2,6 +2,12 @@
 
 A file has no leaves and no roots of batches. The reader computes them from the columns that SQL shows, and refuses any
 other spelling of the same records, because a query could then miss them.
+
+Each record is a row. The last row of a batch also has the batch's *seal*: its number of records, its signer and its
+signature. Parquet stores rows in *row groups*, and ours end with a batch. To limit the memory, a row group is converted
+in *chunks*; when it is read, a batch can span several of them.
+
+pyarrow has no type hints, so its arrays, chunks and metadata are ``Any`` here.
 """
 
 from __future__ import annotations
@@ -19,7 +25,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from replicad.archive.layout import FileName, Footer, day_of, folder_of, parse_footer
+from replicad.archive.layout import FileName, Footer, day_of, directory_of, parse_footer
 from replicad.archive.structure import check_structure
 from replicad.errors import VerificationError
 from replicad.log.batch import Batch
@@ -29,8 +35,13 @@ from replicad.log.seal import Part, make_records
 from replicad.log.source_ids import has_key, name_of
 from replicad.log.tree import Tree, leaf_hashes, tree_from_edge
 
-GROUP_RECORDS, GROUP_BYTES = 1 << 17, 64 << 20  # of batches; a row group ends with the batch that reaches either
-CHUNK_RECORDS, CHUNK_BYTES = 1 << 13, 4 << 20  # that are Python objects at a time
+# A row group ends with the batch that reaches one of these limits.
+GROUP_RECORDS = 1 << 17
+GROUP_BYTES = 64 << 20
+# About this much is held as Python objects at a time.
+CHUNK_RECORDS = 1 << 13
+CHUNK_BYTES = 4 << 20
+MAX_GROUP_RECORDS = 2 * GROUP_RECORDS + CHUNK_RECORDS  # a reader refuses more
 MAX_GROUP_BYTES = 512 << 20  # a reader refuses more; the largest batch has about 70 MiB
 
 SCHEMA = pa.schema(
@@ -52,7 +63,7 @@ SCHEMA = pa.schema(
     ]
 )
 FOOTER_KEY = b"replicad"
-STATISTICS = ("cluster", "log_offset", "time", "id", "author")
+STATISTICS = ("cluster", "log_offset", "time", "id", "author")  # the columns whose minimum and maximum are stored
 OPTIONS: dict[str, Any] = {
     "compression": "zstd",
     "compression_level": 3,
@@ -60,32 +71,55 @@ OPTIONS: dict[str, Any] = {
     "write_page_checksum": True,
     "write_statistics": STATISTICS,
     "use_dictionary": [
-        *("cluster", "epoch", "time", "author", "signer", "leaf_version"),
-        *("headers.key_value.key", "headers.key_value.value"),
+        "cluster",
+        "epoch",
+        "time",
+        "author",
+        "signer",
+        "leaf_version",
+        "headers.key_value.key",
+        "headers.key_value.value",
     ],
     "store_schema": False,  # some readers would prefer that second schema
 }
 
-_ID = LEAF_HEAD.size
+# A leaf begins with its version. Its head ends with the lengths of id and author, one byte each, and these two follow.
+_VERSION_AT = 0
+_ID_LENGTH_AT = LEAF_HEAD.size - 2
+_ID_AT = LEAF_HEAD.size
+
+#: The columns batch_records, signer and signature of a batch's last row.
+_Seal = tuple[int, str, bytes]
+_NO_SEAL = (None, None, None)  # those of its other rows
 
 
-class Writer:
+class FileWriter:
     """Writes consecutive batches to a file. Raises PeerError for a malformed one, and OSError."""
 
-    def __init__(self, file: BinaryIO, cluster: str) -> None:
-        self.groups = 0  # that are written
-        self._cluster, self._writer = cluster, pq.ParquetWriter(file, SCHEMA, **OPTIONS)
-        self._batches, self._chunks = list[Batch](), list[Any]()  # of the next row group
-        self._records = self._bytes = self._unconverted_bytes = 0
+    def __init__(
+        self, file: BinaryIO, cluster: str, *, group_records: int = GROUP_RECORDS, chunk_bytes: int = CHUNK_BYTES
+    ) -> None:
+        self.groups = 0  # how many row groups are written
+        self._cluster = cluster
+        self._group_records = group_records
+        self._chunk_bytes = chunk_bytes
+        self._writer = pq.ParquetWriter(file, SCHEMA, **OPTIONS)
+        # The next row group consists of chunks, and then of batches that are not converted yet.
+        self._chunks: list[Any] = []
+        self._batches: list[Batch] = []
+        self._records = 0
+        self._bytes = 0
+        self._unconverted_bytes = 0
 
     def add(self, batch: Batch) -> None:
+        """Append the next batch."""
         self._batches.append(batch)
         self._records += batch.count
         self._bytes += len(batch.body)
         self._unconverted_bytes += len(batch.body)
-        if self._records >= GROUP_RECORDS or self._bytes >= GROUP_BYTES:
+        if self._records >= self._group_records or self._bytes >= GROUP_BYTES:
             self._write_group()
-        elif self._unconverted_bytes >= CHUNK_BYTES:
+        elif self._unconverted_bytes >= self._chunk_bytes:
             self._convert()
 
     def finish(self, footer: Footer) -> None:
@@ -95,24 +129,36 @@ class Writer:
         self.close()
 
     def close(self) -> None:
+        """Release the writer. Without :meth:`finish`, the file is not valid."""
         self._writer.close()
 
     def _convert(self) -> None:
+        """Turn the waiting batches into a chunk."""
         if self._batches:
             self._chunks.append(_rows_of(self._batches, self._cluster))
-        self._batches, self._unconverted_bytes = [], 0
+        self._batches = []
+        self._unconverted_bytes = 0
 
     def _write_group(self) -> None:
+        """Write all that was added since the last row group as a new one."""
         self._convert()
         if self._chunks:
             self._writer.write_table(pa.Table.from_batches(self._chunks), row_group_size=self._records)
             self.groups += 1
-        self._chunks, self._records, self._bytes = [], 0, 0
+        self._chunks = []
+        self._records = 0
+        self._bytes = 0
 
 
 def _rows_of(batches: Sequence[Batch], cluster: str) -> Any:
-    leaves, salts, payloads, headers = list[bytes](), list[bytes](), list[bytes](), list[bytes]()
-    epochs, times, seals = list[int](), list[int](), list[tuple[Any, ...]]()
+    """Return the records of consecutive batches as a chunk of rows."""
+    leaves: list[bytes] = []
+    salts: list[bytes] = []
+    payloads: list[bytes] = []
+    headers: list[bytes] = []
+    epochs: list[int] = []
+    times_us: list[int] = []
+    seals: list[_Seal | tuple[None, None, None]] = []
     for batch in batches:
         records = decode_records(batch.body)
         leaves += records.leaves
@@ -120,27 +166,45 @@ def _rows_of(batches: Sequence[Batch], cluster: str) -> Any:
         headers += records.headers or [NO_HEADERS] * len(records)
         salts += [records.salts[at : at + SALT_BYTES] for at in range(0, len(records.salts), SALT_BYTES)]
         epochs += [batch.epoch] * len(records)
-        times += [batch.time_ms * 1000] * len(records)
-        seals += [*[(None, None, None)] * (len(records) - 1), (batch.count, batch.signer, batch.signature)]
-    first, distinct = batches[0].first_offset, pa.array(headers, pa.binary()).dictionary_encode()
-    maps = [list(decode_headers(each).items()) for each in distinct.dictionary.to_pylist()]
-    columns = [
-        *([cluster] * len(leaves), range(first, first + len(leaves)), epochs, times),
-        [leaf[_ID : _ID + leaf[_ID - 2]] for leaf in leaves],
-        [leaf[_ID + leaf[_ID - 2] :] for leaf in leaves],
-        pa.array(maps, SCHEMA.field("headers").type).take(distinct.indices),
-        *_text_and_data(payloads),
-        *(salts, [leaf[0] for leaf in leaves], *zip(*seals, strict=True)),
-    ]
-    return pa.record_batch([pa.array(each, field.type) for each, field in zip(columns, SCHEMA, strict=True)], SCHEMA)
+        times_us += [batch.time_ms * 1000] * len(records)
+        seals += [_NO_SEAL] * (len(records) - 1)
+        seals.append((batch.count, batch.signer, batch.signature))
+    first = batches[0].first_offset
+    text, data = _text_and_data(payloads)
+    batch_records, signers, signatures = zip(*seals, strict=True)
+    columns = {
+        "cluster": [cluster] * len(leaves),
+        "log_offset": range(first, first + len(leaves)),
+        "epoch": epochs,
+        "time": times_us,
+        "id": [leaf[_ID_AT : _ID_AT + leaf[_ID_LENGTH_AT]] for leaf in leaves],
+        "author": [leaf[_ID_AT + leaf[_ID_LENGTH_AT] :] for leaf in leaves],
+        "headers": _headers_column(headers),
+        "text": text,
+        "data": data,
+        "salt": salts,
+        "leaf_version": [leaf[_VERSION_AT] for leaf in leaves],
+        "batch_records": batch_records,
+        "signer": signers,
+        "signature": signatures,
+    }
+    return pa.record_batch([pa.array(columns[field.name], field.type) for field in SCHEMA], SCHEMA)
+
+
+def _headers_column(headers: Sequence[bytes]) -> Any:
+    """Return the encoded headers of the rows as a column of maps. Equal ones are decoded only once."""
+    distinct = pa.array(headers, pa.binary()).dictionary_encode()
+    maps = [list(decode_headers(encoded).items()) for encoded in distinct.dictionary.to_pylist()]
+    return pa.array(maps, SCHEMA.field("headers").type).take(distinct.indices)
 
 
 def _text_and_data(payloads: Sequence[bytes]) -> tuple[Any, Any]:
+    """Return the columns text and data. A payload is in text if it is UTF-8, and otherwise in data."""
     try:
         return pa.array(payloads, pa.binary()).cast(pa.string()), pa.nulls(len(payloads), pa.binary())
-    except pa.ArrowInvalid:
-        texts = [each if _is_utf8(each) else None for each in payloads]
-        return texts, [each if text is None else None for each, text in zip(payloads, texts, strict=True)]
+    except pa.ArrowInvalid:  # not all are text, so each one must be tested
+        texts = [payload if _is_utf8(payload) else None for payload in payloads]
+        return texts, [payload if text is None else None for payload, text in zip(payloads, texts, strict=True)]
 
 
 def _is_utf8(payload: bytes) -> bool:
@@ -151,7 +215,7 @@ def _is_utf8(payload: bytes) -> bool:
     return True
 
 
-class Archived(NamedTuple):
+class ArchivedBatch(NamedTuple):
     """A batch from a file. Its signature is not verified."""
 
     head: Batch  # with the computed root, and an empty body
@@ -160,7 +224,7 @@ class Archived(NamedTuple):
 
 
 class _Rows(NamedTuple):
-    """Rows as lists."""
+    """Consecutive rows, as one list for each column."""
 
     ids: list[str]
     authors: list[str]
@@ -171,28 +235,49 @@ class _Rows(NamedTuple):
     times_ms: list[int]
     versions: list[int]
 
+    @classmethod
+    def empty(cls) -> _Rows:
+        return cls._make([] for _ in cls._fields)
 
-class Reader:
-    """Reads a file. Raises VerificationError unless it is as :class:`Writer` would have written it; OSError."""
+    def extend(self, rows: _Rows) -> None:
+        columns: Sequence[list[Any]] = self
+        new_columns: Sequence[list[Any]] = rows
+        for column, values in zip(columns, new_columns, strict=True):
+            column.extend(values)
 
-    def __init__(self, file: BinaryIO, name: FileName) -> None:
-        self._content, self._name = file, name
+    def between(self, start: int, stop: int) -> _Rows:
+        return _Rows._make([column[start:stop] for column in self])
+
+    def remove_first(self, count: int) -> None:
+        for column in self:
+            del column[:count]
+
+
+class FileReader:
+    """Reads a file. Raises VerificationError unless it is as :class:`FileWriter` would have written it; OSError."""
+
+    def __init__(self, file: BinaryIO, name: FileName, *, chunk_bytes: int = CHUNK_BYTES) -> None:
+        self._content = file
+        self._name = name
+        self._chunk_bytes = chunk_bytes
         with _refusing_damage():
             self._file = pq.ParquetFile(file, page_checksum_verification=True, buffer_size=1 << 20, pre_buffer=False)
             metadata = self._file.metadata
             _require(self._file.schema_arrow.equals(SCHEMA), "its columns are not those of an archive")
-            _require([*(metadata.metadata or ())] == [FOOTER_KEY], "its footer has other keys than replicad")
-            self.footer = footer = parse_footer(metadata.metadata[FOOTER_KEY])
+            _require(list(metadata.metadata or {}) == [FOOTER_KEY], "its footer has other keys than replicad")
+            footer = parse_footer(metadata.metadata[FOOTER_KEY])
             self._tree = tree_from_edge(footer.first, footer.edge)
+        self.footer = footer
         self.first_root = self._tree.root()  # of the log before the file
         _require(footer.first == name.first, f"it begins at offset {footer.first}, not at that of its name")
-        _require(metadata.num_rows == footer.end - footer.first > 0, "rows are missing or were added", check="size")
+        has_all_rows = metadata.num_rows > 0 and metadata.num_rows == footer.end - footer.first
+        _require(has_all_rows, "rows are missing or were added", check="size")
         origin = footer.consistency.checkpoint.origin
-        _require(folder_of(origin) == name.folder, f"it belongs to the log {origin[:200]!r}", check="origin")
+        _require(directory_of(origin) == name.directory, f"it belongs to the log {origin[:200]!r}", check="origin")
 
     def check_encoding(self) -> None:
         """Check that other engines get the same rows. This is needless if the log has the file's SHA-256."""
-        check_structure(self._content, BytesIO(_model()))
+        check_structure(self._content, BytesIO(_reference_file()))
 
     def has_id(self, record_id: str) -> bool:
         """Return whether a row has this id. That reads only one column, and verifies nothing."""
@@ -208,91 +293,112 @@ class Reader:
                 record_ids += chunk["id"].filter(pc.starts_with(chunk["id"], f"{name_of(key)}~")).to_pylist()
         return [record_id for record_id in record_ids if has_key(record_id, key=key)]
 
-    def batches(self) -> Iterator[Archived]:
+    def batches(self) -> Iterator[ArchivedBatch]:
         """Yield all batches. Only the end shows that they are those of the footer's checkpoint."""
-        tree, footer = self._tree.copy(), self.footer
+        tree = self._tree.copy()
+        footer = self.footer
         with _refusing_damage():
             for index in range(self._file.metadata.num_row_groups):
-                yield from self._group(index, tree)
+                yield from self._batches_of_group(index, tree)
         _require(tree.size == footer.end, "rows are missing or were added", check="size")
         is_covered = tree.root() == footer.root and footer.consistency.covers(footer.root)
         _require(is_covered, "its rows were changed: their root is not that of its checkpoint", check="root")
 
-    def _group(self, index: int, tree: Tree) -> Iterator[Archived]:
-        group, first = self._file.metadata.row_group(index), tree.size
-        is_bounded = (
-            0 < group.num_rows <= 2 * GROUP_RECORDS + CHUNK_RECORDS and group.total_byte_size <= MAX_GROUP_BYTES
-        )
+    def _batches_of_group(self, index: int, tree: Tree) -> Iterator[ArchivedBatch]:
+        """Yield the batches of one row group, and add their records to the tree."""
+        group = self._file.metadata.row_group(index)
+        first = tree.size
+        is_bounded = 0 < group.num_rows <= MAX_GROUP_RECORDS and group.total_byte_size <= MAX_GROUP_BYTES
         _require(is_bounded, "it has an empty or oversized row group")
-        rows: list[list[Any]] = [[] for _ in _Rows._fields]  # that are in no batch yet
-        extremes: dict[str, list[Any]] = {name: [] for name in STATISTICS}
-        count = max(1, min(CHUNK_RECORDS, group.num_rows * CHUNK_BYTES // max(1, group.total_byte_size)))
-        for chunk in self._file.iter_batches(count, row_groups=[index], use_threads=False):
-            at = len(rows[0])
-            lists: Sequence[list[Any]] = self._lists(chunk, tree.size + at)
-            for own, more in zip(rows, lists, strict=True):
-                own.extend(more)
+        pending = _Rows.empty()  # the rows that are in no batch yet
+        extremes: dict[str, list[Any]] = {name: [] for name in STATISTICS}  # the minimum and maximum of each chunk
+        for chunk in self._file.iter_batches(self._rows_per_chunk(group), row_groups=[index], use_threads=False):
+            chunk_start = len(pending.ids)
+            pending.extend(self._checked_rows(chunk, first=tree.size + chunk_start))
             for name, values in extremes.items():
-                values.extend(
-                    pc.min_max(chunk[name].cast(pa.int64()) if name == "time" else chunk[name]).as_py().values()
-                )
+                column = chunk[name].cast(pa.int64()) if name == "time" else chunk[name]
+                values.extend(pc.min_max(column).as_py().values())
             start = 0
-            for last, seal in _seals(chunk):
-                yield self._batch(_Rows(*(each[start : at + last + 1] for each in rows)), seal, tree)
-                start = at + last + 1
-            for each in rows:
-                del each[:start]
-        _require(not rows[0] and tree.size - first == group.num_rows, "its last rows have no signature")
+            for last_row, seal in _seals(chunk):
+                stop = chunk_start + last_row + 1
+                yield self._batch(pending.between(start, stop), seal, tree)
+                start = stop
+            pending.remove_first(start)
+        _require(not pending.ids and tree.size - first == group.num_rows, "its last rows have no signature")
         _check_statistics(group, extremes)
 
-    def _lists(self, chunk: Any, first: int) -> _Rows:
+    def _rows_per_chunk(self, group: Any) -> int:
+        """Return how many rows of the group's average size fit into a chunk; at least one."""
+        fitting: int = group.num_rows * self._chunk_bytes // max(1, group.total_byte_size)
+        return max(1, min(CHUNK_RECORDS, fitting))
+
+    def _checked_rows(self, chunk: Any, *, first: int) -> _Rows:
+        """Return the rows of a chunk that must begin at offset ``first``. Check what the Merkle root cannot show."""
         chunk.validate(full=True)  # also that text is UTF-8
-        times_us, data = chunk["time"].cast(pa.int64()), chunk["data"]
+        data = chunk["data"]
+        times_us = chunk["time"].cast(pa.int64())
         times_ms = pc.divide(times_us, 1000)
         offsets = chunk["log_offset"].to_pylist()
         _require(offsets == list(range(first, first + len(chunk))), "rows are missing, repeated or out of order")
-        for column, is_canonical in {
+        conditions = {
             "cluster": pc.equal(chunk["cluster"], self._name.cluster),
-            "time": pc.equal(pc.multiply(times_ms, 1000), times_us),
+            "time": pc.equal(pc.multiply(times_ms, 1000), times_us),  # whole milliseconds
             "salt": pc.equal(pc.binary_length(chunk["salt"]), SALT_BYTES),
             "text": pc.xor(chunk["text"].is_null(), data.is_null()),
             "signer": pc.equal(chunk["signer"].is_null(), chunk["batch_records"].is_null()),
             "signature": pc.equal(chunk["signature"].is_null(), chunk["batch_records"].is_null()),
-        }.items():
-            _require(pc.all(is_canonical).as_py(), f"the column {column} was changed")
+        }
+        for column, holds_by_row in conditions.items():
+            _require(pc.all(holds_by_row).as_py(), f"the column {column} was changed")
         _require(not any(map(_is_utf8, data.drop_null().to_pylist())), "the column data has a payload that is text")
-        payloads = pc.coalesce(chunk["text"].cast(pa.binary()), data)
-        columns = (chunk["salt"], chunk["epoch"], times_ms, chunk["leaf_version"])
-        ids, authors = chunk["id"].to_pylist(), chunk["author"].to_pylist()
-        return _Rows(ids, authors, payloads.to_pylist(), _headers(chunk["headers"]), *(c.to_pylist() for c in columns))
+        return _Rows(
+            ids=chunk["id"].to_pylist(),
+            authors=chunk["author"].to_pylist(),
+            payloads=pc.coalesce(chunk["text"].cast(pa.binary()), data).to_pylist(),
+            headers=_headers(chunk["headers"]),
+            salts=chunk["salt"].to_pylist(),
+            epochs=chunk["epoch"].to_pylist(),
+            times_ms=times_ms.to_pylist(),
+            versions=chunk["leaf_version"].to_pylist(),
+        )
 
-    def _batch(self, rows: _Rows, seal: tuple[int, str, bytes], tree: Tree) -> Archived:
-        (count, signer, signature), first = seal, tree.size
-        shared = (rows.epochs, rows.times_ms, rows.versions)
-        is_batch = count == len(rows.ids) and all(each.count(each[0]) == count for each in shared)
+    def _batch(self, rows: _Rows, seal: _Seal, tree: Tree) -> ArchivedBatch:
+        """Build a batch from its rows as the master did, and add its records to the tree."""
+        count, signer, signature = seal
+        first = tree.size
+        uniform_columns = (rows.epochs, rows.times_ms, rows.versions)  # all records of a batch agree in these
+        is_batch = count == len(rows.ids) and all(column.count(column[0]) == count for column in uniform_columns)
         _require(is_batch, f"the rows from offset {first} on are not those of a batch")
-        epoch, time_ms, version = (each[0] for each in shared)
+        epoch = rows.epochs[0]
+        time_ms = rows.times_ms[0]
+        version = rows.versions[0]
         _require(day_of(time_ms) == self._name.day, f"offset {first} is not of the day in its path", check="path")
-        parts, at = [], 0
-        for author, same in groupby(rows.authors):
-            own = slice(at, at := at + len(list(same)))
-            parts.append(Part(Messages(rows.ids[own], rows.payloads[own], rows.headers[own], 0), author))
+        parts = []  # one for each run of rows with the same author
+        start = 0
+        for author, run in groupby(rows.authors):
+            stop = start + len(list(run))
+            messages = Messages(rows.ids[start:stop], rows.payloads[start:stop], rows.headers[start:stop], 0)
+            parts.append(Part(messages, author))
+            start = stop
         salts = b"".join(rows.salts)
         records = make_records(parts, salts, first_offset=first, epoch=epoch, time_ms=time_ms, version=version)
         tree.append(leaf_hashes(records.leaves))
-        return Archived(Batch(epoch, first, count, time_ms, tree.root(), signer, signature, b""), records, rows.ids)
+        head = Batch(epoch, first, count, time_ms, tree.root(), signer, signature, body=b"")
+        return ArchivedBatch(head, records, rows.ids)
 
 
 @cache
-def _model() -> bytes:
-    """Return a file with one row."""
+def _reference_file() -> bytes:
+    """Return a file with one row of empty values. It shows how the installed pyarrow encodes our schema."""
     row = ["", 0, 0, 0, "", "", [], None, None, b"", 0, None, None, None]
-    pq.write_table(pa.table([[each] for each in row], schema=SCHEMA), content := BytesIO(), **OPTIONS)
+    table = pa.table([[value] for value in row], schema=SCHEMA)
+    content = BytesIO()
+    pq.write_table(table, content, **OPTIONS)
     return content.getvalue()
 
 
-def _seals(chunk: Any) -> Iterator[tuple[int, tuple[int, str, bytes]]]:
-    """Yield the index of each batch's last row, and its last three columns."""
+def _seals(chunk: Any) -> Iterator[tuple[int, _Seal]]:
+    """Yield the index of each batch's last row, and its seal."""
     indexes = pc.indices_nonzero(chunk["batch_records"].is_valid())
     columns = (chunk[name].take(indexes).to_pylist() for name in ("batch_records", "signer", "signature"))
     return zip(indexes.to_pylist(), zip(*columns, strict=True), strict=True)
@@ -306,21 +412,31 @@ def _headers(column: Any) -> list[bytes]:
         _require(all(key < following for key, following in pairwise(keys)), "the keys of headers are not sorted")
         return encode_headers(dict(zip(keys, values, strict=True)))
 
-    keys, values = tuple(column.keys.to_pylist()), tuple(column.items.to_pylist())
+    # Arrow keeps the pairs of all rows in two flat arrays. The offsets say where each row begins in them.
+    keys = tuple(column.keys.to_pylist())
+    values = tuple(column.items.to_pylist())
     return [encoded(keys[start:stop], values[start:stop]) for start, stop in pairwise(column.offsets.to_pylist())]
 
 
 def _check_statistics(group: Any, extremes: dict[str, list[Any]]) -> None:
     """Check all that lets an engine skip a row group or a page."""
-    for column in map(group.column, range(group.num_columns)):
-        name, found = column.path_in_schema, column.statistics
-        is_right = not (column.has_column_index or column.has_offset_index or getattr(column, "bloom_filter_offset", 0))
-        if values := [each.encode() if isinstance(each, str) else each for each in extremes.get(name, ())]:
-            claimed = found and (found.min_raw, found.max_raw, found.null_count or 0, found.distinct_count or 0)
-            is_right &= claimed == (min(values), max(values), 0, 0)
-        else:
-            is_right &= found is None
+    for index in range(group.num_columns):
+        column = group.column(index)
+        name = column.path_in_schema
+        # Our writer adds no index and no Bloom filter. Not every release of pyarrow reports the latter.
+        has_index = column.has_column_index or column.has_offset_index or getattr(column, "bloom_filter_offset", 0)
+        is_right = _are_statistics_right(column.statistics, extremes.get(name, [])) and not has_index
         _require(is_right, f"the statistics of {name} are wrong, so a query can miss rows", check="statistics")
+
+
+def _are_statistics_right(statistics: Any, extremes: Sequence[Any]) -> bool:
+    """Return whether a column's statistics agree with the extremes of its chunks. Without those, it must have none."""
+    if not extremes:
+        return statistics is None
+    if statistics is None or statistics.null_count or statistics.distinct_count:
+        return False
+    raw_values = [value.encode() if isinstance(value, str) else value for value in extremes]
+    return bool(statistics.min_raw == min(raw_values) and statistics.max_raw == max(raw_values))
 
 
 def _require(condition: bool, text: str, *, check: str = "format") -> None:
@@ -330,9 +446,10 @@ def _require(condition: bool, text: str, *, check: str = "format") -> None:
 
 @contextmanager
 def _refusing_damage() -> Iterator[None]:
+    """Turn the errors that a malformed file causes into VerificationError."""
     try:
         yield
     except (pa.ArrowException, OSError, ValueError, OverflowError, struct.error) as exc:
-        if isinstance(exc, OSError) and exc.errno not in (None, errno.EINVAL, errno.ESPIPE):  # of the disk
-            raise
+        if isinstance(exc, OSError) and exc.errno not in (None, errno.EINVAL, errno.ESPIPE):
+            raise  # the disk has failed, which says nothing about the content
         raise VerificationError("format", f"it is damaged: {' '.join(str(exc).split())[:200]}") from exc

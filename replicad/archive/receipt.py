@@ -1,5 +1,8 @@
 """Make the receipt of one record from the archive, without a cluster.
 
+A *receipt* is a record's Merkle leaf, the hashes that lead from it to a root, and a signed checkpoint with that root. A
+*policy* has the public keys that the user trusts.
+
 The record's own file is enough: its footer has the tree's edge before it, and the proof from its end to a checkpoint.
 If the policy does not accept that checkpoint, because keys have changed since, the receipt gets that of a later file.
 """
@@ -26,6 +29,8 @@ from replicad.wire.records import Record, stored_records
 
 
 class _Version(NamedTuple):
+    """One version of a file. Only a bucket can have several."""
+
     name: FileName
     version: str
 
@@ -39,7 +44,9 @@ class _Match(NamedTuple):
     consistency: Consistency
 
 
-def receipt_of(reader: ArchiveReader, wanted: str | int, warn: Callable[[str], None]) -> tuple[RecordProof, Record]:
+def receipt_of(
+    reader: ArchiveReader, id_or_offset: str | int, warn: Callable[[str], None]
+) -> tuple[RecordProof, Record]:
     """Return the proof of the record with this id, or at this offset, and the record.
 
     With policies, only a record that one of them proves counts. ``warn`` gets each file that could not be searched.
@@ -49,10 +56,11 @@ def receipt_of(reader: ArchiveReader, wanted: str | int, warn: Callable[[str], N
         VerificationError, TargetError: it is not proved, or may be in a file that is damaged or cannot be read.
     """
     failures: list[VerificationError | TargetError] = []
-    proved: dict[tuple[bytes, str], tuple[RecordProof, _Match]] = {}  # by leaf and origin
-    for file in _candidates(reader, wanted):
+    # The key is the leaf and the name of the log, so that copies of one record count once.
+    proved: dict[tuple[bytes, str], tuple[RecordProof, _Match]] = {}
+    for file in _candidates(reader, id_or_offset):
         try:
-            for match in _matches(reader.target, file, wanted):
+            for match in _matches(reader.target, file, id_or_offset):
                 proof = _prove(reader, match)
                 proved.setdefault((proof.leaf, proof.checkpoint.origin), (proof, match))
         except VerificationError as error:
@@ -64,70 +72,73 @@ def receipt_of(reader: ArchiveReader, wanted: str | int, warn: Callable[[str], N
     if failures and not proved:
         raise failures[0]
     if not proved:
-        raise _not_found(reader, wanted)
+        raise _not_found(reader, id_or_offset)
     if len(proved) > 1:
-        places = ", ".join(f"offset {match.offset} of {match.file.name.folder}" for _, match in proved.values())
+        places = ", ".join(f"offset {match.offset} of {match.file.name.directory}" for _, match in proved.values())
         remedy = "give --offset, or the --policy of only one log"
         raise CommandRefused(f"several records match: {places}", remedy=remedy, exit_code=ExitCode.USAGE)
     [(proof, match)] = proved.values()
-    [record] = stored_records(encode_records(match.records), proof.checkpoint.size)(slice(1))
+    decode_slice = stored_records(encode_records(match.records), proof.checkpoint.size)
+    [record] = decode_slice(slice(1))
     return proof, record
 
 
-def _not_found(reader: ArchiveReader, wanted: str | int) -> CommandRefused:
+def _not_found(reader: ArchiveReader, id_or_offset: str | int) -> CommandRefused:
     """Return the error for a record that no file has. It names the records that a source has sent with that id."""
-    if isinstance(wanted, str) and (record_ids := _ids_with_key(reader, wanted)):
+    if isinstance(id_or_offset, str) and (record_ids := _ids_with_key(reader, id_or_offset)):
         remedy = "use the whole id of a record"
-        return CommandRefused(stored_as_text(wanted, record_ids), remedy=remedy, exit_code=ExitCode.NOT_FOUND)
-    what = f"offset {wanted}" if isinstance(wanted, int) else f"the id {wanted!r}"
+        return CommandRefused(stored_as_text(id_or_offset, record_ids), remedy=remedy, exit_code=ExitCode.NOT_FOUND)
+    what = f"offset {id_or_offset}" if isinstance(id_or_offset, int) else f"the id {id_or_offset!r}"
     remedy = "ask the cluster for a newer record; `replicad-archive verify` shows whether files are missing"
     return CommandRefused(f"no file of the archive has {what}", remedy=remedy, exit_code=ExitCode.NOT_FOUND)
 
 
 def _ids_with_key(reader: ArchiveReader, key: str) -> list[str]:
+    """Return some of the ids that the gateway has derived from this id of a sender: enough for an error message."""
     record_ids: set[str] = set()
     for file in _candidates(reader, key):
         with reader.target.open(file.name.path, file.version) as content:
-            record_ids.update(parquet.Reader(content, file.name).ids_with_key(key))
+            record_ids.update(parquet.FileReader(content, file.name).ids_with_key(key))
         if len(record_ids) > NAMED_IDS:
             break
     return sorted(record_ids)
 
 
-def _candidates(reader: ArchiveReader, wanted: str | int) -> Iterator[_Version]:
+def _candidates(reader: ArchiveReader, id_or_offset: str | int) -> Iterator[_Version]:
     """Yield the files that may have the record, the newest first. For an id, these are all: it can be used again."""
     for cluster in reader.clusters:
-        if isinstance(wanted, int):
-            names = [name for name in reader.names_from(cluster, wanted) if name.first <= wanted]
+        if isinstance(id_or_offset, int):
+            names = [name for name in reader.names_from(cluster, id_or_offset) if name.first <= id_or_offset]
         else:
             names = reader.names_from(cluster, 0)
         for name in names:
             yield from (_Version(name, version) for version in reader.stored[name].versions)
 
 
-def _matches(target: Target, file: _Version, wanted: str | int) -> list[_Match]:
+def _matches(target: Target, file: _Version, id_or_offset: str | int) -> list[_Match]:
+    """Return the matching records of one file. It is read to its end, because only that verifies it."""
     matches = []
     with target.open(file.name.path, file.version) as content:
-        reader = parquet.Reader(content, file.name)
-        may_have_it = wanted < reader.footer.end if isinstance(wanted, int) else reader.has_id(wanted)
+        reader = parquet.FileReader(content, file.name)
+        may_have_it = id_or_offset < reader.footer.end if isinstance(id_or_offset, int) else reader.has_id(id_or_offset)
         if may_have_it:
             for head, records, ids in reader.batches():
                 for index, record_id in enumerate(ids):
                     offset = head.first_offset + index
-                    if wanted in (record_id, offset):
+                    if id_or_offset in (record_id, offset):
                         matches.append(_Match(file, offset, records.cut(index, index + 1), reader.footer.consistency))
     return matches
 
 
 def _prove(reader: ArchiveReader, match: _Match) -> RecordProof:
     """Return the record's proof with the earliest checkpoint that a policy accepts. Raises VerificationError."""
-    cosigned, refusal = judge_checkpoint(match.consistency.checkpoint, reader.wanted.policies)
-    if cosigned or not reader.wanted.policies:
+    cosigned, refusal = judge_checkpoint(match.consistency.checkpoint, reader.options.policies)
+    if cosigned or not reader.options.policies:
         return _proof(reader.target, match, [match.file], match.consistency)
     for history in reader.read_from(match.file.name.cluster, match.offset).histories:
         links = [link for link in history.links if link.stop > match.offset]
         chain = [_Version(link.file.name, link.file.version) for link in links]
-        if chain[:1] != [match.file]:
+        if not chain or chain[0] != match.file:  # this history has that offset in another file
             continue
         for count, link in enumerate(links, start=1):
             if link.file.cosigned:
@@ -138,18 +149,23 @@ def _prove(reader: ArchiveReader, match: _Match) -> RecordProof:
 
 
 def _proof(target: Target, match: _Match, chain: Sequence[_Version], consistency: Consistency) -> RecordProof:
-    """``chain`` has the files from that of the record to that with ``consistency``."""
+    """Return the proof that leads from the record to the checkpoint of ``consistency``.
+
+    ``chain`` has the files from that of the record to that with ``consistency``.
+    """
 
     @lru_cache(maxsize=2)
     def hashes_in(file: _Version) -> Hashes:
+        """Read a file, and return a function for the hashes of the subtrees that end in it."""
         with target.open(file.name.path, file.version) as content:
-            reader = parquet.Reader(content, file.name)
+            reader = parquet.FileReader(content, file.name)
             leaves = leaf_hashes(leaf for batch in reader.batches() for leaf in batch.records.leaves)
         return hashes_after(reader.footer.edge, file.name.first, leaves)
 
     def hashes(level: int, index: int) -> bytes:
+        """Return the hash of subtree number ``index`` with 2**level leaves, from the file in which it ends."""
         stop = (index + 1) << level
-        file = max((file for file in chain if file.name.first < stop), default=chain[0])  # in which the subtree ends
+        file = max((file for file in chain if file.name.first < stop), default=chain[0])
         return hashes_in(file)(level, index)
 
     old_size, growth, checkpoint = consistency

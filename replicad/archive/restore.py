@@ -1,4 +1,13 @@
-"""Turn one history of an archive into a backup file, from which ``replicad-cli restore`` restores the nodes."""
+"""Turn one history of an archive into a backup file, from which ``replicad-cli restore`` restores the nodes.
+
+A *history* is a chain of files (model.py). An archive has several if the cluster was restored before, and gave up
+records then. The *begin* of a history is the oldest offset that the nodes still kept, according to its last *retain
+record*. A backup needs only the records from there on.
+
+1. Read the newest files until the begin is known, and then the files from the begin on.
+2. Choose the history. Records are never left out silently: if that could happen, the user must choose.
+3. Read its files again, and copy their batches into the backup.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +17,8 @@ from pathlib import Path
 
 from replicad.archive import parquet
 from replicad.archive.keys import BatchKeys
-from replicad.archive.layout import FileName, folder_of
-from replicad.archive.model import Archive, History, Link
+from replicad.archive.layout import FileName, directory_of
+from replicad.archive.model import Archive, ChainLink, History
 from replicad.archive.reading import ArchiveReader, Progress
 from replicad.archive.target import Target
 from replicad.errors import CommandRefused, ExitCode, PeerError, TargetError, UnreadableFileError, VerificationError
@@ -31,60 +40,65 @@ def history_to_restore(reader: ArchiveReader, *, log: str | None, unproved: bool
 
     Args:
         reader: of the archive; it must name one cluster.
-        log: the folder in which the history ends. Without it, no other history may have records of its own.
+        log: the directory in which the history ends. Without it, no other history may have records of its own.
         unproved: also take records that no policy proves.
 
     Raises:
         CommandRefused: the user must choose.
         VerificationError, TargetError: a file that is needed is changed, missing or not proved; or cannot be read.
     """
-    folder = f"log={log.removeprefix('log=').rstrip('/')}" if log else None
+    directory = f"log={log.removeprefix('log=').rstrip('/')}" if log else None
 
-    def chosen(archive: Archive) -> tuple[Archive, History]:
-        history = _history_of(archive, folder or _only_folder(archive, reader.listing.names), unproved=unproved)
-        later_folders = set() if folder else {*archive.proofs.folders, *map(folder_of, reader.wanted.origins)}
-        _check_end(archive, history, later_folders, unproved=unproved)
+    def choose_and_check(archive: Archive) -> tuple[Archive, History]:
+        history = _history_of(archive, directory or _only_directory(archive, reader.listing.names), unproved=unproved)
+        later_directories = set()
+        if not directory:  # the user has not chosen, so any log that is known to exist may continue this one
+            later_directories = {*archive.proofs.directories, *map(directory_of, reader.options.origins)}
+        _check_end(archive, history, later_directories, unproved=unproved)
         _check_whole(archive, history)
         return archive, history
 
     try:
-        return chosen(_read_to_begin(reader))
-    except (CommandRefused, VerificationError):  # older files may join two chains, or be hidden by a foreign name
-        return chosen(reader.read_from(reader.wanted.cluster, 0))
+        return choose_and_check(_read_to_begin(reader))
+    except (CommandRefused, VerificationError):
+        # Read all files before giving up. Older ones may join two chains, or a foreign file with a later name may have
+        # hidden one that is needed.
+        return choose_and_check(reader.read_from(reader.options.cluster, 0))
 
 
 def _read_to_begin(reader: ArchiveReader) -> Archive:
     """Read ever more of the newest files until one has a retain record, and then those from its begin on."""
-    cluster = reader.wanted.cluster
+    cluster = reader.options.cluster
     firsts = [name.first for name in reader.names_from(cluster, 0)]
     count = 1
     while count < len(firsts):
         histories = reader.read_from(cluster, firsts[count - 1]).histories
         if histories and histories[0].retain:
             return reader.read_from(cluster, histories[0].begin)
-        count += 1 + count // 8
+        count += 1 + count // 8  # the steps grow, because each one builds the model again
     return reader.read_from(cluster, 0)
 
 
 # --- choose -----------------------------------------------------------------------------------------------------------
 
 
-def _only_folder(archive: Archive, names: Sequence[FileName]) -> str:
-    """Return the folder of the history that leaves no records out. Raises CommandRefused if there is none."""
+def _only_directory(archive: Archive, names: Sequence[FileName]) -> str:
+    """Return the directory of the history that leaves no records out. Raises CommandRefused if there is none."""
     if not archive.histories:
-        raise _no_choice(archive)
+        raise _no_choice_error(archive)
     best, *others = archive.histories
     # A history that ends before this log began and before its begin is a predecessor whose records were dropped.
-    dropped = min(best.begin, *(name.first for name in names if name.folder == best.folder))
-    if any(other.folder != best.folder and other.size > dropped for other in others):
-        raise _no_choice(archive)
-    return best.folder
+    dropped = min(best.begin, *(name.first for name in names if name.directory == best.directory))
+    if any(other.directory != best.directory and other.size > dropped for other in others):
+        raise _no_choice_error(archive)
+    return best.directory
 
 
-def _no_choice(archive: Archive) -> Exception:
+def _no_choice_error(archive: Archive) -> Exception:
+    """Return the error that lists the histories to choose from, or says why there is none."""
     if not archive.histories:
         if archive.unusable:
-            return _unusable(archive, archive.unusable[-1].name, "no file of the cluster can be used")
+            return _unusable_error(archive, archive.unusable[-1].name, "no file of the cluster can be used")
         text = "the archive has no log of the cluster"
         return CommandRefused(text, remedy="check TARGET, and the policy or config", exit_code=ExitCode.USAGE)
     lines = ["the archive has these histories of the cluster:"]
@@ -92,19 +106,24 @@ def _no_choice(archive: Archive) -> Exception:
         shared = max((history.shared_size(other) for other in archive.histories if other is not history), default=0)
         proof = "proved" if archive.proofs.is_proved(history.last) else "not proved by the given keys"
         lines.append(
-            f"{history.folder}: {history.size} records, the last of {time_text(history.time_ms)}; "
+            f"{history.directory}: {history.size} records, the last of {time_text(history.time_ms)}; "
             f"{history.size - shared} are in no other; {proof}"
         )
     return CommandRefused("\n  ".join(lines), remedy="choose one with --log FOLDER", exit_code=ExitCode.USAGE)
 
 
-def _history_of(archive: Archive, folder: str, *, unproved: bool) -> History:
-    """Return the history up to the last proved file of a folder; with ``unproved`` or without one, to its last."""
-    if folder not in archive.by_folder:
-        raise _no_choice(archive)
-    files = archive.by_folder[folder]
+def _history_of(archive: Archive, directory: str, *, unproved: bool) -> History:
+    """Return the history up to the last proved file of a directory.
+
+    With ``unproved``, or if no file is proved, it goes up to the last file.
+    """
+    if directory not in archive.by_directory:
+        raise _no_choice_error(archive)
+    files = archive.by_directory[directory]
     proved = list(filter(archive.proofs.is_proved, files))
-    history = archive.history_to(max(files if unproved else proved or files, key=lambda file: file.end.size))
+    candidates = proved if proved and not unproved else files
+    last = max(candidates, key=lambda file: file.end.size)
+    history = archive.history_to(last)
     for file in proved:
         if file.end not in history.points and file.end.size > history.begin:
             text = f"{file.name.path} is proved, and contradicts {history.last.name.path}"
@@ -112,25 +131,26 @@ def _history_of(archive: Archive, folder: str, *, unproved: bool) -> History:
     return history
 
 
-def _check_end(archive: Archive, history: History, later_folders: set[str], *, unproved: bool) -> None:
+def _check_end(archive: Archive, history: History, later_directories: set[str], *, unproved: bool) -> None:
     """Raise an error if the history is not proved, or if files that may continue it would be left out."""
-    own = archive.by_folder[history.folder]
-    doubtful = [file for file in own if file.name.first >= history.size]
+    files = archive.by_directory[history.directory]
+    doubtful = [file for file in files if file.name.first >= history.size]
     if not archive.proofs.is_proved(history.last):
-        doubtful = own
+        doubtful = files
     if doubtful and not unproved:
         first = doubtful[0].name.first
         text = f"the records from offset {first} on are not proved: {doubtful[-1].refusal}"
         leave_out = f"--before {first} to leave them out, " if first else ""
         raise VerificationError("unproved", f"{text}; give the --policy of that time, {leave_out}or --unproved")
-    for name in (entry.name for entry in archive.unusable):
-        if name.folder == history.folder and name.first >= history.size:
-            raise _unusable(archive, name, f"to restore only the records before it, give --before {name.first}")
+    for entry in archive.unusable:
+        name = entry.name
+        if name.directory == history.directory and name.first >= history.size:
+            raise _unusable_error(archive, name, f"to restore only the records before it, give --before {name.first}")
         # The unreadable end of another log can hide any number of records.
-        is_last = all(file.name < name for file in archive.by_folder.get(name.folder, ()))
-        is_other_log = name.folder != history.folder and name.folder in later_folders
+        is_last = all(file.name < name for file in archive.by_directory.get(name.directory, ()))
+        is_other_log = name.directory != history.directory and name.directory in later_directories
         if is_other_log and is_last and name.first >= max(history.begin, history.unbroken_from):
-            raise _unusable(archive, name, f"to restore without it, give --log {history.folder}")
+            raise _unusable_error(archive, name, f"to restore without it, give --log {history.directory}")
 
 
 def _check_whole(archive: Archive, history: History) -> None:
@@ -142,14 +162,16 @@ def _check_whole(archive: Archive, history: History) -> None:
     if history.begin:
         why = f"the last retain record keeps those from offset {history.begin} on"
     intact_end = max((link.stop for link in history.links if link.stop <= first), default=0)
-    if names := [entry.name for entry in archive.unusable if intact_end <= entry.name.first < first]:
-        raise _unusable(archive, names[-1], f"the records below offset {first} are needed: {why}")
+    in_gap = [entry.name for entry in archive.unusable if intact_end <= entry.name.first < first]
+    if in_gap:
+        raise _unusable_error(archive, in_gap[-1], f"the records below offset {first} are needed: {why}")
     raise VerificationError(
         "gap", f"records below offset {first} are missing, and {why}; run `replicad-archive verify`"
     )
 
 
-def _unusable(archive: Archive, name: FileName, consequence: str) -> Exception:
+def _unusable_error(archive: Archive, name: FileName, consequence: str) -> Exception:
+    """Return the error for a needed file: TargetError if it cannot be read, and VerificationError if it is damaged."""
     error = archive.entries[name].error
     text = f"{name.path}: {error}; {consequence}"
     return TargetError(text) if isinstance(error, UnreadableFileError) else VerificationError(error.check, text)
@@ -167,7 +189,7 @@ def write_backup(
     last = history.last
     with target.open(first.name.path, first.version) as content:
         # The tree over the records below the begin. The first file may have some of them, which are added below.
-        dropped = tree_from_edge(first.name.first, parquet.Reader(content, first.name).footer.edge)
+        dropped = tree_from_edge(first.name.first, parquet.FileReader(content, first.name).footer.edge)
     with new_backup(out, cluster=last.name.cluster, node="archive", note=last.consistency.text) as store:
         copy = LogCopy(store, cluster=last.name.cluster, keyring=NoKeyring())  # `keys` checks the signatures
         last_signer = ""
@@ -179,7 +201,7 @@ def write_backup(
                         dropped.append(leaf_hashes_of(archived))
                         continue
                     batch = keys.signed(archived, is_proved=archived.end <= proved_size)
-                    if history.retain and not store.begin:
+                    if history.retain and not store.begin:  # the first batch of a log that has dropped records
                         copy.begin_at(_base_before(batch, history.retain, dropped), batch)
                     else:
                         copy.add(batch)
@@ -202,8 +224,9 @@ def _base_before(first: Batch, retain: Retain, dropped: Tree) -> Base:
     return Base(retain, dropped.edge())
 
 
-def _batches(target: Target, link: Link) -> Iterator[Batch]:
+def _batches(target: Target, link: ChainLink) -> Iterator[Batch]:
+    """Yield those batches of a file that belong to the history, with their bodies."""
     with target.open(link.file.name.path, link.file.version) as content:
-        for head, records, _ in parquet.Reader(content, link.file.name).batches():
+        for head, records, _ in parquet.FileReader(content, link.file.name).batches():
             if head.end <= link.stop:
                 yield replace(head, body=encode_records(records))

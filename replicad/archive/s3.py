@@ -19,7 +19,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from urllib3.exceptions import HTTPError
 
-from replicad.archive.target import Stored, aside_path, scratch_file
+from replicad.archive.target import StoredFile, aside_path, scratch_file
 from replicad.errors import ColdFileError, OperatorError, TargetError, UnreadableFileError
 
 PROBE = "_replicad-probe"  # engines ignore names that begin with _
@@ -29,12 +29,13 @@ _VERSION_ERRORS = ("AccessDenied", "InvalidArgument", "InvalidRequest", "NoSuchK
 _REMEDY = "check the bucket, its permissions and its quota, AWS_ENDPOINT_URL, and the credentials"
 
 
-class Bucket:
+class S3Bucket:
     """The objects below ``s3://BUCKET/PREFIX``. See :class:`replicad.archive.target.Target`."""
 
     def __init__(self, url: str, *, timeout_s: float, lock_s: float | None = None) -> None:
         """``timeout_s`` is the longest silence of the server; ``lock_s`` the retention of new files."""
-        self._url, self._lock_s = url.rstrip("/"), lock_s
+        self._url = url.rstrip("/")
+        self._lock_s = lock_s
         self._bucket, _, prefix = self._url.removeprefix("s3://").partition("/")
         self._prefix = f"{prefix}/" if prefix else ""
         config = Config(connect_timeout=timeout_s, read_timeout=timeout_s, retries={"total_max_attempts": 2})
@@ -48,49 +49,60 @@ class Bucket:
 
     def prepare(self) -> None:
         """Raises OperatorError if the server would let one archiver replace the file of another, or cannot lock."""
+        # The probe can be created at most once: now, or by an earlier run.
         if self._put(PROBE, BytesIO()) and self._put(PROBE, BytesIO()):
             raise OperatorError(f"{self} ignores If-None-Match, so files could be replaced; use a newer S3 server")
         if self._lock_s is not None:
-            found = self._call("get_object_lock_configuration", unless=("ObjectLockConfigurationNotFoundError",))
-            if not found or found["ObjectLockConfiguration"].get("ObjectLockEnabled") != "Enabled":
+            response = self._call("get_object_lock_configuration", tolerated=("ObjectLockConfigurationNotFoundError",))
+            if not response or response["ObjectLockConfiguration"].get("ObjectLockEnabled") != "Enabled":
                 raise OperatorError(f"the bucket {self._bucket} has no Object Lock; enable it, or omit --lock")
 
-    def folders(self) -> Sequence[str]:
-        with self._translated(""):
+    def directories(self) -> Sequence[str]:
+        """Return the names of the directories of all logs, also of those whose files are all deleted."""
+        with self._as_target_error(""):
             paginator = self._s3.get_paginator("list_object_versions")
             pages = paginator.paginate(Bucket=self._bucket, Prefix=f"{self._prefix}log=", Delimiter="/")
             prefixes = {entry["Prefix"] for page in pages for entry in page.get("CommonPrefixes", ())}
         return sorted(prefix.removeprefix(self._prefix).rstrip("/") for prefix in prefixes)
 
-    def list(self, prefix: str) -> list[Stored]:
-        versions, deletions = defaultdict[str, list[str]](list), defaultdict[str, int](int)
+    def list(self, prefix: str) -> list[StoredFile]:
+        """Return the files whose paths begin with ``prefix``, also deleted ones of which a version is left."""
+        # All of these are by the key of the object.
+        versions: defaultdict[str, list[str]] = defaultdict(list)
+        deletions: defaultdict[str, int] = defaultdict(int)
         current: dict[str, str] = {}
         stamps: dict[str, str] = {}
-        with self._translated(prefix):
-            pages = self._s3.get_paginator("list_object_versions")
-            for page in pages.paginate(Bucket=self._bucket, Prefix=self._prefix + prefix):
-                for each in page.get("Versions", ()):  # the newest first
-                    versions[each["Key"]].insert(0, each["VersionId"])
-                    if each["IsLatest"]:
-                        current[each["Key"]] = each["VersionId"]
-                        stamps[each["Key"]] = f"{each['Size']}-" + each["ETag"].strip('"')
-                for each in page.get("DeleteMarkers", ()):
-                    deletions[each["Key"]] += 1
+        with self._as_target_error(prefix):
+            paginator = self._s3.get_paginator("list_object_versions")
+            for page in paginator.paginate(Bucket=self._bucket, Prefix=self._prefix + prefix):
+                for version in page.get("Versions", ()):  # S3 lists the newest first
+                    key = version["Key"]
+                    versions[key].insert(0, version["VersionId"])
+                    if version["IsLatest"]:
+                        etag = version["ETag"].strip('"')
+                        current[key] = version["VersionId"]
+                        stamps[key] = f"{version['Size']}-{etag}"
+                for marker in page.get("DeleteMarkers", ()):
+                    deletions[marker["Key"]] += 1
         return [
-            Stored(key.removeprefix(self._prefix), tuple(ids), current.get(key), deletions[key], stamps.get(key, ""))
+            StoredFile(
+                key.removeprefix(self._prefix), tuple(ids), current.get(key), deletions[key], stamps.get(key, "")
+            )
             for key, ids in versions.items()
-            if not key.endswith("/")  # a folder that a console has created
+            if not key.endswith("/")  # a directory that a console has created
         ]
 
     @contextmanager
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
+        """Download a version to a temporary file, because a reader of Parquet must seek."""
         with scratch_file() as file:
-            with self._translated(path), closing(self._body(path, version)) as body:
+            with self._as_target_error(path), closing(self._body(path, version)) as body:
                 shutil.copyfileobj(body, file)
             file.seek(0)
             yield file
 
     def _body(self, path: str, version: str) -> Any:
+        """Return the content of a version as a stream. Raises UnreadableFileError if only this version is at fault."""
         options = {"VersionId": version} if version else {}
         try:
             return self._s3.get_object(Bucket=self._bucket, Key=self._prefix + path, **options)["Body"]
@@ -103,13 +115,19 @@ class Bucket:
             raise
 
     def create(self, path: str, content: BinaryIO) -> bool:
-        lock = {} if self._lock_s is None else {f"ObjectLock{key}": value for key, value in self._retention().items()}
-        return self._put(path, content, **lock)
+        """Store a file, locked if locks are configured. Return False if it exists."""
+        if self._lock_s is None:
+            return self._put(path, content)
+        retention = self._retention()
+        return self._put(
+            path, content, ObjectLockMode=retention["Mode"], ObjectLockRetainUntilDate=retention["RetainUntilDate"]
+        )
 
     def protect(self, path: str) -> datetime | None:
+        """Lock a file that was stored without a lock. Return when its lock ends; None if locks are not configured."""
         if self._lock_s is None:
             return None
-        response = self._call("get_object_retention", path, unless=("NoSuchObjectLockConfiguration",))
+        response = self._call("get_object_retention", path, tolerated=("NoSuchObjectLockConfiguration",))
         retention = response["Retention"] if response else {}
         if retention.get("Mode") != "COMPLIANCE":
             retention = self._retention()
@@ -117,7 +135,8 @@ class Bucket:
         locked_until: datetime = retention["RetainUntilDate"]
         return locked_until
 
-    def set_aside(self, stored: Stored) -> str:
+    def set_aside(self, stored: StoredFile) -> str:
+        """Delete a file so that its content is kept, and return where that is."""
         place = f"its version {stored.current}"
         if stored.current == "null":  # without versioning, a deletion destroys the content
             aside = aside_path(stored.path)
@@ -127,26 +146,31 @@ class Bucket:
         return place
 
     def _retention(self) -> dict[str, Any]:
+        """Return a lock that begins now. In compliance mode, nobody can shorten it."""
         return {"Mode": "COMPLIANCE", "RetainUntilDate": datetime.now(UTC) + timedelta(seconds=self._lock_s or 0)}
 
     def _put(self, path: str, content: BinaryIO, **options: object) -> bool:
+        """Create an object only if it does not exist. Return whether it was created."""
         content.seek(0)
-        done = self._call("put_object", path, unless=("PreconditionFailed",), Body=content, IfNoneMatch="*", **options)
-        return done is not None
+        response = self._call(
+            "put_object", path, tolerated=("PreconditionFailed",), Body=content, IfNoneMatch="*", **options
+        )
+        return response is not None
 
-    def _call(self, method: str, path: str = "", *, unless: tuple[str, ...] = (), **options: object) -> Any:
-        """Return the response; None if the error has one of the codes ``unless``."""
-        with self._translated(path):
+    def _call(self, method: str, path: str = "", *, tolerated: tuple[str, ...] = (), **options: object) -> Any:
+        """Call a method of boto3 for the bucket, or for one path. Return None after one of the ``tolerated`` errors."""
+        with self._as_target_error(path):
             try:
                 key = {"Key": self._prefix + path} if path else {}
                 return getattr(self._s3, method)(Bucket=self._bucket, **key, **options)
             except ClientError as error:
-                if error.response.get("Error", {}).get("Code") in unless:
+                if error.response.get("Error", {}).get("Code") in tolerated:
                     return None
                 raise
 
     @contextmanager
-    def _translated(self, path: str) -> Iterator[None]:
+    def _as_target_error(self, path: str) -> Iterator[None]:
+        """Turn the errors of boto3 into TargetError."""
         try:
             yield
         except (BotoCoreError, ClientError, HTTPError) as exc:

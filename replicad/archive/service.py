@@ -1,4 +1,8 @@
-"""``replicad-archive run``: decide when to begin a round of the archiver, and try again after a failure."""
+"""``replicad-archive run``: decide when to begin a round of the archiver, and try again after a failure.
+
+In a *round*, the archiver checks the files, writes those that are due, and releases expired records for retention
+(archiver.py). The cluster keeps its position as that of a *consumer*, whose *lag* is the records that wait.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,7 @@ from random import Random
 
 from replicad.admin.console import Console
 from replicad.admin.text import escape_text
-from replicad.archive.archiver import Archiver, Done, is_release_due
+from replicad.archive.archiver import Archiver, RecordedFile, is_release_due
 from replicad.archive.target import Target
 from replicad.archive.writing import FILE_RECORDS
 from replicad.client import Client, Consumer
@@ -26,15 +30,34 @@ RETRY_MAX_S = 60.0
 ONCE_ATTEMPTS = 3
 
 
-class Service:
-    """Archives until it is stopped or, with ``once``, up to the end of the log at its start."""
+class ArchiveService:
+    """Archives until it is stopped.
+
+    Args:
+        client: The connection to the cluster.
+        target: The archive's directory or bucket.
+        output: Gets the files, the warnings and the progress.
+        consumer: The name of the archiver's consumer.
+        once: Archive up to the end of the log at the start, and return.
+        every_s: A file is due when a record has waited this long.
+        retry_s: The delay after the first failure in a row.
+    """
 
     def __init__(
-        self, client: Client, target: Target, output: Console, *, consumer: str, once: bool, every_s: float
+        self,
+        client: Client,
+        target: Target,
+        output: Console,
+        *,
+        consumer: str,
+        once: bool,
+        every_s: float,
+        retry_s: float = RETRY_S,
     ) -> None:
         self._client = client
         self._name = consumer
         self._once = once
+        self._retry_s = retry_s
         self._schedule = _Schedule(every_s=0 if once else every_s)
         self._printer = _Printer(target, output)
         self._archiver = Archiver(client, target, consumer, self._printer)
@@ -42,7 +65,7 @@ class Service:
         self._is_prepared = False
 
     def run(self) -> None:
-        """Raise an error that needs an operator; with ``once``, any error at the third attempt."""
+        """Archive, and retry after failures. Raise an error that needs an operator; with ``once``, any third error."""
         failures = 0
         while True:
             try:
@@ -56,7 +79,7 @@ class Service:
                 is_final = isinstance(error, ServiceError) and not may_retry(error, math.inf)
                 if is_final or (self._once and failures + 1 == ONCE_ATTEMPTS):
                     raise
-                delay_s = backoff_s(failures, low_s=RETRY_S, high_s=RETRY_MAX_S, rng=Random())  # noqa: S311 - jitter
+                delay_s = backoff_s(failures, low_s=self._retry_s, high_s=RETRY_MAX_S, rng=Random())  # noqa: S311 - jitter
                 text = f"{error}; nothing is skipped; trying again in {delay_s:.1f} s"
                 self._printer.warn(text)
                 self._notifier.status(text)
@@ -64,6 +87,7 @@ class Service:
                 failures += 1
 
     def _step(self) -> None:
+        """Look at the consumer, and run a round if one is due."""
         consumer = self._client.consumer(self._name)
         try:
             if not self._is_prepared:
@@ -80,6 +104,7 @@ class Service:
             self._notifier.status(f"position {consumer.position}, lag {consumer.lag}")
 
     def _prepare(self, consumer: Consumer) -> None:
+        """Check the token and the target, tell systemd that the service is ready, and warn of too long a period."""
         self._archiver.prepare()
         self._is_prepared = True
         self._notifier.ready()
@@ -98,8 +123,9 @@ class _Schedule:
     def __init__(self, *, every_s: float) -> None:
         self.every_s = every_s
         self._version = ""  # of the consumer after the last round
-        self._round_at = 0.0
-        self._waiting_position = -1
+        self._round_at = 0.0  # when the last round ended
+        # The position at which records were first seen waiting, and when that was.
+        self._waiting_position: int | None = None
         self._waiting_since = 0.0
 
     def is_round_due(self, consumer: Consumer) -> bool:
@@ -112,20 +138,22 @@ class _Schedule:
         self._round_at = time.monotonic()
 
     def is_file_due(self, consumer: Consumer) -> bool:
+        """Return whether a record has waited for ``every_s``, or enough records wait for a full file."""
         if not consumer.lag:
             return False
         if self._waiting_position != consumer.position:
             self._waiting_position = consumer.position
             self._waiting_since = time.monotonic()
+        # The master's figure includes the time before this process started. Ours also grows if its clock was set back.
         waited_s = max(consumer.lag_ms / 1000, time.monotonic() - self._waiting_since)
         return waited_s >= self.every_s or consumer.lag >= FILE_RECORDS
 
 
 class _Printer:
-    """The archiver's observer."""
+    """Prints what the archiver reports to its :class:`~replicad.archive.archiver.Observer`."""
 
     def __init__(self, target: Target, output: Console) -> None:
-        self.offsets = range(0)  # that wait in this round
+        self.offsets = range(0)  # the records that wait in this round
         self._target = target
         self._output = output
         self._line = output.progress_line("archiving")
@@ -134,7 +162,7 @@ class _Printer:
         if offset in self.offsets:
             self._line.show((offset - self.offsets.start) / len(self.offsets))
 
-    def done(self, file: Done) -> None:
+    def recorded(self, file: RecordedFile) -> None:
         name, sha256, end, _ = file.note
         locked_until = file.locked_until.date().isoformat() if file.locked_until else None
         text = f"{'wrote' if file.is_new else 'verified'} {self._target}/{name.path}: offsets {name.first} to {end - 1}"
@@ -149,4 +177,5 @@ class _Printer:
         self._output.note(escape_text(text))
 
     def close(self) -> None:
+        """End the progress line, so that other output can follow."""
         self._line.close()

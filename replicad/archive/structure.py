@@ -1,149 +1,216 @@
 """Check the metadata of a Parquet file that pyarrow ignores, and other engines use.
 
 With such fields, a file can show pyarrow the true rows, and DuckDB others. This matters only for a file whose SHA-256
-is not in the log. Sources: parquet.thrift of parquet-format 2.12, and Thrift's compact protocol.
+is not in the log.
+
+A file is MAGIC, its row groups, its footer, the length of the footer, and MAGIC again. A row group has one *column
+chunk* for each column, and that consists of *pages*: perhaps a dictionary, and then data. The footer repeats where all
+these are, and engines differ in which statement they believe. So the pages must follow each other without a gap in
+which other rows could hide, and every position, size and count in the footer must agree with them.
+
+The names of the fields are those in parquet.thrift of parquet-format 2.12.
 """
 
 from __future__ import annotations
 
 import os
 from collections import Counter
-from typing import Any, BinaryIO
+from dataclasses import dataclass, field
+from typing import BinaryIO
 
+from replicad.archive.thrift import ANY, BINARY, BOOL, FORBIDDEN, I16, I32, I64, Struct, StructSchema, ThriftDecoder
 from replicad.errors import VerificationError
-from replicad.log.parsing import varint_at
-
-Struct = dict[int, Any]  # values by the ids of their fields
 
 MAGIC = b"PAR1"
-FOOTER_BYTES, HEADER_BYTES = 1 << 20, 16 << 10  # the most of a file's footer, and of a page's header
+FOOTER_BYTES = 1 << 20  # the largest footer of a file
+HEADER_BYTES = 16 << 10  # the largest header of a page
 
-_BOOL, _FALSE, _I8, _I16, _I32, _I64, _, _BINARY, _LIST, _, _, _STRUCT = range(1, 13)
-_BITS = {_I16: 16, _I32: 32, _I64: 64}
-_DATA_PAGE, _DICTIONARY_PAGE = 0, 2
-_NEVER = 0
-_FOREIGN = "a field that replicad does not write"
+_LENGTH_BYTES = 4  # of the footer's length
+_DATA_PAGE = 0
+_DICTIONARY_PAGE = 2
 
-# The types of the fields that our writer sets. A lower id is refused; a higher one is of a later format.
-_STATISTICS: Struct = {1: _BINARY, 2: _BINARY, 3: _I64, 5: _BINARY, 6: _BINARY, 7: _BOOL, 8: _BOOL}
-_COLUMN: Struct = {
-    1: _I32,
-    2: [_I32],
-    3: [_BINARY],
-    4: _I32,
-    5: _I64,
-    6: _I64,
-    7: _I64,
-    9: _I64,
-    11: _I64,
-    12: _STATISTICS,
+# The fields that our writer sets, as schemas of thrift.py. FORBIDDEN marks the last field that the format has, so that
+# all other known fields are refused too.
+_STATISTICS: StructSchema = {
+    1: ("max", BINARY),
+    2: ("min", BINARY),
+    3: ("null_count", I64),
+    5: ("max_value", BINARY),
+    6: ("min_value", BINARY),
+    7: ("is_max_value_exact", BOOL),
+    8: ("is_min_value_exact", BOOL),
 }
-_COLUMN |= {13: [{1: _I32, 2: _I32, 3: _I32}], 16: {1: _I64, 2: [_I64], 3: [_I64]}, 17: _NEVER}
-_GROUP: Struct = {1: [{2: _I64, 3: _COLUMN, 9: _NEVER}], 2: _I64, 3: _I64, 5: _I64, 6: _I64, 7: _I16}
-_FILE: Struct = {1: _I32, 2: None, 3: _I64, 4: [_GROUP], 5: [{1: _BINARY, 2: _BINARY}], 6: _BINARY, 7: None, 9: _NEVER}
-_PAGE: Struct = {1: _I32, 2: _I32, 3: _I32, 4: _I32, 5: {1: _I32, 2: _I32, 3: _I32, 4: _I32, 5: _STATISTICS}, 8: _NEVER}
-_PAGE |= {7: {1: _I32, 2: _I32, 3: _BOOL}}
+_ENCODING_STATS: StructSchema = {1: ("page_type", I32), 2: ("encoding", I32), 3: ("count", I32)}
+_SIZE_STATISTICS: StructSchema = {
+    1: ("unencoded_byte_array_data_bytes", I64),
+    2: ("repetition_level_histogram", [I64]),
+    3: ("definition_level_histogram", [I64]),
+}
+_COLUMN: StructSchema = {
+    1: ("type", I32),
+    2: ("encodings", [I32]),
+    3: ("path_in_schema", [BINARY]),
+    4: ("codec", I32),
+    5: ("num_values", I64),
+    6: ("total_uncompressed_size", I64),
+    7: ("total_compressed_size", I64),
+    9: ("data_page_offset", I64),
+    11: ("dictionary_page_offset", I64),
+    12: ("statistics", _STATISTICS),
+    13: ("encoding_stats", [_ENCODING_STATS]),
+    16: ("size_statistics", _SIZE_STATISTICS),
+    17: ("geospatial_statistics", FORBIDDEN),
+}
+_COLUMN_CHUNK: StructSchema = {
+    2: ("file_offset", I64),
+    3: ("meta_data", _COLUMN),
+    9: ("encrypted_column_metadata", FORBIDDEN),
+}
+_ROW_GROUP: StructSchema = {
+    1: ("columns", [_COLUMN_CHUNK]),
+    2: ("total_byte_size", I64),
+    3: ("num_rows", I64),
+    5: ("file_offset", I64),
+    6: ("total_compressed_size", I64),
+    7: ("ordinal", I16),
+}
+_KEY_VALUE: StructSchema = {1: ("key", BINARY), 2: ("value", BINARY)}
+_FILE: StructSchema = {
+    1: ("version", I32),
+    2: ("schema", ANY),
+    3: ("num_rows", I64),
+    4: ("row_groups", [_ROW_GROUP]),
+    5: ("key_value_metadata", [_KEY_VALUE]),
+    6: ("created_by", BINARY),
+    7: ("column_orders", ANY),
+    9: ("footer_signing_key_metadata", FORBIDDEN),
+}
+_DATA_HEADER: StructSchema = {
+    1: ("num_values", I32),
+    2: ("encoding", I32),
+    3: ("definition_level_encoding", I32),
+    4: ("repetition_level_encoding", I32),
+    5: ("statistics", _STATISTICS),
+}
+_DICTIONARY_HEADER: StructSchema = {1: ("num_values", I32), 2: ("encoding", I32), 3: ("is_sorted", BOOL)}
+_PAGE: StructSchema = {
+    1: ("type", I32),
+    2: ("uncompressed_page_size", I32),
+    3: ("compressed_page_size", I32),
+    4: ("crc", I32),
+    5: ("data_page_header", _DATA_HEADER),
+    7: ("dictionary_page_header", _DICTIONARY_HEADER),
+    8: ("data_page_header_v2", FORBIDDEN),
+}
 
 
-def check_structure(file: BinaryIO, model: BinaryIO) -> None:
+@dataclass
+class _PageTotals:
+    """What the pages of one column chunk say about themselves."""
+
+    end: int  # the position after the last page
+    first_data_at: int = 0  # the position of the first data page; 0 without one
+    values: int = 0
+    uncompressed_bytes: int = 0
+    encodings: Counter[tuple[int, int]] = field(default_factory=Counter)  # pages by their type and their encoding
+
+
+def check_structure(file: BinaryIO, reference_file: BinaryIO) -> None:
     """Raise VerificationError unless the file is laid out as our writer does it.
 
-    ``model`` is another file of that writer, with at least one row.
+    ``reference_file`` is another file of that writer, with at least one row.
     """
     try:
-        (footer, footer_at), (ours, _), at = _footer(file), _footer(model), len(MAGIC)
-        _require((footer[2], footer[7], len(footer[5])) == (ours[2], ours[7], 1), "schema")
-        _require(footer[6].startswith(b"parquet-cpp-arrow "), "writer")
-        for group in footer[4]:
-            _require(group.get(5, at) == at, "position of a row group")
-            start = at
-            for chunk, own in zip(group[1], ours[4][0][1], strict=True):
-                _require(all(chunk[3][key] == own[3][key] for key in (1, 3, 4)), "type of a column")
-                _require(chunk[2] == own[2], "position of a column")
-                at = _check_column(file, chunk[3], at, group[3])
-            _require(group.get(6, at - start) == at - start, "size of a row group")
-        _require(at == footer_at, "end of the pages")
+        footer, footer_at = _read_footer(file)
+        reference, _ = _read_footer(reference_file)
+        _require(footer["schema"] == reference["schema"], "schema")
+        _require(footer["column_orders"] == reference["column_orders"], "schema")
+        _require(len(footer["key_value_metadata"]) == 1, "schema")
+        _require(footer["created_by"].startswith(b"parquet-cpp-arrow "), "writer")
+        position = len(MAGIC)
+        for group in footer["row_groups"]:
+            position = _check_row_group(file, group, reference["row_groups"][0], start=position)
+        _require(position == footer_at, "end of the pages")
     except (LookupError, ValueError, RecursionError) as exc:
         what = exc if isinstance(exc, ValueError) else "metadata"
         raise VerificationError("structure", f"it was changed ({what}), so an engine can read other rows") from exc
 
 
-def _footer(file: BinaryIO) -> tuple[Struct, int]:
+def _read_footer(file: BinaryIO) -> tuple[Struct, int]:
     """Return the file's metadata, and its position."""
-    end = file.seek(-8, os.SEEK_END)
-    length = int.from_bytes(file.read(4), "little")
+    end = file.seek(-(_LENGTH_BYTES + len(MAGIC)), os.SEEK_END)
+    length = int.from_bytes(file.read(_LENGTH_BYTES), "little")
     _require(file.read() == MAGIC and length <= min(end, FOOTER_BYTES), "footer")
-    file.seek(end - length)
-    footer, used = _value(file.read(length), 0, _STRUCT, _FILE)
-    _require(used == length, "footer")
-    return footer, end - length
+    start = end - length
+    file.seek(start)
+    decoder = ThriftDecoder(file.read(length))
+    footer = decoder.struct(_FILE)
+    _require(decoder.read_bytes == length, "footer")
+    return footer, start
 
 
-def _check_column(file: BinaryIO, column: Struct, start: int, rows: int) -> int:
-    """Check that the pages of a column chunk follow each other from ``start`` on. Return their end."""
-    at, first_data, values, plain_bytes, encodings = start, 0, 0, 0, Counter[tuple[int, int]]()
-    while at < start + column[7]:
-        file.seek(at)
-        page, header_bytes = _value(file.read(HEADER_BYTES), 0, _STRUCT, _PAGE)
-        is_dictionary = at == start and 11 in column
-        _require(page[1] == (_DICTIONARY_PAGE if is_dictionary else _DATA_PAGE) and page[3] >= 0, "kind of a page")
-        header = page[7 if is_dictionary else 5]
-        _require(not (is_dictionary and header.get(3)), "order of a dictionary")
-        encodings[page[1], header[2]] += 1
-        if not is_dictionary:
-            first_data, values = first_data or at, values + header[1]
-        at, plain_bytes = at + header_bytes + page[3], plain_bytes + header_bytes + page[2]
-    _require(column[6] == plain_bytes, "size of a column")
-    _require((column.get(11, start), column[9], at) == (start, first_data, start + column[7]), "position of a column")
-    _require(values == column[5] and (values == rows or len(column[3]) > 1), "number of values")
-    claimed = sorted(((each[1], each[2]), each[3]) for each in column[13])
-    _require(claimed == sorted(encodings.items()), "encodings")
-    _require({encoding for _, encoding in encodings} <= set(column[2]), "encodings")
-    statistics = column.get(12, {})
-    _require(
-        all(statistics[old] == statistics[new] for old, new in ((1, 5), (2, 6)) if old in statistics), "statistics"
-    )
-    return at
+def _check_row_group(file: BinaryIO, group: Struct, reference: Struct, *, start: int) -> int:
+    """Check that the column chunks of a row group follow each other from ``start`` on. Return their end."""
+    _require(group.get("file_offset", start) == start, "position of a row group")
+    position = start
+    for chunk, reference_chunk in zip(group["columns"], reference["columns"], strict=True):
+        column = chunk["meta_data"]
+        for name in ("type", "path_in_schema", "codec"):
+            _require(column[name] == reference_chunk["meta_data"][name], "type of a column")
+        # This field is deprecated, and our writer gives it the same value in every file.
+        _require(chunk["file_offset"] == reference_chunk["file_offset"], "position of a column")
+        position = _check_column(file, column, start=position, rows=group["num_rows"])
+    size_bytes = position - start
+    _require(group.get("total_compressed_size", size_bytes) == size_bytes, "size of a row group")
+    return position
 
 
-def _value(data: bytes, at: int, kind: int, wanted: Any) -> tuple[Any, int]:
-    """Return the value at ``at``, and its end. ``wanted`` is its type; with None, a field also returns its kind."""
-    wanted_kind = _STRUCT if isinstance(wanted, dict) else _LIST if isinstance(wanted, list) else wanted
-    _require(wanted_kind in (None, kind), _FOREIGN)
-    if kind == _I8:
-        return data[at], at + 1
-    if kind in _BITS:
-        number, at = varint_at(data, at)
-        _require(number < 1 << _BITS[kind], "a number")
-        return (number >> 1) ^ -(number & 1), at
-    if kind == _BINARY:
-        length, at = varint_at(data, at)
-        return data[at : at + length], at + length
-    if kind == _LIST:
-        (count, kind), at, items = divmod(data[at], 16), at + 1, []
-        count, at = varint_at(data, at) if count == 15 else (count, at)
-        for _ in range(count):
-            item, at = _value(data, at, kind, wanted and wanted[0])
-            items.append(item)
-        return items, at
-    _require(kind == _STRUCT, _FOREIGN)
-    return _struct(data, at, wanted)
+def _check_column(file: BinaryIO, column: Struct, *, start: int, rows: int) -> int:
+    """Check that the footer describes a column chunk as its pages from ``start`` on do. Return their end."""
+    pages = _read_pages(file, column, start)
+    _require(column["total_uncompressed_size"] == pages.uncompressed_bytes, "size of a column")
+    _require(column.get("dictionary_page_offset", start) == start, "position of a column")
+    _require(column["data_page_offset"] == pages.first_data_at, "position of a column")
+    _require(start + column["total_compressed_size"] == pages.end, "position of a column")
+
+    is_nested = len(column["path_in_schema"]) > 1  # the keys or values of the headers, of which a row can have many
+    _require(pages.values == column["num_values"] and (pages.values == rows or is_nested), "number of values")
+
+    claimed = [((stats["page_type"], stats["encoding"]), stats["count"]) for stats in column["encoding_stats"]]
+    _require(sorted(claimed) == sorted(pages.encodings.items()), "encodings")
+    _require({encoding for _, encoding in pages.encodings} <= set(column["encodings"]), "encodings")
+
+    # parquet.py compares the current fields with the rows, but an engine may use the deprecated ones.
+    statistics = column.get("statistics", {})
+    for deprecated, current in (("max", "max_value"), ("min", "min_value")):
+        if deprecated in statistics:
+            _require(statistics[deprecated] == statistics[current], "statistics")
+    return pages.end
 
 
-def _struct(data: bytes, at: int, wanted: dict[int, Any] | None) -> tuple[Struct, int]:
-    fields, number = dict[int, Any](), 0
-    while head := data[at]:
-        (step, kind), at = divmod(head, 16), at + 1
-        _require(step > 0, "order of fields")
-        number += step
-        own = None if wanted is None or number > max(wanted) else wanted.get(number, _NEVER)
-        if kind in (_BOOL, _FALSE):
-            _require(own in (None, _BOOL), _FOREIGN)
-            value = kind == _BOOL
+def _read_pages(file: BinaryIO, column: Struct, start: int) -> _PageTotals:
+    """Read the header of each page of a column chunk, and add them up. Only the first page may be a dictionary."""
+    totals = _PageTotals(end=start)
+    while totals.end < start + column["total_compressed_size"]:
+        page_at = totals.end
+        file.seek(page_at)
+        decoder = ThriftDecoder(file.read(HEADER_BYTES))
+        page = decoder.struct(_PAGE)
+        is_dictionary = page_at == start and "dictionary_page_offset" in column
+        expected_type = _DICTIONARY_PAGE if is_dictionary else _DATA_PAGE
+        _require(page["type"] == expected_type and page["compressed_page_size"] >= 0, "kind of a page")
+        if is_dictionary:
+            header = page["dictionary_page_header"]
+            _require(not header.get("is_sorted"), "order of a dictionary")
         else:
-            value, at = _value(data, at, kind, own)
-        fields[number] = (kind, value) if own is None else value
-    return fields, at + 1
+            header = page["data_page_header"]
+            totals.values += header["num_values"]
+            if not totals.first_data_at:
+                totals.first_data_at = page_at
+        totals.encodings[page["type"], header["encoding"]] += 1
+        totals.end += decoder.read_bytes + page["compressed_page_size"]
+        totals.uncompressed_bytes += decoder.read_bytes + page["uncompressed_page_size"]
+    return totals
 
 
 def _require(condition: bool, what: str) -> None:

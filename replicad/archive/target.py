@@ -1,4 +1,7 @@
-"""Where an archive is kept: the interface, and a directory. A file is never replaced or destroyed."""
+"""Where an archive is kept: the interface, and a directory. A file is never replaced or destroyed.
+
+"Engines" are the programs that query the archive with SQL, such as DuckDB and Spark.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +29,13 @@ MAX_DEPTH = 4  # of a listing, which follows links as the engines do
 _FILE_ERRORS = (errno.EACCES, errno.EIO, errno.EISDIR, errno.ELOOP, errno.ENOENT, errno.ENXIO)
 
 
-class Stored(NamedTuple):
-    """A file. Only a bucket with versioning has other versions than ""."""
+class StoredFile(NamedTuple):
+    """A file as a listing shows it. In a directory, its only version is ""."""
 
     path: str
     versions: tuple[str, ...] = ("",)  # the oldest first
     current: str | None = ""  # the version that readers get; None if the file is deleted
-    deletions: int = 0
+    deletions: int = 0  # the number of its delete markers in a bucket
     stamp: str = ""  # changes when the current version is written to: its size, and its ETag or time of modification
 
 
@@ -42,10 +45,10 @@ class Target(Protocol):
     def prepare(self) -> None:
         """Check that files can be created safely, and delete what an interrupted run has left."""
 
-    def folders(self) -> Sequence[str]:
-        """Return the names of the folders of all logs, without listing their files."""
+    def directories(self) -> Sequence[str]:
+        """Return the names of the directories of all logs, without listing their files."""
 
-    def list(self, prefix: str) -> list[Stored]:
+    def list(self, prefix: str) -> list[StoredFile]:
         """Return all files whose paths begin with ``prefix``."""
 
     def open(self, path: str, version: str = "") -> AbstractContextManager[BinaryIO]:
@@ -57,13 +60,16 @@ class Target(Protocol):
     def protect(self, path: str) -> datetime | None:
         """Make a file durable, whoever has created it. If locks are configured, lock it, and return until when."""
 
-    def set_aside(self, stored: Stored) -> str:
+    def set_aside(self, stored: StoredFile) -> str:
         """Take a file out of the archive, and return where its content is kept."""
 
 
-def find(target: Target, path: str) -> Stored | None:
+def find(target: Target, path: str) -> StoredFile | None:
     """Return the file with this path, if readers get one."""
-    return next((stored for stored in target.list(path) if stored.path == path and stored.current is not None), None)
+    for stored in target.list(path):
+        if stored.path == path and stored.current is not None:
+            return stored
+    return None
 
 
 def aside_path(path: str) -> str:
@@ -72,6 +78,7 @@ def aside_path(path: str) -> str:
 
 
 def sha256_of(file: BinaryIO) -> str:
+    """Return the SHA-256 of the whole file, in hex."""
     file.seek(0)
     return hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type] # all our files have readinto
 
@@ -81,12 +88,15 @@ def scratch_file() -> Iterator[BinaryIO]:
     """Yield a file without a name. It can have 600 MiB, and /tmp is often in memory. Raises TargetError."""
     directory = os.environ.get("TMPDIR") or "/var/tmp"  # noqa: S108
     remedy = "free some space, or set TMPDIR to another directory"
-    with _translated(f"a temporary file in {directory}", remedy), tempfile.TemporaryFile(dir=directory) as file:
+    with _as_target_error(f"a temporary file in {directory}", remedy), tempfile.TemporaryFile(dir=directory) as file:
         yield file
 
 
 @contextmanager
-def _translated(what: object, remedy: str = "check the path, the permissions and the free space") -> Iterator[None]:
+def _as_target_error(
+    what: object, remedy: str = "check the path, the permissions and the free space"
+) -> Iterator[None]:
+    """Turn an OSError into a TargetError that names ``what``."""
     try:
         yield
     except OSError as exc:
@@ -94,7 +104,7 @@ def _translated(what: object, remedy: str = "check the path, the permissions and
 
 
 class Directory:
-    """A directory whose file system has hard links."""
+    """A :class:`Target` in a directory, whose file system must have hard links."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
@@ -103,7 +113,7 @@ class Directory:
         return str(self._root)
 
     def prepare(self) -> None:
-        with _translated(self):
+        with _as_target_error(self):
             _make_directory(self._root)
             if not os.access(self._root, os.W_OK):
                 raise PermissionError("this user cannot write to it")
@@ -112,22 +122,26 @@ class Directory:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # fails while its writer runs
                 draft.unlink()
 
-    def folders(self) -> Sequence[str]:
-        with _translated(self):
+    def directories(self) -> Sequence[str]:
+        with _as_target_error(self):
             return sorted(path.name for path in self._root.iterdir() if path.name.startswith("log="))
 
-    def list(self, prefix: str) -> list[Stored]:
-        with _translated(self):
-            directory, _, begun = prefix.rpartition("/")
-            found = (self._root / directory).iterdir() if not directory or is_dir(self._root / directory) else ()
-            tops = [each for each in found if each.name.startswith(begun) and each.name != "lost+found"]
-            # A directory of a log that cannot be listed could hide the newest files. Any other one is only foreign.
-            files = [file for top in tops for file in _files(top, must_list=(directory or top.name).startswith("log="))]
-            return [Stored(str(file.relative_to(self._root)), stamp=_stamp_of(file)) for file in files]
+    def list(self, prefix: str) -> list[StoredFile]:
+        with _as_target_error(self):
+            parent, _, name_prefix = prefix.rpartition("/")
+            if parent and not is_dir(self._root / parent):  # only a missing root is an error
+                return []
+            files: list[Path] = []
+            for child in (self._root / parent).iterdir():
+                if child.name.startswith(name_prefix) and child.name != "lost+found":
+                    # A log's directory that cannot be listed could hide the newest files. Any other is only foreign.
+                    is_of_log = (parent or child.name).startswith("log=")
+                    files += _files(child, must_list=is_of_log)
+            return [StoredFile(str(file.relative_to(self._root)), stamp=_stamp_of(file)) for file in files]
 
     @contextmanager
     def open(self, path: str, version: str = "") -> Iterator[BinaryIO]:
-        with _translated(self._root / path):
+        with _as_target_error(self._root / path):
             try:
                 with open(self._root / path, "rb", opener=_without_waiting) as file:
                     yield file
@@ -137,13 +151,14 @@ class Directory:
                 raise
 
     def create(self, path: str, content: BinaryIO) -> bool:
+        """Write a hidden draft, and link it to its name. Unlike a rename, a link fails if the name exists."""
         final = self._root / path
         draft = self._root / Path(path).parts[0] / f".{secrets.token_hex(8)}{DRAFT}"
-        with _translated(final):
+        with _as_target_error(final):
             _make_directory(final.parent)
             try:
-                with open(draft, "xb", opener=lambda name, flags: os.open(name, flags, 0o444)) as file:
-                    fcntl.flock(file, fcntl.LOCK_EX)
+                with open(draft, "xb", opener=_create_read_only) as file:
+                    fcntl.flock(file, fcntl.LOCK_EX)  # keeps prepare() of another archiver from deleting the draft
                     content.seek(0)
                     shutil.copyfileobj(content, file)
                     file.flush()
@@ -161,10 +176,10 @@ class Directory:
             for directory in Path(path).parents:
                 sync_directory(self._root / directory)
 
-    def set_aside(self, stored: Stored) -> str:
+    def set_aside(self, stored: StoredFile) -> str:
         source = self._root / stored.path
         aside = self._root / aside_path(stored.path)
-        with _translated(source):
+        with _as_target_error(source):
             _make_directory(aside.parent)
             source.rename(aside)
             sync_directory(aside.parent)
@@ -172,6 +187,7 @@ class Directory:
 
 
 def _stamp_of(file: Path) -> str:
+    """Return a text that changes when somebody writes to the file."""
     try:
         status = file.stat()
     except OSError:  # a broken link, or the file is gone by now
@@ -180,6 +196,7 @@ def _stamp_of(file: Path) -> str:
 
 
 def _make_directory(directory: Path) -> None:
+    """Create a directory and its parents so that they survive a power failure."""
     if not is_dir(directory):
         _make_directory(directory.parent)
         directory.mkdir(exist_ok=True)
@@ -187,7 +204,11 @@ def _make_directory(directory: Path) -> None:
 
 
 def _files(path: Path, *, must_list: bool, depth: int = 1) -> Iterator[Path]:
-    """Yield the files below a path. A directory with the name of a Parquet file counts as that file."""
+    """Yield the files below a path.
+
+    A directory counts as a file if it has the name of a Parquet file, is too deep, or cannot be listed. With
+    ``must_list``, the last case raises OSError instead.
+    """
     is_directory = depth < MAX_DEPTH and path.suffix != ".parquet" and is_dir(path)
     if is_directory and (must_list or os.access(path, os.R_OK | os.X_OK)):
         for child in path.iterdir():
@@ -196,6 +217,10 @@ def _files(path: Path, *, must_list: bool, depth: int = 1) -> Iterator[Path]:
         yield path
 
 
+def _create_read_only(path: str, flags: int) -> int:
+    return os.open(path, flags, 0o444)
+
+
 def _without_waiting(path: str, flags: int) -> int:
-    """A FIFO in place of a file must not stop the program."""
+    """Open a file without blocking: a FIFO in its place must not stop the program."""
     return os.open(path, flags | os.O_NONBLOCK)

@@ -14,10 +14,10 @@ from replicad.client import archiving
 
 pytest.importorskip("pyarrow", reason="only with the extra archive")
 
-from replicad.archive.layout import folder_of
+from replicad.archive.layout import directory_of
 from replicad.archive.reading import verify
 from replicad.archive.target import Directory
-from replicad.archive.verify import Problem, Wanted
+from replicad.archive.verify import ArchiveProblem, VerifyOptions
 from replicad.client import Client, IdConflict
 from replicad.dev import DevCluster
 from replicad.dev.archive import running_archiver
@@ -53,9 +53,9 @@ class Site(NamedTuple):
     def files(self) -> list[Path]:
         return sorted(self.root.glob("log=*/*/*.parquet"), key=lambda path: path.name)
 
-    def problems(self) -> list[Problem]:
+    def problems(self) -> list[ArchiveProblem]:
         policy = parse_policy(self.client.policy())
-        return verify(Directory(self.root), Wanted([lambda _: policy])).problems
+        return verify(Directory(self.root), VerifyOptions([lambda _: policy])).problems
 
     def verified(self, *options: str) -> list[dict[str, Any]]:
         (self.root.parent / "policy").write_text(self.client.policy())
@@ -124,7 +124,7 @@ def test_a_lost_or_damaged_file_is_written_again_and_kept_aside(site: Site) -> N
         path.unlink()
         path.touch()
 
-    def move_to_made_up_folder(path: Path) -> None:
+    def move_to_made_up_directory(path: Path) -> None:
         copy_to_origin(site.root, path, MADE_UP)
         path.unlink()
 
@@ -133,13 +133,13 @@ def test_a_lost_or_damaged_file_is_written_again_and_kept_aside(site: Site) -> N
         (1, Path.unlink),
         (-1, empty),
         (1, lambda path: rewrite(path, lambda rows: rows[-1].update(signature=bytes(64)))),
-        (2, move_to_made_up_folder),
+        (2, move_to_made_up_directory),
     ]
     for index, change in changes:
         site.archive("more")
         change(path := site.files()[index])
         assert f"{path} is missing; writing it again" in site.archive().warnings
-        shutil.rmtree(site.root / folder_of(MADE_UP), ignore_errors=True)
+        shutil.rmtree(site.root / directory_of(MADE_UP), ignore_errors=True)
         assert site.has_each_record_once()
         assert site.problems() == []
     assert len(list(site.root.glob("_damaged/*/*/*"))) == 2
@@ -214,7 +214,7 @@ def test_after_restores_no_record_is_archived_twice(site: Site, tmp_path: Path) 
     assert [each["proved"] for each in site.verified(f"--policy={former}")] == [True] * 3
     restore = ("restore", "archive", "--config", config, "--out=again.backup")
     assert archive_program(None, tmp_path).run(*restore).code == 2
-    [again] = archive_program(None, tmp_path).objects(*restore, "--log", folder_of(client.status().origin))
+    [again] = archive_program(None, tmp_path).objects(*restore, "--log", directory_of(client.status().origin))
     assert again["size"] == client.consumer("archive").position
 
 

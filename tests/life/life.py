@@ -28,7 +28,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from replicad.archive.layout import folder_of
+from replicad.archive.layout import directory_of
 from replicad.archive.target import Directory
 from replicad.client import Checkpoint, NewMessage, VerificationError, verify_receipt
 from replicad.errors import ExitCode
@@ -77,11 +77,11 @@ def require(condition: object, rule: str, text: object) -> None:
 class History:
     """The model of one log."""
 
-    folder: str
+    directory: str
     records: list[tuple[int, str]]  # acknowledged: offset and id, which is also the payload
     policies: list[Path] = field(default_factory=list)
     checkpoints: list[Checkpoint] = field(default_factory=list)
-    archived_size: int = 0  # this and the next: of the last record that an archiver has written to its folder
+    archived_size: int = 0  # this and the next: of the last record that an archiver has written to its directory
     archived_us: int = 0
 
 
@@ -280,7 +280,7 @@ class Life:
             self.archive()
             self._backup_from_archive()
         stray.unlink(missing_ok=True)
-        shutil.rmtree(self._root / folder_of(MADE_UP), ignore_errors=True)
+        shutil.rmtree(self._root / directory_of(MADE_UP), ignore_errors=True)
 
     def drill(self) -> None:
         """Restore a second cluster, whose archiver has the same TARGET."""
@@ -379,7 +379,7 @@ class Life:
         ran = archive(*command)
         if is_chosen := ran.code == ExitCode.USAGE:
             ran = archive(
-                *command, "--log", (self._history if self._history.archived_size else self._newest()[0]).folder
+                *command, "--log", (self._history if self._history.archived_size else self._newest()[0]).directory
             )
         require(ran.code == 0 or self._is_touched, "E", f"no restore: {ran.err}")
         if ran.code:
@@ -410,7 +410,7 @@ class Life:
         return f"{kind}-{self._names}"
 
     def _files(self) -> list[Path]:
-        files = [file for folder in self._histories for file in self._root.glob(f"{folder}/*/0*.parquet")]
+        files = [file for directory in self._histories for file in self._root.glob(f"{directory}/*/0*.parquet")]
         return sorted(files, key=lambda file: file.name)
 
     def _policy_options(self) -> list[str]:
@@ -419,14 +419,14 @@ class Life:
 
     def _note_archived(self) -> None:
         history = self._history
-        for file in sorted(self._root.glob(f"{history.folder}/*/0*.parquet"))[-1:]:
+        for file in sorted(self._root.glob(f"{history.directory}/*/0*.parquet"))[-1:]:
             for row in _rows_of(file):
                 history.archived_size = max(history.archived_size, row["log_offset"] + 1)
                 history.archived_us = max(history.archived_us, row["time"])
 
     def _begin_history(self, records: list[tuple[int, str]]) -> None:
-        self._history = History(folder_of(self._cluster.client.checkpoint().origin), records)
-        self._histories[self._history.folder] = self._history
+        self._history = History(directory_of(self._cluster.client.checkpoint().origin), records)
+        self._histories[self._history.directory] = self._history
         self._save_policy()
 
     def _save_policy(self) -> None:

@@ -17,6 +17,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import redirect_stderr, redirect_stdout, suppress
 from contextvars import ContextVar
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ import pytest
 import yaml
 
 from replicad.archive import command as archive_command
+from replicad.archive.service import ArchiveService
 from replicad.cli import main as cli_main
 from replicad.client import Client, ServiceError
 from replicad.daemon import startup
@@ -39,7 +41,7 @@ from tests.support.waiting import PATIENCE_S, eventually_true
 
 SETTINGS = {"retention": {"keep": "1d", "wait_for": ["archive"]}, "failover": "manual", "limits": {"disk_reserve": 0}}
 NO_WAITS = {
-    "archive.service.RETRY_S": 0.001,
+    "archive.service.ArchiveService": partial(ArchiveService, retry_s=0.001),
     "client.proofs.ASK_AGAIN_S": 0.0,
     "services.retention.retainer.PROPOSE_S": 0.0,
     "services.retention.retainer.SETTLE_S": 0.0,

@@ -18,7 +18,7 @@ from replicad.archive import parquet
 from replicad.archive.reading import ArchiveReader, verify
 from replicad.archive.receipt import receipt_of
 from replicad.archive.target import Directory
-from replicad.archive.verify import Wanted
+from replicad.archive.verify import VerifyOptions
 from replicad.errors import CommandRefused
 from replicad.log.receipt import verify_receipt
 from replicad.log.record import ENCRYPTION_HEADER
@@ -55,15 +55,18 @@ def test_batches_come_back_byte_for_byte(
         ids = [f"id {log.size + index}" for index in range(len(records))]
         parts = zip(ids, records, strict=True)
         log.add_parts([Part(messages(each, payloads=[data], headers=[pairs]), by) for each, (data, pairs, by) in parts])
-    with TemporaryDirectory() as name, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(parquet, "GROUP_RECORDS", group * 200)
-        patch.setattr(parquet, "CHUNK_BYTES", chunk * 300)
-        target, backup = Directory(root := Path(name, "archive")), Path(name, "log.backup")
+    with TemporaryDirectory() as name:
+        root = Path(name, "archive")
+        target = Directory(root)
+        backup = Path(name, "log.backup")
         for first, end in zip(firsts, [*firsts[1:], log.size], strict=True):
-            write_file(root, log, first, end)
-        report = verify(target, Wanted(trusting(), keyring()))
+            note = write_file(root, log, first, end, group_records=group * 200, chunk_bytes=chunk * 300)
+            with target.open(note.name.path) as content:
+                in_small_chunks = list(parquet.FileReader(content, note.name, chunk_bytes=chunk * 300).batches())
+                assert in_small_chunks == list(parquet.FileReader(content, note.name).batches())
+        report = verify(target, VerifyOptions(trusting(), keyring()))
         assert report.problems == []
-        restore(root, backup, Wanted(trusting()))
+        restore(root, backup, VerifyOptions(trusting()))
         found = verify_directory(backup, cluster=CLUSTER, keyring=keyring(), evidence=Evidence(trusting()[0]))
         assert (found.fault, found.proof.size, found.root) == (None, log.size, log.tree.root())
         with closing(LogReader(backup)) as reader:
@@ -81,7 +84,7 @@ def test_each_record_has_a_receipt_for_the_old_and_the_new_keys(counts: list[int
             log.generation = 2 if batch is batches[-1] else 1
             write_file(Path(name), log, batch.first_offset, batch.end)
         for generation, wanted in ((2, f"m-{offset:06}"), (1 if offset < batches[-1].first_offset else 2, offset)):
-            reader = ArchiveReader(Directory(Path(name)), Wanted(trusting(generation=generation)))
+            reader = ArchiveReader(Directory(Path(name)), VerifyOptions(trusting(generation=generation)))
             proof, record = receipt_of(reader, wanted, pytest.fail)
             verified = verify_receipt(proof.encode(), policy_for(generation=generation), payload=record.payload)
             assert (verified.offset, record.text) == (offset, f"payload of m-{offset:06}")
@@ -92,4 +95,4 @@ def test_a_receipt_for_the_id_of_a_sender_is_refused_with_the_ids_of_its_records
     log.add_messages(messages(f"ev-1~{'a' * 24}", f"ev-10~{'b' * 24}", "ev-1~other"))
     write_file(tmp_path, log, 0)
     with pytest.raises(CommandRefused, match=r"stored as ev-1~a{24}$"):
-        receipt_of(ArchiveReader(Directory(tmp_path), Wanted(trusting())), "ev-1", pytest.fail)
+        receipt_of(ArchiveReader(Directory(tmp_path), VerifyOptions(trusting())), "ev-1", pytest.fail)

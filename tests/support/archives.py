@@ -20,14 +20,14 @@ pytest.importorskip("pyarrow", reason="only with the extra archive")
 import pyarrow.parquet as pq
 
 from replicad.archive import parquet
-from replicad.archive.archiver import Archiver, Done
+from replicad.archive.archiver import Archiver, RecordedFile
 from replicad.archive.keys import BatchKeys
-from replicad.archive.layout import FileName, Footer, day_of, folder_of, name_of
-from replicad.archive.notes import Note
+from replicad.archive.layout import FileName, Footer, day_of, directory_of, name_of
+from replicad.archive.notes import FileNote
 from replicad.archive.reading import ArchiveReader
 from replicad.archive.restore import history_to_restore, write_backup
-from replicad.archive.target import Directory, Stored, Target, sha256_of
-from replicad.archive.verify import Wanted
+from replicad.archive.target import Directory, StoredFile, Target, sha256_of
+from replicad.archive.verify import VerifyOptions
 from replicad.client import Client, NewMessage
 from replicad.dev import DevCluster
 from replicad.errors import ColdFileError
@@ -71,23 +71,31 @@ def checkpoint_of(log: LogBuilder, origin: str = ORIGIN, cosigners: Sequence[str
 
 
 def write_file(
-    root: Path, log: LogBuilder, first: int, end: int = 0, *, origin: str = ORIGIN, cosigners: Sequence[str] = VOTERS
-) -> Note:
+    root: Path,
+    log: LogBuilder,
+    first: int,
+    end: int = 0,
+    *,
+    origin: str = ORIGIN,
+    cosigners: Sequence[str] = VOTERS,
+    group_records: int = parquet.GROUP_RECORDS,
+    chunk_bytes: int = parquet.CHUNK_BYTES,
+) -> FileNote:
     """Archive the batches from ``first`` up to ``end``, by default all, with a checkpoint of the whole log."""
     end, hashes, content = end or log.size, _hashes(log), BytesIO()
     batches = [each.batch for each in log.appends if first <= each.batch.first_offset < end]
-    writer = parquet.Writer(content, CLUSTER)
+    writer = parquet.FileWriter(content, CLUSTER, group_records=group_records, chunk_bytes=chunk_bytes)
     for batch in batches:
         writer.add(batch)
     consistency = Consistency(end, consistency_proof(hashes, end, log.size), checkpoint_of(log, origin, cosigners))
     writer.finish(Footer(first, root_at(hashes, end), edge_of(hashes, first), consistency))
-    name = FileName(first, folder_of(origin), day_of(batches[0].time_ms))
+    name = FileName(first, directory_of(origin), day_of(batches[0].time_ms))
     (root / name.path).parent.mkdir(parents=True, exist_ok=True)
     (root / name.path).write_bytes(content.getvalue())
-    return Note(name, sha256_of(content), end)
+    return FileNote(name, sha256_of(content), end)
 
 
-def add_position(log: LogBuilder, note: Note, *, name: str = "archive") -> None:
+def add_position(log: LogBuilder, note: FileNote, *, name: str = "archive") -> None:
     """Append the archiver's position record for a file that ends at the end of the log."""
     log.add_messages(Position(name, log.size, COMMIT, ORIGIN, log.size, "", 1, note.encode()).message())
 
@@ -101,7 +109,7 @@ class WatchedDirectory(Directory):
         self.listed = set[str]()
         self.opened = set[str]()
 
-    def list(self, prefix: str) -> list[Stored]:
+    def list(self, prefix: str) -> list[StoredFile]:
         files = super().list(prefix)
         self.listed |= {stored.path for stored in files}
         return files
@@ -115,7 +123,7 @@ class WatchedDirectory(Directory):
             yield file
 
 
-def restore(root: Path, out: Path, wanted: Wanted, *, log: str | None = None, unproved: bool = False) -> None:
+def restore(root: Path, out: Path, wanted: VerifyOptions, *, log: str | None = None, unproved: bool = False) -> None:
     """Write a backup file from a directory."""
     reader = ArchiveReader(Directory(root), replace(wanted, cluster=CLUSTER))
     archive, history = history_to_restore(reader, log=log, unproved=unproved)
@@ -124,17 +132,17 @@ def restore(root: Path, out: Path, wanted: Wanted, *, log: str | None = None, un
 
 
 def copy_to_origin(root: Path, file: Path, origin: str) -> Path:
-    """Write the rows of a file into the folder of another origin, as anybody can without a key."""
+    """Write the rows of a file into the directory of another origin, as anybody can without a key."""
     name = name_of(str(file.relative_to(root)))
     assert name
-    copy = root / name._replace(folder=folder_of(origin)).path
+    copy = root / name._replace(directory=directory_of(origin)).path
     copy.parent.mkdir(parents=True, exist_ok=True)
     with (
         file.open("rb") as source,
         copy.open("wb") as content,
-        closing(parquet.Writer(content, name.cluster)) as writer,
+        closing(parquet.FileWriter(content, name.cluster)) as writer,
     ):
-        reader = parquet.Reader(source, name)
+        reader = parquet.FileReader(source, name)
         for head, records, _ in reader.batches():
             writer.add(replace(head, body=encode_records(records)))
         proof = reader.footer.consistency
@@ -175,7 +183,7 @@ class Round:
     def progress(self, offset: int) -> None:
         pass
 
-    def done(self, file: Done) -> None:
+    def recorded(self, file: RecordedFile) -> None:
         self.are_new.append(file.is_new)
 
     def warn(self, text: str) -> None:

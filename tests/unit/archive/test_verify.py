@@ -20,12 +20,12 @@ pytest.importorskip("pyarrow", reason="only with the extra archive")
 import pyarrow.parquet as pq
 
 from replicad.archive import command
-from replicad.archive.layout import folder_of
-from replicad.archive.notes import Note
+from replicad.archive.layout import directory_of
+from replicad.archive.notes import FileNote
 from replicad.archive.reading import ArchiveReader, verify
 from replicad.archive.restore import history_to_restore
 from replicad.archive.target import Directory
-from replicad.archive.verify import Report, Wanted
+from replicad.archive.verify import ArchiveVerification, VerifyOptions
 from replicad.errors import CommandRefused, TargetError, VerificationError
 from replicad.log.base import Retain
 from replicad.log.batch import Append
@@ -58,13 +58,13 @@ class Archive(NamedTuple):
 
     root: Path
     log: LogBuilder
-    notes: list[Note]
+    notes: list[FileNote]
 
     def path(self, index: int) -> Path:
         return self.root / self.notes[index].name.path
 
-    def report(self, **wanted: Any) -> Report:
-        return verify(Directory(self.root), Wanted(**{"policies": trusting(), **wanted}))
+    def report(self, **wanted: Any) -> ArchiveVerification:
+        return verify(Directory(self.root), VerifyOptions(**{"policies": trusting(), **wanted}))
 
     def problems(self, **wanted: Any) -> list[tuple[str, int | str]]:
         """Return the check of each problem, and the index of its file or else its path."""
@@ -73,7 +73,7 @@ class Archive(NamedTuple):
 
     def restored_size(self, *, log: str | None = None, unproved: bool = False, **wanted: Any) -> int:
         (out := self.root.with_name("log.backup")).unlink(missing_ok=True)
-        restore(self.root, out, Wanted(**{"policies": trusting(), **wanted}), log=log, unproved=unproved)
+        restore(self.root, out, VerifyOptions(**{"policies": trusting(), **wanted}), log=log, unproved=unproved)
         evidence = Evidence(wanted.get("policies", trusting())[0])
         report = verify_directory(out, cluster=CLUSTER, keyring=keyring(), evidence=evidence)
         assert report.ok
@@ -83,7 +83,7 @@ class Archive(NamedTuple):
 
 @pytest.fixture
 def archive(tmp_path: Path) -> Archive:
-    log, notes = LogBuilder(), list[Note]()
+    log, notes = LogBuilder(), list[FileNote]()
     for number in range(3):
         first = log.size
         if notes:
@@ -99,7 +99,7 @@ def test_an_intact_archive_is_proved(archive: Archive) -> None:
     report = archive.report(keyring=keyring(), kept={"kept": checkpoint_of(archive.log)})
     model = report.archives[CLUSTER]
     assert report.problems == []
-    assert [model.proofs.has_bytes(file) for file in model.files] == [True, True, False]
+    assert [model.proofs.has_proved_bytes(file) for file in model.files] == [True, True, False]
     assert model.proofs.last_point(model.files[-1]) == (archive.log.size, archive.log.tree.root())
 
 
@@ -312,8 +312,8 @@ def test_a_restored_log_continues_in_the_middle_of_a_former_file(archive: Archiv
     assert f"has given up the offsets {first} to {first} of old" in given_up.text
     with pytest.raises(CommandRefused, match="1 are in no other"):
         archive.restored_size(policies=both)
-    assert archive.restored_size(policies=trusting(RESTORED), log=folder_of(RESTORED)) == first + 3
-    assert archive.restored_size(log=archive.notes[0].name.folder) == first + 1
+    assert archive.restored_size(policies=trusting(RESTORED), log=directory_of(RESTORED)) == first + 3
+    assert archive.restored_size(log=archive.notes[0].name.directory) == first + 1
 
 
 def _leaf_hashes(append: Append) -> list[bytes]:
@@ -331,8 +331,8 @@ def test_two_logs_with_one_cluster_name_need_a_choice_and_two_policies(archive: 
 @pytest.mark.parametrize("index", range(3))
 def test_true_rows_in_a_made_up_folder_are_refused_and_not_restored(archive: Archive, index: int) -> None:
     copy_to_origin(archive.root, archive.path(index), RESTORED)
-    assert archive.problems() == [("overlap", index), ("origin", folder_of(RESTORED))]
-    assert ("origin", folder_of(RESTORED)) in archive.problems(from_offset=archive.notes[2].name.first)
+    assert archive.problems() == [("overlap", index), ("origin", directory_of(RESTORED))]
+    assert ("origin", directory_of(RESTORED)) in archive.problems(from_offset=archive.notes[2].name.first)
     assert archive.restored_size() == archive.log.size
 
 
@@ -340,10 +340,10 @@ def test_a_note_does_not_prove_a_folder(archive: Archive) -> None:
     first = archive.log.size
     copy = copy_to_origin(archive.root, archive.path(2), RESTORED)
     archive.path(2).unlink()
-    name = archive.notes[2].name._replace(folder=folder_of(RESTORED))
-    add_position(archive.log, Note(name, hashlib.sha256(copy.read_bytes()).hexdigest(), first))
+    name = archive.notes[2].name._replace(directory=directory_of(RESTORED))
+    add_position(archive.log, FileNote(name, hashlib.sha256(copy.read_bytes()).hexdigest(), first))
     write_file(archive.root, archive.log, first)
-    assert archive.problems() == [("origin", name.folder)]
+    assert archive.problems() == [("origin", name.directory)]
 
 
 def test_a_copy_in_another_true_folder_is_refused(archive: Archive) -> None:
@@ -359,7 +359,7 @@ def test_a_copy_in_another_true_folder_is_refused(archive: Archive) -> None:
 
 def test_the_log_of_each_policy_must_be_there(archive: Archive) -> None:
     other = origin_of("other", 3, "c" * 16)
-    assert archive.problems(origins=[ORIGIN, other]) == [("missing", folder_of(other))]
+    assert archive.problems(origins=[ORIGIN, other]) == [("missing", directory_of(other))]
     assert archive.problems(origins=[ORIGIN, other], cluster=CLUSTER) == []
 
 
@@ -393,9 +393,9 @@ def test_after_a_drill_both_histories_are_shown_and_none_is_chosen(
     restore_command = ["restore", *arguments, "--out", str(tmp_path / "backup")]
     assert command.main(restore_command) == 2
     refusal = capsys.readouterr().err
-    assert f"{folder_of(ORIGIN)}: {first + 200} records, the last of 2023-11-14T" in refusal
-    assert f"{folder_of(RESTORED)}: {first + 1} records, the last of 2023-11-14T" in refusal
-    assert command.main([*restore_command, "--log", folder_of(ORIGIN), "--output=json"]) == 0
+    assert f"{directory_of(ORIGIN)}: {first + 200} records, the last of 2023-11-14T" in refusal
+    assert f"{directory_of(RESTORED)}: {first + 1} records, the last of 2023-11-14T" in refusal
+    assert command.main([*restore_command, "--log", directory_of(ORIGIN), "--output=json"]) == 0
     assert json.loads(capsys.readouterr().out)["size"] == first + 200
 
 
@@ -408,13 +408,13 @@ def test_files_with_only_dropped_records_are_not_needed_and_cold_ones_are_named(
     target.cold = {note.name.path for note in archive.notes[:2]}
 
     def restored_size() -> int:
-        reader = ArchiveReader(target, Wanted(trusting(), cluster=CLUSTER))
+        reader = ArchiveReader(target, VerifyOptions(trusting(), cluster=CLUSTER))
         return history_to_restore(reader, log=None, unproved=False)[1].size
 
     assert restored_size() == archive.log.size
     assert target.cold.isdisjoint(target.opened)
-    assert verify(target, Wanted(trusting(), from_offset=begin)).problems == []
-    assert {each[:2] for each in verify(target, Wanted(trusting())).problems} == {
+    assert verify(target, VerifyOptions(trusting(), from_offset=begin)).problems == []
+    assert {each[:2] for each in verify(target, VerifyOptions(trusting())).problems} == {
         ("cold", path) for path in target.cold
     }
     target.cold.add(archive.notes[2].name.path)

@@ -1,0 +1,89 @@
+"""The archiver's state, which it keeps in the log itself.
+
+Each commit of a consumer is a *position record* in the log. Those of the archiver carry a note on one file (notes.py),
+so an archiver that starts learns from them which files must exist.
+"""
+
+from __future__ import annotations
+
+from replicad.archive.layout import directory_of
+from replicad.archive.notes import FileNote, Ledger
+from replicad.client import Client, Consumer, archiving
+from replicad.errors import (
+    OffsetExpired,
+    Unavailable,
+)
+from replicad.log.position import CONSUMER_HEADER, POSITION_PREFIX, parse_position
+
+_OLD_MASTER = "the master runs an older version of replicad than the archiver; upgrade the nodes"
+
+
+class ArchivePosition:
+    """The archiver's consumer, with the notes of all its position records that the nodes still keep."""
+
+    consumer: Consumer  # as of the last refresh or commit; call refresh() first
+
+    def __init__(self, client: Client, name: str) -> None:
+        self._client = client
+        self._name = name
+        self._read_size = 0  # the ledger has the position records below it
+        self.origin = ""  # the name of the log in checkpoints; a restore changes it
+        self.ledger = Ledger()
+
+    @property
+    def directory(self) -> str:
+        """The name of the log's directory in TARGET."""
+        return directory_of(self.origin)
+
+    def refresh(self) -> Consumer:
+        """Read the consumer and its new notes from the cluster, and return the consumer."""
+        # The consumer is read first. If the log is restored between the two calls, its version is then out of date, and
+        # each commit fails.
+        self.consumer = self._client.consumer(self._name)
+        origin = self._client.checkpoint().origin
+        if origin != self.origin:
+            self.origin = origin
+            self.ledger = Ledger()
+            self._read_size = 0
+        try:
+            self._read_notes()
+        except OffsetExpired as error:
+            if self.consumer.released is None and not self.consumer.begin:  # a master without releases reports neither
+                raise Unavailable(_OLD_MASTER) from error
+            raise
+        self.ledger.forget_below(self.consumer.begin)
+        return self.consumer
+
+    def commit(self, position: int, note: FileNote | None, *, released: int | None = None, fault: str = "") -> None:
+        """Write a position record.
+
+        Args:
+            position: The offset up to which the log is archived.
+            note: The file that ends there, if one is known.
+            released: Retention may drop the records below this offset; None to make no new release.
+            fault: A break in the archive, for the cluster's status; "" clears an earlier one.
+
+        Raises:
+            IdConflict: Somebody else has changed the consumer.
+        """
+        text = note.encode() if note else ""
+        self.consumer = archiving.commit_archive(
+            self._client, self.consumer, position, note=text, released=released, fault=fault
+        )
+        if self.consumer.released is None:
+            raise Unavailable(_OLD_MASTER)
+        self._read_notes()
+
+    def _read_notes(self) -> None:
+        """Add the position records that were committed since the last call to the ledger."""
+        size = self.consumer.commit_size
+        start = max(self._read_size, self.consumer.begin)
+        if start >= size:
+            return
+        for record in self._client.list(
+            start, before_offset=size, min_offset=size - 1, headers={CONSUMER_HEADER: self._name}, include_system=True
+        ):
+            if record.id.startswith(POSITION_PREFIX):
+                self.ledger.add(record.offset, parse_position(record.id, record.payload))
+            self._read_size = record.offset + 1
+        self._read_size = size
