@@ -26,10 +26,10 @@ from replicad.client.nodes import Nodes
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import RecordBatches, Status
-from replicad.errors import Applied, BadRequest, Forbidden, ServiceError, Unavailable
+from replicad.errors import Applied, Forbidden, ServiceError, Unavailable
 from replicad.gateway.groups import PostGroups
 from replicad.log.parsing import parse_peer
-from replicad.net.guard import AUTH_DELAY_S, LOCKED_OUT
+from replicad.net.guard import AUTH_DELAY_S
 from replicad.process.logger import get_logger
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.consumers import Consumer, Request
@@ -59,12 +59,14 @@ class ClusterClient:
     def __init__(self, addresses: Sequence[str], *, ca_file: str) -> None:
         """``ca_file`` is "" for no TLS. Raises ConfigError."""
         logging.getLogger(availability.LOGGER_NAME).disabled = True  # the health checks report each node
-        self._addresses, self._has_tls = addresses, bool(ca_file)
-        self._verified, self._unverified = (
-            Connections("", ClientTls(TlsFiles(ca_file)) if ca_file else None, options=_SMALL_WINDOW) for _ in range(2)
-        )
-        self._nodes, self._login_nodes = _nodes(addresses, self._verified), _nodes(addresses, self._unverified)
-        self._post_nodes = _nodes(addresses, self._verified)
+        self._addresses = addresses
+        self._has_tls = bool(ca_file)
+        self._verified = _connections(ca_file)  # for tokens that a node has accepted
+        self._unverified = _connections(ca_file)  # for new tokens, and for health checks
+        # Each of these has its own route, which is its choice of the node to call next.
+        self._nodes = _nodes(addresses, self._verified)
+        self._login_nodes = _nodes(addresses, self._unverified)
+        self._post_nodes = _nodes(addresses, self._verified)  # the health checks point its route at the master
         self._groups = PostGroups(self._post_nodes)
         self._faults: dict[str, str] = {}  # by address, after its first health check; "" while the node answers
         self._ready: set[str] = set()  # the addresses at which a post with the default write concern can commit
@@ -79,6 +81,7 @@ class ClusterClient:
             await self._unverified.close()
 
     async def _watch(self, address: str) -> None:
+        """Check one node for ever. While it fails, move the routes away from it. Log each change."""
         while True:
             fault = await self._check(address)
             if fault:
@@ -102,18 +105,23 @@ class ClusterClient:
         except Unavailable as error:
             return error.message
         try:
-            (self._ready.add if await self._is_serving(address, POSTS) else self._ready.discard)(address)
+            if await self._is_serving(address, POSTS):
+                self._ready.add(address)
+            else:
+                self._ready.discard(address)
             if address in self._ready and await self._is_serving(address, MASTER):
                 self._post_nodes.route.current = address
         except ServiceError as error:
-            if error.from_node:  # a refusal is an answer; release 0.3 does not know MASTER
+            if error.from_node:  # a refusal also shows that the node is alive
                 return ""
+            # Closing the connections ends the calls that hang on them, so that they try another node.
             await self._verified.drop(address)
             await self._unverified.drop(address)
             return error.message
         return ""
 
     async def _is_serving(self, address: str, service: str) -> bool:
+        """Ask a node's gRPC health service about POSTS or MASTER. Raises ServiceError."""
         request = HealthCheckRequest(service=service).SerializeToString()
         # On the other connection, the check could wait behind large messages.
         return await self._unverified.to(address).unary(CHECK, request, timeout_s=CHECK_TIMEOUT_S) == _SERVING
@@ -132,7 +140,7 @@ class ClusterClient:
             # A short timeout would let a guesser skip the delay with which a node answers wrong tokens.
             await connection.unary("/replicad.v1.Log/Status", b"", token=token, timeout_s=2 * AUTH_DELAY_S)
 
-        with suppress(Forbidden):
+        with suppress(Forbidden):  # the node knows the token, which only lacks the role for this call
             await self._login_nodes.retry(attempt, timeout_s)
 
     async def post(self, token: str, request: pb.PostRequest) -> pb.PostResponse:
@@ -147,10 +155,7 @@ class ClusterClient:
         """Return the name and the roles of a verified token. Raises ServiceError."""
 
         async def attempt(connection: Connection, left_s: float) -> bytes:
-            try:
-                return await connection.unary(PRINCIPAL, b"", token=token, timeout_s=left_s)
-            except BadRequest as exc:
-                raise Unavailable(f"{connection.address} runs release 0.3; upgrade the nodes") from exc
+            return await connection.unary(PRINCIPAL, b"", token=token, timeout_s=left_s)
 
         return parse_peer(PrincipalResponse, await self._nodes.retry(attempt, timeout_s))
 
@@ -206,7 +211,7 @@ class ClusterClient:
         def forget(task: asyncio.Task[dict[str, Answer]]) -> None:
             del self._surveys[token]
             if not task.cancelled():
-                task.exception()  # or asyncio logs it if all callers have left
+                task.exception()  # if all callers have left, asyncio would log it as never retrieved
 
         if token not in self._surveys:
             addresses = self._nodes.route.candidates
@@ -215,11 +220,21 @@ class ClusterClient:
         return await asyncio.shield(self._surveys[token])
 
 
+def _connections(ca_file: str) -> Connections:
+    """Return connections without a token of their own: each call has that of its caller."""
+    tls = ClientTls(TlsFiles(ca_file)) if ca_file else None
+    return Connections("", tls, options=_SMALL_WINDOW)
+
+
 def _nodes(addresses: Sequence[str], connections: Connections) -> Nodes:
     # An attempt may take all the time: the health checks end the calls of a node that hangs.
-    return Nodes(addresses, connections, timeout_s=TIMEOUT_S, attempt_s=math.inf, retries=_retries)
+    return Nodes(addresses, connections, timeout_s=TIMEOUT_S, attempt_s=math.inf, retries=should_retry)
 
 
-def _retries(error: ServiceError) -> bool:
-    # Another 429 is the caller's own rate limit. It applies on every node, and the caller must slow down.
-    return (error.code >= 500 or error.message == LOCKED_OUT) and error.applied is not Applied.YES
+def should_retry(error: ServiceError) -> bool:
+    """Return whether the gateway tries a call again, instead of passing the error to its caller."""
+    if error.applied is Applied.YES:
+        return False
+    # A lockout concerns the gateway's address on one node. Any other 429 is the caller's own rate limit: it applies on
+    # every node, and the caller must slow down.
+    return error.code >= 500 or error.locked_out

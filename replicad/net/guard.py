@@ -61,7 +61,9 @@ class Guard:
         address = host_of(peer)
         full = self._waiting.total() >= WAITING and address in self._failures
         if full or self._waiting[address] >= self._waiting_max:
-            raise RateLimited(LOCKED_OUT, retry_after_s=1.0)
+            error = RateLimited(LOCKED_OUT, retry_after_s=1.0)
+            error.locked_out = True
+            raise error
 
     def has_failed(self, peer: str) -> bool:
         """Return whether this peer's address has had a failure within FORGET_S."""
