@@ -49,9 +49,14 @@ def why_not_open(cluster: Layout, nodes: list[DevNode], *, whole: bool) -> str:
     with ThreadPoolExecutor(1) as thread:  # the caller's thread may run an event loop
         answers = thread.submit(asyncio.run, ask_all(ask, by_address)).result()
     answered = [answer for answer in answers.values() if isinstance(answer, Status)]
-    rows = rows_of(answers) if answered else []
+    if not answered:
+        return ""
+    rows = rows_of(answers)
     if open_master(rows) is None:
-        return verdict_of(rows).message if answered and len(answered) == len(nodes) else ""
-    waited_for = [row for row in rows if whole and row.own and row.own.role != "master"]
-    late = [row.name for row in waited_for if row.health != "HEALTHY" or (row.seen and row.seen.partial)]
+        return verdict_of(rows).message if len(answered) == len(nodes) else ""
+    if not whole:
+        return ""
+    # A worker counts when the master sees it healthy, and no longer partial: it has got the log since its first start.
+    workers = [row for row in rows if row.own and row.own.role != "master"]
+    late = [row.name for row in workers if row.health != "HEALTHY" or (row.seen and row.seen.partial)]
     return f"not in sync: {', '.join(late)}" if late else ""
