@@ -260,6 +260,13 @@ class SpoolError(StorageError):
 # --- requests -------------------------------------------------------------------------------------------------------
 
 
+class ErrorVariant(StrEnum):
+    """A special case of a class of ServiceError, which needs another remedy than the rest of its class."""
+
+    SOURCE_EVENT_ID = "SOURCE_EVENT_ID"  # NotFound: a sender's id of an event, which is stored under a longer id
+    NOT_OWNER = "NOT_OWNER"  # Forbidden: the caller has the role, but the consumer belongs to another principal
+
+
 class ServiceError(ReplicadError):
     """Base class of the errors that a request can end with.
 
@@ -279,6 +286,7 @@ class ServiceError(ReplicadError):
         master_address: Its HOST:PORT, or "".
         retry_after_s: How many seconds to wait before a retry, or None.
         id: The id of the posted message; "" if it has none yet.
+        variant: The stable name of a special case of the class (see :class:`ErrorVariant`), or "".
     """
 
     code: ClassVar[int] = 500
@@ -298,6 +306,7 @@ class ServiceError(ReplicadError):
         master_address: str = "",
         retry_after_s: float | None = None,
         id: str = "",
+        variant: str = "",
     ) -> None:
         super().__init__(message or self.name)
         self.message = message or self.name
@@ -307,6 +316,7 @@ class ServiceError(ReplicadError):
         self.master_address = master_address
         self.retry_after_s = retry_after_s
         self.id = id
+        self.variant = variant
 
 
 class BadRequest(ServiceError):

@@ -12,7 +12,7 @@ from replicad.client.connection import STATUS
 from replicad.client.cursors import Range, Scan, Search, SearchBackwards
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.types import Record, RecordBatches
-from replicad.errors import NotFound, OffsetExpired
+from replicad.errors import ErrorVariant, NotFound, OffsetExpired
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer
 from replicad.log.source_ids import NAMED_IDS, stored_as_text
@@ -117,7 +117,8 @@ async def record_with_id(
             if record.id == record_id:
                 return record_of(record)
     if page.records:
-        raise NotFound(stored_as_text(record_id, [record.id for record in page.records], has_more=page.has_more))
+        text = stored_as_text(record_id, [record.id for record in page.records], has_more=page.has_more)
+        raise NotFound(text, variant=ErrorVariant.SOURCE_EVENT_ID)
     kept = f" from offset {page.begin} on, and older ones were dropped" if page.begin else ""
     raise NotFound(f"the log has no committed record with this id{kept}; a post that is on its way may still add it")
 

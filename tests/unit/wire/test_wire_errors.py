@@ -29,12 +29,13 @@ def facts(error: ServiceError) -> tuple[object, ...]:
         error.master,
         error.master_address,
         error.retry_after_s,
+        error.variant,
     )
 
 
 @pytest.mark.parametrize("kind", SERVICE_ERRORS.values())
 def test_every_error_round_trips_through_the_detail_and_the_trailer(kind: type[ServiceError]) -> None:
-    error = kind("why", offset=0, nodes=2, master="b", master_address="127.0.0.1:5", retry_after_s=1.5)
+    error = kind("why", offset=0, nodes=2, master="b", master_address="127.0.0.1:5", retry_after_s=1.5, variant="NEW")
     assert facts(error_from_detail(error_to_detail(error))) == facts(error)
     received = error_from_trailer(failure(error).trailer)
     assert received is not None
