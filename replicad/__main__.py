@@ -12,12 +12,16 @@ from __future__ import annotations
 import os
 import signal
 import sys
+from typing import TYPE_CHECKING
 
 from replicad.process.hangup import Hangup
 
+if TYPE_CHECKING:
+    from replicad.config.tuning import Tuning
 
-def main() -> int:
-    """Run the command and return its exit code."""
+
+def main(tuning: Tuning | None = None) -> int:
+    """Run the command and return its exit code. Only tests pass ``tuning``."""
     hangup = Hangup()
     try:
         from replicad.files import fill_standard_streams  # noqa: PLC0415 - what they import takes 20 ms
@@ -27,7 +31,7 @@ def main() -> int:
         grpc_tuning.tune(os.environ)
         from replicad.daemon import command  # noqa: PLC0415 - gRPC reads its environment at import
 
-        return command.main(hangup=hangup)
+        return command.main(hangup=hangup, tuning=tuning)
     except KeyboardInterrupt:  # before the node handles the signal itself
         return 128 + signal.SIGINT  # as a shell reports Ctrl-C
 

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from replicad.daemon.metrics.catalog import METRICS
+from replicad.daemon.services import all_metrics
 from replicad.gateway import metrics as gateway
 from replicad.process.metric import PREFIX
 
@@ -15,7 +15,7 @@ def with_current_table(page: str) -> str:
     """Return the text of the page with the table of all metrics."""
     rows = (
         f"| `{PREFIX}{each.name}{f'{{{each.label}}}' if each.label else ''}` | {each.kind} | {each.help} |\n"
-        for each in (*METRICS, *gateway.METRICS)
+        for each in (*all_metrics(), *gateway.METRICS)
     )
     before, after = re.split(rf"{re.escape(HEAD)}(?:\|.*\n)*", page)
     return "".join((before, HEAD, *rows, after))

@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from replicad.config.model import Config
+from replicad.config.tuning import Tuning
 
 
 class LiveConfig:
     """Holds the current config. A reload replaces it as a whole, so read ``config`` at each use and never keep it."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, tuning: Tuning | None = None) -> None:
         self.config = config
+        self.tuning = tuning or Tuning()
         self._listeners: list[Callable[[], object]] = []
 
     def on_replaced(self, listener: Callable[[], object]) -> None:

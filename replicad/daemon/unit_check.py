@@ -36,11 +36,13 @@ def check(config: str) -> int | None:
         return None
     unit = f"{name}.service"
     shown = subprocess.run(["systemctl", "cat", unit], capture_output=True, text=True, check=False)
-    directives = directives_of(shown.stdout, instance=name.partition("@")[2])
+    _, _, instance = name.partition("@")
+    directives = directives_of(shown.stdout, instance=instance)
     users = [setting for setting in directives if setting.startswith("User=")]
-    if not users or users[-1] in ("User=", "User=root", "User=0"):
+    if not users or users[-1] in ("User=", "User=root", "User=0"):  # the last one counts
         return None
-    status = subprocess.run(transient(directives, [*sys.orig_argv, "--config", str(path)]), check=False).returncode
+    this_command = [*sys.orig_argv, "--config", str(path)]  # the service has another working directory
+    status = subprocess.run(transient(directives, this_command), check=False).returncode
     if status == ExitCode.FAILED:  # systemd-run itself failed, and has printed the reason
         streams.print_error(f"{unit}: cannot check with the settings of this unit; checking as root instead")
         return None
@@ -56,8 +58,9 @@ def directives_of(text: str, *, instance: str) -> list[str]:
 
     ``text`` is the output of ``systemctl cat``; ``instance`` replaces ``%i``.
     """
-    section, directives = "", []
-    for line in text.replace("\\\n", " ").splitlines():
+    section = ""
+    directives = []
+    for line in text.replace("\\\n", " ").splitlines():  # a backslash continues a line
         if line.startswith("["):
             section = line.strip()
         elif section == "[Service]" and "=" in line and not line.startswith(("#", ";")):

@@ -14,13 +14,15 @@ from dataclasses import dataclass
 from functools import lru_cache
 from urllib.parse import unquote
 
+from replicad.config.tuning import Tuning
 from replicad.errors import RateLimited
 from replicad.process.logger import Logger
 from replicad.security.roles import Refused
 
-AUTH_FAILURES = 10  # failures of an address without a delay: a client may restart a few times with an old token
-AUTH_WAITING = 64  # delayed answers to one address at a time; with the longest delay, 13 guesses a second
-AUTH_DELAY_S = 5.0  # the longest delay of an answer
+# The limits of an installed node. The gateway applies them too, and must stay within them.
+AUTH_FAILURES = Tuning().auth_failures
+AUTH_WAITING = Tuning().auth_waiting
+AUTH_DELAY_S = Tuning().auth_delay_s
 FORGET_S = 60.0  # after this time without a failure an address starts from zero
 FIRST_DELAY_S = 0.1  # doubles with each further failure
 WAITING = 1024  # delayed answers at a time, of all addresses: about 30 KiB of memory each

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 
 from replicad.log.record import Messages
 
-BURST_S = 2.0  # the burst size, in seconds of the rate: a client that posts every second may be a second late
 MAX_BUCKETS = 16_384  # four times the largest number of principals; the least recently used are dropped
 RECORD_OVERHEAD_BYTES = 200  # on disk: a record's offset, time, salt and hashes, and its place in the tree
 BATCH_OVERHEAD_BYTES = 200  # on disk: the root and the signature; each frame can become a batch of its own

@@ -69,6 +69,7 @@ from replicad.core.health import Problem, Reason
 from replicad.core.master import Master
 from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.monitor import Monitor
+from replicad.core.ownlog import OwnLog
 from replicad.core.worker import Worker
 from replicad.errors import DamagedError, DiskFullError, ExcludedError, OutcomeUnknown, Unavailable
 from replicad.log.checkpoint import origin_of
@@ -166,8 +167,6 @@ class Runtime:
         self._expired: tuple[Expired, ...] = ()  # the latest, once it is known
         self.no_space = ""  # why the disk accepts no records, from the latest check
         self._no_files: Problem | None = None
-        self.problem_sources: list[Callable[[], Problem | None]] = []  # other parts of the node
-        self.quarantined = 0  # records in this node's quarantine, as last counted
         self._state_changed, self._fatal = state_changed, fatal
         self._loop = asyncio.get_running_loop()
         self.monitor = Monitor(machine.settings, now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000)
@@ -209,6 +208,11 @@ class Runtime:
             Lead: self._change_role,
             Follow: self._change_role,
         }
+
+    @property
+    def log(self) -> OwnLog:
+        """The sizes and the state of this node's log, as the current machine knows them."""
+        return self.machine.log
 
     def start(self) -> None:
         self._perform(self.machine.start(now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000))
@@ -347,9 +351,8 @@ class Runtime:
         """The problems that this node has found, causes first."""
         remedy = f"free disk space on {self.machine.settings.node}; delete nothing in its data directory"
         full = Problem(Reason.DISK_FULL.value, self.no_space, remedy) if self.no_space else None
-        of_other_parts = [source() for source in self.problem_sources]
         return [
-            *filter(None, [self._fork.problem, full, self._no_files, *of_other_parts]),
+            *filter(None, [self._fork.problem, full, self._no_files]),
             *self.monitor.problems.values(),
         ]
 

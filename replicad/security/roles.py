@@ -1,4 +1,4 @@
-"""Authorization: the roles that each method requires, and the principals that have them.
+"""Authorization: tokens, principals and their roles. :mod:`replicad.wire.rpcs` has the roles that each method needs.
 
 docs/understand/adr/0019 has the reasons for tokens and roles.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import secrets
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from replicad.config.principals import ANONYMOUS_NAME, SHARED_NAME, TOKEN_PREFIX, Principal, Role
 from replicad.errors import Forbidden, Unauthorized
@@ -16,50 +16,7 @@ from replicad.errors import Forbidden, Unauthorized
 TOKEN_BYTES = 32  # random: nobody can guess the token, or find it from its hash
 
 ALL_ROLES = frozenset(Role)
-Rule = tuple[Role, ...] | None  # a principal needs one of these roles
-OPEN = None  # the rule of a method that needs no token
-NODES = (Role.NODE,)
-WRITERS = (Role.WRITER,)
-METRICS_RULE = (Role.MONITOR,)  # of /metrics, unless its port is on loopback
-
-#: The rule of each method. The server refuses to serve a method without one.
-RULES: Mapping[str, Rule] = {
-    "/replicad.v1.Log/Post": WRITERS,
-    "/replicad.v1.Log/PostStream": WRITERS,
-    "/replicad.v1.Log/List": (Role.READER,),
-    "/replicad.v1.Log/Tail": (Role.READER,),
-    "/replicad.v1.Log/Histogram": (Role.READER,),
-    "/replicad.v1.Log/Outcome": (Role.READER,),
-    "/replicad.v1.Log/Status": (Role.READER, Role.ADMIN, Role.MONITOR),
-    "/replicad.v1.Log/Receipt": (Role.READER, Role.WRITER),  # a writer only for its own records
-    "/replicad.v1.Log/Checkpoint": (Role.READER, Role.ADMIN, Role.MONITOR),
-    "/replicad.v1.Log/Policy": (Role.READER, Role.WRITER, Role.ADMIN, Role.MONITOR),
-    "/replicad.v1.Log/ListConsumers": (Role.READER, Role.ADMIN, Role.MONITOR),
-    "/replicad.v1.Log/AddConsumer": (Role.ADMIN,),
-    "/replicad.v1.Log/ResetConsumer": (Role.ADMIN,),
-    "/replicad.v1.Log/RemoveConsumer": (Role.ADMIN,),
-    "/replicad.v1.Log/CommitConsumer": (Role.READER, Role.ADMIN),  # a reader only as the owner
-    "/replicad.wire.v1.Log/PostStream": WRITERS,
-    "/replicad.wire.v1.Log/Batches": (Role.READER,),
-    "/replicad.wire.v1.Log/List": (Role.READER,),
-    "/replicad.wire.v1.Log/Tail": (Role.READER,),
-    # An admin checks the nodes before and after a change of the master.
-    "/replicad.wire.v1.Log/Status": (Role.READER, Role.ADMIN, Role.MONITOR),
-    "/replicad.wire.v1.Log/Principal": (Role.READER, Role.WRITER, Role.ADMIN, Role.MONITOR),
-    "/replicad.wire.v1.Control/Promote": (Role.ADMIN,),
-    "/replicad.wire.v1.Control/Switchover": (Role.ADMIN,),
-    "/replicad.wire.v1.Replication/Replicate": NODES,
-    "/replicad.wire.v1.Replication/Status": NODES,
-    "/replicad.wire.v1.Replication/Batches": NODES,
-    "/replicad.wire.v1.Replication/Base": NODES,
-    "/replicad.wire.v1.Replication/End": NODES,
-    "/replicad.wire.v1.Replication/Audit": NODES,
-    "/replicad.wire.v1.Replication/Cosign": NODES,
-    "/replicad.wire.v1.Replication/Checkpoint": NODES,
-    "/grpc.health.v1.Health/Check": OPEN,
-    "/grpc.health.v1.Health/Watch": OPEN,
-    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": OPEN,
-}
+NODES = (Role.NODE,)  # the roles of a method that only nodes may call
 
 # --- tokens ------------------------------------------------------------------------------------------------------
 

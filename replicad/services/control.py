@@ -1,91 +1,119 @@
-"""Promote and Switchover: an operator chooses the master (docs/understand/adr/0029)."""
+"""Promote and Switchover: an operator chooses the master (docs/understand/adr/0029).
+
+A promotion goes to a worker, because the master has failed. A switchover goes to the master, which hands over.
+"""
 
 from __future__ import annotations
 
-from replicad.config.live import LiveConfig
 from replicad.core.effects import Promote, State
 from replicad.core.master import Master
 from replicad.core.worker import Worker
-from replicad.errors import BadRequest, DiskFullError, Unavailable
+from replicad.errors import (
+    BadRequest,
+    DiskFullError,
+    Unavailable,
+)
 from replicad.log.parsing import parse_request
-from replicad.node.runtime import Machine, Runtime
-from replicad.process.logger import Logger
+from replicad.node.runtime import Machine
 from replicad.services.audit.auditor import Auditor
-from replicad.transport.addresses import redirect
+from replicad.services.context import NodeContext
+from replicad.services.service import Service
+from replicad.transport.call import Call, Methods
+from replicad.wire import rpcs
 from replicad.wire.v1 import control_pb2 as pb
 
 DEFAULT_TIMEOUT_S = 10.0
 MAX_TIMEOUT_S = 600.0
 
 
-class ControlMethods:
-    def __init__(self, runtime: Runtime, live: LiveConfig, *, audit: Auditor, log: Logger) -> None:
-        self._runtime, self._live, self._audit, self._log = runtime, live, audit, log
+class ControlService(Service):
+    """Passes the operator's commands to the core, and records them for the audit."""
 
-    async def promote(self, request: bytes, author: str) -> bytes:
-        """Handle Promote: make this node the master and return when it accepts posts.
+    def __init__(self, node: NodeContext, auditor: Auditor) -> None:
+        self._node = node
+        self._runtime = node.runtime
+        self._auditor = auditor
 
-        Safe to repeat: it waits for a promotion under way, and returns at once if this node is the master. Raises
-        BadRequest and Unavailable.
+    def methods(self) -> Methods:
+        return {rpcs.PROMOTE: self._promote, rpcs.SWITCHOVER: self._switchover}
+
+    async def _promote(self, call: Call) -> bytes:
+        """Handle Promote: make this node the master, and return when it accepts posts.
+
+        It is safe to repeat: it waits for a promotion under way, and returns at once if this node is the master.
         """
-        asked = parse_request(pb.PromoteRequest, request)
-        with self._audit.command("promote", by=author, accept_data_loss=asked.accept_data_loss) as result:
-            response = await self._promote(asked, author)
-            result["epoch"] = response.epoch
-        return response.SerializeToString()
+        request = parse_request(pb.PromoteRequest, call.request)
+        operator = call.principal.name
+        name = self._node.config.node
+        with self._auditor.command("promote", by=operator, accept_data_loss=request.accept_data_loss) as audited:
+            self._check_can_campaign(accept_data_loss=request.accept_data_loss)
+            if not _leads(self._runtime.machine):
+                await self._campaign(request, operator)
+            machine = self._runtime.machine
+            if isinstance(machine, Worker):
+                raise Unavailable(f"{name} is still a worker: {machine.election.request_failure or machine.detail}")
+            audited["epoch"] = machine.epoch
+        return pb.PromoteResponse(node=name, epoch=machine.epoch, size=machine.log.stored_size).SerializeToString()
 
-    async def _promote(self, asked: pb.PromoteRequest, author: str) -> pb.PromoteResponse:
-        timeout_s, accept_data_loss = _timeout_s(asked.timeout_ms), asked.accept_data_loss
-        runtime, config = self._runtime, self._live.config
-        if isinstance(runtime.machine, Worker):
-            if (error := runtime.machine.promotion_error(accept_data_loss=accept_data_loss)) is not None:
-                raise error
-            try:
-                runtime.store.check_disk_space()  # the machine hears of a full disk only a second later
-            except DiskFullError as exc:
-                raise Unavailable(f"{config.node} cannot become the master: {exc}; promote another node") from exc
-        if not _leads(runtime.machine):
-            how = " with --accept-data-loss" if accept_data_loss else ""
-            self._log.warning("promote", f"{author} promotes {config.node} to master{how}", principal=author)
-            runtime.feed(Promote(accept_data_loss))
+    def _check_can_campaign(self, *, accept_data_loss: bool) -> None:
+        """Raise BadRequest or Unavailable if this node is a worker that must not become the master."""
+        machine = self._runtime.machine
+        if not isinstance(machine, Worker):
+            return
+        if (error := machine.promotion_error(accept_data_loss=accept_data_loss)) is not None:
+            raise error
+        try:
+            self._runtime.store.check_disk_space()  # the machine hears of a full disk only a second later
+        except DiskFullError as exc:
+            name = self._node.config.node
+            raise Unavailable(f"{name} cannot become the master: {exc}; promote another node") from exc
 
-            def ended() -> bool:
-                machine = runtime.machine
-                has_failed = isinstance(machine, Worker) and machine.election.request is None
-                return not runtime.is_changing_role and (has_failed or _leads(machine))
+    async def _campaign(self, request: pb.PromoteRequest, operator: str) -> None:
+        """Start a campaign, and return when it has succeeded or failed. Raises Unavailable after the timeout."""
+        runtime = self._runtime
+        name = self._node.config.node
+        option = " with --accept-data-loss" if request.accept_data_loss else ""
+        self._node.logger.warning("promote", f"{operator} promotes {name} to master{option}", principal=operator)
+        runtime.feed(Promote(request.accept_data_loss))
+        timeout_s = _timeout_s(request.timeout_ms)
+        if not await runtime.sizes.wait_until(self._has_campaign_ended, timeout_s):
+            raise Unavailable(
+                f"{name} is not open after {timeout_s:g} s, but may still succeed: {runtime.machine.detail}"
+            )
 
-            if not await runtime.sizes.wait_until(ended, timeout_s):
-                raise Unavailable(
-                    f"{config.node} is not open after {timeout_s:g} s, but may still succeed: {runtime.machine.detail}"
-                )
-        machine = runtime.machine
-        if isinstance(machine, Worker):
-            raise Unavailable(f"{config.node} is still a worker: {machine.election.request_failure or machine.detail}")
-        return pb.PromoteResponse(node=config.node, epoch=machine.epoch, size=machine.log.stored_size)
+    def _has_campaign_ended(self) -> bool:
+        if self._runtime.is_changing_role:
+            return False
+        machine = self._runtime.machine
+        has_given_up = isinstance(machine, Worker) and machine.election.request is None
+        return has_given_up or _leads(machine)
 
-    async def switchover(self, request: bytes, author: str) -> bytes:
-        """Handle Switchover: make another node the master. Raises NotMaster on any node but the master."""
-        asked = parse_request(pb.SwitchoverRequest, request)
-        runtime, config = self._runtime, self._live.config
-        machine = runtime.machine
-        if isinstance(machine, Worker):
-            raise redirect(machine, config, f"{config.node} is a worker")
-        if asked.to == config.node:
+    async def _switchover(self, call: Call) -> bytes:
+        """Handle Switchover: make another node the master. Without a name, the master chooses."""
+        request = parse_request(pb.SwitchoverRequest, call.request)
+        operator = call.principal.name
+        config = self._node.config
+        self._node.master()  # a worker refuses
+        if request.to == config.node:
             return pb.SwitchoverResponse(master=config.node).SerializeToString()
-        if asked.to and all(asked.to != node.name for node in config.nodes):
-            names = ", ".join(node.name for node in config.nodes)
-            raise BadRequest(f"{asked.to!r} is not a node of the cluster; its nodes are {names}")
-        self._log.warning(
-            "switchover", f"{author} asks for a switchover to {asked.to or 'any worker'}", principal=author
-        )
-        with self._audit.command("switchover", by=author, to=asked.to or None) as result:
-            result["master"] = master = await runtime.switchover(asked.to, _timeout_s(asked.timeout_ms))
-        return pb.SwitchoverResponse(master=master).SerializeToString()
+        names = [node.name for node in config.nodes]
+        if request.to and request.to not in names:
+            raise BadRequest(f"{request.to!r} is not a node of the cluster; its nodes are {', '.join(names)}")
+
+        text = f"{operator} asks for a switchover to {request.to or 'any worker'}"
+        self._node.logger.warning("switchover", text, principal=operator)
+        with self._auditor.command("switchover", by=operator, to=request.to or None) as audited:
+            successor = await self._runtime.switchover(request.to, _timeout_s(request.timeout_ms))
+            audited["master"] = successor
+        return pb.SwitchoverResponse(master=successor).SerializeToString()
 
 
 def _leads(machine: Machine) -> bool:
+    """Return whether this node is a master that a promotion could not improve."""
     return isinstance(machine, Master) and machine.state is State.OPEN and machine.has_whole_majority
 
 
 def _timeout_s(timeout_ms: int) -> float:
-    return min(timeout_ms / 1000, MAX_TIMEOUT_S) or DEFAULT_TIMEOUT_S
+    if not timeout_ms:
+        return DEFAULT_TIMEOUT_S
+    return min(timeout_ms / 1000, MAX_TIMEOUT_S)

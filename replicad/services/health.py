@@ -6,17 +6,24 @@ It needs no authentication, because health checks have no token.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator
 
 from replicad.core.effects import Obstacle
 from replicad.core.worker import Worker
-from replicad.errors import NotFound
+from replicad.errors import (
+    NotFound,
+)
 from replicad.log.parsing import parse_request
 from replicad.node.runtime import Runtime
-from replicad.transport.gate import Context
+from replicad.process.metric import Metric, Values
+from replicad.services.context import NodeContext
+from replicad.services.service import Service
+from replicad.transport.call import Call, Methods
+from replicad.wire import rpcs
 from replicad.wire.health import MASTER, POSTS, SYNC
 from replicad.wire.v1 import health_pb2 as pb
 
+#: The names that a check can ask for. Those other than POSTS, SYNC and MASTER mean liveness.
 SERVICES = ("", POSTS, SYNC, MASTER, "replicad.v1.Log", "replicad.wire.v1.Log", "replicad.wire.v1.Replication")
 WATCH_S = 0.1  # between two checks of a Watch: readiness also ends without an event, when heartbeats stop
 
@@ -39,7 +46,8 @@ def why_no_posts(runtime: Runtime) -> str:
     if runtime.is_changing_role:
         return "the node is changing its role"
     if not isinstance(machine, Worker):
-        return _OBSTACLES[obstacle].format(state=machine.state.value) if (obstacle := machine.obstacle) else ""
+        obstacle = machine.obstacle
+        return _OBSTACLES[obstacle].format(state=machine.state.value) if obstacle else ""
     now = asyncio.get_running_loop().time()
     if not machine.known_master(now):
         return "the node hears no master"
@@ -66,27 +74,34 @@ def why_not_in_sync(runtime: Runtime) -> str:
     return "the node has not caught up with the master"
 
 
-def checks_of(runtime: Runtime) -> dict[str, Callable[[], str]]:
-    """Return by service a function that says why it is NOT_SERVING, or returns ""."""
-    return {
-        POSTS: lambda: why_no_posts(runtime),
-        SYNC: lambda: why_not_in_sync(runtime),
-        MASTER: lambda: "the node is a worker" if isinstance(runtime.machine, Worker) else why_no_posts(runtime),
-    }
+class HealthService(Service):
+    """gRPC's health service. The probes of the metrics port ask it, too."""
 
+    METRICS = (Metric("accepts_posts", "1 if a post with the default write concern can commit. Only on the master."),)
 
-class Health:
-    """The gRPC health service. Services without one of the ``checks`` are liveness: SERVING until the node stops."""
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
 
-    def __init__(self, checks: Mapping[str, Callable[[], str]]) -> None:
-        self._why_not = checks
-        self.stopping = False
+    def methods(self) -> Methods:
+        return {rpcs.HEALTH_CHECK: self.check, rpcs.HEALTH_WATCH: self._watch}
+
+    def metrics(self) -> Values:
+        if self._node.acting_master is None:
+            return {}
+        return {"accepts_posts": not self.why_not_serving(POSTS)}
 
     def why_not_serving(self, service: str) -> str:
         """Return why one of SERVICES is NOT_SERVING; "" if it is SERVING."""
-        if self.stopping:
+        runtime = self._node.runtime
+        if self._node.is_stopping:
             return "the node is stopping"
-        return self._why_not[service]() if service in self._why_not else ""
+        if service == MASTER and isinstance(runtime.machine, Worker):
+            return "the node is a worker"
+        if service in (POSTS, MASTER):
+            return why_no_posts(runtime)
+        if service == SYNC:
+            return why_not_in_sync(runtime)
+        return ""
 
     def _response(self, service: str) -> bytes:
         if service not in SERVICES:
@@ -94,19 +109,20 @@ class Health:
         status = _STATUS.NOT_SERVING if self.why_not_serving(service) else _STATUS.SERVING
         return _STATUS(status=status).SerializeToString()
 
-    async def check(self, request: bytes, author: str) -> bytes:
+    async def check(self, call: Call) -> bytes:
         """Handle Check."""
-        del author
-        service = parse_request(pb.HealthCheckRequest, request).service
+        service = parse_request(pb.HealthCheckRequest, call.request).service
         if service not in SERVICES:
             raise NotFound(f"this node has no service {service[:64]!r}")
         return self._response(service)
 
-    async def watch(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
+    async def _watch(self, call: Call) -> AsyncGenerator[bytes, None]:
         """Handle Watch: send the status now and at each change. The protocol also allows unknown services here."""
-        del context, author
-        service, sent = parse_request(pb.HealthCheckRequest, request).service, b""
+        service = parse_request(pb.HealthCheckRequest, call.request).service
+        last_response = None
         while True:
-            if (response := self._response(service)) != sent:
-                yield (sent := response)
+            response = self._response(service)
+            if response != last_response:
+                yield response
+                last_response = response
             await asyncio.sleep(WATCH_S)

@@ -1,194 +1,203 @@
-"""Repair over the network: Batches and Base return the log to a node that lost it, and End returns its size.
+"""Find damaged records on this node's disk, and get good copies from other nodes; and give such copies to them.
 
-The node that asks verifies each batch.
+:class:`RepairService` answers, and :class:`RepairClient` asks. The node that asks verifies each batch, so it need not
+trust the other one. :mod:`replicad.node.scrub` and :mod:`replicad.node.repair` decide what is fetched.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, Sequence
+from functools import partial
 
 from grpc import aio
 
-from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.core.messages import InstallBase, Supply
 from replicad.core.settings import READ_BYTES
-from replicad.errors import BadRequest, PeerError, ReplicadError, Unavailable
+from replicad.errors import (
+    BadRequest,
+    PeerError,
+    ReplicadError,
+    Unavailable,
+)
 from replicad.log.batch import Batch
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
-from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer, parse_request
 from replicad.net.calls import next_message
+from replicad.node.damage import Damage
 from replicad.node.reads import read_base
-from replicad.node.runtime import Runtime
-from replicad.services.reading import confirm_master
-from replicad.transport.gate import Context
-from replicad.transport.peers import connected, token_metadata
+from replicad.node.repair import Fetch
+from replicad.node.scrub import Scrubber
+from replicad.process.metric import Metric, Values
+from replicad.services.context import NodeContext
+from replicad.services.reading.reader import bodies_bytes
+from replicad.services.service import Service
+from replicad.storage.store import RepairableStore
+from replicad.transport.call import Call, Methods
+from replicad.transport.peers.calls import PEER_TIMEOUT_S, call_node, calling, token_metadata
 from replicad.transport.tls import NodeTls
-from replicad.wire.errors import error_of_call
+from replicad.wire import rpcs
 from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame
-from replicad.wire.v1 import log_pb2
 from replicad.wire.v1 import replication_pb2 as pb
+from replicad.wire.v1.log_pb2 import StatusResponse
 
-BATCHES = "/replicad.wire.v1.Replication/Batches"
-BASE = "/replicad.wire.v1.Replication/Base"
-STATUS = "/replicad.wire.v1.Replication/Status"
-END = "/replicad.wire.v1.Replication/End"
-CHECKPOINT = "/replicad.wire.v1.Replication/Checkpoint"
 MAX_FETCH_BYTES = 256 << 20  # held in memory until it is verified
-PEER_TIMEOUT_S = 10.0  # longest wait for the other node
 END_WAIT_S = 4.0  # for each of the two waits of End; together less than PEER_TIMEOUT_S
 
 
-class RepairMethods:
-    """Handles Batches, Base and End."""
+class RepairService(Service):
+    """Runs the scrub, and answers nodes that have lost a part of the log."""
 
-    def __init__(self, runtime: Runtime, live: LiveConfig) -> None:
-        self._runtime, self._live = runtime, live
+    METRICS = (
+        Metric("damaged", "1 if this node has found damage on its disk that is not repaired yet."),
+        Metric(
+            "last_scrub_timestamp_seconds", "When the last complete scrub ended. Absent until one ends after a start."
+        ),
+        Metric("scrub_interval_seconds", "The value of timeouts.scrub_interval. Absent if the scrub is turned off."),
+    )
 
-    async def batches(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
-        """Handle Batches."""
-        del context, author
-        query, runtime = parse_request(pb.BatchesRequest, request), self._runtime
-        self._check_log(query)
-        end = min(query.until_offset, await runtime.visible_size("committed"))
-        offset = min(query.from_offset, MAX_INT64)
-        while offset < end and (batches := await self._read(offset, end)):
-            yield encode_worker_frame(Supply(batches, end))
-            offset = batches[-1].end
+    def __init__(self, node: NodeContext, store: RepairableStore, damage: Damage, *, fetch: Fetch) -> None:
+        """``damage`` is what all reads of this node have found, and ``fetch`` gets batches from another node."""
+        self._node = node
+        self._runtime = node.runtime
+        self._store = store
+        self._damage = damage
+        self._scrubber = Scrubber(node.live, node.runtime, store, damage, fetch=fetch, log=node.logger)
 
-    async def base(self, request: bytes, author: str) -> bytes:
-        """Handle Base."""
-        del author
-        self._check_log(parse_request(pb.EndRequest, request))
-        if not (store := self._runtime.store).begin:
+    def methods(self) -> Methods:
+        return {rpcs.PEER_BATCHES: self._batches, rpcs.PEER_BASE: self._base, rpcs.PEER_END: self._end}
+
+    async def run(self) -> None:
+        await self._scrubber.run()
+
+    def metrics(self) -> Values:
+        config = self._node.config
+        scrubbed_ms = self._scrubber.scrubbed_ms
+        return {
+            "damaged": bool(self._damage.text),
+            "last_scrub_timestamp_seconds": scrubbed_ms / 1000 if scrubbed_ms else None,
+            "scrub_interval_seconds": config.timeouts.scrub_interval_s if config.limits.scrub_rate else None,
+        }
+
+    def add_status(self, status: StatusResponse) -> None:
+        status.damage = self._damage.text
+        status.scrubbed_ms = self._scrubber.scrubbed_ms
+
+    async def _batches(self, call: Call) -> AsyncGenerator[bytes, None]:
+        """Handle Batches: send the committed batches in a range of offsets."""
+        request = parse_request(pb.BatchesRequest, call.request)
+        self._check_same_log(request)
+        end = min(request.until_offset, await self._runtime.visible_size("committed"))
+        offset = request.from_offset
+        while offset < end:
+            batches = await self._runtime.read(
+                partial(self._store.read, offset, max_bytes=READ_BYTES, until_offset=end)
+            )
+            within_range = tuple(batch for batch in batches if batch.end <= end)
+            if not within_range:
+                return
+            yield encode_worker_frame(Supply(within_range, end))
+            offset = within_range[-1].end
+
+    async def _base(self, call: Call) -> bytes:
+        """Handle Base: return what stands for the records that retention has dropped."""
+        self._check_same_log(parse_request(pb.EndRequest, call.request))
+        if not self._store.begin:
             raise BadRequest("the log of this node begins at offset 0")
-        return encode_master_frame(await self._runtime.read(lambda: read_base(store)))
+        return encode_master_frame(await self._runtime.read(lambda: read_base(self._store)))
 
-    async def end(self, request: bytes, author: str) -> bytes:
-        """Handle End."""
-        del author
-        self._check_log(parse_request(pb.EndRequest, request))
-        runtime, wait_s = self._runtime, END_WAIT_S
-        size = runtime.machine.log.tip  # the node that asks may have been the only one with the newest records on disk
-        await confirm_master(runtime, self._live.config, "the end of the log", wait_s)
-        if not await runtime.wait_for_size("committed", size, wait_s):
-            committed = runtime.machine.log.commit_size
-            raise Unavailable(f"only {committed} of {size} records are committed after {wait_s:g} s; try again")
+    async def _end(self, call: Call) -> bytes:
+        """Handle End: return a committed size that includes every record that the caller may have acknowledged."""
+        self._check_same_log(parse_request(pb.EndRequest, call.request))
+        runtime = self._runtime
+        size = runtime.log.tip  # the node that asks may have been the only one with the newest records on disk
+        await self._node.confirm_master("the end of the log", END_WAIT_S)
+        if not await runtime.wait_for_size("committed", size, END_WAIT_S):
+            committed = runtime.log.commit_size
+            raise Unavailable(f"only {committed} of {size} records are committed after {END_WAIT_S:g} s; try again")
         return pb.EndResponse(size=size).SerializeToString()
 
-    def _check_log(self, query: pb.BatchesRequest | pb.EndRequest) -> None:
-        cluster, log_id = query.cluster, self._runtime.machine.log.membership.log_id
-        if cluster != self._live.config.cluster:
-            raise BadRequest(f"this node belongs to cluster {self._live.config.cluster!r}, not to {cluster[:64]!r}")
-        if query.HasField("log_id") and query.log_id != log_id:
-            raise BadRequest(f"this node has log {log_id:016x}, not {query.log_id:016x}")
-
-    async def _read(self, offset: int, end: int) -> tuple[Batch, ...]:
-        store, max_bytes = self._runtime.store, READ_BYTES
-        found = await self._runtime.read(lambda: store.read(offset, max_bytes=max_bytes, until_offset=end))
-        return tuple(batch for batch in found if batch.end <= end)
+    def _check_same_log(self, request: pb.BatchesRequest | pb.EndRequest) -> None:
+        """Raise BadRequest if the caller has another cluster, or another log of it, as after a restore."""
+        cluster = self._node.config.cluster
+        if request.cluster != cluster:
+            raise BadRequest(f"this node belongs to cluster {cluster!r}, not to {request.cluster[:64]!r}")
+        log_id = self._runtime.log.membership.log_id
+        if request.HasField("log_id") and request.log_id != log_id:
+            raise BadRequest(f"this node has log {log_id:016x}, not {request.log_id:016x}")
 
 
 class RepairClient:
-    """Calls other nodes with a node's credentials, over a new connection for each call.
+    """Calls other nodes with a node's credentials, over a new connection for each call. It verifies nothing.
 
-    With ``log_id``, a node with another log refuses the call.
+    With ``log_id``, a node with another log refuses the call. The methods raise ServiceError if the node is unreachable
+    or refuses, and PeerError if its response is invalid.
     """
 
     def __init__(self, config: Config, *, tls: NodeTls | None) -> None:
-        self._config, self._tls = config, tls
+        self._config = config
+        self._tls = tls
 
     async def batches(self, name: str, start: int, end: int, log_id: int | None = None) -> Sequence[Batch]:
         """Return the committed batches of node ``name`` with offsets ``start`` to ``end - 1``, as many as it has.
 
-        Beyond MAX_FETCH_BYTES the rest is left out. Raises ServiceError if the node is unreachable or refuses,
-        PeerError if its response is invalid.
+        Beyond MAX_FETCH_BYTES the rest is left out.
         """
         request = pb.BatchesRequest(cluster=self._config.cluster, from_offset=start, until_offset=end, log_id=log_id)
-        batches, size = list[Batch](), 0
+        batches: list[Batch] = []
+        size_bytes = 0
         async with calling(self._config, name, self._tls) as channel:
-            ask: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(BATCHES)
-            call = ask(request.SerializeToString(), metadata=token_metadata(self._config))
-            while size <= MAX_FETCH_BYTES:
+            method: aio.UnaryStreamMultiCallable[bytes, bytes] = channel.unary_stream(rpcs.PEER_BATCHES.path)
+            call = method(request.SerializeToString(), metadata=token_metadata(self._config))
+            while size_bytes <= MAX_FETCH_BYTES:
                 async with asyncio.timeout(PEER_TIMEOUT_S):
-                    data = await next_message(call)
-                if data is aio.EOF:
+                    response = await next_message(call)
+                if not isinstance(response, bytes):  # the end of the stream
                     break
-                received = _batches_of(data)
-                batches += received
-                size += sum(len(batch.body) for batch in received)
+                frame = decode_worker_frame(response)
+                if not isinstance(frame, Supply):
+                    raise PeerError("malformed", "its response has no batches")
+                batches += frame.batches
+                size_bytes += bodies_bytes(frame.batches)
         return batches
 
     async def end(self, name: str, log_id: int) -> int:
-        """Return the log's size according to the master ``name``: no node has acknowledged a record beyond it.
-
-        Raises ServiceError if the node is unreachable, is not the master or has no majority, PeerError if its response
-        is invalid.
-        """
+        """Return the log's size according to the master ``name``: no node has acknowledged a record beyond it."""
         request = pb.EndRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
-        return parse_peer(pb.EndResponse, await self._ask(name, END, request)).size
+        response = await call_node(name, rpcs.PEER_END, request, config=self._config, tls=self._tls)
+        return parse_peer(pb.EndResponse, response).size
 
     async def base(self, name: str, log_id: int) -> InstallBase:
-        """Return the base of node ``name`` with its first batch, without verifying them. Raises as :meth:`end` does."""
+        """Return the base of node ``name``, with its first batch."""
         request = pb.EndRequest(cluster=self._config.cluster, log_id=log_id).SerializeToString()
-        if not isinstance(frame := decode_master_frame(await self._ask(name, BASE, request)), InstallBase):
+        response = await call_node(name, rpcs.PEER_BASE, request, config=self._config, tls=self._tls)
+        frame = decode_master_frame(response)
+        if not isinstance(frame, InstallBase):
             raise PeerError("malformed", "its response has no base")
         return frame
 
-    async def expired_size(self, name: str, log_id: int) -> int:
-        """Return the size below which node ``name`` allows to drop records. Raises as :meth:`end` does."""
-        status = parse_peer(log_pb2.StatusResponse, await self._ask(name, STATUS, b""))
-        return status.expired_size if (status.node, status.log_id) == (name, f"{log_id:016x}") else 0
-
-    async def _ask(self, name: str, method: str, request: bytes) -> bytes:
-        async with calling(self._config, name, self._tls) as channel, asyncio.timeout(PEER_TIMEOUT_S):
-            call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(method)
-            return await call(request, metadata=token_metadata(self._config))
-
     async def checkpoint(self) -> Checkpoint:
-        """Return the newest checkpoint, without verifying it. Asks all voters, of which the master answers.
+        """Return the newest checkpoint. All voters are asked at once, and only the master has one.
 
-        Raises Unavailable with the reasons.
+        Raises Unavailable with the reasons of all.
         """
-
-        async def ask(name: str) -> Checkpoint:
-            data = await self._ask(name, CHECKPOINT, pb.CheckpointRequest(all_voters=True).SerializeToString())
-            return parse_checkpoint(parse_peer(pb.CheckpointResponse, data).checkpoint)
-
-        calls, faults = [asyncio.create_task(ask(node.name)) for node in self._config.nodes if node.voter], list[str]()
+        calls = [asyncio.create_task(self._checkpoint_of(node.name)) for node in self._config.nodes if node.voter]
+        reasons: list[str] = []
         try:
-            for each in asyncio.as_completed(calls):
+            for answer in asyncio.as_completed(calls):
                 try:
-                    return await each
+                    return await answer
                 except ReplicadError as error:
-                    faults.append(str(error))
+                    if str(error) not in reasons:
+                        reasons.append(str(error))
         finally:
             for call in calls:
                 call.cancel()
             await asyncio.gather(*calls, return_exceptions=True)
-        raise Unavailable("; ".join(dict.fromkeys(faults)))
+        raise Unavailable("; ".join(reasons))
 
-
-@asynccontextmanager
-async def calling(config: Config, name: str, tls: NodeTls | None) -> AsyncIterator[aio.Channel]:
-    """Connect to the node ``name``. Errors within the block are raised as ServiceError."""
-    node = next(node for node in config.nodes if node.name == name)
-    try:
-        async with connected(node, tls, timeout_s=PEER_TIMEOUT_S) as channel:
-            yield channel
-    except aio.AioRpcError as exc:
-        raise error_of_call(exc) or Unavailable(f"{exc.code().name}: {exc.details()}") from exc
-    except ConnectionError as exc:
-        raise Unavailable(str(exc)) from exc
-    except TimeoutError as exc:
-        raise Unavailable(f"no answer from {name} within {PEER_TIMEOUT_S:g} s") from exc
-
-
-def _batches_of(data: object) -> Sequence[Batch]:
-    frame = decode_worker_frame(data) if isinstance(data, bytes) else None
-    if not isinstance(frame, Supply):
-        raise PeerError("malformed", "its response has no batches")
-    return frame.batches
+    async def _checkpoint_of(self, name: str) -> Checkpoint:
+        request = pb.CheckpointRequest(all_voters=True).SerializeToString()
+        response = await call_node(name, rpcs.PEER_CHECKPOINT, request, config=self._config, tls=self._tls)
+        return parse_checkpoint(parse_peer(pb.CheckpointResponse, response).checkpoint)

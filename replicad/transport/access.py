@@ -4,17 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
-from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal, Role
-from replicad.errors import Forbidden
-from replicad.log.parsing import parse_request
-from replicad.node.rate_limit import Rate
 from replicad.security.certificates import names_in
 from replicad.security.roles import ANONYMOUS, NO_CREDENTIAL, NODE_REFUSAL, NODES, Principals, Refused, authorize
-from replicad.wire.v1 import log_pb2 as pb
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
 
@@ -29,10 +24,6 @@ class Caller(NamedTuple):
     principal: Principal
     secure: bool
     certificate: bytes
-
-
-#: The caller of the call that this task handles.
-current_caller: ContextVar[Caller] = ContextVar("current_caller")
 
 
 class Access:
@@ -50,73 +41,68 @@ class Access:
 
     def _read_principals(self) -> None:
         config = self._live.config
-        nodes, is_open = [node.name for node in config.nodes], not config.tokens_file
-        self.principals = Principals(config.principals, nodes=nodes, shared_token=config.auth_token, is_open=is_open)
+        self.principals = Principals(
+            config.principals,
+            nodes=[node.name for node in config.nodes],
+            shared_token=config.auth_token,
+            is_open=not config.tokens_file,
+        )
+        #: The number of principals that share the total rate of posts.
         self.writers = max(1, len(self.principals.names_with(Role.WRITER)))
 
     def caller(self, context: Context, roles: tuple[Role, ...]) -> Caller:
         """Return the caller if it has one of ``roles``. Raises Refused (401) or Forbidden (403)."""
         auth = context.auth_context()
         secure = is_secure(auth)
-        principal = self._node(auth) if secure and roles == NODES else self._client(context, auth)
+        certificate = peer_pem(auth)
+        principal: Principal | None
+        if secure and roles == NODES:
+            principal = self._node_by_certificate(certificate)
+        else:
+            principal = self._by_token(context) or self._by_certificate(certificate)
         if principal is None:
             if secure or not self.principals.is_open:
                 raise Refused("missing", text=NO_CREDENTIAL)
             principal = ANONYMOUS
         authorize(principal, roles, now_s=time.time(), secure=secure)
-        return Caller(principal, secure, peer_pem(auth))
+        return Caller(principal, secure, certificate)
 
-    def _client(self, context: Context, auth: Mapping[str, Sequence[bytes]]) -> Principal | None:
-        tokens = [value for key, value in context.invocation_metadata() or () if key == "authorization"]
-        if tokens and not self.principals.is_open:
-            [token, *more] = tokens
-            found = self.principals.by_token(token.removeprefix(_BEARER))
-            if found is None or more or not token.startswith(_BEARER):
-                raise Refused("wrong")
-            return found
-        names = names_in(peer_pem(auth))  # gRPC's own list mixes all kinds of names
+    def _by_token(self, context: Context) -> Principal | None:
+        """Return the principal of the call's token; None if the call or this node has no tokens. Raises Refused."""
+        metadata = context.invocation_metadata() or ()
+        headers = [value for key, value in metadata if key == "authorization"]
+        if not headers or self.principals.is_open:
+            return None
+        principal = self.principals.by_token(headers[0].removeprefix(_BEARER))
+        if principal is None or len(headers) > 1 or not headers[0].startswith(_BEARER):
+            raise Refused("wrong")
+        return principal
+
+    def _by_certificate(self, certificate: bytes) -> Principal | None:
+        """Return the principal of the certificate; None if there is no name in it. Raises Refused."""
+        names = names_in(certificate)  # gRPC's own list mixes all kinds of names
         if not names:
             return None
-        found = self.principals.by_certificate(names)
-        if found is None:
+        principal = self.principals.by_certificate(names)
+        if principal is None:
             raise Refused("unknown", _names_text(names))
-        return found
+        return principal
 
-    def _node(self, auth: Mapping[str, Sequence[bytes]]) -> Principal:
-        """Return the node that the certificate identifies. A certificate that is only valid for clients is refused."""
-        found = self.principals.by_certificate(names_in(peer_pem(auth), of_server=True))
-        if found is None:
-            reason = "unknown" if auth.get("x509_pem_cert") else "missing"
-            raise Refused(reason, _names_text(names_in(peer_pem(auth))), text=NODE_REFUSAL)
-        return found
+    def _node_by_certificate(self, certificate: bytes) -> Principal:
+        """Return the node of the certificate. Raises Refused, also for one that is only valid for clients."""
+        principal = self.principals.by_certificate(names_in(certificate, of_server=True))
+        if principal is None:
+            reason = "unknown" if certificate else "missing"
+            raise Refused(reason, _names_text(names_in(certificate)), text=NODE_REFUSAL)
+        return principal
 
     def recheck(self, caller: Caller, roles: tuple[Role, ...]) -> None:
         """Check that the caller would still be accepted. Raises Unauthorized or Forbidden."""
         self.principals.recheck(caller.principal, roles, now_s=time.time(), secure=caller.secure)
 
-    def caller_has(self, role: Role) -> bool:
-        """Return whether the credential of the current call has the role. Raises Unauthorized if it was revoked."""
-        try:
-            self.recheck(current_caller.get(), (role,))
-        except Forbidden:
-            return False
-        return True
-
     def can_read(self, name: str) -> bool:
         """Return whether some credential of that name has the role reader. This grants nothing to a call."""
         return self.principals.is_open or name in self.principals.names_with(Role.READER)
-
-    async def describe(self, request: bytes, author: str) -> bytes:
-        """Handle Principal."""
-        parse_request(pb.PrincipalRequest, request)
-        roles = [role.value for role in Role if self.caller_has(role)]
-        fingerprint = self._live.config.id_key_fingerprint
-        return pb.PrincipalResponse(name=author, roles=roles, id_key_fingerprint=fingerprint).SerializeToString()
-
-    def rate_of(self, name: str) -> Rate:
-        """Return how much the principal of that name may post per second."""
-        own, limits = self.principals.names.get(name, ANONYMOUS), self._live.config.limits
-        return Rate(own.rate or limits.principal_rate, own.rate_bytes or limits.principal_bytes)
 
 
 def _names_text(names: frozenset[str]) -> str:

@@ -20,7 +20,16 @@ def address_for_caller(node: Node) -> str:
 
 def address_of(config: Config, name: str) -> str:
     """Return the caller's address for the node ``name``; "" if the config has no such node."""
-    return next((address_for_caller(node) for node in config.nodes if node.name == name), "")
+    node = node_named(config, name)
+    return address_for_caller(node) if node else ""
+
+
+def node_named(config: Config, name: str) -> Node | None:
+    """Return the config's entry of the node ``name``, if it has one."""
+    for node in config.nodes:
+        if node.name == name:
+            return node
+    return None
 
 
 def redirect(worker: Worker, config: Config, why: str) -> NotMaster | Unavailable:

@@ -31,5 +31,6 @@ class LimitLog:
         return RateLimited(text, retry_after_s=retry_after_s)
 
     def slowed(self, principal: str) -> None:
+        """Report that the principal's calls wait for their turn on the processor."""
         text = f"calls of {principal} wait: they use more than a share of the processor"
         self.reached("processor", text, principal=principal)

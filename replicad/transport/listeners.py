@@ -33,52 +33,67 @@ def host_and_port(address: str) -> tuple[str, int]:
 
 def cluster_ports(config: Config) -> dict[str, str]:
     """Return the addresses that the node listens on for clients and other nodes, by config key."""
-    return {"listen": config.listen, **({"tls.mutual_listen": config.tls.mutual_listen} if config.tls else {})}
+    addresses = {"listen": config.listen}
+    if config.tls:
+        addresses["tls.mutual_listen"] = config.tls.mutual_listen
+    return addresses
 
 
 def listen_addresses(config: Config) -> dict[str, str]:
     """Return the addresses that the node listens on, by config key."""
-    return cluster_ports(config) | ({"metrics.listen": config.metrics.listen} if config.metrics else {})
+    addresses = cluster_ports(config)
+    if config.metrics:
+        addresses["metrics.listen"] = config.metrics.listen
+    return addresses
 
 
 async def resolve_each(addresses: Iterable[str]) -> dict[str, list[str] | ConnectionError]:
     """Resolve the addresses, all at once."""
 
-    async def one(address: str) -> tuple[str, list[str] | ConnectionError]:
+    async def resolve_one(address: str) -> tuple[str, list[str] | ConnectionError]:
         try:
             return address, await resolve_patiently(address)
         except ConnectionError as exc:
             return address, exc
 
-    return dict(await asyncio.gather(*map(one, addresses)))
+    return dict(await asyncio.gather(*map(resolve_one, addresses)))
 
 
 async def find_loopback_ports(config: Config) -> list[LoopbackPort]:
     """Return the result of :func:`loopback_ports`. Resolves the names of the nodes only if it depends on them."""
-    own = await resolve_each(cluster_ports(config).values())
-    if not any(map(_is_loopback, own.values())):
+    listening = await resolve_each(cluster_ports(config).values())
+    if not any(map(_is_loopback, listening.values())):
         return []
-    return loopback_ports(config, own | await resolve_each(node.address for node in config.nodes))
+    nodes = await resolve_each(node.address for node in config.nodes)
+    return loopback_ports(config, listening | nodes)
 
 
 def loopback_ports(config: Config, targets: Targets) -> list[LoopbackPort]:
     """Return the node's ports that other nodes cannot reach. ``targets`` has their addresses and those of the nodes."""
-    of_nodes = (targets[node.address] for node in config.nodes)
-    if all(isinstance(each, ConnectionError) or _is_loopback(each) for each in of_nodes):
-        return []
-    found = []
+    nodes = [targets[node.address] for node in config.nodes]
+    if all(isinstance(resolved, ConnectionError) or _is_loopback(resolved) for resolved in nodes):
+        return []  # no node is known to be on another host
+    ports = []
     for key, address in cluster_ports(config).items():
-        if isinstance(resolved := targets[address], ConnectionError) or not _is_loopback(resolved):
-            continue
-        change = f"set `{key}` to 0.0.0.0:{host_and_port(address)[1]}"
-        if is_local(address):
-            problem, remedy = "is a loopback address", f"{change}, unless a proxy forwards the port"
-        else:  # Debian's installer gives the host's name 127.0.1.1
-            problem = f"resolves to the loopback address {host_and_port(resolved[0])[0]} on this host"
-            remedy = f"{change}, or correct /etc/hosts"
-        problem = f"{address} ({key}) {problem}: no other host reaches it"
-        found.append(LoopbackPort(key, problem, remedy, is_error=not is_local(address)))
-    return found
+        resolved = targets[address]
+        if not isinstance(resolved, ConnectionError) and _is_loopback(resolved):
+            ports.append(_loopback_port(key, address=address, target=resolved[0]))
+    return ports
+
+
+def _loopback_port(key: str, *, address: str, target: str) -> LoopbackPort:
+    """Describe the config's ``address``, which resolves to the loopback address ``target``."""
+    _, port = host_and_port(address)
+    change = f"set `{key}` to 0.0.0.0:{port}"
+    if is_local(address):
+        cause = "is a loopback address"
+        remedy = f"{change}, unless a proxy forwards the port"
+    else:  # Debian's installer gives the host's name 127.0.1.1
+        ip_address, _ = host_and_port(target)
+        cause = f"resolves to the loopback address {ip_address} on this host"
+        remedy = f"{change}, or correct /etc/hosts"
+    problem = f"{address} ({key}) {cause}: no other host reaches it"
+    return LoopbackPort(key, problem, remedy, is_error=not is_local(address))
 
 
 def _is_loopback(resolved: list[str] | ConnectionError) -> bool:

@@ -6,76 +6,90 @@ All streams are checked once a second, so that a stream costs nothing between it
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from replicad.config.principals import Role
 from replicad.errors import ServiceError, Unavailable
-from replicad.security.roles import NODES
 from replicad.transport.access import Caller
+from replicad.transport.call import Call
 
-STALLED_CLIENT_S = 60.0  # a client that reads nothing for so long is disconnected; a stopped terminal may resume
 CHECK_INTERVAL_S = 1.0  # a stream ends at most this late after its token has expired
 
 
 class OpenStream:
-    """An open stream.
+    """The stream of responses that the current task sends."""
 
-    ``writing_since`` is when its last message was written, by the loop's clock; 0 if the client has read it. ``fault``
-    is why the node ends the stream, if it does.
-    """
+    __slots__ = ("_task", "call", "fault", "is_stalled", "writing_since")
 
-    __slots__ = ("_task", "caller", "fault", "roles", "stalled", "writing_since")
-
-    def __init__(self, caller: Caller, roles: tuple[Role, ...]) -> None:
-        self.caller, self.roles = caller, roles
-        self.writing_since = 0.0
-        self.fault: ServiceError | None = None
-        self.stalled = False
+    def __init__(self, call: Call) -> None:
+        self.call = call
+        self.writing_since: float | None = None  # by the loop's clock, while a response waits for the client
+        self.fault: ServiceError | None = None  # why the node ends the stream, if it does
+        self.is_stalled = False
         self._task = asyncio.current_task()
 
     def end(self, fault: ServiceError) -> None:
-        """Cancel the stream's task, which then ends the stream with this error."""
+        """Cancel the stream's task, in which the gate then sends this error."""
         if self.fault is None and self._task is not None:
             self.fault = fault
             self._task.cancel()
 
 
 class OpenStreams:
-    """All open streams. ``recheck`` raises ServiceError if a caller is no longer accepted."""
+    """The open streams of all authenticated callers."""
 
-    def __init__(self, recheck: Callable[[Caller, tuple[Role, ...]], None]) -> None:
+    def __init__(self, recheck: Callable[[Caller, tuple[Role, ...]], None], *, stalled_s: float) -> None:
+        """Begin without any stream.
+
+        Args:
+            recheck: Raises ServiceError if the caller no longer has one of the roles.
+            stalled_s: A client that reads nothing for so long is disconnected.
+        """
         self._recheck = recheck
-        self._calls: set[OpenStream] = set()
-        self._timer: asyncio.TimerHandle | None = None
+        self._stalled_s = stalled_s
+        self._streams: set[OpenStream] = set()
+        self._timer: asyncio.TimerHandle | None = None  # runs only while there are streams
 
-    def add(self, call: OpenStream) -> None:
-        self._calls.add(call)
-        if self._timer is None:
+    @contextmanager
+    def watching(self, call: Call) -> Iterator[OpenStream]:
+        """Check the call's stream regularly during the block, unless its method needs no token."""
+        stream = OpenStream(call)
+        if not call.rpc.is_open:
+            self._streams.add(stream)
+            self._set_timer()
+        try:
+            yield stream
+        finally:
+            self._streams.discard(stream)
+
+    def _set_timer(self) -> None:
+        if self._streams and self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._tick)
-
-    def discard(self, call: OpenStream) -> None:
-        self._calls.discard(call)
 
     def _tick(self) -> None:
         self._timer = None
         self.check()
-        if self._calls:
-            self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._tick)
+        self._set_timer()
 
     def end_untrusted(self, trusts: Callable[[bytes], bool]) -> None:
         """End the streams on connections whose certificate is no longer trusted."""
-        for call in list(self._calls):
-            if call.caller.certificate and not trusts(call.caller.certificate):
-                call.end(Unavailable("the CA of this connection's certificate was removed; connect again"))
+        for stream in list(self._streams):
+            certificate = stream.call.caller.certificate
+            if certificate and not trusts(certificate):
+                stream.end(Unavailable("the CA of this connection's certificate was removed; connect again"))
 
     def check(self) -> None:
         """End the streams whose caller is no longer accepted, and those that are stalled."""
         now = asyncio.get_running_loop().time()
-        for call in list(self._calls):
+        for stream in list(self._streams):
+            call = stream.call
             try:
-                self._recheck(call.caller, call.roles)
-            except ServiceError as exc:
-                call.end(exc)
-            if call.writing_since and now - call.writing_since > STALLED_CLIENT_S and call.roles != NODES:
-                call.stalled = True
-                call.end(Unavailable(f"the client has read nothing for {STALLED_CLIENT_S:g} s"))
+                self._recheck(call.caller, call.rpc.roles)
+            except ServiceError as error:
+                stream.end(error)
+            if call.rpc.is_for_nodes:  # replication has timeouts of its own
+                continue
+            if stream.writing_since is not None and now - stream.writing_since > self._stalled_s:
+                stream.is_stalled = True
+                stream.end(Unavailable(f"the client has read nothing for {self._stalled_s:g} s"))

@@ -24,7 +24,8 @@ from replicad.transport.limit_log import LimitLog
 CHECK_INTERVAL_S = 1.0  # a new connection has at least this time for its first call
 FILES_AT_A_TIME = 128  # about a millisecond of the event loop
 # If gRPC 1.51 has to clean up thousands of connections at once, it delays the heartbeats for more than a second.
-CLOSED_AT_A_TIME, CLOSE_PAUSE_S = 16, 0.02
+CLOSED_AT_A_TIME = 16
+CLOSE_PAUSE_S = 0.02
 
 
 class Callers(NamedTuple):
@@ -34,19 +35,37 @@ class Callers(NamedTuple):
     principals: Mapping[str, str]  # of the last authenticated call
 
 
+class _Endpoint(NamedTuple):
+    """The caller's end of a connection."""
+
+    host: str
+    port: str
+
+
 class _Socket(NamedTuple):
     descriptor: int
-    inode: int
+    inode: int  # identifies the socket, while the number of its descriptor may be used again
     port: int  # the local one; 0 unless it is a TCP connection
-    peer: tuple[str, str]
+    peer: _Endpoint
+
+
+class _Owner(NamedTuple):
+    """For whom a connection counts: its principal, or its address if nobody has authenticated on it."""
+
+    principal: str = ""
+    host: str = ""
 
 
 class Sockets:
     """Keeps a quarter of each port's ``limit`` free, at the cost of the callers with the most idle connections."""
 
-    def __init__(self, ports: Collection[int], limit: int, callers: Callable[[], Callers], log: LimitLog) -> None:
-        self._ports, self.limit, self._callers, self._log = ports, limit, callers, log
-        self.count = 0  # of the port with the most
+    def __init__(self, ports: Collection[int], limit: int, callers: Callable[[], Callers], limit_log: LimitLog) -> None:
+        self._ports = ports
+        self._callers = callers
+        self._limit_log = limit_log
+        self.limit = limit
+        self._crowded_above = SHARE * limit
+        self.count = 0  # the connections of the port that has the most
         self._known: dict[int, _Socket] = {}  # by inode, from the last check
 
     async def run(self) -> None:
@@ -57,51 +76,76 @@ class Sockets:
                 await self._check()
 
     async def _check(self) -> None:
-        before, self._known = self._known, await self._scan()
-        by_port = [[each for each in self._known.values() if each.port == port] for port in self._ports]
-        self.count = max(map(len, by_port))
-        for found in by_port:
-            if len(found) > SHARE * self.limit:
-                await self._make_room(len(found), [each for each in found if each.inode in before])
+        known_before = self._known
+        self._known = await self._scan()
+        by_port: dict[int, list[_Socket]] = {port: [] for port in self._ports}
+        for connection in self._known.values():
+            if connection.port in by_port:
+                by_port[connection.port].append(connection)
+        self.count = max(map(len, by_port.values()))
+
+        for connections in by_port.values():
+            if len(connections) > self._crowded_above:
+                # A connection that is new since the last check has had no time for its first call.
+                candidates = [connection for connection in connections if connection.inode in known_before]
+                await self._make_room(len(connections), candidates)
 
     async def _scan(self) -> dict[int, _Socket]:
-        found = {}
-        for count, descriptor in enumerate(map(int, os.listdir("/proc/self/fd")), start=1):  # noqa: PTH208 - names alone
+        """Return all sockets of this process, by inode."""
+        sockets = {}
+        descriptors = map(int, os.listdir("/proc/self/fd"))  # noqa: PTH208 - names alone
+        for count, descriptor in enumerate(descriptors, start=1):
             with suppress(OSError):  # closed by now
-                if stat.S_ISSOCK((file := os.fstat(descriptor)).st_mode):
-                    found[file.st_ino] = self._known.get(file.st_ino) or _describe(descriptor, file.st_ino)
-            if not count % FILES_AT_A_TIME:
-                await asyncio.sleep(0)
-        return found
+                file = os.fstat(descriptor)
+                if stat.S_ISSOCK(file.st_mode):
+                    sockets[file.st_ino] = self._known.get(file.st_ino) or _describe(descriptor, file.st_ino)
+            if count % FILES_AT_A_TIME == 0:
+                await asyncio.sleep(0)  # let other tasks run
+        return sockets
 
     async def _make_room(self, count: int, candidates: list[_Socket]) -> None:
-        callers = self._callers()
-        busy, principals = set(map(_key, callers.busy)), {_key(peer): name for peer, name in callers.principals.items()}
-        idle: defaultdict[tuple[str, str], list[_Socket]] = defaultdict(list)  # by principal, or by address
-        for each in candidates:
-            if each.peer not in busy:
-                idle[(principals[each.peer], "") if each.peer in principals else ("", each.peer[0])].append(each)
-        for (principal, address), own in sorted(idle.items(), key=lambda item: -len(item[1])):
-            if count <= SHARE * self.limit:
+        """Close the idle candidates of one owner after another, until a port with ``count`` connections has room."""
+        idle = self._idle_by_owner(candidates)
+        for owner in sorted(idle, key=lambda owner: len(idle[owner]), reverse=True):
+            if count <= self._crowded_above:
                 return
             text = (
-                f"closing {len(own)} idle connections of {principal or address}: a port has {count} of {self.limit} "
-                "connections (limits.sockets); stop that caller, or block its address in a firewall"
+                f"closing {len(idle[owner])} idle connections of {owner.principal or owner.host}: a port has {count} "
+                f"of {self.limit} connections (limits.sockets); stop that caller, or block its address in a firewall"
             )
-            self._log.reached("sockets", text, principal=principal, peer=address)
-            for start in range(0, len(own), CLOSED_AT_A_TIME):
-                busy = set(map(_key, self._callers().busy))
-                for each in own[start : start + CLOSED_AT_A_TIME]:
-                    if each.peer not in busy:
-                        _shut_down(each)
-                await asyncio.sleep(CLOSE_PAUSE_S)
-            count -= len(own)
+            self._limit_log.reached("sockets", text, principal=owner.principal, peer=owner.host)
+            await self._close_gradually(idle[owner])
+            count -= len(idle[owner])
+
+    def _idle_by_owner(self, connections: list[_Socket]) -> dict[_Owner, list[_Socket]]:
+        callers = self._callers()
+        busy = set(map(_endpoint_of, callers.busy))
+        principals = {_endpoint_of(peer): name for peer, name in callers.principals.items()}
+        idle: defaultdict[_Owner, list[_Socket]] = defaultdict(list)
+        for connection in connections:
+            if connection.peer in busy:
+                continue
+            if connection.peer in principals:
+                owner = _Owner(principal=principals[connection.peer])
+            else:
+                owner = _Owner(host=connection.peer.host)
+            idle[owner].append(connection)
+        return idle
+
+    async def _close_gradually(self, connections: list[_Socket]) -> None:
+        for start in range(0, len(connections), CLOSED_AT_A_TIME):
+            busy = set(map(_endpoint_of, self._callers().busy))  # calls may have begun during the pause
+            for connection in connections[start : start + CLOSED_AT_A_TIME]:
+                if connection.peer not in busy:
+                    _shut_down(connection)
+            await asyncio.sleep(CLOSE_PAUSE_S)
 
 
-@lru_cache(maxsize=2 * TRUSTED)
-def _key(peer: str) -> tuple[str, str]:
-    """Return address and port of a peer. gRPC's releases write an IPv6 address in different ways."""
-    return host_of(peer), peer.rpartition(":")[2]
+@lru_cache(maxsize=2 * TRUSTED)  # each check of a crowded port converts all connections that the guard remembers
+def _endpoint_of(peer: str) -> _Endpoint:
+    """Return gRPC's name of a peer in a form that can be compared: its releases write IPv6 addresses differently."""
+    _, _, port = peer.rpartition(":")
+    return _Endpoint(host_of(peer), port)
 
 
 @contextmanager
@@ -117,12 +161,14 @@ def _borrowed(descriptor: int) -> Iterator[socket.socket]:
 def _describe(descriptor: int, inode: int) -> _Socket:
     with suppress(OSError), _borrowed(descriptor) as borrowed:  # OSError: it is not connected
         if borrowed.family in (socket.AF_INET, socket.AF_INET6):
-            peer = _key(f"ipv6:{join_address(*borrowed.getpeername()[:2])}")
-            return _Socket(descriptor, inode, borrowed.getsockname()[1], peer)
-    return _Socket(descriptor, inode, 0, ("", ""))
+            peer_host, peer_port, *_ = borrowed.getpeername()
+            _, local_port, *_ = borrowed.getsockname()
+            peer = f"ipv6:{join_address(peer_host, peer_port)}"  # in gRPC's form, whose prefix is ignored
+            return _Socket(descriptor, inode, local_port, _endpoint_of(peer))
+    return _Socket(descriptor, inode, port=0, peer=_Endpoint("", ""))
 
 
-def _shut_down(found: _Socket) -> None:
-    with suppress(OSError), _borrowed(found.descriptor) as borrowed:
-        if os.fstat(found.descriptor).st_ino == found.inode:  # otherwise the number was reused
+def _shut_down(connection: _Socket) -> None:
+    with suppress(OSError), _borrowed(connection.descriptor) as borrowed:
+        if os.fstat(connection.descriptor).st_ino == connection.inode:  # otherwise the number was reused
             borrowed.shutdown(socket.SHUT_RDWR)

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 import grpc
 
@@ -28,7 +28,18 @@ from replicad.transport.access import Context, peer_pem
 from replicad.transport.addresses import by_mutual_port
 
 KNOWN_PEERS = 256  # certificates verified since the last rotation; each takes 2 KiB, with a padded chain 100 KiB
-WARN_EVERY_S, NOTICE_EVERY_S, EXPIRED_EVERY_S = 6 * 3600.0, 24 * 3600.0, 3600.0
+
+# The closer the expiry of the certificate, the more often it is logged.
+NOTICE_EVERY_S = 24 * 3600.0
+WARN_EVERY_S = 6 * 3600.0
+EXPIRED_EVERY_S = 3600.0
+
+
+class ExpiryNotice(NamedTuple):
+    """At which level, and how often, the expiry of the certificate is logged."""
+
+    level: str
+    every_s: float
 
 
 def load(config: Config, *, now_s: float) -> Identity | None:
@@ -47,7 +58,9 @@ class NodeTls:
         self, live: LiveConfig, identity: Identity, *, log: Logger, clock: Callable[[], float] = time.time
     ) -> None:
         """``identity`` is the content of the files at the start; ``clock`` returns seconds since 1970 UTC."""
-        self._live, self._log, self._clock = live, log, clock
+        self._live = live
+        self._log = log
+        self._clock = clock
         self.identity = identity
         self.problem: Problem | None = None  # while the files are refused
         self._faults: list[str] = []  # why the current files are not used
@@ -88,7 +101,7 @@ class NodeTls:
     def admit(self, context: Context) -> None:
         """Check that the certificate of a call's connection is still trusted. Raises Unauthorized."""
         pem = peer_pem(context.auth_context())
-        by_mutual_port.set(bool(pem))
+        by_mutual_port.set(bool(pem))  # only that port asks callers for a certificate
         if pem and not self.trusts(pem):
             raise Unauthorized("the certificate of this connection has expired, or its CA was removed from the bundle")
 
@@ -99,7 +112,8 @@ class NodeTls:
         if end_s is None:
             if len(self._trusted_until_s) >= KNOWN_PEERS:
                 self._trusted_until_s.clear()
-            end_s = self._trusted_until_s[pem] = self.identity.valid_until_s(pem, now_s=now_s)
+            end_s = self.identity.valid_until_s(pem, now_s=now_s)
+            self._trusted_until_s[pem] = end_s
         return now_s < end_s
 
     # --- rotation ---------------------------------------------------------------------------------------------------
@@ -118,7 +132,7 @@ class NodeTls:
         """Read the files now, also if they have not changed."""
         self._warned_s = float("-inf")
         await self._check_files(requested=True)
-        self._reconfigured.set()
+        self._reconfigured.set()  # the interval of the checks may have changed
 
     async def _check_files(self, *, requested: bool = False) -> None:
         """Read the files, and use them if they are valid.
@@ -128,7 +142,7 @@ class NodeTls:
         """
         async with self._check_lock:
             try:
-                read = await asyncio.to_thread(self._read)
+                identity = await asyncio.to_thread(self._read)
             except ConfigError as exc:
                 if isinstance(exc, CertificateDateError) and await asyncio.to_thread(self._is_unchanged):
                     self._faults = []  # the certificate in use has expired, which _log_expiry() reports
@@ -143,8 +157,8 @@ class NodeTls:
                 return
             self._faults = []
             self.problem = None
-            if read != self.identity:
-                self._use(read)
+            if identity != self.identity:
+                self._use(identity)
 
     @property
     def status_note(self) -> str:
@@ -159,19 +173,24 @@ class NodeTls:
 
     def _is_unchanged(self) -> bool:
         """Return whether the files still contain what the node uses."""
-        files, used = _files(self._config), self.identity
+        files = _files(self._config)
+        used = self.identity
         with suppress(OSError):
-            found = [Path(path).read_bytes() for path in (files.certificate, files.key, files.ca)]
-            return found == [used.certificate_pem, used.key_pem, used.ca_pem]
+            contents = [Path(path).read_bytes() for path in (files.certificate, files.key, files.ca)]
+            return contents == [used.certificate_pem, used.key_pem, used.ca_pem]
         return False
 
-    def _use(self, read: Identity) -> None:
-        before, self.identity = self.identity, read
+    def _use(self, identity: Identity) -> None:
+        """Put new files into use. Callers' certificates must then be verified again, with the new CAs."""
+        former = self.identity
+        self.identity = identity
         self._warned_s = float("-inf")
         self._trusted_until_s.clear()
-        cas = f"{len(read.cas)} CA{'' if len(read.cas) == 1 else 's'}"
-        self._log.info("certificate_reloaded", f"valid until {certificates.day(read.expires_s)}, {cas} in the bundle")
-        if set(before.cas) - set(read.cas):
+        cas = "1 CA" if len(identity.cas) == 1 else f"{len(identity.cas)} CAs"
+        self._log.info(
+            "certificate_reloaded", f"valid until {certificates.day(identity.expires_s)}, {cas} in the bundle"
+        )
+        if set(former.cas) - set(identity.cas):
             self.on_ca_removed()
 
     # --- expiry -----------------------------------------------------------------------------------------------------
@@ -179,12 +198,12 @@ class NodeTls:
     def _log_expiry(self) -> None:
         now_s = self._clock()
         notice = expiry_notice(self.identity.expires_s - now_s, self._config)
-        if notice is not None and now_s - self._warned_s >= notice[1]:
+        if notice is not None and now_s - self._warned_s >= notice.every_s:
             self._warned_s = now_s
             text = f"{self._config.certificate}: {self._expiry_text()}; renew it and replace the file"
-            if notice[0] == "info":
+            if notice.level == "info":
                 self._log.info("certificate_expiry", text)
-            elif notice[0] == "warning":
+            elif notice.level == "warning":
                 self._log.warning("certificate_expiry", text)
             else:
                 self._log.error("certificate_expiry", text)
@@ -195,16 +214,15 @@ class NodeTls:
         return f"expired on {when}" if left_s <= 0 else f"expires in {left_s / DAY_S:.1f} days, on {when}"
 
 
-def expiry_notice(left_s: float, config: TlsConfig) -> tuple[str, float] | None:
-    """Return the log level and the interval, in seconds, of the warning that a certificate expires in ``left_s``.
-
-    None if it is too early for a warning.
-    """
+def expiry_notice(left_s: float, config: TlsConfig) -> ExpiryNotice | None:
+    """Return how to log that a certificate expires in ``left_s``; None if it is too early for that."""
     if left_s <= 0:
-        return ("error", EXPIRED_EVERY_S)
+        return ExpiryNotice("error", EXPIRED_EVERY_S)
     if left_s <= config.warn_days * DAY_S:
-        return ("warning", WARN_EVERY_S)
-    return ("info", NOTICE_EVERY_S) if left_s <= config.notice_days * DAY_S else None
+        return ExpiryNotice("warning", WARN_EVERY_S)
+    if left_s <= config.notice_days * DAY_S:
+        return ExpiryNotice("info", NOTICE_EVERY_S)
+    return None
 
 
 def node_names(context: Context) -> frozenset[str]:

@@ -24,7 +24,7 @@ from replicad.dev.layout import DevNode
 from replicad.security import pki
 from tests.faults.disks import Disk
 from tests.faults.network import Network
-from tests.support.tuned_node import set_constants
+from tests.support.tuned_node import set_tuning
 
 ROOT = Path(__file__).parents[2]
 DISK_MB = 2048  # sparse: it takes what is written
@@ -40,7 +40,7 @@ SETTINGS: dict[str, dict[str, object]] = {
     "limits": {"disk_reserve": "16MiB", "scrub_rate": "64MiB"},
 }
 #: With retention, `keep: 1d` lasts 30 s: longer than a client repeats a post.
-RETENTION_CONSTANTS = {
+RETENTION_TUNING = {
     "services.retention.retainer.MS_PER_S": 30_000 / 86_400,
     "services.retention.retainer.MARK_S": 2.0,
     "services.retention.retainer.PROPOSE_S": 3.0,
@@ -174,7 +174,7 @@ class FaultCluster:
         program = "replicad"
         if self._code[name] == ROOT:
             program = "tests.support.tuned_node"
-            set_constants(node.config_file, RETENTION_CONSTANTS if self.has_retention else {})
+            set_tuning(node.config_file, RETENTION_TUNING if self.has_retention else {})
         with node.log_file.open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 self.network.command(name, sys.executable, "-m", program, "--config", str(node.config_file)),

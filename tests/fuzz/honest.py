@@ -15,7 +15,7 @@ from tests.fuzz.port import PortFuzz
 from tests.support.nodes import TOKEN, raw_logs, running_cluster, same_records, verified, wait_in_sync
 from tests.support.rawlog import new_id
 
-SETTINGS = {"limits": {"payload": "64KiB"}, "constants": {"services.post.service.FRAME_BYTES": 128 << 10}}
+SETTINGS = {"limits": {"payload": "64KiB"}, "tuning": {"frame_bytes": 128 << 10}}
 GROWTH_BYTES = 96 << 20  # of a node: gRPC keeps what a connection needed for the next one
 POST_S = 10.0
 TRIES = 20

@@ -21,8 +21,9 @@ from replicad.config.principals import Principal, Role
 from replicad.dev import DevCluster
 from replicad.errors import ExitCode, Forbidden, NotFound, RateLimited, Unauthorized
 from replicad.security import tokens_file
-from replicad.security.roles import RULES, hash_of, new_token
+from replicad.security.roles import hash_of, new_token
 from replicad.v1.log_pb2 import PostRequest
+from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call
 from replicad.wire.v1 import log_pb2
 from tests.support.commandline import CommandLine
@@ -77,7 +78,8 @@ class OneNode:
 
 
 Make = Callable[..., OneNode]
-PATIENT = {"transport.gate.AUTH_FAILURES": 10_000}  # answered without a delay
+RULES = {rpc.path: rpc.roles or None for rpc in rpcs.ALL}
+PATIENT = {"auth_failures": 10_000}  # answered without a delay
 
 
 @pytest.fixture
@@ -89,7 +91,7 @@ def one_node(clusters: SharedClusters, tmp_path: Path) -> Iterator[Make]:
         tokens = tmp_path / "tokens.yaml"
         for entry in [*entries(), *more]:
             tokens_file.add(tokens, entry)
-        settings["constants"] = PATIENT | settings.get("constants", {})
+        settings["tuning"] = PATIENT | settings.get("tuning", {})
         cluster = clusters.take(nodes=1, settings={"tokens_file": str(tokens), **settings})
         nodes.append(OneNode(cluster, tokens))
         return nodes[-1]
@@ -142,7 +144,7 @@ def tokens(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def table(clusters: SharedClusters, tokens: Path) -> DevCluster:
     """A cluster with that tokens file, reflection on."""
-    return clusters.take(settings={"failover": "manual", "tokens_file": str(tokens), "constants": PATIENT})
+    return clusters.take(settings={"failover": "manual", "tokens_file": str(tokens), "tuning": PATIENT})
 
 
 def test_every_method_of_every_service_has_a_rule_and_every_rule_a_method() -> None:
@@ -327,7 +329,7 @@ async def test_an_invalid_tokens_file_fails_check_config_and_the_start(tmp_path:
 
 async def test_guessing_is_slowed_and_logged_and_a_valid_token_is_not_delayed(fresh_node: Make) -> None:
     """unit/net/test_guard.py tests how the delay grows."""
-    node = fresh_node(constants={"transport.gate.AUTH_FAILURES": 3})
+    node = fresh_node(tuning={"auth_failures": 3})
     address = node.address
     for least_s in (0, 0, 0, 0.1, 0.2, 0.4, 0.8):
         at = time.monotonic()
@@ -351,8 +353,8 @@ async def test_parallel_guesses_are_limited_except_on_authenticated_connections(
     fresh_node: Make,
 ) -> None:
     waiting = 8
-    constants = {"AUTH_FAILURES": 1, "AUTH_WAITING": waiting, "AUTH_DELAY_S": 60.0}
-    address = fresh_node(constants={f"transport.gate.{name}": value for name, value in constants.items()}).address
+    tuning = {"auth_failures": 1, "auth_waiting": waiting, "auth_delay_s": 60.0}
+    address = fresh_node(tuning=tuning).address
     async with RawLog(address, token=TOKENS["writer"]) as log:
         await log.post(b"known before")
         guesses = [asyncio.create_task(outcome(address, "/replicad.wire.v1.Log/Status", "guess")) for _ in range(40)]
@@ -375,7 +377,7 @@ async def test_a_rate_limit_error_has_a_retry_time_and_the_library_waits_for_it(
 ) -> None:
     slow = principal("slow", Role.WRITER, token="slow-token-0", rate=20)
     slowest = principal("slowest", Role.WRITER, token="slowest-token", rate=1)
-    address = one_node(slow, slowest, constants={"services.post.service.BURST_S": 0.5}).address
+    address = one_node(slow, slowest, tuning={"burst_s": 0.5}).address
     async with RawLog(address, token="slowest-token") as log, log.post_stream() as stream:
         await stream.send([new_id() for _ in range(100)])
         assert (await stream.result()).error is None  # one frame beyond the burst is let through, and owed
@@ -400,7 +402,7 @@ async def test_a_rate_limit_error_has_a_retry_time_and_the_library_waits_for_it(
 
 
 async def test_the_total_rate_and_the_byte_rate_are_limited(one_node: Make) -> None:
-    node = one_node(limits={"total_bytes": 100}, constants={"services.post.service.BURST_S": 100.0})
+    node = one_node(limits={"total_bytes": 100}, tuning={"burst_s": 100.0})
     async with RawLog(node.address, token=TOKENS["writer"]) as log:
         await log.post(bytes(9 << 10))
         with pytest.raises(RateLimited, match="bytes per second of all"):
@@ -408,7 +410,7 @@ async def test_the_total_rate_and_the_byte_rate_are_limited(one_node: Make) -> N
 
 
 async def test_ids_and_changes_of_consumers_count_for_the_byte_rate(one_node: Make) -> None:
-    node = one_node(limits={"principal_bytes": 1}, constants={"services.post.service.BURST_S": 1000.0})
+    node = one_node(limits={"principal_bytes": 1}, tuning={"burst_s": 1000.0})
     async with RawLog(node.address, token=TOKENS["writer"]) as log:
         await log.post(b"", id="a" * 128)
         with pytest.raises(RateLimited, match="bytes per second of"):
@@ -436,8 +438,8 @@ async def test_calls_of_one_principal_are_counted_over_all_its_connections(one_n
 
 
 async def test_idle_streams_incomplete_requests_and_stalled_readers_are_ended(one_node: Make) -> None:
-    constants = {"transport.gate.REQUEST_S": 0.5, "transport.open_streams.STALLED_CLIENT_S": 1.0}
-    node = one_node(timeouts={"idle_stream": "500ms"}, constants=constants)
+    tuning = {"request_s": 0.5, "stalled_client_s": 1.0}
+    node = one_node(timeouts={"idle_stream": "500ms"}, tuning=tuning)
     address = node.address
     async with RawLog(address, token=TOKENS["writer"]) as log:
         idle = log.post_stream()
@@ -562,7 +564,7 @@ async def test_a_tls_node_without_tokens_refuses_all_clients_and_logs_that(tmp_p
 
 
 async def test_unauthenticated_calls_are_limited_in_number_and_time(one_node: Make) -> None:
-    address = one_node(constants={"transport.gate.OPEN_CALLS": 3}).address
+    address = one_node(tuning={"anonymous_calls": 3}).address
     async with (
         coming_from("127.0.0.2", address) as forwarder,
         aio.insecure_channel(address, options=OPTIONS) as channel,

@@ -27,15 +27,15 @@ from tests.support.certificates import HOSTS, Shown
 from tests.support.commandline import CommandLine
 from tests.support.nodes import PATIENT, TOKEN, edit, events, reload, running_cluster, verified
 from tests.support.rawlog import OPTIONS
-from tests.support.tuned_node import READY_AT_ONCE, set_constants
+from tests.support.tuned_node import READY_AT_ONCE, set_tuning
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 NODES = ("node-1", "node-2", "node-3")
 WORDS = ["master", "nodes", "keys", "tokens", "logins"]
 ALICE = new_token()
 LONG_MS = int(PATIENCE_S * 1000)
-CONSTANTS: dict[str, Any] = READY_AT_ONCE | {
-    "services.post.service.COMMIT_S": 0.0,  # the master appends, but its answer comes too early: nodes must send again
+TUNING: dict[str, Any] = READY_AT_ONCE | {
+    "own_commit_s": 0.0,  # the master appends, but its answer comes too early: nodes must send again
     "services.audit.service.AUDIT": AUDIT,
     "services.audit.service.RETRY_S": 0.02,
     "services.audit.service.RETRY_MAX_S": 0.5,
@@ -129,7 +129,7 @@ def _kind(record: Record) -> tuple[str, str]:
 async def test_each_event_is_recorded_once_and_its_record_cannot_be_forged(tmp_path: Path) -> None:
     tokens = tmp_path / "tokens.yaml"
     tokens_file.add(tokens, Principal("alice", frozenset({Role.ADMIN}), hash=hash_of(ALICE)))
-    settings = {"audit": {"events": WORDS}, "tokens_file": str(tokens), "failover": "manual", "constants": CONSTANTS}
+    settings = {"audit": {"events": WORDS}, "tokens_file": str(tokens), "failover": "manual", "tuning": TUNING}
     with running_cluster(tmp_path / "cluster", tls=True, settings={**settings, **PATIENT}) as cluster:
         audited = Audited(cluster, tokens)
         audited.expect("audit", "nodes", "keys", "tokens")
@@ -215,13 +215,13 @@ def _a_lost_answer_and_forgeries(audited: Audited, waited: list[AuditEvent]) -> 
 
 async def _a_master_that_refuses_events(audited: Audited) -> None:
     cluster, node = audited.cluster, audited.cluster.node("node-3")
-    set_constants(node.config_file, CONSTANTS | {"services.audit.service.AUDIT": f"{AUDIT}NotInThisRelease"})
+    set_tuning(node.config_file, TUNING | {"services.audit.service.AUDIT": f"{AUDIT}NotInThisRelease"})
     now = datetime.now(UTC)
     authority, _ = pki.Authority.create(cluster.layout.pki, name="unused", days=pki.CA_DAYS, now=now)
     authority.issue(node.name, kind=pki.NODE, hosts=HOSTS, days=pki.LEAF_DAYS, now=now, force=True)
     await reload(cluster, node.name)
     eventually_true(lambda: "audit events wait for" in node.log_file.read_text(), what="node-3 says why it waits")
-    set_constants(node.config_file, CONSTANTS)
+    set_tuning(node.config_file, TUNING)
     await reload(cluster, node.name)
     audited.expect("keys", on=(node.name,))
     change = audited.payloads("keys", node.name)[-1]
@@ -230,13 +230,13 @@ async def _a_master_that_refuses_events(audited: Audited) -> None:
 
 async def _a_stop_and_audit_switched_off(audited: Audited) -> None:
     cluster, file = audited.cluster, audited.cluster.node("node-3").config_file
-    slow = ("services.audit.auditor.LOGINS_S", "services.audit.service.FLUSH_S", "daemon.node.STOP_S")
-    set_constants(file, CONSTANTS | dict.fromkeys(slow, 3600))
+    slow = ("services.audit.auditor.LOGINS_S", "services.audit.service.FLUSH_S", "stop_s")
+    set_tuning(file, TUNING | dict.fromkeys(slow, 3600))
     await reload(cluster, "node-3")
     audited.refuse_login("node-3")
     cluster.stop("node-3", timeout_s=PATIENCE_S)
     assert audited.refused_logins("node-3") == 6
-    set_constants(file, CONSTANTS)
+    set_tuning(file, TUNING)
     edit(cluster.node("node-3"), audit={"events": []})
     cluster.start("node-3", timeout_s=PATIENCE_S)
     edit(cluster.node("node-2"), audit={"events": ["master"]})

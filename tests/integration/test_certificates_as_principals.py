@@ -11,9 +11,9 @@ from grpc import aio
 
 from replicad.config.model import parse
 from replicad.config.principals import Principal, Role
+from replicad.config.tuning import Tuning
 from replicad.net import guard
 from replicad.security.roles import hash_of
-from replicad.transport import gate
 from tests.support.gated_server import Issued, TestCa, gated_server
 from tests.support.waiting import PATIENCE_S, eventually
 from tests.unit.config.test_model import sample
@@ -96,10 +96,9 @@ async def test_a_node_is_admitted_despite_failed_logins_from_its_address(monkeyp
     long_s = 3600.0  # every failed call waits until the end of the test
     monkeypatch.setattr(guard, "FIRST_DELAY_S", long_s)
     ca = TestCa()
-    monkeypatch.setattr(gate, "AUTH_FAILURES", 1)
-    monkeypatch.setattr(gate, "AUTH_DELAY_S", long_s)
+    tuning = Tuning(auth_failures=1, auth_delay_s=long_s)
     client, node = ca.issue([x509.DNSName("client.example")]), ca.issue([x509.DNSName("node-1")])
-    async with gated_server(CONFIG, ca, mutual=True) as address:
+    async with gated_server(CONFIG, ca, mutual=True, tuning=tuning) as address:
         credentials = grpc.ssl_channel_credentials(ca.pem, client.key, client.certificate)
         async with aio.secure_channel(address, credentials) as channel:
             status: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(STATUS)

@@ -29,7 +29,7 @@ from tests.support.nodes import PATIENT, TOKEN, log_lines, raw_logs, running_clu
 from tests.support.ports import free_ports
 from tests.support.rawlog import RawLog, new_id
 from tests.support.shared_clusters import SharedClusters
-from tests.support.tuned_node import READY_AT_ONCE, set_constants
+from tests.support.tuned_node import READY_AT_ONCE, set_tuning
 from tests.support.waiting import PATIENCE_S
 
 EXIT_OK, EXIT_USAGE, EXIT_CONFIG, EXIT_TRY_AGAIN = 0, 2, 3, 7
@@ -45,7 +45,7 @@ def settings() -> dict[str, object]:
 @pytest.fixture
 def idle(tmp_path: Path) -> Iterator[DevCluster]:
     """A cluster's directories, of which nothing runs at first."""
-    with running_cluster(tmp_path / "cluster", start=(), settings={"constants": READY_AT_ONCE}) as made:
+    with running_cluster(tmp_path / "cluster", start=(), settings={"tuning": READY_AT_ONCE}) as made:
         yield made
 
 
@@ -365,7 +365,7 @@ def test_a_worker_exits_with_0_on_a_signal(worker: DevNode, number: signal.Signa
 
 
 def test_a_node_that_is_not_ready_exits_with_0_on_a_signal(idle: DevCluster) -> None:
-    set_constants(idle.master.config_file, {"daemon.node.READY_S": LONG_S})
+    set_tuning(idle.master.config_file, {"ready_s": LONG_S})
     with Daemon(idle.master.config_file) as daemon:
         daemon.wait_status("a new cluster needs all voters")
         daemon.terminate()
@@ -435,7 +435,7 @@ async def stopped_by_itself(cluster: DevCluster, name: str) -> None:
 async def test_sigterm_ends_posts_that_wait_for_a_dead_node_as_unknown(
     clusters: SharedClusters,
 ) -> None:
-    cluster = clusters.take(settings={"failover": "manual", "constants": {"daemon.node.STOP_S": 1.0}})
+    cluster = clusters.take(settings={"failover": "manual", "tuning": {"stop_s": 1.0}})
     await asyncio.to_thread(cluster.kill, "node-3")
     message_id = new_id()
     async with RawLog(cluster.master.address, token=TOKEN) as log, log.post_stream() as stream:

@@ -118,7 +118,7 @@ def test_the_cli_on_a_node_uses_its_config_and_for_the_status_its_certificate(cl
 
 
 def test_a_new_node_reports_that_the_others_do_not_list_it_yet(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, nodes=2, tls=True, start=(), settings={"constants": READY_AT_ONCE}) as made:
+    with running_cluster(tmp_path, nodes=2, tls=True, start=(), settings={"tuning": READY_AT_ONCE}) as made:
         old, new = made.nodes
         edit(old, nodes=yaml.safe_load(old.config_file.read_text())["nodes"][:1])
         edit(new, timeouts={"failover": "30s", "unhealthy": "1m"})  # node-1 delays its refusals after the tenth

@@ -38,9 +38,7 @@ WORKER = "node-2"
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     """Three nodes of which only a worker runs: the test is its master."""
-    with running_cluster(
-        tmp_path_factory.mktemp("fake"), start=[WORKER], settings={"constants": READY_AT_ONCE}
-    ) as made:
+    with running_cluster(tmp_path_factory.mktemp("fake"), start=[WORKER], settings={"tuning": READY_AT_ONCE}) as made:
         yield made
 
 

@@ -65,7 +65,7 @@ def failover() -> str:
 def cluster(tmp_path: Path, reserve: str | int, failover: str) -> Iterator[DevCluster]:
     with ExitStack() as stack:
         settings = {
-            "constants": {"services.reading.READ_WAIT_S": 2.0, "services.status.READ_WAIT_S": 2.0, **PATIENT_PORT},
+            "tuning": {"read_wait_s": 2.0, **PATIENT_PORT},
             "limits": {"disk_reserve": reserve},
             "failover": failover,
             "timeouts": {"failover": "3s", "suspect": "1m", "unhealthy": "2m"},

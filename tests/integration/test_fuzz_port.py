@@ -70,7 +70,7 @@ def test_an_attack_is_replayed_by_its_seed_and_number() -> None:
 @pytest.mark.parametrize("seed", [SEED])
 async def test_a_worker_stores_only_signed_data_from_mutated_frames(tmp_path: Path, seed: int) -> None:
     """A fake master with the token and the key sends mutated frames to a single worker."""
-    with running_cluster(tmp_path, start=["node-2"], settings={"constants": READY_AT_ONCE}) as cluster:
+    with running_cluster(tmp_path, start=["node-2"], settings={"tuning": READY_AT_ONCE}) as cluster:
         rng, history = random.Random(seed), History(signer_of(cluster.node("node-1")))
         address = cluster.node("node-2").address
         signed = [history.batch(f"id-{number}", f"more-{number}") for number in range(6)]

@@ -19,7 +19,7 @@ from tests.support.rawlog import CALL_S, RawLog
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    return {**PATIENT, "constants": {"services.post.service.GATHER_S": 3600.0}}
+    return {**PATIENT, "tuning": {"gather_s": 3600.0}}
 
 
 async def begun(log: RawLog) -> Any:

@@ -20,7 +20,7 @@ from tests.support.waiting import PATIENCE_S, eventually
 IDLE, SLOW, FLOODING, POSTS = 1000, 100, 100, 100
 SETTINGS = {
     "timeouts": {"idle_connection": "3s"},
-    "constants": {"transport.gate.HANDSHAKE_S": 2.0, "transport.gate.REQUEST_S": 2.0},
+    "tuning": {"handshake_s": 2.0, "request_s": 2.0},
 }
 FILES = 128  # that the node may have open
 GROWTH_BYTES = 100 << 20  # for a thousand connections: 100 KiB each would be this much
@@ -127,7 +127,7 @@ async def test_a_client_that_sends_a_byte_at_a_time_is_dropped_and_delays_no_oth
 
 
 async def test_a_ping_flood_is_disconnected_but_occasional_pings_are_not(clusters: SharedClusters) -> None:
-    settings = {"constants": {"transport.gate.PING_STRIKES": 2, "transport.gate.PING_INTERVAL_S": 10.0}}
+    settings = {"tuning": {"ping_strikes": 2, "ping_interval_s": 10.0}}
     address = clusters.take(nodes=1, settings=settings).master.address
     ping = rawhttp2.frame(rawhttp2.PING, 0, 0, b"are you?")
     greeting = rawhttp2.PREFACE + rawhttp2.frame(rawhttp2.SETTINGS, 0, 0, b"")

@@ -373,7 +373,7 @@ def _without(old: str, new: str) -> dict[str, Any]:
 
 async def test_a_forged_batch_of_a_stolen_old_key_is_refused_and_changes_nothing(tmp_path: Path) -> None:
     """A fake master has the old key. The worker refuses batches that it signs beyond `until`."""
-    with running_cluster(tmp_path / "cluster", start=(), settings={"constants": READY_AT_ONCE}) as cluster:
+    with running_cluster(tmp_path / "cluster", start=(), settings={"tuning": READY_AT_ONCE}) as cluster:
         worker = cluster.node("node-2")
         stolen = signer_of(cluster.master)
         new_line = generate("node-1", tmp_path / "new")

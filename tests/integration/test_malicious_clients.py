@@ -54,7 +54,7 @@ def tls() -> bool:
 
 @pytest.fixture(scope="module")
 def settings(tokens: Path) -> Mapping[str, object]:
-    return {"failover": "manual", "tokens_file": str(tokens), "constants": {"services.post.service.BURST_S": BURST_S}}
+    return {"failover": "manual", "tokens_file": str(tokens), "tuning": {"burst_s": BURST_S}}
 
 
 def log_of(cluster: DevCluster, name: str, *, node: str = "node-1") -> RawLog:

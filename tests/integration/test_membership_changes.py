@@ -30,7 +30,7 @@ Logs = dict[str, RawLog]
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[DevCluster]:
     """Five machines, of which node-1 to node-3 are the cluster."""
-    settings = {"failover": "manual", "timeouts": {"unhealthy": "2m"}, "constants": READY_AT_ONCE}
+    settings = {"failover": "manual", "timeouts": {"unhealthy": "2m"}, "tuning": READY_AT_ONCE}
     with running_cluster(tmp_path / "cluster", nodes=5, start=(), settings=settings) as made:
         configure(made, "node-1", "node-2", "node-3", on=[node.name for node in made.nodes])
         made.start("node-1", "node-2", "node-3")

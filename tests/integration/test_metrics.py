@@ -18,7 +18,7 @@ import pytest
 
 from replicad.client import Client
 from replicad.config.principals import Principal, Role
-from replicad.daemon.metrics.catalog import METRICS
+from replicad.daemon.services import all_metrics
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ExitCode, IdConflict
 from replicad.security import pki, tokens_file
@@ -43,7 +43,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
     settings = {
         "failover": "manual",
         "timeouts": {"failover": "1m", "suspect": "1m", "unhealthy": "2m", "scrub_interval": "1s"},
-        "constants": PATIENT_PORT,
+        "tuning": PATIENT_PORT,
     }
     with running_cluster(tmp_path_factory.mktemp("metrics"), metrics=True, settings=settings) as cluster:
         yield cluster
@@ -150,7 +150,7 @@ def test_a_backup_is_reported_and_promtool_accepts_all_metrics(cluster: DevClust
     eventually_true(lambda: "consumer_lag_records{" in get(node.metrics_address, "/metrics")[1], what="its metrics")
     _, text = get(node.metrics_address, "/metrics")
     cli.good("consumers", "remove", "measured")
-    absent = [each.name for each in METRICS if f"\nreplicad_{each.name}" not in text]
+    absent = [each.name for each in all_metrics() if f"\nreplicad_{each.name}" not in text]
     assert absent == ["certificate_expiry_timestamp_seconds"]
     if not shutil.which("promtool"):
         pytest.skip("promtool is not installed: apt install prometheus")
@@ -181,7 +181,7 @@ def test_off_loopback_metrics_need_tls_and_the_role_monitor(tmp_path: Path) -> N
     tokens = tmp_path / "tokens.yaml"
     monitor, reader = add_token(tokens, "prometheus", Role.MONITOR), add_token(tokens, "shop", Role.READER)
     tokens_file.add(tokens, Principal("agent", frozenset({Role.MONITOR}), certificate="agent"))
-    settings = {"tokens_file": str(tokens), "constants": PATIENT_PORT | {"transport.gate.AUTH_FAILURES": 3}}
+    settings = {"tokens_file": str(tokens), "tuning": PATIENT_PORT | {"auth_failures": 3}}
     with running_cluster(tmp_path / "cluster", nodes=1, tls=True, metrics=True, settings=settings, start=()) as alone:
         node, address = alone.master, alone.master.metrics_address
         edit(node, metrics={"listen": address.replace("127.0.0.1", NOT_KNOWN_AS_LOOPBACK)})

@@ -155,7 +155,7 @@ def running_stage(directory: Path, sizes: Sizes, **more: object) -> Iterator[Sta
     settings = PATIENT | {
         "tokens_file": str(file),
         "limits": {"connections": sizes.connections, "sockets": sizes.sockets},
-        "constants": PATIENT_PORT | {"services.post.service.WAITING_FRAMES": sizes.waiting_posts},
+        "tuning": PATIENT_PORT | {"waiting_posts": sizes.waiting_posts},
     }
     with running_cluster(directory / "cluster", tls=True, metrics=True, settings=settings | more) as cluster:
         yield Stage(cluster, tokens, sizes)

@@ -17,7 +17,7 @@ from replicad.wire.records import Record
 from tests.support.nodes import TOKEN, events, log_lines, reload, same_records, wait_in_sync
 from tests.support.rawlog import Page, RawLog, new_id
 from tests.support.results import all_posted_async
-from tests.support.tuned_node import set_constants
+from tests.support.tuned_node import set_tuning
 from tests.support.waiting import PATIENCE_S, eventually
 
 Logs = dict[str, RawLog]
@@ -34,9 +34,7 @@ def settings() -> Mapping[str, object]:
 async def let_reads_give_up_soon(cluster: DevCluster) -> None:
     """From now on no node has a read wait for longer than READ_WAIT_S."""
     for node in cluster.nodes:
-        set_constants(
-            node.config_file, {f"transport.{module}.READ_WAIT_S": READ_WAIT_S for module in ("reading", "status")}
-        )
+        set_tuning(node.config_file, {"read_wait_s": READ_WAIT_S})
     await reload(cluster, *cluster.running())
 
 
@@ -326,7 +324,7 @@ async def test_a_truncation_during_a_read_fails_the_read_and_is_not_reported_as_
 ) -> None:
     """A slow reader reads at level local while a new master makes this node truncate its unreplicated records."""
     for node in cluster.nodes:
-        set_constants(node.config_file, {"services.reading.READ_BYTES": 65536})
+        set_tuning(node.config_file, {"read_bytes": 65536})
     await reload(cluster, "node-1")
     damages = events(cluster.master).count("damaged")
     posted = await logs["node-1"].post(b"everywhere", w=3)

@@ -21,7 +21,7 @@ from replicad.errors import ServiceError
 from replicad.log.checkpoint import parse_checkpoint, parse_hash
 from replicad.log.policy import parse_policy
 from replicad.log.receipt import parse_receipt
-from replicad.services.proofs.cosigning import COSIGN
+from replicad.wire import rpcs
 from replicad.wire.errors import error_of_call
 from replicad.wire.v1.replication_pb2 import CosignRequest
 from tests.support.commandline import CommandLine
@@ -163,7 +163,7 @@ async def cosign(cluster: DevCluster, name: str, size: int, **changes: object) -
     async with RawLog(cluster.node(name).address, token=TOKEN) as log:
         status = await log.status()
         fields: Any = {"cluster": status.cluster, "log_id": int(status.log_id, 16), "epoch": status.epoch} | changes
-        ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = log.channel.unary_unary(COSIGN)
+        ask: aio.UnaryUnaryMultiCallable[bytes, bytes] = log.channel.unary_unary(rpcs.COSIGN.path)
         try:
             await ask(CosignRequest(size=size, **fields).SerializeToString(), metadata=log.metadata)
         except aio.AioRpcError as exc:

@@ -21,7 +21,7 @@ from tests.support.nodes import TOKEN, edit, running_cluster
 from tests.support.rawlog import RawLog
 from tests.support.waiting import eventually
 
-SETTINGS = {"failover": "manual", "constants": {"daemon.node.READY_S": 3600.0}}  # ready only when it leads or follows
+SETTINGS = {"failover": "manual", "tuning": {"ready_s": 3600.0}}  # ready only when it leads or follows
 
 
 @pytest.fixture

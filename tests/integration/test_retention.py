@@ -293,7 +293,7 @@ def test_a_wrong_clock_of_the_master_neither_hastens_nor_holds_the_others(
 def test_nothing_is_dropped_while_all_clocks_are_wrong_for_a_moment_also_after_a_restart(
     tmp_path: Path, nodes: int
 ) -> None:
-    with running_with_clocks(tmp_path, KEEP | {"constants": QUICK}, nodes=nodes) as clocks, clocks.client() as client:
+    with running_with_clocks(tmp_path, KEEP | {"tuning": QUICK}, nodes=nodes) as clocks, clocks.client() as client:
         post(client, "young")
         clocks.advance(0.1)
         clocks.advance(TEN_YEARS)

@@ -55,7 +55,7 @@ def wait_for_the_index(client: Client) -> None:
 
 @pytest.fixture(scope="module")
 def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
-    with running_cluster(tmp_path_factory.mktemp("search"), nodes=1, settings={"constants": SMALL_FILES}) as cluster:
+    with running_cluster(tmp_path_factory.mktemp("search"), nodes=1, settings={"tuning": SMALL_FILES}) as cluster:
         yield cluster
 
 
@@ -135,7 +135,7 @@ def test_a_damaged_or_unwritable_index_is_reported_and_stops_nothing(
 
 @pytest.mark.slow
 def test_the_index_waits_while_the_disk_is_nearly_full(tmp_path: Path) -> None:
-    settings = {"constants": SMALL_FILES, "limits": {"disk_reserve": 8 << 20}}
+    settings = {"tuning": SMALL_FILES, "limits": {"disk_reserve": 8 << 20}}
     with (
         ExitStack() as disk,
         running_cluster(tmp_path, nodes=1, settings=settings, start=(), mark=False) as cluster,

@@ -21,6 +21,7 @@ import yaml
 from grpc.aio import AioRpcError
 
 from replicad.config.file import load_config
+from replicad.config.tuning import Tuning
 from replicad.core.worker import Worker
 from replicad.daemon.node import Node, machine_settings
 from replicad.daemon.startup import NodeSetup
@@ -37,7 +38,7 @@ from tests.support.daemon import Daemon
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.ports import free_ports, held_by_a_connection
 from tests.support.rawlog import RawLog, new_id
-from tests.support.tuned_node import READY_AT_ONCE, set_constants
+from tests.support.tuned_node import READY_AT_ONCE, set_tuning
 from tests.support.waiting import PATIENCE_S
 
 WATCHDOG_S = 2.0
@@ -47,9 +48,9 @@ EXAMPLE = Path(__file__).parents[2] / "packaging" / "examples" / "replicad.yaml"
 @pytest.fixture
 def idle(tmp_path: Path) -> Iterator[DevCluster]:
     """A cluster's directories, of which nothing runs at first. node-1 is ready only when it is open."""
-    settings = {"failover": "manual", "constants": READY_AT_ONCE}
+    settings = {"failover": "manual", "tuning": READY_AT_ONCE}
     with running_cluster(tmp_path / "cluster", start=(), settings=settings) as made:
-        set_constants(made.master.config_file, {"daemon.node.READY_S": 3600.0})
+        set_tuning(made.master.config_file, {"ready_s": 3600.0})
         yield made
 
 
@@ -95,7 +96,7 @@ def test_a_start_without_a_majority_becomes_ready_and_names_the_missing_nodes(id
     """A boot must not wait for other hosts."""
     idle.start()
     idle.kill()
-    set_constants(idle.master.config_file, {})
+    set_tuning(idle.master.config_file, {})
     with started(idle, "node-1") as master:
         master.wait_status("worker waiting", "2 of 3 voters must answer; waiting for node-2, node-3")
         if "READY" not in master.names():
@@ -322,7 +323,15 @@ async def node_with_hanging_disk(directory: Path, *, hangs: bool = False) -> Asy
     settings = machine_settings(config, start_id=1, started_at=asyncio.get_running_loop().time())
     machine = Worker(settings, store.load(), keyring=keyring_of(config))
     setup, config_file = NodeSetup(config, signer, None), str(made.master.config_file)
-    node = Node(setup, machine, store, Notifier(), config_file=config_file, reload_requested=asyncio.Event())
+    node = Node(
+        setup,
+        machine,
+        store,
+        Notifier(),
+        tuning=Tuning(ready_s=3600.0),
+        config_file=config_file,
+        reload_requested=asyncio.Event(),
+    )
     running = asyncio.create_task(node.run())
     try:
         yield made.master.address, store.disk_goes_on
@@ -356,7 +365,6 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Manager
         listener.setblocking(False)
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
         monkeypatch.setenv("WATCHDOG_USEC", str(int(WATCHDOG_S * 1e6)))
-        monkeypatch.setattr("replicad.daemon.node.READY_S", 3600.0)
         yield Manager(listener)
 
 

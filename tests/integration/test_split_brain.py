@@ -28,7 +28,7 @@ from tests.support.waiting import PATIENCE_S, eventually_true
 @pytest.fixture
 def own(tmp_path: Path) -> Iterator[DevCluster]:
     """A new cluster, in which all nodes have the message "first"."""
-    with running_cluster(tmp_path / "cluster", settings={"constants": READY_AT_ONCE}) as cluster:
+    with running_cluster(tmp_path / "cluster", settings={"tuning": READY_AT_ONCE}) as cluster:
         post(cluster, "first", write_concern="all")
         yield cluster
 

@@ -28,7 +28,7 @@ SERVING, NOT_SERVING = pb.HealthCheckResponse.SERVING, pb.HealthCheckResponse.NO
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    return {"failover": "manual", "constants": {"daemon.node.STOP_S": 2.0}}
+    return {"failover": "manual", "tuning": {"stop_s": 2.0}}
 
 
 def stranger(address: str) -> dict[str, object]:

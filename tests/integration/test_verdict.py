@@ -19,7 +19,7 @@ from tests.support.nodes import PATIENT, edit, events, running_cluster
 from tests.support.scraping import PATIENT_PORT, get, samples_in
 from tests.support.waiting import PATIENCE_S, eventually, eventually_true
 
-SETTINGS = {**PATIENT, "constants": PATIENT_PORT}
+SETTINGS = {**PATIENT, "tuning": PATIENT_PORT}
 
 
 @pytest.fixture(scope="module")

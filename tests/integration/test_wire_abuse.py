@@ -16,6 +16,7 @@ import pytest
 from grpc import aio
 
 from replicad.core.messages import Refused
+from replicad.core.settings import BATCH_RECORDS
 from replicad.dev import DevCluster
 from replicad.errors import (
     Applied,
@@ -44,12 +45,9 @@ FLOOD = 100_000  # frames: answers to all of them would take some 100 MiB
 CONNECTIONS = 12
 PAYLOAD_BYTES, FRAME_BYTES = 64 << 10, 128 << 10
 LIMITS = {"payload": "64KiB", "connections": CONNECTIONS}
-CONSTANTS = {
-    "services.post.service.FRAME_BYTES": FRAME_BYTES,
-    "daemon.server.FRAME_BYTES": FRAME_BYTES,
-    "wire.posts.BATCH_RECORDS": 1000,
-    "daemon.server.BATCH_RECORDS": 1000,
-    "transport.gate.AUTH_FAILURES": 65536,  # without the delays that test_access_control.py tests
+TUNING = {
+    "frame_bytes": FRAME_BYTES,
+    "auth_failures": 65536,  # without the delays that test_access_control.py tests
 }
 
 UNARY = ("Log/Post", "Log/Outcome", "Log/Status")
@@ -74,7 +72,7 @@ GARBAGE = (b"\xff" * 8, b"\x0a\xff\xff\xff\xff\x0f", b"\x0a\x05abc", b"GET / HTT
 
 @pytest.fixture(scope="module")
 def settings() -> Mapping[str, object]:
-    return {"failover": "manual", "limits": LIMITS, "constants": CONSTANTS}
+    return {"failover": "manual", "limits": LIMITS, "tuning": TUNING}
 
 
 @pytest.fixture(autouse=True)
@@ -312,7 +310,7 @@ BAD_FRAMES: dict[str, tuple[type[ServiceError], bytes]] = {
     "headers for some": (BadRequest, frame([new_id(), new_id()], [b"", b""], headers=[b""])),
     "a payload too large": (TooLarge, frame([new_id()], [bytes(PAYLOAD_BYTES + 1)])),
     "a frame too large": (TooLarge, too_large_frame()),
-    "too many messages": (TooLarge, frame([new_id() for _ in range(1001)], [b""] * 1001)),
+    "too many messages": (TooLarge, frame([f"m{n}" for n in range(BATCH_RECORDS + 1)], [b""] * (BATCH_RECORDS + 1))),
     "an empty id": (BadRequest, one("")),
     "an id too long": (BadRequest, one("x" * (MAX_ID_BYTES + 1))),
     "an id that is not ASCII": (BadRequest, one("caf\u00e9")),

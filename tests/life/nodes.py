@@ -28,8 +28,9 @@ from replicad.archive import command as archive_command
 from replicad.archive.service import ArchiveService
 from replicad.cli import main as cli_main
 from replicad.client import Client, ServiceError
+from replicad.config.tuning import Tuning
 from replicad.daemon import startup
-from replicad.daemon.node import run_node
+from replicad.daemon.run import run_node
 from replicad.dev import DevNode, create
 from replicad.process.hangup import Hangup
 from replicad.process.logger import set_up_logging
@@ -45,10 +46,8 @@ NO_WAITS = {
     "client.proofs.ASK_AGAIN_S": 0.0,
     "services.retention.retainer.PROPOSE_S": 0.0,
     "services.retention.retainer.SETTLE_S": 0.0,
-    "services.consumers.service.PACE_S": 0.0,
-    "services.proofs.cosigning.ROUND_EVERY_S": 0.005,
-    "services.proofs.service.FRESH_S": 0.0,
 }
+TUNING = Tuning(consumer_pace_s=0.0, cosign_every_s=0.005, checkpoint_fresh_s=0.0)
 
 _node_name: ContextVar[str] = ContextVar("node_name")
 
@@ -103,7 +102,7 @@ class Cluster:
         async def run(node: DevNode, hangup: Hangup) -> int:
             _node_name.set(node.name)
             path = str(node.config_file)
-            return await run_node(startup.load_all(path, now_s=time.time()), path, hangup)
+            return await run_node(startup.load_all(path, now_s=time.time()), path, hangup, TUNING)
 
         self._running = {node.name: self._machine.submit(run(node, Hangup())) for node in reversed(self.nodes)}
         self.client = Client(timeout_s=PATIENCE_S)

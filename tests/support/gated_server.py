@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import grpc
@@ -18,9 +18,12 @@ from grpc import aio
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.config.principals import Role
+from replicad.config.tuning import Tuning
 from replicad.net.turns import Turns
 from replicad.process.logger import get_logger
+from replicad.transport.call import Call
 from replicad.transport.gate import Gate
+from replicad.wire import rpcs
 
 HOUR = datetime.timedelta(hours=1)
 
@@ -66,17 +69,16 @@ class TestCa:
 
 
 @asynccontextmanager
-async def gated_server(config: Config, ca: TestCa, *, mutual: bool) -> AsyncIterator[str]:
+async def gated_server(config: Config, ca: TestCa, *, mutual: bool, tuning: Tuning | None = None) -> AsyncIterator[str]:
     """Its address. Status needs the role reader, Replicate (here a unary call) the role node."""
 
-    async def who(request: bytes, author: str) -> bytes:
-        del request
-        return author.encode()
+    async def who(call: Call) -> bytes:
+        return call.principal.name.encode()
 
-    gate = Gate(LiveConfig(config), Turns(), log=get_logger("test"))
+    gate = Gate(LiveConfig(config, tuning), Turns(), tls=None, logger=get_logger("test"))
     server = aio.server()
     for service, method, role in (("Log", "Status", Role.READER), ("Replication", "Replicate", Role.NODE)):
-        handler: Any = grpc.stream_unary_rpc_method_handler(gate.unary(who, (role,)))
+        handler: Any = grpc.stream_unary_rpc_method_handler(gate.unary(replace(rpcs.FULL_STATUS, roles=(role,)), who))
         server.add_generic_rpc_handlers(
             (grpc.method_handlers_generic_handler(f"replicad.wire.v1.{service}", {method: handler}),)
         )

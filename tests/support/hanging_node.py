@@ -12,7 +12,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from replicad.daemon import command, node
+from replicad.daemon import command, node, run
 from replicad.log.batch import Append
 from replicad.storage.probe import DiskProbe
 from replicad.storage.sqlite import SqliteStore
@@ -53,6 +53,6 @@ def hang_for_ever(number: int, frame: object) -> None:
 
 if __name__ == "__main__":
     signal.signal(signal.SIGUSR1, hang_for_ever)
-    node.SqliteStore = HangingStore  # type: ignore[attr-defined]
+    run.SqliteStore = HangingStore  # type: ignore[attr-defined]
     node.DiskProbe = HangingProbe  # type: ignore[attr-defined]
     sys.exit(command.main())

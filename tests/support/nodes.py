@@ -24,7 +24,7 @@ from replicad.wire.v1 import log_pb2 as pb
 from tests.support.certificates import Shown
 from tests.support.ports import free_ports
 from tests.support.rawlog import RawLog
-from tests.support.tuned_node import NODE_PROGRAM, set_constants
+from tests.support.tuned_node import NODE_PROGRAM, set_tuning
 from tests.support.waiting import PATIENCE_S, eventually
 
 #: Settings with which a busy machine causes no election. A killed master is still replaced at once.
@@ -60,12 +60,12 @@ def running_cluster(
 ) -> Iterator[DevCluster]:
     """A cluster of real processes in ``directory``. ``start`` are the nodes to start at once; None for all.
 
-    ``settings`` are more keys for the configs; ``constants`` among them are for tests/support/tuned_node.py.
+    ``settings`` are more keys for the configs; ``tuning`` among them are for tests/support/tuned_node.py.
     Without ``mark``, no node has a data directory, and none begins a log.
     At the end all are stopped, and their logs are looked through: see :func:`check_logs`.
     """
     ports = free_ports(3 * nodes)
-    keys, constants = without_constants(settings)
+    keys, tuning = without_tuning(settings)
     made = create(
         directory,
         ports=ports[:nodes],
@@ -78,7 +78,7 @@ def running_cluster(
     )
     cluster = DevCluster(made, command=command)
     for node in cluster.nodes:
-        set_constants(node.config_file, constants)
+        set_tuning(node.config_file, tuning)
     try:
         if start is None:
             cluster.start(timeout_s=PATIENCE_S)
@@ -91,11 +91,11 @@ def running_cluster(
     check_logs(cluster)
 
 
-def without_constants(settings: Mapping[str, object] | None) -> tuple[dict[str, object], dict[str, float]]:
-    """The settings without ``constants``, and these."""
+def without_tuning(settings: Mapping[str, object] | None) -> tuple[dict[str, object], dict[str, float]]:
+    """The settings without ``tuning``, and these."""
     keys = dict(settings or {})
-    constants: Any = keys.pop("constants", {})
-    return keys, constants
+    tuning: Any = keys.pop("tuning", {})
+    return keys, tuning
 
 
 def edit(node: DevNode, **changes: object) -> None:

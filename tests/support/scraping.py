@@ -10,7 +10,7 @@ from http.client import HTTPConnection, HTTPSConnection
 from tests.support.waiting import PATIENCE_S
 
 #: Constants of a node with which a busy machine fails no request.
-PATIENT_PORT = {"daemon.metrics.port.LOOP_S": PATIENCE_S, "daemon.metrics.http.TIMEOUT_S": PATIENCE_S}
+PATIENT_PORT = {"loop_answer_s": PATIENCE_S, "http_timeout_s": PATIENCE_S}
 
 
 def get(address: str, path: str, *, tls: ssl.SSLContext | None = None, token: str = "") -> tuple[int, str]:

@@ -8,12 +8,14 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
+from replicad.config.tuning import Tuning
 from replicad.log.body import encode_records
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
 from replicad.net.quota import Quota
-from replicad.services.reading import ReadMethods
+from replicad.services.context import NodeContext
+from replicad.services.reading.reader import LogReader
 from replicad.services.search.index import SearchIndex
 from replicad.services.search.searching import Searching
 from replicad.storage.sqlite import SqliteStore
@@ -24,7 +26,7 @@ from replicad.wire.records import Record
 
 T = TypeVar("T")
 
-_NO_RETENTION = SimpleNamespace(config=SimpleNamespace(retention=None))
+_NO_RETENTION = SimpleNamespace(config=SimpleNamespace(retention=None), tuning=Tuning())
 
 
 class SearchedLog:
@@ -94,7 +96,8 @@ class SearchedLog:
 
     @property
     def searching(self) -> Searching:
-        return Searching(cast(Any, self), ReadMethods(cast(Any, self), cast(Any, _NO_RETENTION)), self.index)
+        node = NodeContext(cast(Any, _NO_RETENTION), cast(Any, self), None, cast(Any, None))
+        return Searching(node.runtime, LogReader(node), self.index)
 
     async def read(self, function: Callable[[], T], principal: str = "") -> T:
         return function()

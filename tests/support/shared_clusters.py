@@ -25,8 +25,8 @@ from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.errors import ConfigError, ServiceError
 from replicad.storage import quarantine
-from tests.support.nodes import events, running_cluster, verified, without_constants
-from tests.support.tuned_node import set_constants
+from tests.support.nodes import events, running_cluster, verified, without_tuning
+from tests.support.tuned_node import set_tuning
 from tests.support.waiting import PATIENCE_S, eventually_true
 
 MOST_BYTES = 6 << 20  # tests list whole logs: a longer one, of some 20,000 small records, is given up for a new one
@@ -98,13 +98,13 @@ def verified_cluster(directory: Path, *, nodes: int, tls: bool) -> Iterator[DevC
 
 def reset_cluster(cluster: DevCluster, configs: Mapping[str, str], settings: Mapping[str, object]) -> None:
     """Run all nodes with these configs and settings, with node-1 as the master and all nodes in sync."""
-    keys, constants = without_constants(settings)
+    keys, tuning = without_tuning(settings)
     for name in cluster.running():
         cluster.send_signal(name, signal.SIGCONT)
     to_restart = []
     for node in cluster.nodes:
         config = _with_settings(configs[node.name], keys)
-        retuned = set_constants(node.config_file, constants)
+        retuned = set_tuning(node.config_file, tuning)
         if retuned or node.config_file.read_text() != config:
             restart = retuned or _needs_restart(node, config)
             node.config_file.write_text(config)

@@ -1,7 +1,7 @@
-"""The daemon with other values of constants, so that tests are quick. Takes the arguments of ``replicad``.
+"""The daemon with other periods and limits, so that tests are quick. Takes the arguments of ``replicad``.
 
-The values are in ``constants.json`` beside the config, by name: ``{"transport.peers.RECONNECT_MAX_S": 0.3}``. The node
-reads them at its start and at each reload.
+``tuning.json`` beside the config has the fields of :class:`Tuning` that differ. The node reads it at its start and at
+each reload.
 """
 
 from __future__ import annotations
@@ -10,50 +10,55 @@ import json
 import os
 import sys
 from collections.abc import Mapping
+from dataclasses import asdict
 from importlib import import_module
 from pathlib import Path
 
 from replicad import __main__ as program
 from replicad.config.model import Config
+from replicad.config.tuning import Tuning
 from replicad.net import grpc_tuning
 
 NODE_PROGRAM = (sys.executable, "-m", "tests.support.tuned_node")
-QUICK = {"transport.peers.RECONNECT_MAX_S": 0.3}  # for every test
-READY_AT_ONCE = {"daemon.node.READY_S": 0.0}  # for a node that starts without a master
+QUICK = {"reconnect_max_s": 0.3}  # for every test
+READY_AT_ONCE = {"ready_s": 0.0}  # for a node that starts without a master
 
 
-def set_constants(config_file: Path, constants: Mapping[str, float]) -> bool:
-    """Set these constants and QUICK for the node with this config. Returns whether anything has changed."""
-    file, text = config_file.with_name("constants.json"), json.dumps(QUICK | dict(constants))
+def set_tuning(config_file: Path, fields: Mapping[str, float]) -> bool:
+    """Set these fields and QUICK for the node with this config. Return whether anything has changed."""
+    file = config_file.with_name("tuning.json")
+    text = json.dumps(QUICK | dict(fields))
     if file.exists() and file.read_text() == text:
         return False
     file.write_text(text)
     return True
 
 
-def _apply(config_file: Path) -> None:
-    file = config_file.with_name("constants.json")
-    for name, value in json.loads(file.read_text()).items() if file.exists() else ():
+def _read_tuning(config_file: Path) -> Tuning:
+    file = config_file.with_name("tuning.json")
+    fields = json.loads(file.read_text()) if file.exists() else {}
+    for name in [name for name in fields if "." in name]:  # constants that Tuning does not have yet
         module, _, constant = name.rpartition(".")
-        found = import_module(f"replicad.{module}")
-        assert hasattr(found, constant), name
-        setattr(found, constant, value)
+        assert hasattr(import_module(f"replicad.{module}"), constant), name
+        setattr(import_module(f"replicad.{module}"), constant, fields.pop(name))
+    return Tuning(**fields)
 
 
 def main() -> int:
     """Run the daemon."""
     grpc_tuning.tune(os.environ)  # before gRPC is imported
+    tuning = _read_tuning(Path(sys.argv[-1]))
     reload = import_module("replicad.daemon.reload")
     load_config = reload.load_config
 
-    def load(path: str) -> Config:
-        _apply(Path(path))
+    def load_with_tuning(path: str) -> Config:
+        for name, value in asdict(_read_tuning(Path(path))).items():
+            setattr(tuning, name, value)
         config: Config = load_config(path)
         return config
 
-    reload.load_config = load  # type: ignore[attr-defined]
-    _apply(Path(sys.argv[-1]))
-    return program.main()
+    reload.load_config = load_with_tuning  # type: ignore[attr-defined]
+    return program.main(tuning)
 
 
 if __name__ == "__main__":

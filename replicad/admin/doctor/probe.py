@@ -24,7 +24,7 @@ from replicad.errors import Forbidden, PeerError, ServiceError, Unauthorized, Un
 from replicad.net.dial import Dial, resolve_patiently, try_connect
 from replicad.security.certificates import Identity
 from replicad.transport.listeners import Targets
-from replicad.transport.peers import token_metadata
+from replicad.transport.peers.calls import token_metadata
 
 NODE_STATUS = "/replicad.wire.v1.Replication/Status"
 

@@ -27,7 +27,6 @@ from replicad.security.certificates import Identity
 
 CONNECTIONS = 64  # each has a thread
 ADDRESS_CONNECTIONS = 8  # of one address: two Prometheus servers and some probes behind one NAT
-TIMEOUT_S = 5.0  # for the TLS handshake, for the request, and for the response
 HEAD_BYTES = 16 << 10  # a token has at most 4096 characters; the standard library alone would read 6 MiB
 ACCEPT_RETRY_S = 0.1  # after the process had no free file descriptor
 
@@ -55,10 +54,21 @@ class HttpServer:
     """An HTTP server with a thread for each connection. A connection beyond the limits is closed at once."""
 
     def __init__(
-        self, listener: socket.socket, answer: Callable[[Request], Response], tls: Callable[[], ssl.SSLContext] | None
+        self,
+        listener: socket.socket,
+        answer: Callable[[Request], Response],
+        tls: Callable[[], ssl.SSLContext] | None,
+        *,
+        timeout_s: float,
     ) -> None:
-        """Serve on ``listener``. Each connection calls ``tls`` and ``answer`` in its own thread."""
-        self.listener, self.answer, self._tls = listener, answer, tls
+        """Serve on ``listener``. Each connection calls ``tls`` and ``answer`` in its own thread.
+
+        A caller has ``timeout_s`` for each of the TLS handshake, the request, and the response.
+        """
+        self.listener = listener
+        self.answer = answer
+        self.timeout_s = timeout_s
+        self._tls = tls
         self._open: list[str] = []  # the address of each connection; only the accepting thread adds to it
         self._closed = threading.Event()
         listener.setblocking(True)
@@ -78,9 +88,11 @@ class HttpServer:
                 except OSError:
                     self._closed.wait(ACCEPT_RETRY_S)
                 else:
-                    self._admit(connection, f"ipv{6 if ':' in host else 4}:{join_address(host, 0)}")
+                    family = "ipv6" if ":" in host else "ipv4"
+                    self._admit(connection, peer=f"{family}:{join_address(host, 0)}")
 
     def _admit(self, connection: socket.socket, peer: str) -> None:
+        """Serve the connection in a new thread, or close it if there are too many."""
         address = host_of(peer)
         if len(self._open) >= CONNECTIONS or self._open.count(address) >= ADDRESS_CONNECTIONS:
             connection.close()
@@ -95,9 +107,10 @@ class HttpServer:
     def _serve(self, connection: socket.socket, peer: str) -> None:
         try:
             with suppress(OSError):  # the caller is gone, too slow, or does not speak TLS
-                connection.settimeout(TIMEOUT_S)
+                connection.settimeout(self.timeout_s)
                 if self._tls is not None:
                     connection = self._tls().wrap_socket(connection, server_side=True)
+                # Its constructor reads the request and sends the response.
                 _Handler(connection, (peer, 0), self)  # type: ignore[arg-type]
         finally:
             self._open.remove(host_of(peer))
@@ -105,14 +118,18 @@ class HttpServer:
 
 
 class _Handler(BaseHTTPRequestHandler):
+    """The standard library's parser. It works on buffers, so that our limits apply to all use of the socket."""
+
     server: HttpServer  # type: ignore[assignment]
-    error_content_type, error_message_format = "text/plain; charset=utf-8", "%(explain)s\n"
+    error_content_type = "text/plain; charset=utf-8"
+    error_message_format = "%(explain)s\n"
 
     def setup(self) -> None:
-        self.rfile, self.wfile = io.BytesIO(_head_of(self.request)), io.BytesIO()
+        self.rfile = io.BytesIO(_head_of(self.request, self.server.timeout_s))
+        self.wfile = io.BytesIO()
 
     def finish(self) -> None:
-        self.request.settimeout(TIMEOUT_S)
+        self.request.settimeout(self.server.timeout_s)
         self.request.sendall(self.wfile.getvalue())  # type: ignore[attr-defined]
 
     def do_GET(self) -> None:
@@ -146,11 +163,13 @@ class _Handler(BaseHTTPRequestHandler):
         """Log nothing."""
 
 
-def _head_of(connection: socket.socket) -> bytes:
-    """Return the head of a request. Raises OSError if it is incomplete, too long, or takes TIMEOUT_S in total."""
-    head, deadline = b"", time.monotonic() + TIMEOUT_S
-    while b"\n\r\n" not in head and b"\n\n" not in head:
-        if len(head) >= HEAD_BYTES or (left_s := deadline - time.monotonic()) <= 0:
+def _head_of(connection: socket.socket, timeout_s: float) -> bytes:
+    """Return the head of a request. Raises OSError if it is incomplete, too long, or takes ``timeout_s`` in total."""
+    head = b""
+    deadline = time.monotonic() + timeout_s
+    while b"\n\r\n" not in head and b"\n\n" not in head:  # an empty line ends it
+        left_s = deadline - time.monotonic()
+        if len(head) >= HEAD_BYTES or left_s <= 0:
             raise ConnectionAbortedError
         connection.settimeout(left_s)
         if not (more := connection.recv(HEAD_BYTES - len(head))):
@@ -181,7 +200,7 @@ def _as_file(content: bytes) -> Iterator[str]:
     reading, writing = os.pipe()
     try:
         with os.fdopen(writing, "wb") as pipe:
-            fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, len(content))
+            fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, len(content))  # so that the write needs no reader
             pipe.write(content)
         yield f"/proc/self/fd/{reading}"
     finally:

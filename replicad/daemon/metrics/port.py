@@ -4,36 +4,34 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import CancelledError
 from functools import lru_cache
 from http import HTTPStatus
 from typing import Any, TypeVar
 
-from replicad.address import split_address
 from replicad.config.model import Metrics
-from replicad.daemon.metrics.catalog import METRICS
+from replicad.config.principals import Role
 from replicad.daemon.metrics.http import HttpServer, Request, Response, server_context
-from replicad.daemon.metrics.meter import Meter
-from replicad.daemon.server import Server
-from replicad.errors import NotFound, ServiceError, Unavailable
-from replicad.net.guard import AUTH_DELAY_S
+from replicad.errors import (
+    NotFound,
+    ServiceError,
+    Unavailable,
+)
 from replicad.net.listening import listening_socket
 from replicad.process import exposition
-from replicad.process.logger import Logger
 from replicad.process.metric import Values
 from replicad.security.certificates import Identity
-from replicad.security.roles import METRICS_RULE
+from replicad.services.context import NodeContext
+from replicad.services.health import HealthService
+from replicad.services.service import Service
+from replicad.transport.gate import Gate
+from replicad.transport.listeners import host_and_port
 from replicad.transport.tls import NodeTls
 from replicad.wire.health import POSTS, SYNC
 
-LOOP_S = 4.0  # without an answer in this time, the event loop counts as hung; probes often wait 5 s
-
-_PROBES = {
-    "/livez": "",
-    "/readyz": POSTS,
-    "/syncz": SYNC,
-}  # with the service of the gRPC health check that means the same
+#: Each path with the name in gRPC's health service that means the same.
+_PROBES = {"/livez": "", "/readyz": POSTS, "/syncz": SYNC}
 
 T = TypeVar("T")
 
@@ -41,15 +39,29 @@ T = TypeVar("T")
 class MetricsPort:
     """Answers the requests of the metrics port in threads, which read the node's state only on the event loop."""
 
-    def __init__(self, config: Metrics, meter: Meter, server: Server, *, tls: NodeTls | None, log: Logger) -> None:
+    def __init__(
+        self, config: Metrics, node: NodeContext, services: Sequence[Service], *, gate: Gate, health: HealthService
+    ) -> None:
         """Listen and serve. Call this on the event loop. Raises BusyError."""
-        self._meter, self._server, self._log = meter, server, log
+        self._services = services
+        self._metrics = [metric for service in services for metric in service.METRICS]
+        self._gate = gate
+        self._health = health
+        self._log = node.logger
+        self._tuning = node.tuning
         self._loop = asyncio.get_running_loop()
         self._is_local = config.is_local
+
+        current_context = None
+        if node.tls is not None and not config.is_local:
+            current_context = self._following(node.tls)
+        listener = listening_socket(*host_and_port(config.listen), key="metrics.listen")
+        self.http = HttpServer(listener, self._answer, current_context, timeout_s=node.tuning.http_timeout_s)
+
+    def _following(self, tls: NodeTls) -> Callable[[], ssl.SSLContext]:
+        """Return a function that gives the context of the current certificate, and builds it once for each rotation."""
         context_of = lru_cache(maxsize=1)(self._context)
-        context = (lambda: context_of(tls.identity)) if tls and not config.is_local else None
-        listener = listening_socket(*split_address(config.listen) or ("", 0), key="metrics.listen")
-        self.http = HttpServer(listener, self._answer, context)
+        return lambda: context_of(tls.identity)
 
     def _context(self, identity: Identity) -> ssl.SSLContext:
         try:
@@ -60,14 +72,17 @@ class MetricsPort:
             return ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # without a certificate, every handshake fails
 
     def _answer(self, request: Request) -> Response:
+        """Answer a request, in the thread of its connection."""
+        tuning = self._tuning
         try:
             if request.path in _PROBES:
-                self._on_loop(self._probe(_PROBES[request.path]), LOOP_S)
+                self._on_loop(self._probe(_PROBES[request.path]), tuning.loop_answer_s)
                 return Response(HTTPStatus.OK, b"ok\n")
             if request.path != "/metrics":
                 raise NotFound("no such path; use /metrics, /livez, /readyz or /syncz")
-            values = self._on_loop(self._values(request), LOOP_S + AUTH_DELAY_S)
-            return Response(HTTPStatus.OK, exposition.text_of(METRICS, values), exposition.CONTENT_TYPE)
+            # The answer to a wrong token may be delayed on purpose.
+            values = self._on_loop(self._values(request), tuning.loop_answer_s + tuning.auth_delay_s)
+            return Response(HTTPStatus.OK, exposition.text_of(self._metrics, values), exposition.CONTENT_TYPE)
         except ServiceError as exc:
             return Response(exc.code, f"{exc.message}\n".encode())
         except Exception as exc:  # its text is for the log, not for the caller
@@ -89,13 +104,17 @@ class MetricsPort:
             raise Unavailable(f"the event loop did not answer within {timeout_s:g} s") from None
 
     async def _probe(self, service: str) -> None:
-        if why := self._server.health.why_not_serving(service):
+        if why := self._health.why_not_serving(service):
             raise Unavailable(why)
 
     async def _values(self, request: Request) -> Values:
+        """Return all metrics at one moment. Only a port on loopback gives them without a token."""
         if not self._is_local:
-            await self._server.authenticate(_Call(request), METRICS_RULE)
-        return self._meter.values()
+            await self._gate.authenticate(_Call(request), (Role.MONITOR,))
+        values: dict[str, Any] = {metric.name: None for metric in self._metrics}  # absent, unless its service has it
+        for service in self._services:
+            values.update(service.metrics())
+        return values
 
 
 class _Call:

@@ -1,40 +1,54 @@
-"""Open the metrics port if the config has one."""
+"""Open the metrics port if the config has one, and measure the delay of the event loop for it."""
 
 from __future__ import annotations
 
+import asyncio
 import socket
-from collections.abc import Callable
+import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from replicad.config.live import LiveConfig
-from replicad.daemon.metrics.meter import Meter
-from replicad.daemon.server import Server
-from replicad.node.runtime import Runtime
-from replicad.process.logger import Logger
-from replicad.services.audit.auditor import Auditor
-from replicad.services.status import NodeState
-from replicad.transport.tls import NodeTls
+from replicad.process.histogram import Histogram
+from replicad.process.metric import Metric, Values
+from replicad.services.context import NodeContext
+from replicad.services.health import HealthService
+from replicad.services.service import Service
+from replicad.transport.gate import Gate
 
 if TYPE_CHECKING:
     from replicad.daemon.metrics.port import MetricsPort
 
+TICK_S = 0.25  # between two measurements of the event loop's lag
 
-class Monitoring:
-    """The metrics port and its measurements. Without the section metrics in the config, no method does anything."""
 
-    def __init__(
-        self, live: LiveConfig, runtime: Runtime, server: Server, audit: Auditor, node_state: Callable[[], NodeState]
-    ) -> None:
-        self._config, self._server = live.config.metrics, server
-        self._meter = Meter(live, runtime, server, audit, node_state)
+class Monitoring(Service):
+    """Serves the metrics of all services. Without the section metrics in the config, it does nothing."""
+
+    METRICS = (
+        Metric(
+            "event_loop_lag_seconds", "Delay of a timer of the event loop, measured four times a second.", "histogram"
+        ),
+    )
+
+    def __init__(self, node: NodeContext, gate: Gate, health: HealthService) -> None:
+        self._node = node
+        self._gate = gate
+        self._health = health
+        self._loop_lag = Histogram()
         self._port: MetricsPort | None = None
 
-    def start(self, *, tls: NodeTls | None, log: Logger) -> None:
-        """Open the port. Raises BusyError."""
-        if self._config is not None:
+    def open_port(self, services: Sequence[Service]) -> None:
+        """Begin to serve the metrics of these services. Raises BusyError."""
+        config = self._node.config.metrics
+        if config is not None:
             from replicad.daemon.metrics.port import MetricsPort  # noqa: PLC0415 - its libraries take time and memory
 
-            self._port = MetricsPort(self._config, self._meter, self._server, tls=tls, log=log)
+            self._port = MetricsPort(config, self._node, services, gate=self._gate, health=self._health)
+
+    def close_port(self) -> None:
+        """Stop serving, without waiting for open requests."""
+        if self._port is not None:
+            self._port.http.close()
 
     @property
     def listener(self) -> socket.socket | None:
@@ -42,11 +56,12 @@ class Monitoring:
         return self._port.http.listener if self._port else None
 
     async def run(self) -> None:
-        """Measure until cancelled."""
-        if self._port is not None:
-            await self._meter.run()
+        if self._port is None:
+            return
+        while True:
+            due = time.monotonic() + TICK_S
+            await asyncio.sleep(TICK_S)
+            self._loop_lag.observe(max(0.0, time.monotonic() - due))
 
-    def stop(self) -> None:
-        """Close the port, without waiting for open requests."""
-        if self._port is not None:
-            self._port.http.close()
+    def metrics(self) -> Values:
+        return {"event_loop_lag_seconds": self._loop_lag.copy()}

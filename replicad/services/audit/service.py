@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 
 from grpc import aio
 
-from replicad.config.live import LiveConfig
 from replicad.core.effects import State
 from replicad.core.worker import Worker
-from replicad.errors import BadRequest, Forbidden, IdConflict, ServiceError
+from replicad.errors import (
+    BadRequest,
+    Forbidden,
+    IdConflict,
+    ServiceError,
+)
 from replicad.net.backoff import backoff_s
-from replicad.node.runtime import Runtime
-from replicad.process.logger import Logger
+from replicad.process.metric import Metric, Values
 from replicad.services.audit.auditor import Auditor
 from replicad.services.audit.events import (
     REQUEST_EVENTS,
@@ -25,61 +28,81 @@ from replicad.services.audit.events import (
     decode_audit_request,
     encode_audit_request,
 )
-from replicad.services.post.service import append_committed
-from replicad.services.repair import PEER_TIMEOUT_S, calling
-from replicad.transport.gate import Context
-from replicad.transport.peers import token_metadata
-from replicad.transport.tls import NodeTls, node_names
+from replicad.services.context import NodeContext
+from replicad.services.keys import KeyService
+from replicad.services.service import Service, run_together
+from replicad.transport.call import Call, Methods
+from replicad.transport.gate import Gate
+from replicad.transport.peers.calls import PEER_TIMEOUT_S, calling, token_metadata
+from replicad.transport.tls import node_names
+from replicad.wire import rpcs
 
-AUDIT = "/replicad.wire.v1.Replication/Audit"
+AUDIT = rpcs.AUDIT.path
 FLUSH_S = 1.0  # longest wait of a stopping node; what is left is sent after its next start
 POLL_S = 0.1  # between two checks for a master while events wait
 RETRY_S, RETRY_MAX_S = 0.2, 30.0  # after a failure with the same master, doubling
 QUIET_FAILURES = 4  # consecutive failures that are not logged: some are normal while the master changes
 
 
-class Auditing:
+class AuditService(Service):
     """Both ends of the method Audit.
 
     1. One request is under way at a time, so the records of a node are in the order of its events.
     2. An event leaves the queue only when a majority has its record.
     """
 
-    def __init__(
-        self,
-        runtime: Runtime,
-        live: LiveConfig,
-        auditor: Auditor,
-        *,
-        check_master: Callable[[], None],
-        tls: NodeTls | None,
-        log: Logger,
-    ) -> None:
-        """``check_master`` raises ServiceError unless this node accepts posts."""
-        self._runtime, self._live, self._auditor, self._queue = runtime, live, auditor, auditor.queue
-        self._check_master, self._tls, self._log = check_master, tls, log
+    METRICS = (
+        Metric("audit_waiting_events", "Audit events of this node that are not in the log yet."),
+        Metric("audit_dropped_total", "Audit events that this node has dropped because its queue was full.", "counter"),
+    )
+
+    def __init__(self, node: NodeContext, gate: Gate, keys: KeyService) -> None:
+        self._node = node
+        self._runtime = node.runtime
+        self._live = node.live
+        self._tls = node.tls
+        self._log = node.logger
+        self.auditor = Auditor(
+            node.live,
+            own_keys=lambda: (keys.signer, node.tls.identity if node.tls else None),
+            refused_logins=lambda: gate.refused_logins,
+            log=node.logger,
+        )
+        self._queue = self.auditor.queue
+
+    def methods(self) -> Methods:
+        return {rpcs.AUDIT: self._audit}
+
+    async def run(self) -> None:
+        await run_together(self.auditor.run(), self._send_forever())
+
+    def metrics(self) -> Values:
+        return {"audit_waiting_events": self.auditor.waiting, "audit_dropped_total": self.auditor.dropped}
+
+    async def close(self) -> None:
+        await self.auditor.close()
 
     # --- the master -----------------------------------------------------------------------------------------------
 
-    async def audit(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
-        """Handle Audit, as a stream of one response: only a stream's handler sees the names in the certificate."""
-        asked, config = decode_audit_request(request), self._live.config
+    async def _audit(self, call: Call) -> bytes:
+        """Handle Audit: append the events of another node."""
+        asked, config = decode_audit_request(call.request), self._live.config
         if asked.cluster != config.cluster or all(asked.node != node.name for node in config.nodes):
             raise BadRequest(f"{asked.node[:64]!r} of {asked.cluster[:64]!r} is not in the config of {config.node}")
-        if self._tls is not None and asked.node not in node_names(context):
-            raise Forbidden(f"the certificate of {author} cannot write audit records of {asked.node}")
+        if self._tls is not None and asked.node not in node_names(call.context):
+            raise Forbidden(f"the certificate of {call.principal.name} cannot write audit records of {asked.node}")
         await self._append(asked.node, asked.events)
-        yield b""
+        return b""
 
     async def _append(self, node: str, events: Sequence[AuditEvent]) -> None:
         """Return when a majority has a record of each event. Raises ServiceError."""
-        self._check_master()
+        self._node.master_for_posts()
         with suppress(IdConflict):  # that would block the queue forever
-            await append_committed(self._runtime, audit_messages(node, events), f"node:{node}")
+            await self._node.append_committed(audit_messages(node, events), f"node:{node}")
 
     # --- every node -----------------------------------------------------------------------------------------------
 
-    async def run(self) -> None:
+    async def _send_forever(self) -> None:
         """Send the events of this node to whichever node is the master, until cancelled."""
         while True:
             if not self._queue.events:
@@ -99,7 +122,7 @@ class Auditing:
 
     async def flush(self, timeout_s: float) -> None:
         """Wait until all events are in the log, for at most ``timeout_s`` and FLUSH_S."""
-        self._auditor.count_logins()
+        self.auditor.count_logins()
         with suppress(TimeoutError):
             async with asyncio.timeout(min(timeout_s, FLUSH_S)):
                 while self._queue.events:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import lru_cache
+from typing import NamedTuple
 
 from replicad.errors import DamagedError
 from replicad.log.batch import Batch
@@ -15,7 +16,21 @@ from replicad.storage.store import Readable
 MAX_CONSUMERS = 100  # the master reads all of them each second, and each has metrics
 STEP_BYTES = 64 << 10  # of position records that are skipped at a time
 
-_AFTER_ALL = f"{POSITION_PREFIX}~"
+_AFTER_ALL = f"{POSITION_PREFIX}~"  # sorts after the id of every position record
+
+
+class Waiting(NamedTuple):
+    """The first record that a consumer must still process. If there is none: the end of the log, without a time."""
+
+    offset: int
+    time_ms: int | None
+
+
+class _Lag(NamedTuple):
+    """What was found last for a consumer at this position."""
+
+    position: int
+    waiting: Waiting
 
 
 class Positions:
@@ -25,8 +40,9 @@ class Positions:
     """
 
     def __init__(self, store: Readable) -> None:
-        self._store, self._at = store, lru_cache(2 * MAX_CONSUMERS)(self._read)
-        self._waiting: dict[str, tuple[int, int, int | None]] = {}  # by name: a position, and its last result
+        self._store = store
+        self._state_at = lru_cache(2 * MAX_CONSUMERS)(self._read)
+        self._lags: dict[str, _Lag] = {}  # by name
 
     def has_any(self, size: int) -> bool:
         """Return whether the log has a position record."""
@@ -34,49 +50,63 @@ class Positions:
 
     def all(self, size: int, *, removed: bool = False) -> list[Position]:
         """Return the state of all consumers, sorted by name; with ``removed``, also of those that were removed."""
-        found, stop = list[Position](), _AFTER_ALL
+        # The ids sort by name and then by number. So go backwards, from the last record of a name to that of the next.
+        states = []
+        stop = _AFTER_ALL
         while last := self._store.last_id(POSITION_PREFIX, stop, size=size):
-            found.append(self._at(*last))
-            stop = position_id(found[-1].name, 0)
-        return sorted(each for each in found if removed or each.action != REMOVE)
+            state = self._state_at(*last)
+            if removed or state.action != REMOVE:
+                states.append(state)
+            stop = position_id(state.name, 0)
+        return sorted(states)
 
     def newest(self, name: str, size: int) -> Position | None:
         """Return the last state of this name, also if that is its removal."""
         last = self._store.last_id(position_id(name, 0), position_id(name, MAX_INT64), size=size)
-        return self._at(*last) if last else None
+        return self._state_at(*last) if last else None
 
     def renewed(self, begin: int, size: int) -> list[Position]:
         """Return the next state of each name whose last record is below ``begin``, so that it outlasts a drop.
 
         That includes removed names, because nodes that keep more records still know their numbers.
         """
-        found = []
+        renewed = []
         for state in self.all(size, removed=True):
             if self.newest(state.name, begin) == state:
                 action = REMOVE if state.action == REMOVE else CHANGE
-                found.append(state._replace(number=state.number + 1, action=action))
-        return found
+                renewed.append(state._replace(number=state.number + 1, action=action))
+        return renewed
 
-    def first_waiting(self, state: Position, size: int, *, now_ms: int) -> tuple[int, int | None]:
-        """Return the offset and time of the first record from the position on that is no position record.
+    def first_waiting(self, state: Position, size: int, *, now_ms: int) -> Waiting:
+        """Return the first record from the consumer's position on that is no position record.
 
-        Without one, the time is None. For a record from the future, it is the ``now_ms`` of the first call.
-        If the record was dropped, return the position and the time of the oldest kept record.
+        A record from the future gets the ``now_ms`` of the first call as its time, so that its lag grows. If the record
+        was dropped, return the position and the time of the oldest kept record.
         """
-        position, offset, time_ms = self._waiting.get(state.name, (-1, 0, None))
-        if position != state.position:
-            offset, time_ms = state.position, None
-        if time_ms is None and offset < (begin := self._store.begin):
-            time_ms = min(self._batches(begin, begin + 1)[0].time_ms, now_ms)
-        while time_ms is None and offset < size:
+        known = self._lags.get(state.name)
+        if known is None or known.position != state.position:
+            waiting = self._find_waiting(state.position, size, now_ms=now_ms)
+        elif known.waiting.time_ms is None:  # continue where the last call has ended
+            waiting = self._find_waiting(known.waiting.offset, size, now_ms=now_ms)
+        else:
+            waiting = known.waiting
+        self._lags[state.name] = _Lag(state.position, waiting)
+        # A call with a larger size may have found a record that this one must not see.
+        return waiting if waiting.offset < size else Waiting(size, None)
+
+    def _find_waiting(self, offset: int, size: int, *, now_ms: int) -> Waiting:
+        begin = self._store.begin
+        if offset < begin:
+            [oldest] = self._batches(begin, begin + 1)
+            return Waiting(offset, min(oldest.time_ms, now_ms))
+        while offset < size:
             for batch in self._batches(offset, size):
-                leaves = map(parse_leaf, decode_body(batch).leaves[max(0, offset - batch.first_offset) :])
-                if leaf := next((each for each in leaves if not each.id.startswith(POSITION_PREFIX)), None):
-                    offset, time_ms = leaf.offset, min(leaf.time_ms, now_ms)
-                    break
+                for encoded in decode_body(batch).leaves[max(0, offset - batch.first_offset) :]:
+                    leaf = parse_leaf(encoded)
+                    if not leaf.id.startswith(POSITION_PREFIX):
+                        return Waiting(leaf.offset, min(leaf.time_ms, now_ms))
                 offset = batch.end
-        self._waiting[state.name] = state.position, offset, time_ms
-        return (offset, time_ms) if offset < size else (size, None)
+        return Waiting(offset, None)
 
     def _read(self, record_id: str, offset: int) -> Position:
         [batch] = self._batches(offset, offset + 1)

@@ -8,7 +8,8 @@ from replicad.errors import Applied
 from replicad.log.results import FrameResult
 from replicad.process.histogram import Histogram
 
-OK, DUPLICATE = 200, 409
+OK = 200
+DUPLICATE = 409
 #: The codes of a post. Each counter exists from the start: Prometheus sees no increase in the first sample of a series.
 CODES = (OK, 400, DUPLICATE, 412, 413, 421, 429, 500, 503, 504, 507)
 

@@ -6,96 +6,121 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from replicad.core.shares import Shares
 from replicad.errors import ServiceError
 from replicad.log.results import FrameResult
 
+STREAM_FRAMES = 1024  # of one call that may be unanswered; as many results may wait for the client
+
 
 @dataclass(slots=True, eq=False)
-class Expected:
-    """A frame without a result. It counts as ``weight`` waiting posts."""
+class PendingFrame:
+    """A frame that the master has not answered yet."""
 
-    sequence: int
+    sequence: int  # the client's number for it
+    weight: int  # it counts as so many waiting posts, by the memory that it keeps
+    ticket: int = 0  # the runtime's number for it, once it is submitted
+
+
+class _ReadyResult(NamedTuple):
+    result: FrameResult
     weight: int
-    ticket: int = 0
 
 
 class PostResults:
-    """The results of one call: the runtime adds them, and the call sends them.
+    """The results of one call: the runtime adds them, and the call takes and sends them.
 
-    1. At most ``limit`` frames are unanswered, and about as many results wait for the client to read them.
-    2. A frame counts in ``waiting`` for the author until its result is sent, or until :meth:`close`.
+    A frame is first pending, then ready, then being sent. Its weight counts for its author in all three states, so a
+    client that does not read its results cannot fill the node's memory.
     """
 
-    def __init__(self, author: str, limit: int, *, waiting: Shares, withdraw: Callable[[Sequence[int]], None]) -> None:
-        self.author, self._limit, self._waiting, self._withdraw = author, limit, waiting, withdraw
-        self._expected: set[Expected] = set()
-        self._ready: deque[tuple[FrameResult, int]] = deque()  # with their weights
-        self.sending = 0  # the weight of the results that next() has returned last
-        self._ended = False
-        self._wake = asyncio.Event()
-        self._taken = asyncio.Event()
-        self.heard = True  # whether anything arrived since the last check
-        self.fault: ServiceError | None = None  # why no more frames are read, if the client causes it
+    def __init__(self, author: str, *, waiting: Shares, withdraw: Callable[[Sequence[int]], None]) -> None:
+        """Begin without any frame.
+
+        Args:
+            author: The name of the caller.
+            waiting: The weight of the waiting posts of all calls, by author.
+            withdraw: Gets the tickets of the frames that are still pending when the call ends.
+        """
+        self.author = author
+        self._waiting = waiting
+        self._withdraw = withdraw
+        self._pending: set[PendingFrame] = set()
+        self._ready: deque[_ReadyResult] = deque()
+        self.sending_weight = 0  # of the results that take() has returned last
+        self._has_all_frames = False
+        self._changed = asyncio.Event()  # wakes take()
+        self._taken = asyncio.Event()  # wakes wait_until_read()
 
     @property
-    def full(self) -> bool:
-        return len(self._expected) >= self._limit
+    def is_full(self) -> bool:
+        """Whether another frame must be refused."""
+        return len(self._pending) >= STREAM_FRAMES
 
     @property
-    def busy(self) -> bool:
-        """Return whether a frame waits for its result, or a result for the client."""
-        return bool(self._expected or self._ready)
+    def is_busy(self) -> bool:
+        """Whether a frame waits for its result, or a result for the client."""
+        return bool(self._pending or self._ready)
 
     async def wait_until_read(self) -> None:
         """Wait while a client that does not read has too many results waiting."""
-        while len(self._ready) >= self._limit:
+        while len(self._ready) >= STREAM_FRAMES:
             self._taken.clear()
             await self._taken.wait()
 
-    def expect(self, sequence: int, weight: int) -> Expected:
-        self._expected.add(expected := Expected(sequence, weight))
+    def expect(self, sequence: int, *, weight: int) -> PendingFrame:
+        """Add a frame that is about to be submitted."""
+        frame = PendingFrame(sequence, weight)
+        self._pending.add(frame)
         self._waiting.take(self.author, weight)
-        return expected
+        return frame
 
-    def answered(self, expected: Expected, result: FrameResult) -> None:
-        self._expected.remove(expected)
-        self._put(replace(result, sequence=expected.sequence), expected.weight)
+    def answered(self, frame: PendingFrame, result: FrameResult) -> None:
+        """Add the master's result for a pending frame."""
+        self._pending.remove(frame)
+        self._add_ready(replace(result, sequence=frame.sequence), weight=frame.weight)
 
     def refused(self, sequence: int, error: ServiceError) -> None:
-        error.__traceback__ = error.__cause__ = error.__context__ = None  # they would keep the frame in memory
-        self._put(FrameResult(sequence, error=error), 0)
+        """Add the error of a frame that was not submitted."""
+        # A traceback would keep the frame's messages in memory.
+        error.__traceback__ = None
+        error.__cause__ = None
+        error.__context__ = None
+        self._add_ready(FrameResult(sequence, error=error), weight=0)
 
-    def _put(self, result: FrameResult, weight: int) -> None:
-        self._ready.append((result, weight))
-        self._wake.set()
+    def _add_ready(self, result: FrameResult, *, weight: int) -> None:
+        self._ready.append(_ReadyResult(result, weight))
+        self._changed.set()
 
-    def no_more(self) -> None:
-        """Record that the client sends no more frames."""
-        self._ended = True
-        self._wake.set()
+    def no_more_frames(self) -> None:
+        """Record that no further frame is read from the client."""
+        self._has_all_frames = True
+        self._changed.set()
 
-    async def next(self) -> list[FrameResult]:
-        """Return results that are ready, up to a weight of about ``limit``; none if there will be no more."""
-        self._waiting.give(self.author, self.sending)
-        self.sending = 0
+    async def take(self) -> list[FrameResult]:
+        """Wait for results, and return some; none if there will be no more. The former ones count as sent now."""
+        self._waiting.give(self.author, self.sending_weight)
+        self.sending_weight = 0
         while not self._ready:
-            if self._ended and not self._expected:
+            if self._has_all_frames and not self._pending:
                 return []
-            self._wake.clear()
-            await self._wake.wait()
+            self._changed.clear()
+            await self._changed.wait()
+
         results = []
-        while self._ready and self.sending < self._limit:
-            result, weight = self._ready.popleft()
-            results.append(result)
-            self.sending += weight
+        while self._ready and self.sending_weight < STREAM_FRAMES:  # they are encoded without a pause
+            ready = self._ready.popleft()
+            results.append(ready.result)
+            self.sending_weight += ready.weight
         self._taken.set()
         return results
 
     def close(self) -> None:
         """Free all that the call holds, because it has ended."""
-        weights = [*(each.weight for each in self._expected), *(weight for _, weight in self._ready)]
-        self._waiting.give(self.author, self.sending + sum(weights))
-        if self._expected:
-            self._withdraw([each.ticket for each in self._expected])
+        pending_weight = sum(frame.weight for frame in self._pending)
+        ready_weight = sum(ready.weight for ready in self._ready)
+        self._waiting.give(self.author, pending_weight + ready_weight + self.sending_weight)
+        if self._pending:
+            self._withdraw([frame.ticket for frame in self._pending])

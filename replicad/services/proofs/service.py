@@ -1,190 +1,218 @@
-"""Receipt, Checkpoint and Policy of replicad.v1.Log. Only the master answers them; a worker forwards the call."""
+"""Receipt, Checkpoint and Policy, which only the master answers, and Cosign, which it calls on the voters.
+
+Each proof is verified before it is sent. The stored tree may be damaged, and a wrong proof would look like tampering.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import math
-from collections.abc import AsyncGenerator
-from contextlib import closing
+from functools import partial
+from typing import NamedTuple
 
-from replicad.config.live import LiveConfig
 from replicad.config.principals import Role
-from replicad.core.effects import State
 from replicad.core.master import Master
-from replicad.core.settings import READ_BYTES
-from replicad.core.worker import Worker
-from replicad.errors import BadRequest, DamagedError, Forbidden, NotFound, NotMaster, TreeDamagedError, Unavailable
+from replicad.errors import (
+    BadRequest,
+    DamagedError,
+    Forbidden,
+    NotFound,
+    TreeDamagedError,
+    Unavailable,
+)
 from replicad.log.body import decode_records, encode_records
 from replicad.log.checkpoint import Checkpoint
 from replicad.log.parsing import parse_request
 from replicad.log.receipt import RecordProof
 from replicad.log.tree import Hashes, consistency_proof, inclusion_proof, is_consistent, is_included, root_at
-from replicad.node.runtime import Runtime, origin_at
+from replicad.node.runtime import origin_at
+from replicad.process.metric import Metric, Values
 from replicad.security.keyring import policy_of
-from replicad.services.proofs.cosigning import Checkpoints
-from replicad.services.public import PUBLIC
-from replicad.services.reading import ReadMethods
-from replicad.services.status import StatusMethods
+from replicad.services.context import NodeContext, master_changed
+from replicad.services.keys import KeyService
+from replicad.services.outcome import OutcomeService
+from replicad.services.proofs.checkpoints import Checkpoints
+from replicad.services.proofs.cosigner import Cosigner
+from replicad.services.reading.reader import LogReader
+from replicad.services.service import Service
 from replicad.storage.store import Store
-from replicad.transport.access import Access
-from replicad.transport.addresses import redirect
-from replicad.transport.forwarding import RETRY_S, Forwarder
-from replicad.transport.gate import Context
+from replicad.transport.call import Call, Methods
+from replicad.transport.forwarding import RETRY_S
 from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
 from replicad.wire.public import set_record
 from replicad.wire.records import Record, stored_records
+from replicad.wire.v1.replication_pb2 import CosignRequest, CosignResponse
 
-TIMEOUT_S, MAX_TIMEOUT_S = 5.0, 60.0  # for the commit and the cosignatures
-FRESH_S = 1.0  # Checkpoint returns none that is older: its time shows that the log had no more records then
+# For the commit of a record, and for the cosignatures.
+DEFAULT_TIMEOUT_S = 5.0
+MAX_TIMEOUT_S = 60.0
 
 
-class ProofMethods:
-    """Handles Receipt, Checkpoint and Policy. Each proof is verified before it is sent: the disk may be damaged."""
+class _ProvedRecord(NamedTuple):
+    proof: RecordProof
+    record: Record
 
-    def __init__(
-        self,
-        runtime: Runtime,
-        live: LiveConfig,
-        checkpoints: Checkpoints,
-        *,
-        access: Access,
-        status: StatusMethods,
-        reading: ReadMethods,
-        forwarder: Forwarder,
-    ) -> None:
-        self._runtime, self._live, self._checkpoints = runtime, live, checkpoints
-        self._access, self._status, self._reading, self._forwarder = access, status, reading, forwarder
 
-    async def receipt(self, request: bytes, context: Context, author: str) -> AsyncGenerator[bytes, None]:
-        """Handle Receipt as a stream of one response, which counts for the caller's quota until it is sent."""
-        del context
-        query = parse_request(pb.ReceiptRequest, request)
-        with closing(self._reading.quota.share(author)) as share:
-            try:
-                offset, checkpoint = await self._cosigned_offset(query, author)
-            except NotMaster as refusal:
-                await share.take(READ_BYTES)
-                response = await self._forwarder.unary(f"{PUBLIC}/Receipt", request, author, refusal)
-            else:
-                await share.take(READ_BYTES)
-                response = await self._receipt(query, offset, checkpoint, author)
-            share.give(READ_BYTES - len(response))
-            yield response
+class ProofService(Service):
+    """Gives callers what they need to verify the log without trusting any single node."""
 
-    async def _cosigned_offset(self, query: pb.ReceiptRequest, author: str) -> tuple[int, Checkpoint]:
-        """Return the offset of the record, and a checkpoint that covers it."""
-        runtime, master, deadline = self._runtime, self._master(), _deadline(query.timeout_ms)
-        cosigners, offset = _cosigners(master, query.cosigners), query.offset
-        if query.WhichOneof("record") is None:
-            raise BadRequest("the request names no record; give id or offset")
-        if query.HasField("id"):
-            offset = (await self._status.find(query.id, author)).offset
-        elif offset >= master.log.tip:
-            await runtime.confirm_master(deadline - asyncio.get_running_loop().time())
-            if offset >= master.log.tip:
-                raise NotFound(f"offset {offset} is not in the log")
-        self._reading.check_kept(offset)
-        await runtime.wait_for_size("committed", offset + 1, deadline - asyncio.get_running_loop().time())
-        if master.log.commit_size <= offset:
-            raise Unavailable(f"offset {offset} is not committed yet; try again", retry_after_s=RETRY_S)
-        # An older round may lack a voter that has returned since.
-        newer_than = asyncio.get_running_loop().time() - FRESH_S if query.all_voters else -math.inf
-        return offset, await self._checkpoints.get(
+    METRICS = (
+        Metric("checkpoints_total", "Checkpoints that this node has asked the voters to cosign.", "counter", "result"),
+    )
+
+    def __init__(self, node: NodeContext, keys: KeyService, outcomes: OutcomeService) -> None:
+        self._node = node
+        self._runtime = node.runtime
+        self._outcomes = outcomes
+        self._reader = LogReader(node)
+        self._cosigner = Cosigner(node.runtime, keys)
+        self._checkpoints = Checkpoints(node, self._cosigner)
+
+    def methods(self) -> Methods:
+        return {
+            rpcs.RECEIPT: self._receipt,
+            rpcs.CHECKPOINT: self._checkpoint,
+            rpcs.PEER_CHECKPOINT: self._checkpoint,  # its messages have the same encoding
+            rpcs.POLICY: self._policy,
+            rpcs.COSIGN: self._cosign,
+        }
+
+    def metrics(self) -> Values:
+        return {"checkpoints_total": dict(self._checkpoints.results)}
+
+    async def close(self) -> None:
+        await self._checkpoints.close()
+
+    async def _receipt(self, call: Call) -> bytes:
+        """Handle Receipt: return a record with the proof that a cosigned checkpoint includes it."""
+        request = parse_request(pb.ReceiptRequest, call.request)
+        master = self._acting_master()
+        deadline = _deadline(request.timeout_ms)
+        cosigners = _required_cosigners(master, request.cosigners)
+        offset = await self._committed_offset(request, call, master, deadline)
+        checkpoint = await self._checkpoints.get(
             master,
             offset + 1,
             cosigners=cosigners,
             deadline=deadline,
-            newer_than=newer_than,
-            all_voters=query.all_voters,
+            fresh=request.all_voters,  # an older round may lack a voter that has returned since
+            all_voters=request.all_voters,
         )
+        estimate_bytes = self._node.tuning.read_bytes
+        await call.share.take(estimate_bytes)
+        response = await self._receipt_response(request, call, offset, checkpoint)
+        call.share.give(estimate_bytes - len(response))
+        return response
 
-    async def _receipt(self, query: pb.ReceiptRequest, offset: int, checkpoint: Checkpoint, author: str) -> bytes:
-        runtime = self._runtime
-        proof, record = await runtime.read(lambda: _prove_record(runtime.store, offset, checkpoint), author)
-        if query.HasField("id") and record.id != query.id:
-            raise Unavailable("the master has just changed; try again", retry_after_s=RETRY_S)
-        if record.author != author and not self._access.caller_has(Role.READER):
-            raise Forbidden(f"{author} lacks the role reader, which the receipt of another author's record requires")
-        response = pb.ReceiptResponse(receipt=proof.encode(bare=query.bare))
+    async def _committed_offset(self, request: pb.ReceiptRequest, call: Call, master: Master, deadline: float) -> int:
+        """Return the offset of the requested record, once it is committed. Raises ServiceError."""
+        loop = asyncio.get_running_loop()
+        if request.HasField("id"):
+            outcome = await self._outcomes.find(request.id, call)
+            offset = outcome.offset
+        elif request.HasField("offset"):
+            offset = request.offset
+            if offset >= master.log.tip:
+                await self._runtime.confirm_master(deadline - loop.time())  # otherwise a successor may have the record
+            if offset >= master.log.tip:
+                raise NotFound(f"offset {offset} is not in the log")
+        else:
+            raise BadRequest("the request names no record; give id or offset")
+
+        self._reader.check_kept(offset)
+        await self._runtime.wait_for_size("committed", offset + 1, deadline - loop.time())
+        if master.log.commit_size <= offset:
+            raise Unavailable(f"offset {offset} is not committed yet; try again", retry_after_s=RETRY_S)
+        return offset
+
+    async def _receipt_response(
+        self, request: pb.ReceiptRequest, call: Call, offset: int, checkpoint: Checkpoint
+    ) -> bytes:
+        """Read and prove the record, and encode it if the caller may see it."""
+        caller = call.principal.name
+        proof, record = await self._runtime.read(lambda: _prove_record(self._runtime.store, offset, checkpoint), caller)
+        if request.HasField("id") and record.id != request.id:  # it was replaced before it was committed
+            raise master_changed()
+        if record.author != caller and not call.has_role(Role.READER):
+            raise Forbidden(f"{caller} lacks the role reader, which the receipt of another author's record requires")
+        response = pb.ReceiptResponse(receipt=proof.encode(bare=request.bare))
         set_record(response.record, record)
         return response.SerializeToString()
 
-    async def checkpoint(self, request: bytes, author: str) -> bytes:
-        """Handle Checkpoint."""
-        try:
-            return await self.checkpoint_here(request, author)
-        except NotMaster as refusal:
-            return await self._forwarder.unary(f"{PUBLIC}/Checkpoint", request, author, refusal)
-
-    async def checkpoint_here(self, request: bytes, author: str) -> bytes:
-        """Handle Checkpoint without forwarding it."""
-        query, runtime, master = parse_request(pb.CheckpointRequest, request), self._runtime, self._master()
+    async def _checkpoint(self, call: Call) -> bytes:
+        """Handle Checkpoint: return a current one, with the proof that it extends the caller's older one."""
+        request = parse_request(pb.CheckpointRequest, call.request)
+        master = self._acting_master()
         checkpoint = await self._checkpoints.get(
             master,
             master.log.commit_size,
-            cosigners=_cosigners(master, query.cosigners),
-            deadline=_deadline(query.timeout_ms),
-            newer_than=asyncio.get_running_loop().time() - FRESH_S,
-            all_voters=query.all_voters,
+            cosigners=_required_cosigners(master, request.cosigners),
+            deadline=_deadline(request.timeout_ms),
+            fresh=True,
+            all_voters=request.all_voters,
         )
-        proof: list[bytes] = []
-        if 0 < query.old_size < checkpoint.size:
-            self._reading.check_kept(query.old_size)
-            proof = await runtime.read(lambda: _prove_growth(runtime.store, query.old_size, checkpoint), author)
-        return pb.CheckpointResponse(checkpoint=checkpoint.note, consistency_proof=proof).SerializeToString()
+        response = pb.CheckpointResponse(checkpoint=checkpoint.note)
+        if 0 < request.old_size < checkpoint.size:
+            self._reader.check_kept(request.old_size)
+            prove = partial(_prove_growth, self._runtime.store, request.old_size, checkpoint)
+            response.consistency_proof.extend(await self._runtime.read(prove, call.principal.name))
+        return response.SerializeToString()
 
-    async def policy(self, request: bytes, author: str) -> bytes:
-        """Handle Policy."""
-        try:
-            master = self._master()
-        except NotMaster as refusal:
-            return await self._forwarder.unary(f"{PUBLIC}/Policy", request, author, refusal)
-        cosigners = _cosigners(master, parse_request(pb.PolicyRequest, request).cosigners)
-        text = policy_of(self._live.config, origin_at(master), voters=master.settings.voter_list, cosigners=cosigners)
+    async def _policy(self, call: Call) -> bytes:
+        """Handle Policy: return the keys that a verifier should trust, and how many cosignatures it should require."""
+        master = self._acting_master()
+        request = parse_request(pb.PolicyRequest, call.request)
+        cosigners = _required_cosigners(master, request.cosigners)
+        text = policy_of(self._node.config, origin_at(master), voters=master.settings.voter_list, cosigners=cosigners)
         return pb.PolicyResponse(policy=text).SerializeToString()
 
-    def _master(self) -> Master:
+    async def _cosign(self, call: Call) -> bytes:
+        checkpoint = await self._cosigner.cosign(parse_request(CosignRequest, call.request))
+        [signature] = checkpoint.signatures
+        return CosignResponse(signature=signature.line.rstrip()).SerializeToString()
+
+    def _acting_master(self) -> Master:
         """Return this node's machine if it can make checkpoints. Raises NotMaster or Unavailable."""
-        machine, config = self._runtime.machine, self._live.config
-        if isinstance(machine, Worker):
-            raise redirect(machine, config, f"{config.node} is a worker")
-        if machine.state in (State.OPENING, State.DEPOSED):
-            raise Unavailable(f"the master is {machine.state}: {machine.detail}", retry_after_s=RETRY_S)
-        if not machine.log.history:
-            missing = ", ".join(machine.not_upgraded) or "a majority in sync"
-            raise Unavailable(f"receipts begin when all nodes have run release 0.4; the master waits for {missing}")
-        return machine
+        master = self._node.master()
+        if self._node.acting_master is None:
+            raise Unavailable(f"the master is {master.state}: {master.detail}", retry_after_s=RETRY_S)
+        return master
 
 
 def _deadline(timeout_ms: int) -> float:
-    return asyncio.get_running_loop().time() + min(timeout_ms / 1000 or TIMEOUT_S, MAX_TIMEOUT_S)
+    timeout_s = timeout_ms / 1000 if timeout_ms else DEFAULT_TIMEOUT_S
+    return asyncio.get_running_loop().time() + min(timeout_s, MAX_TIMEOUT_S)
 
 
-def _cosigners(master: Master, wanted: int) -> int:
-    if wanted > master.settings.voters:
-        raise BadRequest(f"cosigners is {wanted}, but only {master.settings.voters} nodes have a vote; ask for fewer")
-    return wanted or master.settings.commit_quorum
+def _required_cosigners(master: Master, requested: int) -> int:
+    """Return the requested number of cosignatures; a majority if the request has none. Raises BadRequest."""
+    voters = master.settings.voters
+    if requested > voters:
+        raise BadRequest(f"cosigners is {requested}, but only {voters} nodes have a vote; ask for fewer")
+    return requested or master.settings.commit_quorum
 
 
-def _prove_record(store: Store, offset: int, checkpoint: Checkpoint) -> tuple[RecordProof, Record]:
-    """Return a committed record with its proof. Raises DamagedError."""
+def _prove_record(store: Store, offset: int, checkpoint: Checkpoint) -> _ProvedRecord:
+    """Return a committed record with its inclusion proof (RFC 9162, 2.1.3). Raises DamagedError."""
     if not (batches := store.read(offset, max_bytes=1)):
         raise DamagedError(f"no batch holds offset {offset}", offset=offset)
-    index, size = offset - batches[0].first_offset, checkpoint.size
+    index = offset - batches[0].first_offset
+    size = checkpoint.size
     one = decode_records(batches[0].body).cut(index, index + 1)
     hashes = store.with_tree(offset, lambda tree: inclusion_proof(tree, offset, size))
     if not is_included(one.leaves[0], hashes, index=offset, size=size, root=checkpoint.root):
         raise TreeDamagedError(f"the stored tree gives a wrong proof for offset {offset} at size {size}")
     [record] = stored_records(encode_records(one), size)(slice(1))
-    return RecordProof(one.leaves[0], one.salts, offset, tuple(hashes), checkpoint), record
+    return _ProvedRecord(RecordProof(one.leaves[0], one.salts, offset, tuple(hashes), checkpoint), record)
 
 
 def _prove_growth(store: Store, old_size: int, checkpoint: Checkpoint) -> list[bytes]:
-    """Return the consistency proof. Raises DamagedError: a wrong proof would look like a rewrite of the log."""
+    """Return the proof that the log has only grown since ``old_size`` (RFC 9162, 2.1.4). Raises DamagedError."""
     size = checkpoint.size
 
     def prove(tree: Hashes) -> list[bytes]:
-        proof, old_root = consistency_proof(tree, old_size, size), root_at(tree, old_size)
+        proof = consistency_proof(tree, old_size, size)
+        old_root = root_at(tree, old_size)
         if not is_consistent(proof, old_size=old_size, old_root=old_root, size=size, root=checkpoint.root):
             raise TreeDamagedError(f"the stored tree gives a wrong proof from size {old_size} to size {size}")
         return proof

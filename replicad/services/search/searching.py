@@ -19,7 +19,7 @@ from replicad.log.source_ids import KEY_CHARS, id_range, is_cut
 from replicad.log.words import words_in
 from replicad.net.quota import Share
 from replicad.node.runtime import Runtime
-from replicad.services.reading import ReadMethods
+from replicad.services.reading.reader import LogReader
 from replicad.services.search.index import SearchIndex, Wanted, part_within
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.filters import Filter, ms_rounded_up, timestamp_of
@@ -41,7 +41,7 @@ LAST_MS = 253_402_300_799_999  # the end of the year 9999, and of protobuf's Tim
 class Searching:
     """Searches this node's log."""
 
-    def __init__(self, runtime: Runtime, reading: ReadMethods, index: SearchIndex) -> None:
+    def __init__(self, runtime: Runtime, reading: LogReader, index: SearchIndex) -> None:
         self._runtime, self._reading, self._index = runtime, reading, index
 
     async def fill(self, page: Page, query: Query, offsets: range, share: Share) -> range:
@@ -96,7 +96,7 @@ class Searching:
         """Read the batches at the first candidate, and filter all candidates that they hold."""
         first = search.candidates[0]
         if first.step > 0:
-            batches = await self._reading.read(share, first.start, first.stop, None, None)
+            batches = await self._reading.read(share, first.start, first.stop)
         else:
             batches = await self._read_backwards(share, first)
         if not batches:
@@ -118,12 +118,12 @@ class Searching:
         """Return batches newest first, from the one with the first of these offsets."""
         stop = offsets.start + 1
         with suppress(Unavailable, OffsetExpired):  # older records that are damaged or dropped must not hide this one
-            batches = await self._reading.read(share, offsets[:BACK_RECORDS][-1], stop, None, None)
+            batches = await self._reading.read(share, offsets[:BACK_RECORDS][-1], stop)
             if batches and batches[-1].end >= stop:
                 return batches[::-1]
             del batches
         share.give(share.held_bytes)
-        return await self._reading.read(share, offsets.start, stop, None, None)
+        return await self._reading.read(share, offsets.start, stop)
 
     async def histogram(self, request: bytes, author: str) -> bytes:
         """Handle Histogram."""

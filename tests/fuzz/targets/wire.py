@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
@@ -41,7 +41,7 @@ from replicad.services.audit.events import (
     decode_audit_request,
     encode_audit_request,
 )
-from replicad.services.health import Health
+from replicad.services.health import HealthService
 from replicad.transport.reflection import Reflection
 from replicad.v1 import log_pb2 as public_pb2
 from replicad.wire import public
@@ -231,7 +231,9 @@ def requests(data: bytes) -> None:
 
 
 def health(data: bytes) -> None:
-    answer = _finish(Health({}).check(data, "anonymous"))
+    node: Any = SimpleNamespace(runtime=None, is_stopping=True)
+    call: Any = SimpleNamespace(request=data)
+    answer = _finish(HealthService(node).check(call))
     assert health_pb2.HealthCheckResponse.FromString(answer).status
 
 
@@ -248,11 +250,7 @@ _REFLECTION = Reflection([module.DESCRIPTOR for module in (log_pb2, replication_
 
 
 def reflection(data: bytes) -> None:
-    async def one() -> AsyncIterator[bytes]:
-        yield data
-
-    answers = _REFLECTION.info(one(), SimpleNamespace(), "anonymous")
-    response = reflection_pb2.ServerReflectionResponse.FromString(_finish(answers.__anext__()))
+    response = reflection_pb2.ServerReflectionResponse.FromString(_REFLECTION.answer(data))
     assert response.WhichOneof("message_response")
 
 

@@ -16,13 +16,13 @@ from replicad.security.roles import (
     ANONYMOUS,
     NODES,
     REFUSAL,
-    RULES,
     Principals,
     Refused,
     authorize,
     hash_of,
     new_token,
 )
+from replicad.wire import rpcs
 
 HASHES = [hash_of(f"token {number}") for number in range(4)]
 
@@ -151,10 +151,10 @@ def methods_of(role: Role) -> set[str]:
     """Return the methods that the role may call, without those that everyone may."""
     principal = Principal("operator", frozenset({role}), hash=HASHES[0])
     may = set()
-    for path, rule in RULES.items():
+    for rpc in rpcs.ALL:
         with contextlib.suppress(Forbidden):
-            authorize(principal, rule or tuple(Role), now_s=0.0, secure=False)
-            may.add(path.rpartition("/")[2])
+            authorize(principal, rpc.roles or tuple(Role), now_s=0.0, secure=False)
+            may.add(rpc.path.rpartition("/")[2])
     return may - {"Check", "Watch", "ServerReflectionInfo"}
 
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from replicad.daemon.server import _listen
 from replicad.errors import BusyError, ExitCode
+from replicad.transport.server import _listen
 
 
 @pytest.fixture

@@ -13,9 +13,10 @@ import pytest
 from replicad.config.limits import Timeouts
 from replicad.config.live import LiveConfig
 from replicad.config.model import Node
+from replicad.config.tuning import Tuning
 from replicad.core.effects import State
 from replicad.process.logger import get_logger
-from replicad.transport.peers import Dialer
+from replicad.transport.peers.dialer import Dialer, StreamResult
 from tests.support.ending_call import EndingCall, broken, well
 from tests.support.scripted_server import soon
 
@@ -54,9 +55,9 @@ class Peers:
 
 
 def dialer_to_n2(runtime: Any) -> Dialer:
-    live = LiveConfig(cast(Any, SimpleNamespace(timeouts=Timeouts(), auth_token="")))
+    live = LiveConfig(cast(Any, SimpleNamespace(timeouts=Timeouts(), auth_token="")), Tuning(reconnect_max_s=0.0))
     node = Node("n2", "127.0.0.1:1", public_key="")
-    return Dialer(node, runtime, live, tls=None, log=get_logger("replicad"))
+    return Dialer(node, runtime, live, tls=None, logger=get_logger("replicad"))
 
 
 @pytest.mark.parametrize("end", [well, broken])
@@ -69,7 +70,7 @@ async def test_a_dialer_stopped_while_its_stream_ends_does_not_redial(
     """
     call, peers = EndingCall(end), Peers()
     runtime: Any = peers
-    monkeypatch.setattr("replicad.transport.peers.connected", lambda *_, **__: Channel(call))
+    monkeypatch.setattr("replicad.transport.peers.dialer.connected", lambda *_, **__: Channel(call))
     dialer = dialer_to_n2(runtime)
     task = asyncio.create_task(dialer.run())
     await soon(call.waited_for.wait())
@@ -84,13 +85,12 @@ async def test_an_unreachable_worker_is_logged_once_and_again_only_after_a_chang
 ) -> None:
     streams = iter([(False, "refused")] * 3 + [(False, "no route")] * 2 + [(True, "ended")] + [(False, "no route")] * 2)
 
-    async def stream(_: Dialer) -> tuple[bool, str]:
+    async def stream(_: Dialer) -> StreamResult:
         with suppress(StopIteration):
-            return next(streams)
+            return StreamResult(*next(streams))
         raise asyncio.CancelledError
 
     monkeypatch.setattr(Dialer, "_stream", stream)
-    monkeypatch.setattr("replicad.transport.peers.RECONNECT_MAX_S", 0.0)
     dialer = dialer_to_n2(Peers())
     with caplog.at_level("INFO", "replicad"), suppress(asyncio.CancelledError):
         await dialer.run()

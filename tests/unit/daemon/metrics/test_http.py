@@ -15,12 +15,13 @@ import pytest
 
 from replicad.address import join_address
 from replicad.config.model import Metrics
+from replicad.config.tuning import Tuning
 from replicad.daemon.metrics import http, port
 from replicad.daemon.metrics.http import HttpServer, Request, Response, server_context
 from replicad.net.listening import listening_socket
 from replicad.process.logger import get_logger
 from replicad.security import certificates
-from replicad.services.health import Health
+from replicad.services.health import HealthService
 from tests.support.certificates import new_ca, node_of
 from tests.support.ports import free_ports
 from tests.support.scraping import get
@@ -35,13 +36,16 @@ def echo(request: Request) -> Response:
 
 
 @pytest.fixture
-def serve(monkeypatch: pytest.MonkeyPatch) -> Iterator[Serve]:
+def serve() -> Iterator[Serve]:
     """Starts a server whose connections do not time out, and returns its address."""
-    monkeypatch.setattr(http, "TIMEOUT_S", 10 * PATIENCE_S)
     with ExitStack() as stack:
 
-        def start(host: str = "127.0.0.1", tls: ssl.SSLContext | None = None) -> tuple[str, int]:
-            server = HttpServer(listening_socket(host, 0, key=""), echo, (lambda: tls) if tls else None)
+        def start(
+            host: str = "127.0.0.1", tls: ssl.SSLContext | None = None, timeout_s: float = 10 * PATIENCE_S
+        ) -> tuple[str, int]:
+            server = HttpServer(
+                listening_socket(host, 0, key=""), echo, (lambda: tls) if tls else None, timeout_s=timeout_s
+            )
             stack.callback(server.close)
             return host, server.listener.getsockname()[1]
 
@@ -109,11 +113,8 @@ def test_a_hung_handshake_blocks_no_other_connection(serve: Serve, tls: ssl.SSLC
 
 
 @pytest.mark.parametrize("begin", [b"GET / HTTP/1.1\r\na: ", b"\x16\x03\x01\x3f\xff"], ids=["request", "handshake"])
-def test_a_slow_caller_is_cut_off(
-    serve: Serve, tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch, begin: bytes
-) -> None:
-    monkeypatch.setattr(http, "TIMEOUT_S", 0.1)
-    with connect(serve(tls=None if begin.startswith(b"GET") else tls)) as connection:
+def test_a_slow_caller_is_cut_off(serve: Serve, tls: ssl.SSLContext, begin: bytes) -> None:
+    with connect(serve(tls=None if begin.startswith(b"GET") else tls, timeout_s=0.1)) as connection:
 
         def is_cut_off() -> bool:
             nonlocal begin
@@ -127,10 +128,12 @@ def test_a_slow_caller_is_cut_off(
         assert eventually_true(is_cut_off, what="the server closes the connection")
 
 
-async def test_the_probes_fail_while_the_event_loop_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(port, "LOOP_S", 0.01)
-    config, node = Metrics(f"127.0.0.1:{free_ports(1)[0]}"), cast(Any, SimpleNamespace(health=Health({})))
-    served = port.MetricsPort(config, node, node, tls=None, log=get_logger("test"))
+async def test_the_probes_fail_while_the_event_loop_hangs() -> None:
+    config = Metrics(f"127.0.0.1:{free_ports(1)[0]}")
+    node: Any = SimpleNamespace(
+        tuning=Tuning(loop_answer_s=0.01), tls=None, logger=get_logger("test"), runtime=None, is_stopping=True
+    )
+    served = port.MetricsPort(config, node, [], gate=cast(Any, None), health=HealthService(node))
     for path in ("/livez", "/readyz"):  # get() blocks the loop
         assert get(config.listen, path) == (503, "the event loop did not answer within 0.01 s\n")
     served.http.close()

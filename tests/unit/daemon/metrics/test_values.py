@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from replicad.daemon.metrics.catalog import METRICS
+from replicad.daemon.services import all_metrics
 from replicad.errors import SERVICE_ERRORS, Applied, IdConflict, OutcomeUnknown, Unavailable
 from replicad.log.results import FrameResult, Run
 from replicad.process import exposition
@@ -24,8 +24,8 @@ def test_buckets_are_cumulative_and_an_absent_value_has_no_sample() -> None:
     syncs = Histogram()
     for duration_s, count in ((0.5, 3), (0.75, 2), (60.0, 1)):
         syncs.observe(duration_s, count)
-    values = dict.fromkeys(each.name for each in METRICS) | {"sync_duration_seconds": syncs}
-    found = samples_in(exposition.text_of(METRICS, values).decode())
+    values = dict.fromkeys(each.name for each in all_metrics()) | {"sync_duration_seconds": syncs}
+    found = samples_in(exposition.text_of(all_metrics(), values).decode())
     buckets = [found[f'sync_duration_seconds_bucket{{le="{le}"}}'] for le in ("0.25", "0.5", "1.0", "10.0", "+Inf")]
     assert buckets == [0, 3, 5, 5, 6]
     assert (found["sync_duration_seconds_count"], found["sync_duration_seconds_sum"]) == (6, 63.0)

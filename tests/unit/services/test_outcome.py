@@ -10,7 +10,10 @@ import pytest
 
 from replicad.config.live import LiveConfig
 from replicad.errors import Unavailable
-from replicad.services.status import NodeState, StatusMethods
+from replicad.process.logger import get_logger
+from replicad.security.roles import ANONYMOUS
+from replicad.services.context import NodeContext
+from replicad.services.outcome import OutcomeService
 from replicad.v1 import log_pb2 as pb
 from tests.support.builders import LogBuilder, messages
 from tests.support.memory_store import MemoryStore
@@ -41,14 +44,12 @@ class Node:
         cast(Any, store).find_ids = find_ids
         self.faults: list[BaseException] = []
         self.runtime = worker_runtime(store, fatal=self.faults.append, damaged=self.faults.append)
-        config = SimpleNamespace(node="n2", timeouts=SimpleNamespace(read_wait_s=1.0))
-        self.status = StatusMethods(
-            self.runtime, LiveConfig(cast(Any, config)), lambda: NodeState(key_id=""), access=cast(Any, None)
-        )
+        live = LiveConfig(cast(Any, SimpleNamespace(node="n2")))
+        self.outcomes = OutcomeService(NodeContext(live, self.runtime, None, get_logger("test")))
 
     async def outcome(self) -> pb.OutcomeResponse:
         try:
-            return await self.status.find("asked", "reader")
+            return await self.outcomes.find("asked", cast(Any, SimpleNamespace(principal=ANONYMOUS)))
         finally:
             await self.runtime.close()
 

@@ -12,7 +12,7 @@ import grpc
 import pytest
 from grpc import aio
 
-from replicad.daemon.server import _is_relevant
+from replicad.transport.server import _is_relevant
 
 
 @pytest.fixture

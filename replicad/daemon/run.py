@@ -1,0 +1,122 @@
+"""Open and load a node's log, and run the node with it."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import signal
+import sys
+import time
+from pathlib import Path
+
+from replicad import __version__
+from replicad.config.live import LiveConfig
+from replicad.config.model import Config
+from replicad.config.tuning import Tuning
+from replicad.core.worker import Worker
+from replicad.daemon.node import Node, machine_settings
+from replicad.daemon.services import same_log_fetcher
+from replicad.daemon.startup import NodeSetup, wait_for_ports
+from replicad.errors import (
+    BusyError,
+    DamagedError,
+    DirectoryInUseError,
+)
+from replicad.log.state import StoreState
+from replicad.net import event_loop, listening
+from replicad.node.repair import repair_and_load, with_remedy
+from replicad.process.hangup import Hangup
+from replicad.process.logger import get_logger
+from replicad.process.systemd import Notifier, run_extending_timeout
+from replicad.security.keyring import keyring_of
+from replicad.storage.lock import check_one_instance
+from replicad.storage.sqlite import SqliteStore
+from replicad.transport import tls
+from replicad.transport.listeners import find_loopback_ports
+
+GIL_SWITCH_S = 0.0002  # the longest wait of the writing thread for the interpreter lock; Python's default is 5 ms
+
+_log = get_logger("replicad")
+
+
+async def run_node(setup: NodeSetup, config_file: str, hangup: Hangup, tuning: Tuning) -> int:
+    """Run the node until a signal or an error ends it. Return the exit code."""
+    config = setup.config
+    sys.setswitchinterval(GIL_SWITCH_S)
+    listening.raise_file_limit()
+    reload_requested = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reload_requested.set)
+    if hangup.received:  # the config may have changed since it was read
+        reload_requested.set()
+
+    began = time.monotonic()
+    notifier = Notifier()
+    await _check_ports(config)
+    store = await run_extending_timeout(lambda: _open_store(config), notifier, status=f"opening {config.data_dir}")
+    try:
+        state = await _repaired_state(setup, store, notifier)
+        await wait_for_ports(config, notifier=notifier, journal=_log)
+        start_id = 1 + secrets.randbits(62)  # tells two processes of one node apart; 0 would mean none
+        settings = machine_settings(config, start_id=start_id, started_at=asyncio.get_running_loop().time())
+        machine = Worker(settings, state, keyring=keyring_of(config))  # even the former master must be elected again
+    except BaseException:
+        store.close()
+        raise
+
+    _log.info(
+        "starting",
+        f"node {config.node} of cluster {config.cluster}",
+        version=__version__,
+        size=state.size,
+        commit_size=state.commit_size,
+        epoch=state.promised_epoch,
+        key_id=setup.signer.key_id,
+        loaded_ms=int((time.monotonic() - began) * 1000),
+    )
+    if not event_loop.IS_UVLOOP:
+        _log.warning(
+            "uvloop_missing",
+            "uvloop is not installed; using the slower asyncio event loop: install python3-uvloop and restart",
+        )
+    node = Node(
+        setup, machine, store, notifier, tuning=tuning, config_file=config_file, reload_requested=reload_requested
+    )
+    return await node.run()
+
+
+async def _repaired_state(setup: NodeSetup, store: SqliteStore, notifier: Notifier) -> StoreState:
+    """Load the state of the log. If its end is damaged, replace that with another node's copy first."""
+    config = setup.config
+    node_tls = tls.NodeTls(LiveConfig(config), setup.identity, log=_log) if setup.identity else None
+    return await repair_and_load(
+        store,
+        lambda: run_extending_timeout(store.load, notifier, status=f"loading {config.data_dir}"),
+        config=config,
+        keyring=keyring_of(config),
+        fetch=same_log_fetcher(config, node_tls, store),
+        journal=_log,
+    )
+
+
+async def _check_ports(config: Config) -> None:
+    """Raise BusyError if a name makes the node listen on loopback: during a boot, the name may still change."""
+    for port in await find_loopback_ports(config):
+        if port.is_error:
+            raise BusyError(str(port))
+        _log.warning("listening_on_loopback", str(port))
+
+
+def _open_store(config: Config) -> SqliteStore:
+    """Open the data directory. Raises BusyError if it is in use: systemd starts the node again after that error."""
+    check_one_instance(Path(config.data_dir), config.node)
+    try:
+        return SqliteStore(
+            Path(config.data_dir),
+            cluster=config.cluster,
+            node=config.node,
+            reserve_bytes=config.limits.disk_reserve,
+        )
+    except DirectoryInUseError as exc:
+        raise BusyError(str(exc)) from exc
+    except DamagedError as exc:
+        raise with_remedy(exc) from exc

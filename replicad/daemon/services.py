@@ -1,0 +1,100 @@
+"""The list of a node's services, and what each gets of the others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from replicad.config.model import Config
+from replicad.daemon.metrics.service import Monitoring
+from replicad.daemon.reload import Reloader
+from replicad.node.damage import Damage
+from replicad.node.repair import Fetch
+from replicad.process.metric import Metric
+from replicad.security.signing_key import Signer
+from replicad.services.audit.service import AuditService
+from replicad.services.callers import CallerService
+from replicad.services.consumers.service import ConsumerService
+from replicad.services.context import NodeContext
+from replicad.services.control import ControlService
+from replicad.services.disk import DiskService
+from replicad.services.health import HealthService
+from replicad.services.keys import KeyService
+from replicad.services.outcome import OutcomeService
+from replicad.services.post.service import PostService
+from replicad.services.proofs.service import ProofService
+from replicad.services.reading.service import ReadingService
+from replicad.services.repair import RepairClient, RepairService
+from replicad.services.replication import ReplicationService
+from replicad.services.retention.service import RetentionService
+from replicad.services.search.service import SearchService
+from replicad.services.service import Service
+from replicad.services.status import StatusService
+from replicad.storage.sqlite import SqliteStore
+from replicad.transport.call import Methods
+from replicad.transport.forwarding import Forwarder
+from replicad.transport.gate import Gate
+from replicad.transport.peers.dialer import Peers
+from replicad.transport.tls import NodeTls
+
+
+class Services:
+    """All services of a running node. Those that the daemon also calls directly are attributes."""
+
+    def __init__(
+        self,
+        node: NodeContext,
+        *,
+        store: SqliteStore,
+        signer: Signer,
+        damage: Damage,
+        gate: Gate,
+        forwarder: Forwarder,
+        peers: Peers,
+        reloader: Reloader,
+        space_changed: Callable[[], None],
+    ) -> None:
+        health = HealthService(node)
+        post = PostService(node, gate)
+        outcomes = OutcomeService(node)
+        retention = RetentionService(node, written_ms=store.written_ms)
+        self.keys = KeyService(node, signer)
+        self.audit = AuditService(node, gate, self.keys)
+        self.disk = DiskService(node, space_changed=space_changed)
+        self.monitoring = Monitoring(node, gate, health)
+        features = [
+            health,
+            post,
+            outcomes,
+            retention,
+            reloader,
+            self.keys,
+            self.audit,
+            self.disk,
+            self.monitoring,
+            CallerService(node, gate, forwarder),
+            ConsumerService(node, gate.access, post.rate_limits, retention),
+            ControlService(node, self.audit.auditor),
+            ProofService(node, self.keys, outcomes),
+            ReadingService(node),
+            RepairService(node, store, damage, fetch=same_log_fetcher(node.config, node.tls, store)),
+            ReplicationService(node, peers),
+            SearchService(node),
+        ]
+        self.status = StatusService(node, features)
+        self.all = [*features, self.status]
+
+    def methods(self) -> Methods:
+        """Return the handlers of all services."""
+        return {rpc: handler for service in self.all for rpc, handler in service.methods().items()}
+
+
+def same_log_fetcher(config: Config, tls: NodeTls | None, store: SqliteStore) -> Fetch:
+    """Return a function that fetches batches only from nodes with this node's log id."""
+    client = RepairClient(config, tls=tls)
+    return lambda name, start, end: client.batches(name, start, end, store.log_id)
+
+
+def all_metrics() -> list[Metric]:
+    """Return the metrics of all services by name, without a running node. docs/operate/metrics.md lists them."""
+    metrics = [metric for service in Service.__subclasses__() for metric in service.METRICS]
+    return sorted(metrics, key=lambda metric: metric.name)

@@ -1,0 +1,76 @@
+"""The node's callers: what they can ask about themselves and the API, and what the transport counts of them."""
+
+from __future__ import annotations
+
+from google.protobuf import timestamp_pb2
+
+from replicad.config.principals import Role
+from replicad.log.parsing import parse_request
+from replicad.log.v1 import body_pb2
+from replicad.net.listening import max_connections
+from replicad.process.metric import Metric, Values
+from replicad.security.roles import REASONS
+from replicad.services.context import NodeContext
+from replicad.services.service import Service
+from replicad.transport.call import Call, Methods
+from replicad.transport.forwarding import Forwarder
+from replicad.transport.gate import Gate
+from replicad.transport.listeners import cluster_ports, host_and_port
+from replicad.transport.reflection import Reflection
+from replicad.transport.sockets import Sockets
+from replicad.v1 import log_pb2 as public_pb2
+from replicad.wire import rpcs
+from replicad.wire.v1 import control_pb2, health_pb2, log_pb2, replication_pb2
+
+_REFLECTED = (public_pb2, timestamp_pb2, body_pb2, log_pb2, control_pb2, replication_pb2, health_pb2)
+
+
+class CallerService(Service):
+    """Answers Principal and reflection, and closes idle connections if a port is crowded."""
+
+    METRICS = (
+        Metric("forwarding_failures_total", "Calls that this worker failed to forward to the master.", "counter"),
+        Metric("connections", "Connections of clients that have open calls."),
+        Metric("connections_limit", "The value of limits.connections."),
+        Metric("sockets", "Open connections, with or without calls, of the gRPC port that has the most."),
+        Metric("sockets_limit", "The value of limits.sockets, or less if the process may not open so many files."),
+        Metric("limits_reached_total", "Times that a caller was refused, slowed or disconnected.", "counter", "limit"),
+        Metric("authentication_failures_total", "Calls with a refused token or certificate.", "counter", "reason"),
+    )
+
+    def __init__(self, node: NodeContext, gate: Gate, forwarder: Forwarder) -> None:
+        self._node = node
+        self._gate = gate
+        self._forwarder = forwarder
+        ports = {port for _, port in map(host_and_port, cluster_ports(node.config).values())}
+        self._sockets = Sockets(ports, max_connections(node.config.limits.sockets), gate.callers, gate.limit_log)
+
+    def methods(self) -> Methods:
+        if not self._node.config.reflection:
+            return {rpcs.PRINCIPAL: self._principal}
+        reflection = Reflection([module.DESCRIPTOR for module in _REFLECTED])
+        return {rpcs.PRINCIPAL: self._principal, rpcs.REFLECTION: reflection.info}
+
+    async def run(self) -> None:
+        await self._sockets.run()
+
+    def metrics(self) -> Values:
+        gate = self._gate
+        return {
+            "forwarding_failures_total": self._forwarder.failures,
+            "connections": gate.limits.connections,
+            "connections_limit": self._node.config.limits.connections,
+            "sockets": self._sockets.count,
+            "sockets_limit": self._sockets.limit,
+            "limits_reached_total": dict(gate.limit_log.counts),
+            "authentication_failures_total": {**dict.fromkeys(REASONS, 0), **gate.refused_logins},
+        }
+
+    async def _principal(self, call: Call) -> bytes:
+        """Handle Principal: tell the caller its name and its roles."""
+        parse_request(log_pb2.PrincipalRequest, call.request)
+        return log_pb2.PrincipalResponse(
+            name=call.principal.name,
+            roles=[role.value for role in Role if call.has_role(role)],
+            id_key_fingerprint=self._node.config.id_key_fingerprint,
+        ).SerializeToString()

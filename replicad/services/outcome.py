@@ -1,0 +1,149 @@
+"""Outcome: whether the message with an id is in the log, and where.
+
+A client asks after a post whose answer was lost, and relies on a "no". So only a master that a majority has just
+confirmed answers NOT_FOUND: it has every acknowledged record. Any node can answer "yes".
+
+The gateway stores an event of a log shipper under an id that only begins with the sender's own, its *key*
+(:mod:`replicad.log.source_ids`). If a caller gives such a key, the error names the ids of these records.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from replicad.config.principals import Role
+from replicad.core.master import Master
+from replicad.errors import (
+    BadRequest,
+    DamagedError,
+    NotFound,
+    ServiceError,
+    Unavailable,
+)
+from replicad.log.parsing import parse_request
+from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
+from replicad.log.source_ids import STORED_AS, has_key, id_range, stored_as_text
+from replicad.node.reads import read_contents
+from replicad.services.context import NodeContext
+from replicad.services.service import Service
+from replicad.transport.call import Call, Methods
+from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
+
+_KEY_RECORDS = 32  # that are looked at for an error's text; each can cost the read of a batch
+
+
+class OutcomeService(Service):
+    """Finds a record by its id."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._runtime = node.runtime
+
+    def methods(self) -> Methods:
+        return {rpcs.OUTCOME: self._outcome}
+
+    async def _outcome(self, call: Call) -> bytes:
+        request = parse_request(pb.OutcomeRequest, call.request)
+        response = await self.find(request.id, call)
+        return response.SerializeToString()
+
+    async def find(self, message_id: str, call: Call) -> pb.OutcomeResponse:
+        """Return where the message is in the log. Raises ServiceError; NotMaster on a worker that lacks it."""
+        try:
+            return await self._find_exactly(message_id, call.principal.name)
+        except (NotFound, BadRequest) as error:  # a key need not be a valid id
+            if record_ids := await self._ids_with_key(message_id, call):
+                raise NotFound(stored_as_text(message_id, record_ids)) from error
+            raise
+
+    async def _find_exactly(self, message_id: str, principal: str) -> pb.OutcomeResponse:
+        if not (1 <= len(message_id) <= MAX_ID_BYTES and message_id.isascii() and message_id.isprintable()):
+            raise BadRequest(f"invalid id: an id has 1 to {MAX_ID_BYTES} characters of printable ASCII")
+        runtime = self._runtime
+        runtime.check_readable("committed")
+        machine = runtime.machine
+        offset = await self._offset_of(message_id, principal)
+        if offset is None:
+            await self._node.confirm_master(f"outcome of id {message_id!r}", self._node.tuning.read_wait_s)
+            # Look again: this node may have become the master, with a longer log, since the first look.
+            machine = runtime.machine
+            offset = await self._offset_of(message_id, principal)
+        if offset is None:
+            raise _not_found(message_id, begin=runtime.store.begin)
+
+        # The order matters. An uncommitted record can be replaced, and the other one committed. Only a leaf that is
+        # read after the commit size shows that the committed record has this id.
+        is_committed = await runtime.visible_size("committed") > offset
+        leaf = await self._leaf(message_id, offset, principal)
+        nodes = machine.nodes_with(offset + 1) if isinstance(machine, Master) else 1  # a worker knows only of itself
+        response = pb.OutcomeResponse(offset=offset, epoch=leaf.epoch, committed=is_committed, nodes=nodes)
+        response.time.FromMilliseconds(leaf.time_ms)
+        return response
+
+    async def _offset_of(self, message_id: str, principal: str) -> int | None:
+        """Return the offset of the id on this node's disk, or None. Wait for a record that is being written."""
+        runtime = self._runtime
+        if isinstance(runtime.machine, Master):
+            offset = runtime.machine.posts.ids.get(message_id)
+            wait_s = self._node.tuning.read_wait_s
+            if offset is not None and not await runtime.wait_for_size("local", offset + 1, wait_s):
+                raise Unavailable(f"offset {offset} is not on this node's disk after {wait_s:g} s; try again")
+        offsets = await runtime.read(lambda: runtime.store.find_ids([message_id]), principal)
+        return offsets.get(message_id)
+
+    async def _ids_with_key(self, key: str, call: Call) -> list[str]:
+        """Return some ids of the records with this key, the oldest first. A mere writer gets only its own.
+
+        Raises NotFound if there are too many records to tell.
+        """
+        principal = call.principal.name
+        look_up = partial(self._runtime.store.ids_between, *id_range(key), limit=_KEY_RECORDS)
+        offsets = await self._runtime.read(look_up, principal)
+        record_ids = []
+        for record_id in sorted(offsets, key=lambda record_id: offsets[record_id]):
+            if not has_key(record_id, key=key):
+                continue
+            if call.has_role(Role.READER) or await self._is_by(principal, record_id, offsets[record_id]):
+                record_ids.append(record_id)
+        if not record_ids and len(offsets) == _KEY_RECORDS:
+            raise NotFound(f"no record has exactly this id, and {STORED_AS} too many records to look for yours")
+        return record_ids
+
+    async def _is_by(self, principal: str, record_id: str, offset: int) -> bool:
+        """Return whether the principal is known to be the author of the record."""
+        try:
+            leaf = await self._leaf(record_id, offset, principal)
+        except ServiceError:  # it must not reach the caller: its text may be about another author's record
+            return False
+        return leaf.author == principal
+
+    async def _leaf(self, message_id: str, offset: int, principal: str) -> Leaf:
+        """Return the leaf of the record with that id.
+
+        Raises Unavailable if it cannot be read, or if this node has truncated it for a new master since, and perhaps
+        stored another.
+        """
+        runtime = self._runtime
+        try:
+            contents = await runtime.disk.read(lambda: read_contents(runtime.store, [offset]), principal)
+        except DamagedError as exc:
+            if offset >= runtime.log.stored_size:  # it is missing for a good reason
+                raise self._truncated(message_id) from None
+            raise runtime.damaged(exc) from exc
+        leaf = parse_leaf(contents[offset].leaf)
+        if leaf.id != message_id:
+            raise self._truncated(message_id)
+        return leaf
+
+    def _truncated(self, message_id: str) -> Unavailable:
+        text = f"{self._node.config.node} has truncated uncommitted records since, including {message_id!r}"
+        return Unavailable(f"{text}; ask the master")
+
+
+def _not_found(message_id: str, *, begin: int) -> NotFound:
+    """Return the error for a missing id. If retention has dropped records, the id may have been among them."""
+    text = f"id {message_id!r} is not in the log"
+    if begin:
+        return NotFound(f"{text} from offset {begin} on; older records were dropped", offset=begin)
+    return NotFound(text)

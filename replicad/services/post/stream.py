@@ -1,0 +1,126 @@
+"""One client's stream of posts.
+
+A stream carries many frames at a time. One task reads and submits them, so they get their offsets in the order of
+their arrival. The call's own task sends the results, in the order in which they are done.
+
+Decoding and encoding take processor time, so they run in the principal's *turn* (:mod:`replicad.net.turns`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from functools import partial
+from typing import Protocol
+
+from replicad.errors import (
+    ServiceError,
+    Unavailable,
+)
+from replicad.log.results import FrameResult
+from replicad.services.context import NodeContext
+from replicad.services.post.intake import Intake
+from replicad.transport.call import Call
+from replicad.wire.posts import Admit, FrameError, PostFrame
+
+SMALL_WEIGHT = 8  # results of so many waiting posts are encoded without a turn, which would cost more
+
+
+class DecodeFrame(Protocol):
+    """Decodes a request. A FrameError refuses only this frame; a ServiceError ends the stream."""
+
+    def __call__(self, request: bytes, /, *, payload_bytes: int, frame_bytes: int, admit: Admit) -> PostFrame: ...
+
+
+#: Returns the responses that carry these results.
+EncodeResults = Callable[[list[FrameResult]], list[bytes]]
+
+
+class PostStream:
+    """Serves a stream in either encoding, the public one or that of replicad's own clients."""
+
+    def __init__(
+        self, call: Call, node: NodeContext, intake: Intake, *, decode: DecodeFrame, encode: EncodeResults
+    ) -> None:
+        self._call = call
+        self._node = node
+        self._intake = intake
+        self._decode = decode
+        self._encode = encode
+        self._results = intake.new_results(call.principal.name)
+        self._turn = node.runtime.turns.of(call.principal.name)
+        self._fault: ServiceError | None = None  # why no more frames are read
+        self._has_heard = True  # whether a frame has arrived since the last check for idleness
+        self._idle_timer: asyncio.TimerHandle | None = None
+
+    async def responses(self) -> AsyncGenerator[bytes, None]:
+        """Yield the encoded results. An error of the stream is raised once all earlier frames have their results."""
+        reader = asyncio.create_task(self._read_frames())
+        self._check_idle_later(reader)
+        try:
+            while results := await self._results.take():
+                if self._results.sending_weight <= SMALL_WEIGHT:
+                    responses = self._encode(results)
+                else:
+                    await self._turn.wait()
+                    with self._turn:
+                        responses = self._encode(results)
+                for response in responses:
+                    yield response
+            if self._fault is not None:
+                raise self._fault
+            await reader  # raises its unexpected error, if it had one
+        finally:
+            reader.cancel()
+            if self._idle_timer is not None:
+                self._idle_timer.cancel()
+            self._results.close()
+
+    async def _read_frames(self) -> None:
+        """Read and submit frames until the client ends the stream. While this waits, flow control stops the client."""
+        try:
+            while (request := await self._call.read()) is not None:
+                self._has_heard = True
+                await self._results.wait_until_read()
+                await self._intake.wait_for_room(self._results.author)
+                with self._turn:
+                    ticket = self._submit(request)
+                del request  # free the memory: the next frame may come much later
+                if ticket is not None:
+                    await self._wait_for_offsets(ticket)
+        except ServiceError as error:
+            self._fault = error
+        finally:
+            self._results.no_more_frames()
+
+    def _submit(self, request: bytes) -> int | None:
+        """Decode and submit a frame. Return its ticket, or None if it is refused."""
+        try:
+            frame = self._decode(
+                request,
+                payload_bytes=self._node.config.limits.payload_bytes,
+                frame_bytes=self._node.tuning.frame_bytes,
+                admit=partial(self._intake.admit, self._results),
+            )
+        except FrameError as refusal:
+            self._intake.refuse(self._results, refusal.error, sequence=refusal.sequence, message_count=refusal.messages)
+            return None
+        return self._intake.submit(frame, self._results)
+
+    async def _wait_for_offsets(self, ticket: int) -> None:
+        """Wait while the master looks up the frame's ids on disk, so that the next frame cannot overtake it."""
+        await self._node.runtime.wait_for_posts(lambda posts: not posts.ids.is_held(ticket))
+
+    def _check_idle_later(self, reader: asyncio.Task[None]) -> None:
+        interval_s = self._node.config.timeouts.idle_stream_s
+        self._idle_timer = asyncio.get_running_loop().call_later(interval_s, self._check_idle, reader)
+
+    def _check_idle(self, reader: asyncio.Task[None]) -> None:
+        """Stop reading after a whole interval in which nothing has arrived, unless a frame still waits."""
+        if reader.done():
+            return
+        if not self._has_heard and not self._results.is_busy:
+            self._fault = Unavailable("this stream was idle for longer than timeouts.idle_stream; open a new one")
+            reader.cancel()
+        self._has_heard = False
+        self._check_idle_later(reader)

@@ -1,0 +1,239 @@
+"""The master's part in a checkpoint: it collects the cosignatures of the voters.
+
+In a *round*, the master signs its commit size, and asks all other voters at once to cosign it. A caller takes the
+newest round that is good enough for it, as soon as that has enough cosignatures. It starts another round only if no
+running one can serve it. So all waiting callers share a round, and a silent voter delays no later round.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import defaultdict, deque
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import grpc
+from grpc import aio
+
+from replicad.config.model import Node
+from replicad.core.master import Master
+from replicad.errors import (
+    PeerError,
+    ServiceError,
+    Unavailable,
+    VerificationError,
+)
+from replicad.log.checkpoint import Checkpoint, Signature, cosigner_key, parse_signature
+from replicad.log.parsing import parse_peer
+from replicad.net.dial import plain
+from replicad.security.certificates import Identity
+from replicad.security.keyring import current_keys
+from replicad.services.context import NodeContext, master_changed
+from replicad.services.proofs.cosigner import Cosigner
+from replicad.transport.peers.calls import connect, token_metadata
+from replicad.transport.tls import NodeTls
+from replicad.wire import rpcs
+from replicad.wire.errors import error_of_call
+from replicad.wire.v1.replication_pb2 import CosignRequest, CosignResponse
+
+ROUND_S = 2.0  # the longest wait for a cosignature
+
+
+@dataclass(slots=True)
+class _Round:
+    """One attempt to have a size cosigned by all voters."""
+
+    size: int
+    began: float  # by the loop's clock
+    checkpoint: Checkpoint | None = None  # once the master has signed it; cosignatures are added as they arrive
+    faults: dict[str, str] = field(default_factory=dict)  # by node: why it has not signed
+    is_over: bool = False  # every voter has answered or failed
+
+    @property
+    def cosigners(self) -> int:
+        """The number of voters that have cosigned, including the master."""
+        if self.checkpoint is None:
+            return 0
+        return len(self.checkpoint.signatures) - 1  # the first signature is the log's
+
+
+class Checkpoints:
+    """The recent rounds of this master."""
+
+    def __init__(self, node: NodeContext, cosigner: Cosigner) -> None:
+        self._node = node
+        self._cosigner = cosigner
+        self._channels = _Channels(node.tls)
+        self._master: Master | None = None  # the state machine, and so the epoch, of these rounds
+        running_at_most = math.ceil(ROUND_S / node.tuning.cosign_every_s) + 1
+        self._rounds: deque[_Round] = deque(maxlen=running_at_most)
+        self._tasks: set[asyncio.Task[None]] = set()  # of the running rounds
+        self._changed = asyncio.Event()
+        self.results = {"ok": 0, "no_majority": 0}  # of all rounds since the start
+        node.live.on_replaced(self._rounds.clear)  # the keys may have changed
+
+    async def get(
+        self, master: Master, size: int, *, cosigners: int, deadline: float, fresh: bool, all_voters: bool
+    ) -> Checkpoint:
+        """Return a cosigned checkpoint.
+
+        Args:
+            master: The state machine that the call has begun with.
+            size: The checkpoint has at least so many records. They must be committed.
+            cosigners: The least number of cosignatures.
+            deadline: By the loop's clock.
+            fresh: Take no round that is older than ``checkpoint_fresh_s``.
+            all_voters: Wait until each voter has answered or failed, but not beyond the deadline.
+
+        Raises:
+            Unavailable: Too few voters have signed in time, or this node is no longer that master.
+        """
+        loop = asyncio.get_running_loop()
+        runtime = self._node.runtime
+        newer_than = loop.time() - self._node.tuning.checkpoint_fresh_s if fresh else -math.inf
+        while runtime.machine is master and not runtime.is_changing_role:
+            if master is not self._master:
+                self._master = master
+                self._rounds.clear()
+            usable = [round_ for round_ in self._rounds if round_.size >= size and round_.began > newer_than]
+            is_late = loop.time() >= deadline
+            for round_ in reversed(usable):
+                waits_for_more = all_voters and not round_.is_over and not is_late
+                if round_.checkpoint and round_.cosigners >= cosigners and not waits_for_more:
+                    return round_.checkpoint
+            if is_late:
+                raise Unavailable(_shortfall_text(usable, cosigners), retry_after_s=self._node.tuning.cosign_every_s)
+
+            if any(not round_.is_over for round_ in usable):
+                await self._wait_for_change(until=deadline)
+            elif loop.time() < self._next_round_at:
+                await self._wait_for_change(until=min(deadline, self._next_round_at))
+            else:
+                self._start_round(master)
+        raise master_changed()
+
+    async def close(self) -> None:
+        """End the running rounds, and close the connections."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._channels.close()
+
+    @property
+    def _next_round_at(self) -> float:
+        """The earliest start of another round. It limits the work that callers can cause on the voters."""
+        if not self._rounds:
+            return -math.inf
+        return self._rounds[-1].began + self._node.tuning.cosign_every_s
+
+    def _start_round(self, master: Master) -> None:
+        round_ = _Round(master.log.commit_size, began=asyncio.get_running_loop().time())
+        self._rounds.append(round_)
+        task = asyncio.create_task(self._run_round(master, round_))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _run_round(self, master: Master, round_: _Round) -> None:
+        settings = master.settings
+        log_id = master.log.membership.log_id
+        request = CosignRequest(cluster=settings.cluster, log_id=log_id, epoch=master.epoch, size=round_.size)
+        voters = [node for node in self._node.config.nodes if node.name in settings.voter_list]
+        others = [node for node in voters if node.name != settings.node]
+        try:
+            checkpoint = await self._cosigner.cosign(request, as_master=True)
+            round_.checkpoint = checkpoint
+            self._wake_callers()
+            await asyncio.gather(*(self._ask(voter, request, checkpoint, round_) for voter in others))
+        except ServiceError as error:
+            round_.faults[settings.node] = error.message
+        finally:
+            round_.is_over = True
+            result = "ok" if round_.cosigners >= settings.commit_quorum else "no_majority"
+            self.results[result] += 1
+            self._wake_callers()
+
+    async def _ask(self, voter: Node, request: CosignRequest, checkpoint: Checkpoint, round_: _Round) -> None:
+        """Add the voter's cosignature of the master's ``checkpoint`` to the round, or why there is none."""
+        try:
+            signature = await self._cosignature_of(voter, request, checkpoint)
+        except aio.AioRpcError as exc:
+            error = error_of_call(exc)
+            round_.faults[voter.name] = error.message if error else plain(exc.details() or exc.code().name)
+        except (ConnectionError, TimeoutError) as exc:
+            self._channels.forget(voter)
+            round_.faults[voter.name] = str(exc) or f"no answer within {ROUND_S:g} s"
+        except (PeerError, VerificationError) as exc:
+            round_.faults[voter.name] = str(exc)
+            text = f"{voter.name}: {exc}; compare its public key in the configs, and its root in `replicad-cli status`"
+            self._node.logger.error("wrong_cosignature", text, peer=voter.name, size=checkpoint.size)
+        else:
+            with_earlier_answers = round_.checkpoint or checkpoint
+            round_.checkpoint = with_earlier_answers.with_signatures([signature])
+            self._wake_callers()
+
+    async def _cosignature_of(self, voter: Node, request: CosignRequest, checkpoint: Checkpoint) -> Signature:
+        """Call the voter, and return its signature if that is valid for the master's checkpoint."""
+        config = self._node.config
+        async with asyncio.timeout(ROUND_S):
+            channel = await self._channels.to(voter)
+            cosign: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.COSIGN.path)
+            response = await cosign(request.SerializeToString(), metadata=token_metadata(config))
+        signature = parse_signature(parse_peer(CosignResponse, response).signature)
+        for key in current_keys(voter):  # two during a rotation
+            if checkpoint.has_cosignature(signature, cosigner_key(config.cluster, key)):
+                return signature
+        raise VerificationError("cosignature", "its cosignature is for another log, or by an unknown key")
+
+    async def _wait_for_change(self, *, until: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(until):
+                await self._changed.wait()
+
+    def _wake_callers(self) -> None:
+        self._changed.set()  # all current waiters continue, although the event is cleared again
+        self._changed.clear()
+
+
+def _shortfall_text(rounds: list[_Round], cosigners: int) -> str:
+    """Return why none of the rounds has enough cosignatures, with the latest fault of each node."""
+    faults: dict[str, str] = {}
+    for round_ in rounds:
+        faults.update(round_.faults)
+    most = max((round_.cosigners for round_ in rounds), default=0)
+    why = "".join(f"; {node}: {fault}" for node, fault in sorted(faults.items()))
+    return f"only {most} of the {cosigners} required nodes have cosigned in time{why}; try again"
+
+
+class _Connection(NamedTuple):
+    channel: aio.Channel
+    identity: Identity | None  # the certificate that this node has shown on it
+
+
+class _Channels:
+    """A connection to each other node, for as long as it works and this node's certificate stays."""
+
+    def __init__(self, tls: NodeTls | None) -> None:
+        self._tls = tls
+        self._connections: dict[str, _Connection] = {}  # by node
+        self._dialling: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # concurrent rounds connect once
+
+    async def to(self, node: Node) -> aio.Channel:
+        """Return a connected channel. Raises ConnectionError."""
+        identity = self._tls.identity if self._tls else None
+        async with self._dialling[node.name]:
+            former = self._connections.get(node.name)
+            if former and former.identity is identity and former.channel.get_state() is grpc.ChannelConnectivity.READY:
+                return former.channel
+            channel = await connect(node, self._tls, timeout_s=ROUND_S)  # the former one ends with its calls
+            self._connections[node.name] = _Connection(channel, identity)
+            return channel
+
+    def forget(self, node: Node) -> None:
+        """Forget a connection that may be broken without notice."""
+        self._connections.pop(node.name, None)
+
+    async def close(self) -> None:
+        for connection in self._connections.values():
+            await connection.channel.close()

@@ -1,0 +1,154 @@
+"""List, Tail and Batches for replicad's own clients.
+
+The *body* of a batch has its records in their stored encoding. Bodies are sent unchanged, so the node decodes nothing
+but the first and the last one, which it cuts to the range.
+
+A slow client can keep a response waiting for long. So the handlers delete what they no longer need before they yield.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Iterable
+from functools import partial
+from typing import NamedTuple
+
+from replicad.log.batch import Batch
+from replicad.log.body import decode_records, encode_records
+from replicad.log.limits import MAX_INT64
+from replicad.log.parsing import parse_request
+from replicad.log.tree import edge_of
+from replicad.services.context import NodeContext
+from replicad.services.reading.reader import TAIL_HEARTBEAT_S, LogReader, bodies_bytes
+from replicad.services.service import Service
+from replicad.transport.call import Call, Methods
+from replicad.wire import rpcs
+from replicad.wire.frames import encode_batch
+from replicad.wire.records import encode_list_response
+from replicad.wire.v1 import log_pb2 as pb
+
+TAIL_LEVELS = ("local", "committed")  # a tail has no end that could be linearizable
+
+
+class _Cut(NamedTuple):
+    """The part of some batches that a client has asked for."""
+
+    bodies: list[bytes]
+    record_count: int
+
+
+class ReadingService(Service):
+    """Sends records as they are stored. Every node answers from its own disk."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self._runtime = node.runtime
+        self._reader = LogReader(node)
+
+    def methods(self) -> Methods:
+        return {rpcs.LIST_STORED: self._list, rpcs.TAIL_STORED: self._tail, rpcs.BATCHES: self._batches}
+
+    async def _list(self, call: Call) -> AsyncGenerator[bytes, None]:
+        """Handle List: send the records up to the end that the log has now."""
+        request = parse_request(pb.ListRequest, call.request)
+        min_size = request.min_offset + 1 if request.HasField("min_offset") else 0
+        stop = await self._reader.readable_size(request.level, min_size)
+        commit_size = await self._runtime.visible_size("committed")
+        records_left = request.limit or MAX_INT64
+
+        # With a range of times, batches are skipped. Without one, the offsets that must be sent are known.
+        has_times = request.HasField("since_ms") or request.HasField("until_ms")
+        if not has_times:
+            stop = min(stop, request.from_offset + records_left)
+        since_ms = min(request.since_ms, MAX_INT64)
+        until_ms = min(request.until_ms, MAX_INT64) if request.HasField("until_ms") else MAX_INT64
+        read_from = partial(self._reader.read, call.share, stop=stop, since_ms=since_ms, until_ms=until_ms)
+
+        offset = request.from_offset
+        has_sent = False
+        reading = read_from(offset)
+        while batches := await reading:
+            offset = batches[-1].end
+            reading = read_from(offset)  # read ahead while this part is sent
+            held_bytes = bodies_bytes(batches)
+            cut = _cut(batches, start=request.from_offset, stop=stop, limit=records_left)
+            records_left -= cut.record_count
+            response = self._response(request.level, commit_size, cut.bodies)
+            del batches, cut
+            yield response
+            del response
+            has_sent = True
+            call.share.give(held_bytes)
+            if records_left <= 0:
+                return  # do not wait for the part that was read ahead
+        if not has_times and offset < stop:
+            raise await self._reader.missing(call.share, offset)
+        if not has_sent:
+            yield self._response(request.level, commit_size, [])  # an empty response still carries the commit size
+
+    async def _tail(self, call: Call) -> AsyncGenerator[bytes, None]:
+        """Handle Tail: send records as they arrive, and empty responses while none do."""
+        runtime = self._runtime
+        request = parse_request(pb.TailRequest, call.request)
+        level = self._reader.checked_level(request.level, TAIL_LEVELS)
+        offset = request.from_offset
+        self._reader.check_kept(offset)
+        yield await self._heartbeat(level)  # tells the client that it was accepted
+        while True:
+            if not await runtime.wait_for_size(level, offset + 1, TAIL_HEARTBEAT_S):
+                yield await self._heartbeat(level)
+                continue
+            stop = await runtime.visible_size(level)
+            commit_size = await runtime.visible_size("committed")
+            if stop <= offset:  # committed, but the full disk cannot record that, so it is not visible yet
+                await asyncio.sleep(TAIL_HEARTBEAT_S)
+                yield self._response(level, commit_size, [])
+            while offset < stop:
+                batches = await self._reader.read(call.share, offset, stop)
+                if not batches:
+                    raise await self._reader.missing(call.share, offset)
+                held_bytes = bodies_bytes(batches)
+                response = self._response(level, commit_size, _cut(batches, start=offset, stop=stop).bodies)
+                offset = min(stop, batches[-1].end)
+                del batches
+                yield response
+                del response
+                call.share.give(held_bytes)
+
+    async def _batches(self, call: Call) -> bytes:
+        """Handle Batches: return whole committed batches with their signatures, as the archiver keeps them."""
+        request = parse_request(pb.StoredRequest, call.request)
+        size = await self._reader.readable_size("committed", request.from_offset + 1)
+        batches = await self._reader.read(call.share, request.from_offset, size)
+        if not batches:
+            raise await self._reader.missing(call.share, request.from_offset)
+        response = pb.StoredResponse(batches=map(encode_batch, batches))
+        if request.with_edge:
+            # The edge is the few hashes that stand for all earlier records. With it, the caller can verify the roots.
+            first = batches[0].first_offset
+            read_edge = partial(self._runtime.store.with_tree, first, lambda tree: edge_of(tree, first))
+            response.edge.extend(await self._runtime.read(read_edge, call.principal.name))
+        return response.SerializeToString()
+
+    async def _heartbeat(self, level: str) -> bytes:
+        return self._response(level, await self._runtime.visible_size("committed"), [])
+
+    def _response(self, level: str, commit_size: int, bodies: list[bytes]) -> bytes:
+        return encode_list_response(commit_size, bodies, stale=self._reader.is_stale(level))
+
+
+def _cut(batches: Iterable[Batch], *, start: int, stop: int, limit: int = MAX_INT64) -> _Cut:
+    """Return at most ``limit`` records of the batches, from offset ``start`` up to ``stop``."""
+    bodies = []
+    record_count = 0
+    for batch in batches:
+        first = max(start, batch.first_offset)
+        end = min(stop, batch.end, first + limit - record_count)
+        if first >= end:
+            continue
+        if first == batch.first_offset and end == batch.end:
+            bodies.append(batch.body)
+        else:
+            records = decode_records(batch.body).cut(first - batch.first_offset, end - batch.first_offset)
+            bodies.append(encode_records(records))
+        record_count += end - first
+    return _Cut(bodies, record_count)

@@ -1,0 +1,97 @@
+"""List, Tail and Histogram of the public API, and the task that keeps their index up to date."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from pathlib import Path
+
+from replicad.errors import (
+    NotMaster,
+)
+from replicad.process.metric import Metric, Values
+from replicad.services.context import NodeContext
+from replicad.services.reading.reader import TAIL_HEARTBEAT_S, LogReader
+from replicad.services.search.index import SearchIndex
+from replicad.services.search.indexer import Indexer
+from replicad.services.search.searching import Searching
+from replicad.services.service import Service
+from replicad.transport.call import Call, Methods
+from replicad.v1 import log_pb2 as pb
+from replicad.wire import public, rpcs
+from replicad.wire.v1.log_pb2 import StatusResponse
+
+
+class SearchService(Service):
+    """Every node searches its own disk. Only a linearizable List needs the master."""
+
+    METRICS = (
+        Metric("indexed_records", "Records in this node's search index. A search reads the other committed ones."),
+    )
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._runtime = node.runtime
+        self._reader = LogReader(node)
+        self._index = SearchIndex(Path(node.config.data_dir), node.runtime.store, words=node.config.search.words)
+        self._searching = Searching(node.runtime, self._reader, self._index)
+
+    def methods(self) -> Methods:
+        return {rpcs.LIST: self._list, rpcs.TAIL: self._tail, rpcs.HISTOGRAM: self._histogram}
+
+    async def run(self) -> None:
+        await Indexer(self._node.live, self._runtime, self._index, log=self._node.logger).run()
+
+    def metrics(self) -> Values:
+        return {"indexed_records": self._index.records}
+
+    def add_status(self, status: StatusResponse) -> None:
+        status.indexed = self._index.records
+
+    async def _list(self, call: Call) -> bytes:
+        """Handle List: return one page of matches, and where the next call must continue."""
+        query = public.decode_list(call.request)
+        try:
+            size = await self._reader.readable_size(query.level, query.min_size)
+        except NotMaster:
+            # The call is forwarded, and holds a part of the caller's memory from then on. So wait for the record here.
+            await self._reader.readable_size("committed", query.min_size)
+            raise
+        page = pb.ListResponse(size=size, begin=self._runtime.store.begin)
+        start = page.begin if query.from_offset is None else query.from_offset
+        self._reader.check_kept(start)
+        stop = max(start, min(size, query.before_offset))
+        offsets = range(start, stop)
+
+        if query.newest_first:
+            unsearched = await self._searching.fill(page, query, offsets[::-1], call.share)
+            page.next_offset = unsearched.start + 1  # the next call passes it as before_offset, which is exclusive
+        else:
+            unsearched = await self._searching.fill(page, query, offsets, call.share)
+            page.next_offset = unsearched.start
+        page.has_more = bool(unsearched)
+        page.stale = self._reader.is_stale(query.level)
+        return page.SerializeToString()
+
+    async def _tail(self, call: Call) -> AsyncGenerator[bytes, None]:
+        """Handle Tail: send pages of matches as the log grows, and empty pages while it does not."""
+        runtime = self._runtime
+        query = public.decode_tail(call.request)
+        offset = runtime.store.begin if query.from_offset is None else query.from_offset
+        while True:
+            page = pb.TailResponse(begin=runtime.store.begin)
+            stop = max(offset, await runtime.visible_size(query.level))
+            unsearched = await self._searching.fill(page, query, range(offset, stop), call.share)
+            offset = unsearched.start
+            page.next_offset = offset
+            page.stale = self._reader.is_stale(query.level)
+            yield page.SerializeToString()
+            del page  # free the memory during the wait
+            call.share.give(call.share.held_bytes)
+
+            has_more = await runtime.wait_for_size(query.level, offset + 1, TAIL_HEARTBEAT_S)
+            if has_more and await runtime.visible_size(query.level) <= offset:  # a full disk cannot record the commit
+                await asyncio.sleep(TAIL_HEARTBEAT_S)
+
+    async def _histogram(self, call: Call) -> bytes:
+        return await self._searching.histogram(call.request, call.principal.name)

@@ -1,0 +1,82 @@
+"""Accept the replication streams of other nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import AsyncGenerator, Callable
+
+import grpc
+
+from replicad.core.messages import (
+    MasterFrame,
+    Prepare,
+    PreVote,
+    Refused,
+)
+from replicad.errors import PeerError
+from replicad.node.runtime import Runtime
+from replicad.process.logger import Logger
+from replicad.transport.call import Call
+from replicad.transport.peers.outbox import Outbox
+from replicad.transport.tls import node_names
+from replicad.wire.frames import decode_master_frame, encode_worker_frame
+
+
+class Acceptor:
+    """Passes the frames of incoming streams to the runtime, and sends its answers."""
+
+    def __init__(self, runtime: Runtime, *, has_tls: bool, on_peer: Callable[[str], None], logger: Logger) -> None:
+        """``on_peer`` gets the name of each node that connects."""
+        self._runtime = runtime
+        self._has_tls = has_tls
+        self._on_peer = on_peer
+        self._logger = logger
+        self._stream_numbers = itertools.count(1)
+
+    async def replicate(self, call: Call) -> AsyncGenerator[bytes, None]:
+        """Handle Replicate."""
+        # Each stream is a separate peer to the state machine. No node can have such a name.
+        peer = f"stream #{next(self._stream_numbers)}"
+        outbox = Outbox(encode_worker_frame)
+        self._runtime.peer_up(peer, outbox)
+        receiving = asyncio.create_task(self._receive(call, peer, outbox))
+        try:
+            async for encoded in outbox:
+                yield encoded
+        finally:
+            receiving.cancel()
+            self._runtime.peer_down(peer, outbox, outbox.reason or "the master's stream ended")
+
+    async def _receive(self, call: Call, peer: str, outbox: Outbox) -> None:
+        """Pass frames to the runtime until the stream ends or a frame is invalid. Then hang up."""
+        reason = "the master ended the stream"
+        knows_sender = False
+        try:
+            while (encoded := await call.read()) is not None:
+                frame = decode_master_frame(encoded)
+                if (sender := _sender(frame)) is not None:
+                    if self._has_tls and sender not in node_names(call.context):
+                        raise PeerError("certificate", f"the caller's certificate is not valid for {sender}")
+                    if not knows_sender:
+                        self._on_peer(sender)
+                        knows_sender = True
+                self._runtime.frame_arrived(peer, outbox, frame)
+        except PeerError as error:
+            reason = f"{error.reason}: {error}"
+            self._logger.error("refused", f"refused a frame from {call.context.peer()}: {error}", reason=error.reason)
+            outbox.send(Refused(error.reason, str(error), 0))
+        except (grpc.RpcError, asyncio.CancelledError):
+            reason = "the connection to the master was lost"
+        finally:
+            outbox.hang_up(reason)
+
+
+def _sender(frame: MasterFrame) -> str | None:
+    """Return the name of the sending node, if the frame has it."""
+    match frame:
+        case Prepare():
+            return frame.master
+        case PreVote():
+            return frame.node
+    return None

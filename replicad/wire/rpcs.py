@@ -1,0 +1,185 @@
+"""The table of all gRPC methods: the path, the messages, who may call each, and whether a worker forwards it.
+
+The node's server, its access checks and its forwarding read this table, and so do all clients. A test compares it with
+the files in proto/, which describe what each method does.
+"""
+
+from __future__ import annotations
+
+from dataclasses import KW_ONLY, dataclass
+from enum import Enum, auto
+from typing import Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from replicad.config.principals import Role
+from replicad.v1 import log_pb2 as public
+from replicad.wire.v1 import control_pb2 as control
+from replicad.wire.v1 import log_pb2 as internal
+from replicad.wire.v1 import replication_pb2 as replication
+
+RequestT = TypeVar("RequestT", bound=Message)
+ResponseT = TypeVar("ResponseT", bound=Message)
+
+_PUBLIC = "/replicad.v1.Log"
+_INTERNAL = "/replicad.wire.v1.Log"
+_CONTROL = "/replicad.wire.v1.Control"
+_REPLICATION = "/replicad.wire.v1.Replication"
+
+_ANYONE = ()
+_NODES = (Role.NODE,)
+_WRITERS = (Role.WRITER,)
+_READERS = (Role.READER,)
+_ADMINS = (Role.ADMIN,)
+_OBSERVERS = (Role.READER, Role.ADMIN, Role.MONITOR)  # for the state of the cluster, without any record
+_CLIENTS = (Role.READER, Role.WRITER, Role.ADMIN, Role.MONITOR)
+
+
+class Shape(Enum):
+    """How many requests and responses a call has."""
+
+    UNARY = auto()
+    #: Unary for a client. The response has records, so the node counts it for the caller's memory until it is sent.
+    UNARY_WITH_RECORDS = auto()
+    SERVER_STREAM = auto()
+    BIDIRECTIONAL = auto()
+
+
+@dataclass(frozen=True, eq=False)
+class Rpc(Generic[RequestT, ResponseT]):
+    """A gRPC method.
+
+    Attributes:
+        path: ``/PACKAGE.SERVICE/METHOD``.
+        request: The class of its requests.
+        response: The class of its responses.
+        roles: A caller needs one of them. Without any, the method needs no token.
+        shape: Which sides of a call are streams.
+        is_forwarded: If the answer needs the master, a worker passes the call on instead of answering NotMaster.
+    """
+
+    path: str
+    request: type[RequestT]
+    response: type[ResponseT]
+    roles: tuple[Role, ...]
+    shape: Shape = Shape.UNARY
+    _: KW_ONLY
+    is_forwarded: bool = False
+
+    @property
+    def is_public(self) -> bool:
+        """Whether it belongs to the API that programs in any language can rely on."""
+        return self.path.startswith(f"{_PUBLIC}/")
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it needs no token."""
+        return self.roles == _ANYONE
+
+    @property
+    def is_for_nodes(self) -> bool:
+        """Whether only the nodes of the cluster may call it."""
+        return self.roles == _NODES
+
+    @property
+    def is_post(self) -> bool:
+        """Whether its requests carry messages for the log."""
+        return self.roles == _WRITERS
+
+
+# --- the public API ---------------------------------------------------------------------------------------------------
+
+POST = Rpc(f"{_PUBLIC}/Post", public.PostRequest, public.PostResponse, _WRITERS, is_forwarded=True)
+POST_STREAM = Rpc(
+    f"{_PUBLIC}/PostStream",
+    public.PostStreamRequest,
+    public.PostStreamResponse,
+    _WRITERS,
+    Shape.BIDIRECTIONAL,
+    is_forwarded=True,
+)
+LIST = Rpc(
+    f"{_PUBLIC}/List", public.ListRequest, public.ListResponse, _READERS, Shape.UNARY_WITH_RECORDS, is_forwarded=True
+)
+TAIL = Rpc(f"{_PUBLIC}/Tail", public.TailRequest, public.TailResponse, _READERS, Shape.SERVER_STREAM)
+HISTOGRAM = Rpc(f"{_PUBLIC}/Histogram", public.HistogramRequest, public.HistogramResponse, _READERS)
+OUTCOME = Rpc(f"{_PUBLIC}/Outcome", public.OutcomeRequest, public.OutcomeResponse, _READERS, is_forwarded=True)
+STATUS = Rpc(f"{_PUBLIC}/Status", public.StatusRequest, public.StatusResponse, _OBSERVERS)
+# A writer gets receipts only for its own records.
+RECEIPT = Rpc(
+    f"{_PUBLIC}/Receipt",
+    public.ReceiptRequest,
+    public.ReceiptResponse,
+    (Role.READER, Role.WRITER),
+    Shape.UNARY_WITH_RECORDS,
+    is_forwarded=True,
+)
+CHECKPOINT = Rpc(
+    f"{_PUBLIC}/Checkpoint", public.CheckpointRequest, public.CheckpointResponse, _OBSERVERS, is_forwarded=True
+)
+POLICY = Rpc(f"{_PUBLIC}/Policy", public.PolicyRequest, public.PolicyResponse, _CLIENTS, is_forwarded=True)
+LIST_CONSUMERS = Rpc(
+    f"{_PUBLIC}/ListConsumers", public.ListConsumersRequest, public.ListConsumersResponse, _OBSERVERS, is_forwarded=True
+)
+ADD_CONSUMER = Rpc(
+    f"{_PUBLIC}/AddConsumer", public.AddConsumerRequest, public.AddConsumerResponse, _ADMINS, is_forwarded=True
+)
+RESET_CONSUMER = Rpc(
+    f"{_PUBLIC}/ResetConsumer", public.ResetConsumerRequest, public.ResetConsumerResponse, _ADMINS, is_forwarded=True
+)
+REMOVE_CONSUMER = Rpc(
+    f"{_PUBLIC}/RemoveConsumer", public.RemoveConsumerRequest, public.RemoveConsumerResponse, _ADMINS, is_forwarded=True
+)
+# A reader may commit only as the consumer's owner.
+COMMIT_CONSUMER = Rpc(
+    f"{_PUBLIC}/CommitConsumer",
+    public.CommitConsumerRequest,
+    public.CommitConsumerResponse,
+    (Role.READER, Role.ADMIN),
+    is_forwarded=True,
+)
+
+# --- for replicad's own clients, which find the master themselves, and decode records as they are stored --------------
+
+POST_FRAMES = Rpc(
+    f"{_INTERNAL}/PostStream", internal.PostFrame, internal.PostFrameResults, _WRITERS, Shape.BIDIRECTIONAL
+)
+LIST_STORED = Rpc(f"{_INTERNAL}/List", internal.ListRequest, internal.ListResponse, _READERS, Shape.SERVER_STREAM)
+TAIL_STORED = Rpc(f"{_INTERNAL}/Tail", internal.TailRequest, internal.ListResponse, _READERS, Shape.SERVER_STREAM)
+BATCHES = Rpc(
+    f"{_INTERNAL}/Batches", internal.StoredRequest, internal.StoredResponse, _READERS, Shape.UNARY_WITH_RECORDS
+)
+FULL_STATUS = Rpc(f"{_INTERNAL}/Status", internal.StatusRequest, internal.StatusResponse, _OBSERVERS)
+PRINCIPAL = Rpc(f"{_INTERNAL}/Principal", internal.PrincipalRequest, internal.PrincipalResponse, _CLIENTS)
+PROMOTE = Rpc(f"{_CONTROL}/Promote", control.PromoteRequest, control.PromoteResponse, _ADMINS)
+SWITCHOVER = Rpc(f"{_CONTROL}/Switchover", control.SwitchoverRequest, control.SwitchoverResponse, _ADMINS)
+
+# --- between nodes ----------------------------------------------------------------------------------------------------
+
+REPLICATE = Rpc(
+    f"{_REPLICATION}/Replicate", replication.MasterFrame, replication.WorkerFrame, _NODES, Shape.BIDIRECTIONAL
+)
+PEER_STATUS = Rpc(f"{_REPLICATION}/Status", internal.StatusRequest, internal.StatusResponse, _NODES)
+PEER_BATCHES = Rpc(
+    f"{_REPLICATION}/Batches", replication.BatchesRequest, replication.WorkerFrame, _NODES, Shape.SERVER_STREAM
+)
+PEER_BASE = Rpc(f"{_REPLICATION}/Base", replication.EndRequest, replication.MasterFrame, _NODES)
+PEER_END = Rpc(f"{_REPLICATION}/End", replication.EndRequest, replication.EndResponse, _NODES)
+PEER_CHECKPOINT = Rpc(
+    f"{_REPLICATION}/Checkpoint", replication.CheckpointRequest, replication.CheckpointResponse, _NODES
+)
+AUDIT = Rpc(f"{_REPLICATION}/Audit", replication.AuditRequest, replication.AuditResponse, _NODES)
+COSIGN = Rpc(f"{_REPLICATION}/Cosign", replication.CosignRequest, replication.CosignResponse, _NODES)
+
+# --- gRPC's standard services -----------------------------------------------------------------------------------------
+
+# Their messages are not imported here. A program that uses the client library may import gRPC's own packages for
+# them, and protobuf refuses a second definition of a message.
+HEALTH_CHECK = Rpc("/grpc.health.v1.Health/Check", Message, Message, _ANYONE)
+HEALTH_WATCH = Rpc("/grpc.health.v1.Health/Watch", Message, Message, _ANYONE, Shape.SERVER_STREAM)
+REFLECTION = Rpc(
+    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Message, Message, _ANYONE, Shape.BIDIRECTIONAL
+)
+
+#: Every method above.
+ALL = tuple(value for value in list(globals().values()) if isinstance(value, Rpc))
