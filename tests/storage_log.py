@@ -13,7 +13,6 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from replicad.log.batch import Append
-from replicad.log.body import encode_records
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
@@ -60,7 +59,7 @@ class LogMaker:
         self.prefix = prefix
         rng = random.Random(seed)
         self._random_bytes = rng.randbytes
-        self._sealer = Sealer(cluster, signer, self.key.sign, encode_records, rng.randbytes)
+        self._sealer = Sealer(cluster, signer, self.key.sign, rng.randbytes)
 
     @property
     def size(self) -> int:

@@ -8,6 +8,7 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from replicad.log.batch import Append, Batch, signed_bytes
+from replicad.log.body import encode_records
 from replicad.log.record import LEAF_HEAD, NO_HEADERS, NO_HEADERS_DIGEST, SALT_BYTES, Messages, Records, headers_digest
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import EpochLists
@@ -27,7 +28,6 @@ class Sealer:
     cluster: str
     signer: str
     sign: Callable[[bytes], bytes]
-    encode: Callable[[Records], bytes]
     random_bytes: Callable[[int], bytes]
 
     def seal(
@@ -52,7 +52,7 @@ class Sealer:
         tiles = tree.append(leaf_hashes(records.leaves))
         signed_fields = (epoch, first_offset, count, time_ms, tree.root(), self.signer)
         signature = self.sign(signed_bytes(Batch(*signed_fields, b"", b""), cluster=self.cluster))
-        batch = Batch(*signed_fields, signature, self.encode(records))
+        batch = Batch(*signed_fields, signature, encode_records(records))
         return Append(batch, [message_id for part in parts for message_id in part.messages.ids], tiles, lists)
 
 

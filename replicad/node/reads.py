@@ -22,12 +22,7 @@ from replicad.core.effects import (
 )
 from replicad.core.messages import InstallBase
 from replicad.errors import DamagedError, OffsetExpired
-from replicad.log.batch import Batch
-from replicad.log.body import decode_records
-from replicad.log.record import SALT_BYTES, Records
-from replicad.storage.store import Store
-
-CONTENT_READ_BYTES = 1  # one batch at a time: duplicates are rare
+from replicad.storage.store import Store, batch_at
 
 
 def perform_read(store: Store, effect: Read) -> Event:
@@ -63,24 +58,9 @@ def read_base(store: Store) -> InstallBase:
     """Return the base and the first batch of a log that begins after 0. Raises DamagedError, OffsetExpired."""
     if (base := store.base()) is None:
         raise DamagedError("the base, which says where the log begins, is missing")
-    if not (batches := store.read(base.begin, max_bytes=1)):
-        raise DamagedError(f"no batch holds offset {base.begin}", offset=base.begin)
-    return InstallBase(base, batches[0])
+    return InstallBase(base, batch_at(store, base.begin))
 
 
 def read_contents(store: Store, offsets: Sequence[int]) -> dict[int, SaltedLeaf]:
-    """Return leaf and salt of each record at ``offsets`` (ascending). Each batch is read once."""
-    contents: dict[int, SaltedLeaf] = {}
-    batch: Batch | None = None
-    records = Records((), b"", (), ())
-    for offset in offsets:
-        if batch is None or offset >= batch.end:
-            found = store.read(offset, max_bytes=CONTENT_READ_BYTES)
-            if not found:
-                raise DamagedError(f"no batch holds offset {offset}", offset=offset)
-            batch = found[0]
-            records = decode_records(batch.body)
-        index = offset - batch.first_offset
-        salt = records.salts[SALT_BYTES * index : SALT_BYTES * (index + 1)]
-        contents[offset] = SaltedLeaf(records.leaves[index], salt)
-    return contents
+    """Return leaf and salt of each record at ``offsets``, which must ascend."""
+    return {record.offset: SaltedLeaf(record.leaf, record.salt) for record in store.records(offsets)}

@@ -27,11 +27,10 @@ from replicad.log.check import check_batch
 from replicad.log.checkpoint import Checkpoint, cluster_of, origin_of
 from replicad.log.keyring import Keyring
 from replicad.log.tree import Tree
-from replicad.storage import schema
 from replicad.storage.errors import opening, translated
 from replicad.storage.lock import LOCK_NAME, DirectoryLock
-from replicad.storage.reader import LogReader, StoredState, intact_state, log_end
-from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite import SqliteStore, schema
+from replicad.storage.sqlite.reader import LogReader, StoredState, intact_state, log_end
 
 #: The size of one read and one transaction. It keeps the disk busy for about 20 ms, which may delay a daemon's commit.
 STEP_BYTES = 4 << 20

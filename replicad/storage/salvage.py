@@ -19,13 +19,12 @@ from replicad.log.base import Base
 from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
-from replicad.storage import schema
 from replicad.storage.backup import draft_directory, sync_closed
 from replicad.storage.errors import opening, translated
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME, FORK_NAME, LOCK_NAME, DirectoryLock
-from replicad.storage.reader import LogReader, id_bound, intact_state, stored_base
-from replicad.storage.scrub import intact_batch, next_intact
-from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite import SqliteStore, schema
+from replicad.storage.sqlite.reader import LogReader, id_bound, intact_state, stored_base
+from replicad.storage.sqlite.scrub import intact_batch, next_intact
 
 OldLog = LogReader  # that is about to be replaced
 

@@ -12,9 +12,16 @@ from replicad.log.base import begin_of
 from replicad.log.batch import Batch, signed_bytes
 from replicad.log.keyring import NodeKey
 from replicad.log.record import epoch_record_id
-from replicad.storage import schema
 from replicad.storage.errors import opening, translated
-from replicad.storage.reader import COLUMN_TYPES, check_types, has_valid_ranges, log_end, stored_base, stored_batches
+from replicad.storage.sqlite import schema
+from replicad.storage.sqlite.reader import (
+    COLUMN_TYPES,
+    check_types,
+    has_valid_ranges,
+    log_end,
+    stored_base,
+    stored_batches,
+)
 from replicad.storage.verify import open_read_only
 
 _SIGNED_BY = """SELECT epoch, first_offset, count, time_ms, root, signer, signature, X'' FROM batches

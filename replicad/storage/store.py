@@ -6,20 +6,24 @@ same time, and see only what is on disk.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypeVar
 
-from replicad.errors import invariant
+from replicad.errors import DamagedError, invariant
 from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
+from replicad.log.body import decode_body
 from replicad.log.limits import MAX_INT64
+from replicad.log.record import StoredRecord
 from replicad.log.state import Membership, StoreState
 from replicad.log.tree import Hashes, Tree
 
 T = TypeVar("T")
 
 READ_THREADS = 2  # so that one slow read, such as a long List, does not block the others
+_READ_AHEAD_BYTES = 64 << 10  # of consecutive records, so that small batches do not cost one read each
 
 
 class Readable(Protocol):
@@ -48,6 +52,17 @@ class Readable(Protocol):
 
         Returns the batches with since_ms <= time_ms < until_ms that begin below ``until_offset`` and within
         ``max_bytes`` of bodies, at least one if there is any. Returns [] at the end of the log.
+        """
+
+    def records(self, offsets: Sequence[int]) -> Iterator[StoredRecord]:
+        """Yield the records at these offsets, which must ascend.
+
+        It reads while the caller iterates, and keeps little in memory. So a caller may ask for a long range and stop
+        early, and must iterate in a thread that may block.
+
+        Raises:
+            DamagedError: A record is damaged, or the log ends before its offset.
+            OffsetExpired: A record was dropped.
         """
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
@@ -197,6 +212,36 @@ class RepairableStore(Store, Protocol):
         file is damaged, or if the damaged records may not have been committed, because then they may differ from other
         nodes'. Raises DiskFullError, DiskFailedError.
         """
+
+
+def batch_at(log: Readable, offset: int) -> Batch:
+    """Return the batch that contains this offset. Raises DamagedError if there is none; OffsetExpired."""
+    batches = log.read(offset, max_bytes=1)
+    if not batches:
+        raise _missing_batch(offset)
+    return batches[0]
+
+
+def records_from_batches(log: Readable, offsets: Sequence[int]) -> Iterator[StoredRecord]:
+    """Implement :meth:`Readable.records` for a store that keeps whole batches. Each batch is read and decoded once."""
+    start = 0  # the index of the first offset that was not yielded yet
+    while start < len(offsets):
+        last_offset = offsets[-1]
+        are_consecutive = last_offset - offsets[start] + 1 == len(offsets) - start
+        max_bytes = _READ_AHEAD_BYTES if are_consecutive else 1
+        batches = log.read(offsets[start], max_bytes=max_bytes, until_offset=last_offset + 1)
+        if not batches:
+            raise _missing_batch(offsets[start])
+        for batch in batches:
+            records = decode_body(batch)
+            stop = bisect_left(offsets, batch.end, start)
+            for offset in offsets[start:stop]:
+                yield records.at(offset - batch.first_offset, offset=offset)
+            start = stop
+
+
+def _missing_batch(offset: int) -> DamagedError:
+    return DamagedError(f"no batch holds offset {offset}", offset=offset)
 
 
 def check_appends(appends: Sequence[Append], *, size: int, commit_size: int) -> int:

@@ -32,12 +32,12 @@ from replicad.log.keyring import Keyring
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
 from replicad.log.tree import Tree, root_at
-from replicad.storage import schema
-from replicad.storage.derived import find_entry_damage, find_tile_damage
 from replicad.storage.errors import opening, translated
 from replicad.storage.evidence import NO_EVIDENCE, NO_PROOF, Evidence, Proof
 from replicad.storage.lock import DirectoryLock
-from replicad.storage.reader import (
+from replicad.storage.sqlite import schema
+from replicad.storage.sqlite.derived import find_entry_damage, find_tile_damage
+from replicad.storage.sqlite.reader import (
     StoredState,
     has_valid_ranges,
     id_bound,
@@ -139,18 +139,6 @@ def verify_directory(
             except PromiseLostError as exc:
                 violation = Violation(verification.tree.size, str(exc))
         return verification.report(violation)
-
-
-def log_files(data_dir: Path) -> list[Path]:
-    """Return the file of the log, which may be missing, and then the other files that SQLite has for it."""
-    path = schema.database_path(data_dir)
-    return [path, *data_dir.glob(f"{path.name}-*")]
-
-
-def check_owner(path: Path, *, cluster: str, node: str) -> None:
-    """Raise DataDirectoryError unless the file is a log of this node; StorageError if it cannot be read."""
-    with open_read_only(path) as connection:
-        schema.check_meta(connection, path, cluster=cluster, node=node)
 
 
 @contextmanager

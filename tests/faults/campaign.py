@@ -14,7 +14,7 @@ from pathlib import Path
 from replicad.config.file import load_config
 from replicad.errors import ServiceError
 from replicad.security.keyring import keyring_of
-from replicad.storage.reader import LogReader
+from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.verify import verify_directory
 from tests.faults.cluster import FaultCluster
 from tests.faults.history import History, Violation

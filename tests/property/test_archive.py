@@ -24,7 +24,7 @@ from replicad.log.receipt import verify_receipt
 from replicad.log.record import ENCRYPTION_HEADER
 from replicad.log.seal import Part
 from replicad.storage.evidence import Evidence
-from replicad.storage.reader import LogReader
+from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.verify import verify_directory
 from tests.support.archives import policy_for, restore, trusting, write_file
 from tests.support.builders import CLUSTER, LogBuilder, keyring, messages

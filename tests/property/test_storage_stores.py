@@ -16,8 +16,7 @@ from replicad.log.body import decode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
 from replicad.log.tree import Tree
-from replicad.storage import schema
-from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite import SqliteStore, schema
 from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support import directories

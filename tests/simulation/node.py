@@ -58,7 +58,6 @@ from replicad.core.monitor import Monitor
 from replicad.core.settings import CoreSettings
 from replicad.core.worker import Worker
 from replicad.errors import Unavailable
-from replicad.log.body import encode_records
 from replicad.log.keyring import Keyring
 from replicad.log.results import FrameResult
 from replicad.log.seal import Sealer
@@ -214,9 +213,7 @@ class Node:
                 return self.checker.histories.new_history(self)
             return self.world.rng.randbytes(count)
 
-        return Sealer(
-            self.cluster.name, self.name, self.cluster.keys.signer(self.name).sign, encode_records, random_bytes
-        )
+        return Sealer(self.cluster.name, self.name, self.cluster.keys.signer(self.name).sign, random_bytes)
 
     def reload(self) -> None:
         """The process, if there is one, reads its config and its key file again."""

@@ -14,7 +14,6 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from replicad.core.settings import CoreSettings
 from replicad.log.batch import Append
-from replicad.log.body import encode_records
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
@@ -71,7 +70,7 @@ def messages(
 def sealer(node: str = "n1", *, cluster: str = CLUSTER, seed: int = 0, generation: int = 1) -> Sealer:
     """Return a sealer with the node's key and seeded salts."""
     salts = random.Random(f"{node} {seed}").randbytes
-    return Sealer(cluster, node, signer(node, generation).sign, encode_records, salts)
+    return Sealer(cluster, node, signer(node, generation).sign, salts)
 
 
 class LogBuilder:

@@ -15,7 +15,6 @@ from replicad.core.messages import Ack, AppendBatch, MasterFrame, Prepare, Promi
 from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.log.batch import Append, Batch, signed_bytes
-from replicad.log.body import encode_records
 from replicad.log.record import Messages
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
@@ -54,7 +53,7 @@ class History:
 
     def append(self, *ids: str, payloads: Sequence[bytes] | None = None, epoch: int | None = None) -> Append:
         bodies = [each.encode() for each in ids] if payloads is None else list(payloads)
-        sealer = Sealer(self._cluster, self.signer.name, self.signer.sign, encode_records, os.urandom)
+        sealer = Sealer(self._cluster, self.signer.name, self.signer.sign, os.urandom)
         self._time_ms += 1
         messages = Messages(list(ids), bodies, [], sum(map(len, bodies)))
         part = Part(messages, "token")

@@ -9,13 +9,13 @@ from pathlib import Path
 
 from replicad.dev import DevNode
 from replicad.dev.layout import CLUSTER
-from replicad.log.body import decode_records, encode_records
+from replicad.log.body import decode_records
 from replicad.log.record import Messages, parse_leaf
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.security.signing_key import load_signer
-from replicad.storage import schema
-from replicad.storage.reader import stored_batches, stored_state
+from replicad.storage.sqlite import schema
+from replicad.storage.sqlite.reader import stored_batches, stored_state
 
 
 def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: int = 0, without: str = "") -> None:
@@ -38,7 +38,7 @@ def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: 
             else:
                 payloads = [each.replace(b" 100 ", b" 900 ") for each in records.payloads]
                 parts = [Part(Messages([leaf.id for leaf in leaves], payloads, [], 0), leaves[0].author)]
-                sealer = Sealer(CLUSTER, signer.name, signer.sign, encode_records, os.urandom)
+                sealer = Sealer(CLUSTER, signer.name, signer.sign, os.urandom)
                 sealed = sealer.seal(parts, tree=tree, epoch=batch.epoch, time_ms=batch.time_ms)
                 batch, tiles = sealed.batch, list(sealed.tiles)
             head = (batch.first_offset, batch.count, batch.epoch, batch.time_ms, batch.root, batch.signer)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from copy import copy
 from typing import TypeVar
 
@@ -11,12 +11,20 @@ from replicad.errors import DuplicateIdError, invariant
 from replicad.log.base import RETAIN_PREFIX, Base, begin_of, check_kept
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import RESERVED_ID_PREFIX, Records, epoch_record_id, parse_leaf
+from replicad.log.record import RESERVED_ID_PREFIX, Records, StoredRecord, epoch_record_id, parse_leaf
 from replicad.log.state import NEW_MEMBER, EpochRecord, Membership, StoreState
 from replicad.log.tree import HASH_BYTES, Hashes, Tree, leaf_hashes, root_at
-from replicad.storage.reader import stored_tile
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.store import Store, check_appends, check_drop, check_install, check_promise, check_truncate
+from replicad.storage.sqlite.reader import stored_tile
+from replicad.storage.store import (
+    Store,
+    check_appends,
+    check_drop,
+    check_install,
+    check_promise,
+    check_truncate,
+    records_from_batches,
+)
 from replicad.storage.tiles import dropped_hashes, partial_tiles, restore_tree, stored_hashes
 
 T = TypeVar("T")
@@ -230,6 +238,9 @@ class MemoryStore:
                 if room <= 0:
                     break
         return found
+
+    def records(self, offsets: Sequence[int]) -> Iterator[StoredRecord]:
+        return records_from_batches(self, offsets)
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
         self._check_open()

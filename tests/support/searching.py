@@ -9,7 +9,6 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 from replicad.config.tuning import Tuning
-from replicad.log.body import encode_records
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
@@ -35,7 +34,7 @@ class SearchedLog:
     def __init__(self, data_dir: Path) -> None:
         self.data_dir, self.store, self.disk = data_dir, SqliteStore(data_dir, cluster="test", node="n1"), self
         self.index, self.records, self._tree = SearchIndex(data_dir, self.store), list[Record](), Tree()
-        self._sealer = Sealer("test", "n1", lambda _: bytes(64), encode_records, bytes)
+        self._sealer = Sealer("test", "n1", lambda _: bytes(64), bytes)
 
     def add(
         self,

@@ -7,25 +7,21 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import closing, suppress
 from itertools import accumulate
 from pathlib import Path
 from typing import NamedTuple
 
-from replicad.errors import DamagedError, DataDirectoryError, StorageError, TreeDamagedError
+from replicad.errors import DamagedError, TreeDamagedError
 from replicad.files import replace_atomically
 from replicad.log.base import RETAIN_PREFIX, Base, Retain, parse_retain, retain_id
-from replicad.log.batch import Batch
+from replicad.log.body import leaf_hashes_of
 from replicad.log.limits import MAX_INT64
 from replicad.log.position import REMOVE, Position
-from replicad.log.record import epoch_record_id, parse_leaf
-from replicad.log.tree import edge_of, leaf_hashes
+from replicad.log.record import epoch_record_id
+from replicad.log.tree import edge_of
 from replicad.services.consumers.positions import Positions
-from replicad.storage import schema
-from replicad.storage.errors import opening
-from replicad.storage.reader import LogReader, decode_body, intact_state
-from replicad.storage.store import Readable
-from replicad.storage.verify import open_read_only
+from replicad.storage.data_dir import open_log
+from replicad.storage.store import Readable, batch_at
 
 MARKS_NAME = "marks"
 RELEASE_VALID_MS = 25 * 3_600_000  # so that the releases of two archivers that run once a day overlap
@@ -146,7 +142,7 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> Retain | None:
     last = last_retain(store, size=MAX_INT64)
     if min(allowed, size - 1) <= (known := max(store.begin, last.begin if last else 0)):
         return None
-    if (batch := _batch_at(store, min(allowed, size - 1))).first_offset <= known:
+    if (batch := batch_at(store, min(allowed, size - 1))).first_offset <= known:
         return None
     if last and last.epoch == batch.epoch:
         return last._replace(begin=batch.first_offset)
@@ -158,29 +154,23 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> Retain | None:
 
 def base_for(store: Readable, retain: Retain) -> Base:
     """Return the base for a retain record, after a check that the signed root of the batch at its begin covers it."""
-    begin, batch = retain.begin, _batch_at(store, retain.begin)
+    begin, batch = retain.begin, batch_at(store, retain.begin)
     if (batch.first_offset, batch.epoch) != (begin, retain.epoch):
         raise DamagedError(f"no batch of epoch {retain.epoch} begins at offset {begin}, as a retain record says")
     base = Base(retain, tuple(store.with_tree(begin, lambda hashes: edge_of(hashes, begin))))
-    (tree := base.tree()).append(leaf_hashes(decode_body(batch).leaves))
+    tree = base.tree()
+    tree.append(leaf_hashes_of(batch))
     if tree.root() != batch.root:
         raise TreeDamagedError(f"the stored tree does not have the signed root at size {batch.end}")
     return base
 
 
-def _batch_at(store: Readable, offset: int) -> Batch:
-    if not (batches := store.read(offset, max_bytes=1)):
-        raise DamagedError(f"no batch holds offset {offset}", offset=offset)
-    return batches[0]
-
-
 def _payload(store: Readable, record_id: str, offset: int) -> bytes:
     """Return the payload of a record that the index of ids has at this offset."""
-    batch = _batch_at(store, offset)
-    records, index = decode_body(batch), offset - batch.first_offset
-    if parse_leaf(records.leaves[index]).id != record_id:
+    [record] = store.records([offset])
+    if record.id != record_id:
         raise DamagedError(f"the index of ids has {record_id!r} at offset {offset}, which has another id")
-    return records.payloads[index]
+    return record.payload
 
 
 def save_marks(data_dir: Path, store: Readable, marks: Sequence[Mark]) -> None:
@@ -216,22 +206,8 @@ class Preview(NamedTuple):
 
 def preview(data_dir: Path, *, keep_ms: int, wait_for: Iterable[str], now_ms: int) -> Preview:
     """Return what these settings allow now; the node may be running. Raises StorageError, OSError."""
-    with closing(LogReader(path := schema.existing_database(data_dir))) as log:
-        with opening(path):
-            log.prepare(1)
-        with log.snapshot() as connection:
-            size = intact_state(connection).commit_size
+    with open_log(data_dir) as log:
+        size = log.commit_size()
         expired = expired_size(log, load_marks(data_dir, log, size=size), now=Mark(now_ms, size), keep_ms=keep_ms)
         consumed, why = consent_of(Positions(log), wait_for, origin=None, size=size)
         return Preview(log.begin, size, expired, max(log.begin, min(expired, consumed)), why)
-
-
-def reusable_bytes(data_dir: Path) -> int:
-    """Return the free space within the node's log file; 0 if it cannot be read."""
-    with (
-        suppress(StorageError, DataDirectoryError, OSError),
-        open_read_only(path := schema.existing_database(data_dir)) as connection,
-        opening(path),
-    ):
-        return schema.reusable_bytes(connection)
-    return 0

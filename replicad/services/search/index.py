@@ -29,10 +29,10 @@ from typing import NamedTuple
 from replicad.errors import DamagedError
 from replicad.files import exists
 from replicad.log.batch import Batch
+from replicad.log.body import decode_body
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import LEAF_HEAD, NO_HEADERS, decode_headers, is_marked_encrypted
+from replicad.log.record import NO_HEADERS, decode_headers, is_marked_encrypted
 from replicad.log.words import words_of
-from replicad.storage.reader import decode_body
 from replicad.storage.store import Store
 
 DIRECTORY_NAME = "search"
@@ -244,10 +244,11 @@ class SearchIndex:
         authors, headers, times, words, size_bytes = set[bytes](), set[bytes](), set[int](), list[bytes](), 0
         for batch in batches:
             records = decode_body(batch)
+            batch_authors = records.authors()
             for offset in range(max(start, batch.first_offset), min(stop, batch.end)):
                 index = offset - batch.first_offset
-                leaf, payload = records.leaves[index], records.payloads[index]
-                authors.add(leaf[LEAF_HEAD.size + leaf[LEAF_HEAD.size - 2] :])
+                payload = records.payloads[index]
+                authors.add(batch_authors[index])
                 headers.add(own := records.headers[index] if records.headers else NO_HEADERS)
                 times.add(batch.time_ms)
                 if self._has_words and not is_marked_encrypted(own):

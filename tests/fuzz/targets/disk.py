@@ -13,8 +13,8 @@ from pathlib import Path
 from replicad.errors import DamagedError, OperatorError, StorageError
 from replicad.log.batch import Batch
 from replicad.storage.quarantine import DIRECTORY_NAME, Manifest, read_manifest, read_quarantine, write_quarantine
-from replicad.storage.schema import database_path
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.schema import database_path
 from replicad.storage.verify import verify_directory
 from replicad.wire.frames import decode_batch, encode_batch
 from tests.fuzz.registry import Target
@@ -157,7 +157,7 @@ TARGETS = (
         "disk.fsck",
         fsck,
         (StorageError, OperatorError),
-        ("storage.schema.read_meta",),
+        ("storage.sqlite.schema.read_meta",),
         _damages,
         64,
     ),
@@ -165,7 +165,7 @@ TARGETS = (
         "disk.database",
         database,
         (StorageError, OperatorError),
-        ("storage.reader.read_tree", "storage.reader.decode_body"),
+        ("storage.sqlite.reader.read_tree", "log.body.decode_body"),
         _damages,
         64,
     ),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from replicad.log.body import decode_records, encode_records
+from replicad.log.body import decode_records
 from replicad.log.record import NO_HEADERS, NO_HEADERS_DIGEST, Messages, encode_headers, parse_leaf, payload_digest
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
@@ -20,7 +20,7 @@ def golden_sealer(signed: list[bytes]) -> Sealer:
         signed.append(statement)
         return signer("n1").sign(statement)
 
-    return Sealer(CLUSTER, "n1", sign, encode_records, lambda count: COUNTING_SALTS[:count])
+    return Sealer(CLUSTER, "n1", sign, lambda count: COUNTING_SALTS[:count])
 
 
 GOLDEN_PARTS = [
@@ -106,7 +106,7 @@ def test_one_call_for_randomness_serves_the_whole_batch() -> None:
         asked.append(count)
         return bytes(count)
 
-    Sealer(CLUSTER, "n1", signer("n1").sign, encode_records, random_bytes).seal(
+    Sealer(CLUSTER, "n1", signer("n1").sign, random_bytes).seal(
         [Part(messages("a", "b", "c"), "x")], tree=Tree(), epoch=1, time_ms=1
     )
     assert asked == [48]

@@ -19,8 +19,8 @@ from replicad.log.state import Membership
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
 from replicad.storage.lock import DirectoryLock
-from replicad.storage.reader import LogReader
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.verify import Report, verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, keyring
 

@@ -23,9 +23,8 @@ from replicad.errors import DamagedError, DataDirectoryError, DiskFullError
 from replicad.files import our_user
 from replicad.log.body import decode_records
 from replicad.log.record import Records
-from replicad.storage import schema
 from replicad.storage.lock import DirectoryLock
-from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite import SqliteStore, schema
 from replicad.storage.store import READ_THREADS
 from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker, other_program_reading
@@ -222,7 +221,7 @@ def test_a_start_reads_the_last_batches_only(data_dir: Path, monkeypatch: pytest
         decoded.append(1)
         return decode_records(body)
 
-    monkeypatch.setattr("replicad.storage.reader.decode_records", counted)
+    monkeypatch.setattr("replicad.log.body.decode_records", counted)
     store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE)
     assert store.load().tree.root() == log.tree.root()
     store.close()

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import os
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
@@ -11,9 +12,12 @@ import pytest
 
 from replicad.core.admission import Posts
 from replicad.core.effects import Effect, FindIds, ReadContent, Submit
-from replicad.errors import DuplicateIdError, InvariantError
+from replicad.errors import DamagedError, DuplicateIdError, InvariantError, OffsetExpired
+from replicad.log.base import Base, Retain
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
+from replicad.log.record import Messages, encode_headers, parse_leaf, payload_digest
+from replicad.log.seal import Part, Sealer
 from replicad.log.state import NEW_MEMBER, EpochRecord, Membership
 from replicad.log.tree import EMPTY_ROOT, Tree, leaf_hashes
 from replicad.log.voters import EpochLists
@@ -71,6 +75,35 @@ def everything(store: Store) -> list[Batch]:
 
 def batches_of(appends: list[Append]) -> list[Batch]:
     return [append.batch for append in appends]
+
+
+@pytest.mark.parametrize("offsets", [[], [0], [11], [1, 2, 7, 11], [3, 3, 5], [0, 7, 8, 9], range(2, 12)])
+def test_records_are_read_by_their_offsets(store: Store, offsets: Sequence[int]) -> None:
+    sealer = Sealer(CLUSTER, NODE, lambda _: bytes(64), os.urandom)
+    tree = Tree()
+    headers = [encode_headers({"of": "seven"}) if offset == 7 else b"" for offset in range(12)]
+    for first in (0, 4, 8):
+        ids = [f"id-{offset}" for offset in range(first, first + 4)]
+        part = Part(Messages(ids, [name.upper().encode() for name in ids], headers[first : first + 4], 0), "alice")
+        store.append([sealer.seal([part], tree=tree, epoch=3, time_ms=first)], commit_size=0)
+    for offset, record in zip(offsets, store.records(offsets), strict=True):
+        assert (record.offset, record.id, record.author) == (offset, f"id-{offset}", "alice")
+        assert (record.epoch, record.time_ms) == (3, offset - offset % 4)
+        assert (record.payload, record.headers) == (b"ID-%d" % offset, headers[offset])
+        assert parse_leaf(record.leaf).payload_digest == payload_digest(record.salt, record.payload)
+
+
+def test_records_outside_the_log_are_an_error_once_they_are_reached(store: Store, log: LogMaker) -> None:
+    store.append([log.append(3)], commit_size=3)
+    base = Base(Retain(3, 1, 0, b""), log.tree.edge())
+    store.append([log.append(2)], commit_size=5)
+    store.drop(base)
+    with pytest.raises(OffsetExpired):
+        list(store.records([2, 3]))
+    records = store.records(range(4, EVERYTHING))
+    assert next(records).offset == 4
+    with pytest.raises(DamagedError, match="no batch holds offset 5"):
+        next(records)
 
 
 def test_a_new_store_is_empty(store: Store) -> None:

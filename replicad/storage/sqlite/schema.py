@@ -22,7 +22,7 @@ from replicad.log.base import Base, parse_retain
 from replicad.log.batch import Batch
 from replicad.log.state import NEW_MEMBER, Membership
 from replicad.storage.errors import from_sqlite, is_damage, opening, translated
-from replicad.storage.wal import WalIndex, ignored_commits
+from replicad.storage.sqlite.wal import WalIndex, ignored_commits
 
 DATABASE_NAME = "log.db"
 META_KEYS = frozenset({"schema_version", "cluster", "node"})

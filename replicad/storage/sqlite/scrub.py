@@ -18,8 +18,8 @@ from replicad.log.body import decode_records
 from replicad.log.check import check_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree, leaf_hashes
-from replicad.storage.derived import find_entry_damage, find_time_index_damage
-from replicad.storage.reader import checked_base, id_bound, stored_base, stored_batches
+from replicad.storage.sqlite.derived import find_entry_damage, find_time_index_damage
+from replicad.storage.sqlite.reader import checked_base, id_bound, stored_base, stored_batches
 from replicad.storage.store import Corruption, Gap, ScrubStep
 
 _PREVIOUS_BATCH = "SELECT max(first_offset) FROM batches WHERE first_offset < ?"

@@ -1,6 +1,6 @@
 """The node's log on disk: one SQLite database, DATA/log.db.
 
-Tables (the SQL is in :mod:`replicad.storage.schema`):
+Tables (the SQL is in :mod:`replicad.storage.sqlite.schema`):
 
 ========  ==========================================================================================================
 batches   The log: a row for each signed batch of records. ``body`` contains the records.
@@ -22,7 +22,7 @@ The write path:
 To drop records, one small transaction writes the base. Reads then ignore all rows below its begin, and a sweep deletes
 them in short steps. The file does not shrink: SQLite reuses its pages.
 
-Reads have connections of their own (:mod:`replicad.storage.reader`) and see only committed transactions.
+Reads have connections of their own (:mod:`replicad.storage.sqlite.reader`) and see only committed transactions.
 
 An append is one SQL statement that returns no rows. The sqlite3 module releases the GIL for every step of a statement,
 and may wait milliseconds for it while the event loop is busy in another thread. So the batches are inserted into a
@@ -43,17 +43,18 @@ from typing import TypeVar
 from replicad.errors import DamagedError, DiskFailedError, DiskFullError, DuplicateIdError, StorageError, invariant
 from replicad.log.base import Base, begin_of
 from replicad.log.batch import Append, Batch, Tile
+from replicad.log.body import decode_body
 from replicad.log.record import parse_leaf
 from replicad.log.state import Membership, StoreState
 from replicad.log.tree import HASH_BYTES, Tree, tile_levels
-from replicad.storage import schema, scrub, sweep
-from replicad.storage.derived import repaired_tiles
 from replicad.storage.errors import creating_files, translated
 from replicad.storage.lock import DirectoryLock, prepare_directory
-from replicad.storage.reader import (
+from replicad.storage.reserve import Reserve
+from replicad.storage.sqlite import schema, scrub, sweep
+from replicad.storage.sqlite.derived import repaired_tiles
+from replicad.storage.sqlite.reader import (
     LogReader,
     batches_from,
-    decode_body,
     epoch_record,
     greatest_id,
     id_bound,
@@ -62,8 +63,8 @@ from replicad.storage.reader import (
     read_tree,
     stored_base,
 )
-from replicad.storage.reserve import Reserve
-from replicad.storage.schema import checksum_of, state_row
+from replicad.storage.sqlite.schema import checksum_of, state_row
+from replicad.storage.sqlite.wal import truncate_wal
 from replicad.storage.store import (
     READ_THREADS,
     Gap,
@@ -75,7 +76,6 @@ from replicad.storage.store import (
     check_truncate,
 )
 from replicad.storage.tiles import partial_tiles
-from replicad.storage.wal import truncate_wal
 
 T = TypeVar("T")
 

@@ -14,17 +14,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from replicad.errors import DamagedError, PeerError, PromiseLostError, invariant
+from replicad.errors import DamagedError, PromiseLostError, invariant
 from replicad.log.base import RETAIN_PREFIX, Base, begin_of, check_kept, retain_id
 from replicad.log.batch import Batch
-from replicad.log.body import decode_records
+from replicad.log.body import decode_body
 from replicad.log.limits import MAX_INT64
-from replicad.log.record import RESERVED_ID_PREFIX, Leaf, Records, epoch_record_id, parse_leaf
+from replicad.log.record import RESERVED_ID_PREFIX, Leaf, Records, StoredRecord, epoch_record_id, parse_leaf
 from replicad.log.state import EpochRecord, Membership
 from replicad.log.tree import HASH_BYTES, TILE_WIDTH, Hashes, Tree, edge_length, leaf_hashes, root_at
-from replicad.storage import schema
 from replicad.storage.errors import translated
-from replicad.storage.schema import checksum_of, checksum_of_state
+from replicad.storage.sqlite import schema
+from replicad.storage.sqlite.schema import checksum_of, checksum_of_state
+from replicad.storage.store import records_from_batches
 from replicad.storage.tiles import dropped_hashes, restore_tree, stored_hashes
 
 T = TypeVar("T")
@@ -277,19 +278,6 @@ def stored_tile(connection: sqlite3.Connection, level: int, index: int) -> bytes
     return check_types(row, (bytes,), "tiles")[0] if row else None
 
 
-def decode_body(batch: Batch) -> Records:
-    """Return the records of a stored batch. Raises DamagedError if they are invalid."""
-    try:
-        records = decode_records(batch.body)
-    except PeerError as exc:
-        text = f"the batch at offset {batch.first_offset} cannot be decoded: {exc}"
-        raise DamagedError(text, offset=batch.first_offset) from exc
-    if len(records) != batch.count:
-        text = f"the batch at offset {batch.first_offset} has {len(records)} records, not {batch.count}"
-        raise DamagedError(text, offset=batch.first_offset)
-    return records
-
-
 def tail_hashes(connection: sqlite3.Connection, start: int, stop: int, *, verify: bool = True) -> list[bytes]:
     """Return the leaf hashes of records ``start`` to ``stop - 1`` from their batches, or from the base.
 
@@ -407,6 +395,11 @@ class LogReader:
         with self._connection() as connection:
             return stored_base(connection)
 
+    def commit_size(self) -> int:
+        """Return the stored commit size. Raises PromiseLostError if it is damaged."""
+        with self._connection() as connection:
+            return intact_state(connection).commit_size
+
     def size(self) -> int:
         """Return the number of records, also if they are damaged."""
         with self._connection() as connection:
@@ -443,6 +436,9 @@ class LogReader:
                 (at,) = connection.execute(_NEXT_IN_TIME, place).fetchone()
                 if at is None:
                     return batches
+
+    def records(self, offsets: Sequence[int]) -> Iterator[StoredRecord]:
+        return records_from_batches(self, offsets)
 
     def find_ids(self, ids: Sequence[str]) -> dict[str, int]:
         with self._connection() as connection:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from replicad.errors import DamagedError
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.tree import HASH_BYTES, TILE_HEIGHT, TILE_WIDTH
-from replicad.storage.reader import stored_tile
+from replicad.storage.sqlite.reader import stored_tile
 from replicad.storage.store import Corruption
 
 _TILE_BYTES = TILE_WIDTH * HASH_BYTES
@@ -23,7 +23,7 @@ _IN_TIME = "SELECT 1 FROM batches INDEXED BY batches_by_time WHERE time_ms = ? A
 def find_entry_damage(connection: sqlite3.Connection, append: Append, *, ids_from: int) -> Corruption | None:
     """Check the batch's ids in the index and its hashes in the tiles. Return the first one that is missing or wrong.
 
-    ``ids_from`` is the result of :func:`replicad.storage.reader.id_bound`.
+    ``ids_from`` is the result of :func:`replicad.storage.sqlite.reader.id_bound`.
     """
     first = append.batch.first_offset
     row = connection.execute(_WRONG_ID, (json.dumps(list(append.ids)), first)).fetchone() if first >= ids_from else None

@@ -1,0 +1,5 @@
+"""The node's log in one SQLite database."""
+
+from replicad.storage.sqlite.store import SqliteStore
+
+__all__ = ["SqliteStore"]
