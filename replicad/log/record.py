@@ -39,11 +39,12 @@ NO_HEADERS_DIGEST = sha256(NO_HEADERS).digest()
 
 #: Ids with this prefix are reserved for replicad's own records, such as the first one of each epoch.
 RESERVED_ID_PREFIX = "replicad:"
+EPOCH_PREFIX = f"{RESERVED_ID_PREFIX}epoch:"
 
 
 def epoch_record_id(epoch: int) -> str:
     """Return the id of an epoch's first record."""
-    return f"{RESERVED_ID_PREFIX}epoch:{epoch}"
+    return f"{EPOCH_PREFIX}{epoch}"
 
 
 #: Header keys with this prefix are reserved. Messages may have only the one below.

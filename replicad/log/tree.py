@@ -39,6 +39,11 @@ def leaf_hashes(leaves: Iterable[bytes]) -> list[bytes]:
     return [sha256(b"\x00" + leaf).digest() for leaf in leaves]
 
 
+def split_hashes(joined: bytes) -> list[bytes]:
+    """Return the single hashes of a tile, or of a part of one."""
+    return [joined[at : at + HASH_BYTES] for at in range(0, len(joined), HASH_BYTES)]
+
+
 def _parents(nodes: Sequence[bytes]) -> list[bytes]:
     """Return the hashes of the level above an even number of neighbours."""
     pairs = iter(nodes)

@@ -8,15 +8,15 @@ from pathlib import Path
 
 from replicad.errors import DataDirectoryError, StorageError
 from replicad.storage.errors import opening
-from replicad.storage.sqlite import schema
+from replicad.storage.sqlite import database, schema
+from replicad.storage.sqlite.database import open_read_only
 from replicad.storage.sqlite.reader import LogReader
-from replicad.storage.verify import open_read_only
 
 
 @contextmanager
 def open_log(data_dir: Path) -> Iterator[LogReader]:
     """Open the log for reading. Raises DataDirectoryError if there is none, or it cannot be opened; StorageError."""
-    path = schema.existing_database(data_dir)
+    path = database.existing_database(data_dir)
     with closing(LogReader(path)) as log:
         with opening(path):
             log.prepare(1)
@@ -26,15 +26,15 @@ def open_log(data_dir: Path) -> Iterator[LogReader]:
 def reusable_bytes(data_dir: Path) -> int:
     """Return the free space within the log's file; 0 if it cannot be read."""
     with suppress(StorageError, DataDirectoryError, OSError):
-        path = schema.existing_database(data_dir)
+        path = database.existing_database(data_dir)
         with open_read_only(path) as connection, opening(path):
-            return schema.reusable_bytes(connection)
+            return database.reusable_bytes(connection)
     return 0
 
 
 def log_files(data_dir: Path) -> list[Path]:
     """Return the file of the log, which may be missing, and then the other files that SQLite has for it."""
-    path = schema.database_path(data_dir)
+    path = database.database_path(data_dir)
     return [path, *data_dir.glob(f"{path.name}-*")]
 
 

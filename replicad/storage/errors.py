@@ -1,4 +1,8 @@
-"""Translate errors of SQLite and the kernel into replicad's own."""
+"""Translate errors of SQLite and the kernel into replicad's own.
+
+The class decides what the node does. After DiskFullError it goes on, and refuses posts. After DamagedError it tries a
+repair. After DiskFailedError, or InvariantError for a bug, it stops.
+"""
 
 from __future__ import annotations
 
@@ -52,6 +56,7 @@ def from_sqlite(exc: sqlite3.Error, action: str) -> ReplicadError:
     if is_damage(exc):
         return DamagedError(text)
     if primary == sqlite3.SQLITE_CONSTRAINT:
+        # Only SQLite's message names the constraint. A repeated id can come from outside; any other violation is a bug.
         return DuplicateIdError(text) if "ids.id" in str(exc) else InvariantError(text)
     if primary in {sqlite3.SQLITE_MISUSE, sqlite3.SQLITE_ERROR, sqlite3.SQLITE_RANGE, sqlite3.SQLITE_MISMATCH}:
         return InvariantError(text)
@@ -75,10 +80,10 @@ def from_os(exc: OSError, action: str) -> ReplicadError:
 def check_inodes(directory: Path) -> None:
     """Raise DiskFullError if the file system of the directory, or of its parent, has too few inodes for new files."""
     with suppress(OSError):
-        found = os.statvfs(directory if exists(directory) else directory.parent)
-        if found.f_files and found.f_favail < MIN_INODES:  # btrfs has no limit, and reports 0
+        disk = os.statvfs(directory if exists(directory) else directory.parent)
+        if disk.f_files and disk.f_favail < MIN_INODES:  # btrfs has no limit, and reports 0
             raise DiskFullError(
-                f"the disk of {directory} has no inodes for new files ({found.f_favail} of {found.f_files} are free); "
+                f"the disk of {directory} has no inodes for new files ({disk.f_favail} of {disk.f_files} are free); "
                 f"delete other files from it: df -i {directory}"
             )
 

@@ -21,9 +21,35 @@ class Proof(NamedTuple):
     """The largest checkpoint that agrees with a copy."""
 
     cosigned: Cosigned | None = None
-    was_kept: bool = False  # whether one from outside the copy agrees: only that shows that nobody has shortened it
+    # Whether a checkpoint that the operator kept elsewhere agrees. Only that shows that nobody has shortened the copy.
+    was_kept: bool = False
     remark: str = ""  # why the copy's own checkpoint proves nothing
     size: int = 0  # of the records that it proves; less than its own in a backup from an archive
+
+
+class _Claim(NamedTuple):
+    """What a checkpoint with valid signatures says about the first records of the log."""
+
+    name: str  # of the checkpoint, for errors
+    consistency: Consistency
+    cosigned: Cosigned
+
+    @property
+    def size(self) -> int:
+        """The number of records. An archive may end before its checkpoint; a consistency proof then links the two."""
+        return self.consistency.old_size
+
+    def check(self, sizes: range, root_at: Callable[[int], bytes]) -> None:
+        """Raise VerificationError unless the copy, which has roots at ``sizes``, has these records."""
+        if sizes[-1] < self.size:
+            text = f"records are missing: it has {sizes[-1]}, and {self.name} shows that the log had {self.size}"
+            raise VerificationError("size", text)
+        if self.size < sizes.start:
+            text = f"it begins at offset {sizes.start}, so it cannot be compared with the {self.size} records"
+            raise VerificationError("expired", f"{text} of {self.name}; use a newer one, or verify the archive")
+        if not self.consistency.covers(root_at(self.size)):
+            text = f"it was rewritten, or is another log: its first {self.size} records contradict {self.name}"
+            raise VerificationError("root", text)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,37 +58,42 @@ class Evidence:
 
     policy_for: Callable[[Checkpoint], Policy] | None = None  # may raise VerificationError
     is_required: bool = False  # a copy without a valid checkpoint fails
-    kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # by the name of its file
+    kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # checkpoints, by the names of their files
 
     def prove(self, stored_note: str | None, *, sizes: range, root_at: Callable[[int], bytes]) -> Proof:
-        """Return what the checkpoints prove of an undamaged copy with roots at ``sizes``. Raises VerificationError."""
-        size = sizes[-1]
-        found = {
-            name: (Consistency(each.size, (), each), self._verified(name, each)) for name, each in self.kept.items()
-        }
+        """Return what the checkpoints prove of an undamaged copy.
+
+        Args:
+            stored_note: The checkpoint in the copy itself, if it has one.
+            sizes: The sizes for which the copy has a root: from its begin to its end.
+            root_at: Returns the copy's root at one of these sizes.
+
+        Raises:
+            VerificationError: A kept checkpoint is not valid, a valid one contradicts the copy, or one is required and
+                there is none.
+        """
+        claims = []
+        for name, checkpoint in self.kept.items():
+            claims.append(_Claim(name, Consistency(checkpoint.size, (), checkpoint), self._verified(name, checkpoint)))
         remark = "it has no checkpoint"
         if stored_note is not None:
             try:
                 stored = parse_consistency(stored_note)
-                found[_STORED], remark = (stored, self._verified(_STORED, stored.checkpoint)), ""
-            except VerificationError as error:
+                claims.append(_Claim(_STORED, stored, self._verified(_STORED, stored.checkpoint)))
+                remark = ""
+            except VerificationError as error:  # the copy is then as good as one without a checkpoint
                 remark = str(error)
-        for name, (claim, _) in found.items():
-            if size < claim.old_size:
-                text = f"records are missing: it has {size}, and {name} shows that the log had {claim.old_size}"
-                raise VerificationError("size", text)
-            if claim.old_size < sizes.start:
-                text = f"it begins at offset {sizes.start}, so it cannot be compared with the {claim.old_size} records"
-                raise VerificationError("expired", f"{text} of {name}; use a newer one, or verify the archive")
-            if not claim.covers(root_at(claim.old_size)):
-                text = f"it was rewritten, or is another log: its first {claim.old_size} records contradict {name}"
-                raise VerificationError("root", text)
-        if not found and self.is_required:
-            raise VerificationError("checkpoint", f"the policy proves nothing: {remark}")
-        proofs = [Proof(cosigned, bool(self.kept), remark, claim.old_size) for claim, cosigned in found.values()]
-        return max(proofs, key=lambda proof: proof.size, default=Proof(remark=remark))
+        if not claims:
+            if self.is_required:
+                raise VerificationError("checkpoint", f"the policy proves nothing: {remark}")
+            return Proof(remark=remark)
+        for claim in claims:
+            claim.check(sizes, root_at)
+        largest = max(claims, key=lambda claim: claim.size)
+        return Proof(largest.cosigned, was_kept=bool(self.kept), remark=remark, size=largest.size)
 
     def _verified(self, name: str, checkpoint: Checkpoint) -> Cosigned:
+        """Check a checkpoint's signatures with the operator's policy. Raises VerificationError, with its name."""
         try:
             if self.policy_for is None:
                 raise VerificationError("signature", "it needs --policy or --config")
@@ -71,4 +102,5 @@ class Evidence:
             raise VerificationError(error.check, f"{name} cannot be verified: {error}") from error
 
 
-NO_EVIDENCE, NO_PROOF = Evidence(), Proof()
+NO_EVIDENCE = Evidence()
+NO_PROOF = Proof()

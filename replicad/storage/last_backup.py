@@ -14,7 +14,8 @@ def record_backup(data_dir: Path, began_s: float) -> None:
 
     Root may call this: the file goes to the directory's owner, and a link that the owner has put there is not followed.
     """
-    directory, content = data_dir.stat(), b"%d\n" % began_s
+    directory = data_dir.stat()
+    content = b"%d\n" % began_s
     owner = (directory.st_uid, directory.st_gid)
     replace_atomically(data_dir / LAST_BACKUP_NAME, content, mode=0o644, owner=owner, follow_link=False)
 
@@ -22,6 +23,7 @@ def record_backup(data_dir: Path, began_s: float) -> None:
 def last_backup_s(data_dir: Path) -> int | None:
     """Return when the last complete backup began, in seconds since 1970; None if there is no readable record of it."""
     try:
-        return int(read_with_stat(data_dir / LAST_BACKUP_NAME, at_most=32)[1])
+        _status, content = read_with_stat(data_dir / LAST_BACKUP_NAME, at_most=32)
+        return int(content)
     except (OSError, ValueError):
         return None

@@ -8,6 +8,7 @@ import os
 import stat
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from replicad.errors import DataDirectoryError, DirectoryInUseError
 from replicad.files import access_of_others, exists, our_user, sync_directory
@@ -15,10 +16,18 @@ from replicad.files import access_of_others, exists, our_user, sync_directory
 LOCK_NAME = "lock"
 ANOTHER_INSTANCE_NAME = "another-instance"  # created by a node that stops because it is a second instance
 FORK_NAME = "fork"  # created by a node whose master has other committed records
+#: The remedy for a node that has stopped because another process runs under its name.
 ONE_INSTANCE = (
     "if this host is a copy, remove it; to use it instead of the other instance, stop that one and run `replicad-cli "
     "reset --follow NODE` here, where NODE is the master"
 )
+
+
+class Owner(NamedTuple):
+    """The user and group of a file."""
+
+    uid: int
+    gid: int
 
 
 def prepare_directory(directory: Path) -> None:
@@ -32,8 +41,8 @@ def prepare_directory(directory: Path) -> None:
         directory.mkdir(mode=0o700, exist_ok=True)
     except OSError as exc:
         raise DataDirectoryError(f"data directory {directory} cannot be created: {exc.strerror}") from exc
-    # At every start, because the process that created it may have died before this. If the parent cannot be read,
-    # another user created the directory.
+    # Sync the directory's name even if it existed: the process that created it may have died before it could. If the
+    # parent cannot be read, another user created the directory.
     with contextlib.suppress(PermissionError):
         sync_directory(directory.parent)
 
@@ -44,7 +53,7 @@ def check_directory(directory: Path) -> None:
     Raises DataDirectoryError, with the remedy.
     """
     try:
-        found = directory.stat()
+        status = directory.stat()
     except FileNotFoundError:
         if not exists(directory.parent):
             raise DataDirectoryError(
@@ -56,11 +65,11 @@ def check_directory(directory: Path) -> None:
         raise DataDirectoryError(
             f"data directory {directory} cannot be read ({exc.strerror}): correct data_dir"
         ) from exc
-    if not stat.S_ISDIR(found.st_mode):
+    if not stat.S_ISDIR(status.st_mode):
         raise DataDirectoryError(f"data directory {directory} is not a directory: correct data_dir")
-    if access_of_others(directory, found) & (stat.S_IWGRP | stat.S_IWOTH):
+    if access_of_others(directory, status) & (stat.S_IWGRP | stat.S_IWOTH):
         raise DataDirectoryError(
-            f"data directory {directory} has mode {stat.S_IMODE(found.st_mode):04o}, so others may write to it: "
+            f"data directory {directory} has mode {stat.S_IMODE(status.st_mode):04o}, so others may write to it: "
             f"chmod go-w {directory}"
         )
     _check_writable(directory, f"chown -R {our_user()}: {directory}")
@@ -68,11 +77,13 @@ def check_directory(directory: Path) -> None:
 
 def check_one_instance(directory: Path, node: str) -> None:
     """Raise DataDirectoryError, with the remedy, if the node has stopped as a second instance."""
-    if os.path.exists(marker := directory / ANOTHER_INSTANCE_NAME):  # noqa: PTH110 - never raises
+    marker = directory / ANOTHER_INSTANCE_NAME
+    if os.path.exists(marker):  # noqa: PTH110 - never raises
         raise DataDirectoryError(f"{marker} exists: another instance of {node} was running; {ONE_INSTANCE}")
 
 
 def _check_writable(directory: Path, remedy: str) -> None:
+    """Raise DataDirectoryError unless this process may create files there. ``remedy`` is for missing rights."""
     if os.access(directory, os.R_OK | os.W_OK | os.X_OK, effective_ids=True):
         return
     if os.statvfs(directory).f_flag & os.ST_RDONLY:
@@ -83,7 +94,7 @@ def _check_writable(directory: Path, remedy: str) -> None:
     raise DataDirectoryError(f"user {our_user()} may not write to {directory}: {remedy}")
 
 
-def owner_for(directory: Path) -> tuple[int, int] | None:
+def owner_for(directory: Path) -> Owner | None:
     """Return the user id and group id for files that root creates in a data directory; None for other users.
 
     They are those of the directory, or of its parent if it is missing.
@@ -91,16 +102,16 @@ def owner_for(directory: Path) -> tuple[int, int] | None:
     if os.geteuid() == 0:
         for path in (directory, directory.parent):
             with contextlib.suppress(OSError):  # prepare_directory reports it
-                found = path.stat()
-                return found.st_uid, found.st_gid
+                status = path.stat()
+                return Owner(status.st_uid, status.st_gid)
     return None
 
 
-def set_owner(owner: tuple[int, int] | None, *paths: Path) -> None:
+def set_owner(owner: Owner | None, *paths: Path) -> None:
     """Set the owner of files, unless it is None. Raises OSError."""
     if owner is not None:
         for path in paths:
-            os.chown(path, *owner, follow_symlinks=False)  # the daemon's user could link to any file
+            os.chown(path, owner.uid, owner.gid, follow_symlinks=False)  # the daemon's user could link to any file
 
 
 @contextlib.contextmanager
@@ -109,10 +120,11 @@ def as_owner_of(directory: Path) -> Iterator[None]:
     owner = owner_for(directory)
     with contextlib.ExitStack() as stack:
         if owner is not None:
+            # Only root may change the group. So it changes first, and is restored last: callbacks run in reverse.
             stack.callback(os.setegid, os.getegid())
             stack.callback(os.seteuid, 0)
-            os.setegid(owner[1])
-            os.seteuid(owner[0])
+            os.setegid(owner.gid)
+            os.seteuid(owner.uid)
         yield
 
 
@@ -160,13 +172,13 @@ class DirectoryLock:
 
 
 def _holder(handle: int) -> str:
-    """Describe the process that holds the lock."""
+    """Describe the holder of the lock, from the process id in the file. Holders of a shared lock write none."""
     text = os.pread(handle, 32, 0).decode("ascii", "replace").strip()
     if not text.isdigit():
         return "another process"
     with contextlib.suppress(PermissionError):  # it runs as another user
         try:
-            os.kill(int(text), 0)
+            os.kill(int(text), 0)  # sends no signal, but checks that the process exists
         except ProcessLookupError:
             return f"another process (the last daemon, process {text}, has ended: a verify may be running)"
     return f"process {text}"

@@ -10,7 +10,7 @@ from typing import IO
 
 BLOCK_BYTES = 4096
 
-#: These have reports of their own, or say nothing about the disk.
+#: A full disk is reported elsewhere, and a lack of file descriptors or memory says nothing about the disk.
 _NO_FAULT = (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 
@@ -29,5 +29,6 @@ class DiskProbe:
             os.pwrite(self._file.fileno(), os.urandom(BLOCK_BYTES), 0)  # random: some disks skip an unchanged block
             os.fdatasync(self._file.fileno())
         except OSError as exc:
-            return "" if exc.errno in _NO_FAULT else exc.strerror or str(exc)
+            if exc.errno not in _NO_FAULT:
+                return exc.strerror or str(exc)
         return ""

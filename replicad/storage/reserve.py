@@ -19,39 +19,45 @@ class Reserve:
     """Disk space that appends may not use, so that a node with a full disk can still store its promises."""
 
     def __init__(self, directory: Path, reserve_bytes: int, *, growth_bytes: Callable[[], int]) -> None:
-        """``growth_bytes`` returns the space that a checkpoint needs. If appends used it, the WAL could not shrink."""
-        self._directory, self.size_bytes, self._checkpoint_growth_bytes = directory, reserve_bytes, growth_bytes
-        self.reader = ""  # a message that names the process that prevents the WAL from shrinking
-        self.is_used = False
-        self.reusable_bytes = 0  # within the database; they count as free
-        self._next_check, self._unchecked_bytes = 0.0, 0
+        """``growth_bytes`` returns the space that the database needs to take in its write-ahead log (WAL).
+
+        That space is kept free, too. If appends used it, the WAL could not shrink.
+        """
+        self._directory = directory
+        self._checkpoint_growth_bytes = growth_bytes
+        self.size_bytes = reserve_bytes  # 0 for no reserve
+        self.is_used = False  # free space was below the reserve at the last measurement, so appends fail
+        self.reusable_bytes = 0  # free space within the database; the store sets it
+        self.wal_obstacle = ""  # for the error's text: which process keeps the WAL from shrinking; the store sets it
+        self._next_check = 0.0  # by time.monotonic()
+        self._unchecked_bytes = 0  # appended since the last measurement
 
     def check(self, size: int) -> None:
         """Raise DiskFullError if ``size`` bytes may not be appended. Measures only after some time or many bytes."""
         self._unchecked_bytes += size
-        if (
-            self.is_used
-            or 0 < self.size_bytes <= self._unchecked_bytes * _CHECK_PARTS
-            or time.monotonic() >= self._next_check
-        ):
+        has_written_much = 0 < self.size_bytes <= self._unchecked_bytes * _CHECK_PARTS
+        if self.is_used or has_written_much or time.monotonic() >= self._next_check:
             self.measure()
 
     def measure(self) -> None:
-        """Raise DiskFullError without inodes, or below the reserve. Once raised, require 1.25 times the reserve."""
-        self._next_check, self._unchecked_bytes = 0.0, 0  # after an error, each append measures
+        """Raise DiskFullError if the disk has too few inodes, or less free space than the reserve."""
+        self._unchecked_bytes = 0
+        self._next_check = 0.0  # if the next line raises, the next append measures again
         check_inodes(self._directory)
         self._next_check = time.monotonic() + _CHECK_S
         if not self.size_bytes:
             self.is_used = False
             return
-        free, need = shutil.disk_usage(self._directory).free, self._checkpoint_growth_bytes()
-        self.is_used = free + self.reusable_bytes - need < self.size_bytes + (
-            self.size_bytes // 4 if self.is_used else 0
-        )
+        required = self.size_bytes
+        if self.is_used:  # a quarter more, so that the node does not switch back and forth at the limit
+            required += self.size_bytes // 4
+        free = shutil.disk_usage(self._directory).free
+        need = self._checkpoint_growth_bytes()
+        self.is_used = free + self.reusable_bytes - need < required
         if self.is_used:
             text = (
                 f"the disk of {self._directory} has {free >> 20} MiB free; the write-ahead log needs {need >> 20} MiB, "
                 f"and limits.disk_reserve keeps {self.size_bytes >> 20} MiB for the node's own state: "
                 "free some disk space"
             )
-            raise DiskFullError(f"{text}; {self.reader}" if self.reader else text)
+            raise DiskFullError(f"{text}; {self.wal_obstacle}" if self.wal_obstacle else text)

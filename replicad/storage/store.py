@@ -2,6 +2,15 @@
 
 All calls block. The runtime makes the writing calls from one thread; reading calls may come from other threads at the
 same time, and see only what is on disk.
+
+The terms:
+
+- An *offset* is the position of a record, from 0. A *size* is a number of records, counted from offset 0.
+- The *commit size* is the number of records that a majority of the nodes is known to have. These never change.
+- The *promise* is the highest epoch (a master's term) that this node has accepted, with the master of that epoch.
+- Retention *drops* old records, after a *retain record* in the log has allowed it. The *begin* is the oldest offset
+  that is kept, and the *base* stands for all records below it. A *sweep* deletes them later, in small steps.
+- A *scrub* reads the whole log to find damage. *Tiles* are the stored hashes of the Merkle tree.
 """
 
 from __future__ import annotations
@@ -48,10 +57,17 @@ class Readable(Protocol):
         since_ms: int = 0,
         until_ms: int = MAX_INT64,
     ) -> list[Batch]:
-        """Read batches in order, beginning with the one that contains ``from_offset``.
+        """Read whole batches in order, beginning with the one that contains ``from_offset``.
 
-        Returns the batches with since_ms <= time_ms < until_ms that begin below ``until_offset`` and within
-        ``max_bytes`` of bodies, at least one if there is any. Returns [] at the end of the log.
+        Args:
+            from_offset: The first offset of interest.
+            max_bytes: The read ends once the bodies have so many bytes. So 1 reads one batch.
+            until_offset: The read ends before a batch that begins at or above this offset.
+            since_ms: Batches from before this time are skipped. Times are in ms since 1970.
+            until_ms: Batches from this time on are skipped.
+
+        Returns:
+            At least one batch if any matches; [] at the end of the log.
         """
 
     def records(self, offsets: Sequence[int]) -> Iterator[StoredRecord]:
@@ -78,29 +94,38 @@ class Readable(Protocol):
         """Return the times from that of the oldest record to that of the newest, in ms since 1970."""
 
     def count_by_time(self, buckets: range, *, from_ms: int, size: int, max_batches: int) -> tuple[dict[int, int], int]:
-        """Count the first ``size`` records by their time, from ``from_ms`` on. ``buckets`` has the time at which each
-        begins.
+        """Count records by their time, for a histogram. A long range takes several calls.
 
-        Return the counts by the bucket's index, and the time up to which they are counted: after about ``max_batches``,
-        that is before ``buckets.stop``.
+        Args:
+            buckets: The time at which each bucket begins, in ms since 1970.
+            from_ms: The time at which this call begins to count.
+            size: Only the records below this offset count.
+            max_batches: The call ends after about so many batches.
+
+        Returns:
+            The counts by the bucket's index, and the ``from_ms`` of the next call; ``buckets.stop`` at the end.
         """
 
     def root_at(self, size: int) -> bytes:
         """Return the root of the tree over the first ``size`` records, which must be on disk."""
 
     def with_tree(self, size: int, use: Callable[[Hashes], T]) -> T:
-        """Return ``use(hashes)`` for the stored tree. It has the roots and proofs from ``size`` on."""
+        """Call ``use`` with the hashes of the stored Merkle tree, which are valid only during that call.
+
+        ``size`` is the lowest size or offset for which it needs a root or a proof. Returns the result of ``use``.
+        """
 
 
 class Store(Readable, Protocol):
     """A node's log on its disk.
 
     1. Every writing call is one transaction. It is on disk when the call returns; if the call raises, nothing changed.
-    2. Offsets have no gaps. An id is repeated only after a retain record whose begin is above its former record.
+    2. Offsets have no gaps. An id is repeated only after a retain record has allowed to drop its former record.
     3. ``commit_size`` and ``promised_epoch`` never decrease, and ``commit_size <= size``.
     """
 
-    def load(self) -> StoreState: ...
+    def load(self) -> StoreState:
+        """Return the state from which the node starts. Raises DamagedError if the end of the log is damaged."""
 
     def drop(self, base: Base) -> None:
         """Make the log begin at this base, unless it begins there or later. :meth:`sweep` then frees the space.
@@ -111,14 +136,18 @@ class Store(Readable, Protocol):
     def install(self, base: Base, first: Append) -> None:
         """Replace the log by a base and its first batch, which is committed.
 
-        Raises InvariantError unless the log ends at or below that begin.
+        This is for a node that lacks records which the master has dropped. Raises InvariantError unless the log ends at
+        or below that begin.
         """
 
     def sweep(self) -> bool:
         """Delete some dropped records, in about 10 ms. Return whether more are left."""
 
     def sweep_ids(self, after: str) -> str | None:
-        """Delete the dropped ones among some ids that follow ``after``. Return the next ``after``; None at the end."""
+        """Look at some of the ids that sort after ``after``, and delete those of dropped records.
+
+        Begin with "". Returns the ``after`` of the next call; None at the end.
+        """
 
     def append(self, appends: Sequence[Append], *, commit_size: int) -> None:
         """Append batches in order, and raise the commit size to ``commit_size`` if that is higher.

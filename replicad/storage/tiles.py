@@ -1,8 +1,14 @@
-"""Restore the Merkle tree from stored tiles, and from the last records for the tile that is not full yet."""
+"""Restore the Merkle tree from what a store keeps of it.
+
+A *tile* has up to 256 neighboring hashes. Those of level 0 are leaf hashes, and each hash of the next level covers one
+full tile (:mod:`replicad.log.tree`). A store keeps all tiles except the last one of level 0, which changes with every
+append until it is full. Its hashes are computed from the last records instead.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
 from replicad.errors import DamagedError
 from replicad.log.base import Base
@@ -13,6 +19,7 @@ from replicad.log.tree import (
     Tree,
     edge_length,
     edge_start,
+    split_hashes,
     tile_levels,
     tile_node,
     tile_of,
@@ -24,16 +31,34 @@ StoredTile = Callable[[int, int], bytes | None]
 LeafHashes = Callable[[int, int], list[bytes]]
 
 
-def partial_tiles(size: int) -> Iterator[tuple[int, int, int]]:
-    """Return (level, index, number of hashes) of the last tile on each level, lowest first; it has 0 to 255 hashes."""
+class PartialTile(NamedTuple):
+    """The last tile on one level, which is not full."""
+
+    level: int
+    number: int  # its index on that level
+    length: int  # 0 to 255 hashes
+
+
+def partial_tiles(size: int) -> Iterator[PartialTile]:
+    """Yield the last tile on each level of the tree over ``size`` records, the lowest first."""
     for level in range(tile_levels(size)):
-        yield level, edge_start(size, level) // TILE_WIDTH, edge_length(size, level)
+        yield PartialTile(level, edge_start(size, level) // TILE_WIDTH, edge_length(size, level))
+
+
+def hash_in(tile: bytes, index: int) -> bytes:
+    """Return one of the joined hashes of a tile."""
+    return tile[index * HASH_BYTES : (index + 1) * HASH_BYTES]
 
 
 def dropped_hashes(base: Base | None, start: int, stop: int) -> list[bytes]:
-    """Return the leaf hashes of the dropped ones among these records, which are in the tile of the begin or later."""
-    places = (offset % TILE_WIDTH * HASH_BYTES for offset in range(start, min(stop, base.begin if base else 0)))
-    return [base.edge[0][at : at + HASH_BYTES] for at in places] if base else []
+    """Return the leaf hashes of those records from ``start`` up to ``stop`` that retention has dropped.
+
+    The base has them only for the tile in which the log begins, so ``start`` must not be in an earlier one.
+    """
+    if base is None:
+        return []
+    leaf_tile = base.edge[0]
+    return [hash_in(leaf_tile, offset % TILE_WIDTH) for offset in range(start, min(stop, base.begin))]
 
 
 def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tree:
@@ -43,28 +68,36 @@ def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tre
         if level == 0:
             edge.append(leaf_hashes(size - length, size))
             continue
-        hashes = (tile(level, index) or b"") if length else b""
+        if length == 0:
+            edge.append([])
+            continue
+        hashes = tile(level, index) or b""
         if len(hashes) != length * HASH_BYTES:
             raise DamagedError(f"tile ({level}, {index}) has {len(hashes)} bytes, expected {length * HASH_BYTES}")
-        edge.append([hashes[at : at + HASH_BYTES] for at in range(0, len(hashes), HASH_BYTES)])
+        edge.append(split_hashes(hashes))
     return Tree.restore(size, edge)
 
 
 def stored_hashes(log_size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Hashes:
-    """Return the hashes of the tree of ``log_size`` records. That function raises DamagedError if a tile is missing."""
-    tiles: dict[tuple[int, int], bytes] = {}  # successive nodes are mostly in the same tile
+    """Return the function that looks up a hash in the tree of ``log_size`` records.
+
+    That function raises DamagedError if a tile is missing.
+    """
+    tiles: dict[tuple[int, int], bytes] = {}  # a cache: successive nodes are mostly in the same tile
+
+    def content_of(tile_level: int, tile_index: int) -> bytes:
+        stored = tile(tile_level, tile_index)
+        if stored is None and tile_level == 0:  # it is not full yet
+            start = tile_index * TILE_WIDTH
+            return b"".join(leaf_hashes(start, min(start + TILE_WIDTH - 1, log_size)))
+        return stored or b""
 
     def hashes(level: int, index: int) -> bytes:
         place = tile_of(level, index)
-        found = tiles.get(place)
-        if found is None:
-            found = tile(*place)
-            if found is None and place[0] == 0:
-                start = place[1] * TILE_WIDTH
-                found = b"".join(leaf_hashes(start, min(start + TILE_WIDTH - 1, log_size)))
-            tiles[place] = found = found or b""
+        if place not in tiles:
+            tiles[place] = content_of(*place)
         try:
-            return tile_node(found, level, index)
+            return tile_node(tiles[place], level, index)
         except LookupError as exc:
             raise DamagedError(f"tile {place} lacks node ({level}, {index}) of a log of {log_size} records") from exc
 

@@ -33,7 +33,7 @@ from replicad.process.systemd import EXTEND_S, STATUS_S, Notifier, run_extending
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.sqlite.schema import DATABASE_NAME
+from replicad.storage.sqlite.database import DATABASE_NAME
 from tests.support.daemon import Daemon
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.ports import free_ports, held_by_a_connection

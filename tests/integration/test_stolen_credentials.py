@@ -45,7 +45,7 @@ from replicad.log.tree import EMPTY_ROOT
 from replicad.security.pki import LEAF_DAYS, Authority
 from replicad.security.signing_key import Signer, generate
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
-from replicad.storage.sqlite.reader import batches_from
+from replicad.storage.sqlite.batches import batches_from
 from tests.support.certificates import Shown, cas_like, client_of, files_of, node_of, now, refusal
 from tests.support.commandline import CommandLine
 from tests.support.fake_master import REPLICATE, FakeMaster, History, log_id_of, sign_anew, signer_of, tree_of

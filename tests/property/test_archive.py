@@ -9,6 +9,8 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from replicad.storage.sqlite.reader import LogReader
+
 pytest.importorskip("pyarrow", reason="only with the extra archive")
 
 from hypothesis import given, settings
@@ -24,7 +26,6 @@ from replicad.log.receipt import verify_receipt
 from replicad.log.record import ENCRYPTION_HEADER
 from replicad.log.seal import Part
 from replicad.storage.evidence import Evidence
-from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.verify import verify_directory
 from tests.support.archives import policy_for, restore, trusting, write_file
 from tests.support.builders import CLUSTER, LogBuilder, keyring, messages

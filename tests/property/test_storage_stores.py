@@ -16,7 +16,7 @@ from replicad.log.body import decode_records
 from replicad.log.limits import MAX_INT64
 from replicad.log.state import Membership
 from replicad.log.tree import Tree
-from replicad.storage.sqlite import SqliteStore, schema
+from replicad.storage.sqlite import SqliteStore, database
 from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker
 from tests.support import directories
@@ -32,7 +32,7 @@ IDS = st.lists(
 @pytest.fixture(autouse=True)
 def _small_wal(monkeypatch: pytest.MonkeyPatch) -> None:
     """Write no 16 MiB each time that a store is opened, which happens thousands of times."""
-    monkeypatch.setattr(schema, "grow_wal", lambda *_, **__: 0)
+    monkeypatch.setattr(database, "grow_wal", lambda *_, **__: 0)
 
 
 class TwoStores(RuleBasedStateMachine):

@@ -14,8 +14,8 @@ from replicad.log.record import Messages, parse_leaf
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.security.signing_key import load_signer
-from replicad.storage.sqlite import schema
-from replicad.storage.sqlite.reader import stored_batches, stored_state
+from replicad.storage.sqlite.batches import checksum_of, stored_batches
+from replicad.storage.sqlite.state import stored_state, write_state
 
 
 def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: int = 0, without: str = "") -> None:
@@ -42,15 +42,14 @@ def rewrite(file: Path, *, drop: int = 0, forger: DevNode | None = None, start: 
                 sealed = sealer.seal(parts, tree=tree, epoch=batch.epoch, time_ms=batch.time_ms)
                 batch, tiles = sealed.batch, list(sealed.tiles)
             head = (batch.first_offset, batch.count, batch.epoch, batch.time_ms, batch.root, batch.signer)
-            row = (*head, batch.signature, batch.body, schema.checksum_of(batch))
+            row = (*head, batch.signature, batch.body, checksum_of(batch))
             database.execute("INSERT INTO batches VALUES (?,?,?,?,?,?,?,?,?)", row)
             ids = [(leaf.id, offset) for offset, leaf in enumerate(leaves, batch.first_offset)]
             database.executemany("INSERT INTO ids VALUES (?,?)", ids)
             rows = [(tile.level, tile.index, tile.hashes) for tile in tiles]
             database.executemany("INSERT OR REPLACE INTO tiles VALUES (?,?,?)", rows)
         commit_size = min(state.commit_size, tree.size)
-        state_row = schema.state_row(state.promised_epoch, state.promised_to, commit_size, state.membership)
-        database.execute(schema.WRITE_STATE, state_row)
+        write_state(database, state._replace(commit_size=commit_size))
 
 
 def set_checkpoint(file: Path, note: str | None) -> None:

@@ -15,7 +15,7 @@ from replicad.log.record import RESERVED_ID_PREFIX, Records, StoredRecord, epoch
 from replicad.log.state import NEW_MEMBER, EpochRecord, Membership, StoreState
 from replicad.log.tree import HASH_BYTES, Hashes, Tree, leaf_hashes, root_at
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.sqlite.reader import stored_tile
+from replicad.storage.sqlite.tree import stored_tile
 from replicad.storage.store import (
     Store,
     check_appends,

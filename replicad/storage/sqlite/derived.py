@@ -9,13 +9,14 @@ from contextlib import suppress
 from replicad.errors import DamagedError
 from replicad.log.batch import Append, Batch, Tile
 from replicad.log.tree import HASH_BYTES, TILE_HEIGHT, TILE_WIDTH
-from replicad.storage.sqlite.reader import stored_tile
+from replicad.storage.sqlite.tree import stored_tile
 from replicad.storage.store import Corruption
 
 _TILE_BYTES = TILE_WIDTH * HASH_BYTES
 
-_WRONG_ID = """SELECT wanted.key, wanted.value, ids."offset" FROM json_each(?) AS wanted
-LEFT JOIN ids ON ids.id = wanted.value WHERE ids."offset" IS NOT wanted.key + ? ORDER BY wanted.key LIMIT 1"""
+# The first id of a JSON list that is not indexed at the given offset plus its index in the list (`key`).
+_WRONG_ID = """SELECT listed.key, listed.value, ids."offset" FROM json_each(?) AS listed
+LEFT JOIN ids ON ids.id = listed.value WHERE ids."offset" IS NOT listed.key + ? ORDER BY listed.key LIMIT 1"""
 
 _IN_TIME = "SELECT 1 FROM batches INDEXED BY batches_by_time WHERE time_ms = ? AND first_offset = ?"
 
@@ -23,12 +24,21 @@ _IN_TIME = "SELECT 1 FROM batches INDEXED BY batches_by_time WHERE time_ms = ? A
 def find_entry_damage(connection: sqlite3.Connection, append: Append, *, ids_from: int) -> Corruption | None:
     """Check the batch's ids in the index and its hashes in the tiles. Return the first one that is missing or wrong.
 
-    ``ids_from`` is the result of :func:`replicad.storage.sqlite.reader.id_bound`.
+    ``ids_from`` is from :func:`replicad.storage.sqlite.id_index.complete_from`; ids below it are not checked.
     """
+    if append.batch.first_offset >= ids_from and (damage := _find_id_damage(connection, append)):
+        return damage
+    for tile in append.tiles:
+        if damage := find_tile_damage(connection, tile, may_grow=True):
+            return damage
+    return None
+
+
+def _find_id_damage(connection: sqlite3.Connection, append: Append) -> Corruption | None:
     first = append.batch.first_offset
-    row = connection.execute(_WRONG_ID, (json.dumps(list(append.ids)), first)).fetchone() if first >= ids_from else None
+    row = connection.execute(_WRONG_ID, (json.dumps(append.ids), first)).fetchone()
     if row is None:
-        return next(filter(None, (find_tile_damage(connection, tile, may_grow=True) for tile in append.tiles)), None)
+        return None
     index, message_id, indexed = row
     where = "is missing in the index of ids" if indexed is None else f"is indexed at offset {indexed}"
     return Corruption(first + index, f"id {message_id!r} {where}")
@@ -48,17 +58,28 @@ def repaired_tiles(connection: sqlite3.Connection, append: Append) -> list[Tile]
         stored = None
         with suppress(DamagedError):
             stored = stored_tile(connection, tile.level, tile.index)
-        tiles.append(Tile(tile.level, tile.index, tile.hashes + (stored or b"")[len(tile.hashes) : _TILE_BYTES]))
+        later_hashes = (stored or b"")[len(tile.hashes) : _TILE_BYTES]
+        tiles.append(Tile(tile.level, tile.index, tile.hashes + later_hashes))
     return tiles
 
 
 def find_tile_damage(connection: sqlite3.Connection, tile: Tile, *, may_grow: bool = False) -> Corruption | None:
     """Compare a tile with the stored one. ``may_grow`` accepts hashes that later batches have added to it."""
     stored = stored_tile(connection, tile.level, tile.index)
-    if stored == tile.hashes or (may_grow and stored and len(stored) <= _TILE_BYTES and stored.startswith(tile.hashes)):
+    if stored == tile.hashes:
+        return None
+    if may_grow and stored and len(stored) <= _TILE_BYTES and stored.startswith(tile.hashes):
         return None
     what = "is missing" if stored is None else "does not match the log"
-    # The first record under the first hash that differs.
-    differs = next((at for at, (a, b) in enumerate(zip(stored or b"", tile.hashes, strict=False)) if a != b), 0)
-    offset = (tile.index * TILE_WIDTH + differs // HASH_BYTES) << (TILE_HEIGHT * tile.level)
-    return Corruption(offset, f"tile ({tile.level}, {tile.index}) {what}")
+    # Report the first record under the first hash that differs.
+    hash_index = tile.index * TILE_WIDTH + _first_difference(stored or b"", tile.hashes) // HASH_BYTES
+    records_per_hash = 1 << (TILE_HEIGHT * tile.level)
+    return Corruption(hash_index * records_per_hash, f"tile ({tile.level}, {tile.index}) {what}")
+
+
+def _first_difference(stored: bytes, expected: bytes) -> int:
+    """Return the index of the first byte that differs; 0 if only the lengths do."""
+    for index in range(min(len(stored), len(expected))):
+        if stored[index] != expected[index]:
+            return index
+    return 0

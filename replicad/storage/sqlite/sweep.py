@@ -1,4 +1,9 @@
-"""Delete the rows below the begin of the log, in steps of about 10 ms. Each step is in the caller's transaction."""
+"""Delete the rows of dropped records: those below ``begin``, the oldest kept offset.
+
+Posts wait while the writer deletes, so it works in steps of about 10 ms. Each step is in the caller's transaction.
+Batches and tiles are ordered by offset, so a step deletes the oldest ones. Ids are not, so their sweep walks through
+the whole table.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +11,14 @@ import sqlite3
 
 from replicad.storage.tiles import partial_tiles
 
-STEP_BATCHES, STEP_BYTES = 512, 1 << 20  # of bodies; a step ends at either
+# A step ends at the first of its limits.
+STEP_BATCHES = 512
+STEP_BYTES = 1 << 20  # of bodies
 STEP_TILES = 128  # of each level; a tile has 8 KiB
-STEP_IDS, STEP_DELETED_IDS = 20_000, 2_000  # that a step looks at, and that it deletes
+STEP_IDS = 20_000  # that a step looks at
+STEP_DELETED_IDS = 2_000
 
+# The last batch of a step. `before` is the size of all bodies before a batch.
 _OLDEST_BATCHES = """SELECT max(first_offset) FROM (
   SELECT first_offset, sum(size) OVER (ORDER BY first_offset) - size AS before FROM (
     SELECT first_offset, length(body) AS size FROM batches WHERE first_offset < ? ORDER BY first_offset LIMIT ?))
@@ -28,13 +37,17 @@ def delete_records(connection: sqlite3.Connection, begin: int) -> bool:
     if last is not None:
         connection.execute("DELETE FROM batches WHERE first_offset <= ? AND first_offset < ?", (last, begin))
         return True
-    places = [{"level": level, "kept": index, "count": STEP_TILES} for level, index, _ in partial_tiles(begin)]
+    # On each level, the tile in which the log begins is the oldest one that proofs need.
+    places = [{"level": tile.level, "kept": tile.number, "count": STEP_TILES} for tile in partial_tiles(begin)]
     return connection.executemany(_DELETE_TILES, places).rowcount > 0
 
 
 def delete_ids(connection: sqlite3.Connection, begin: int, after: str) -> str | None:
     """Delete ids that follow ``after`` and have an offset below ``begin``. Return where to continue, or None."""
-    last: str = (connection.execute(_LATER_ID, (after, STEP_IDS)).fetchone() or [_AFTER_ALL])[0]
-    last = (connection.execute(_DROPPED_ID, (after, last, begin, STEP_DELETED_IDS)).fetchone() or [last])[0]
+    last = _AFTER_ALL  # the id at which this step ends
+    if row := connection.execute(_LATER_ID, (after, STEP_IDS)).fetchone():
+        (last,) = row
+    if row := connection.execute(_DROPPED_ID, (after, last, begin, STEP_DELETED_IDS)).fetchone():
+        (last,) = row
     connection.execute(_DELETE_IDS, (after, last, begin))
     return None if last == _AFTER_ALL else last

@@ -1,5 +1,8 @@
 """Inspect SQLite's write-ahead log (WAL), which Python's module cannot do: its size, its readers, and lost commits.
 
+A WAL is a header followed by *frames*, each with one changed page. When SQLite begins the file again, it changes the
+*salts* in the header. Each frame repeats them, so frames with other salts are left over from before.
+
 The positions are from the file format: https://www.sqlite.org/walformat.html
 """
 
@@ -13,15 +16,17 @@ from pathlib import Path
 
 # mxFrame and nPage in the machine's byte order: section "WAL-Index Header", bytes 16 to 23.
 _COUNT = struct.Struct("=I")
-_FRAMES_AT, _PAGES_AT = 16, 20
+_FRAMES_AT = 16
+_PAGES_AT = 20
 
 # The bytes of the index that a connection locks while it reads: section "WAL Locks", WAL_READ_LOCK(0) to (4).
-_READ_LOCKS_AT, _READ_LOCKS = 123, 5
+_READ_LOCKS_AT = 123
+_READ_LOCKS = 5
 _FLOCK = struct.Struct("@hhqqi0q")  # struct flock, fcntl(2): type, whence, start, length, pid
 
-_HEADER = struct.Struct(">8I")  # magic, version, page size, sequence, two salts, two checksums
-_FRAME = struct.Struct(">4I")  # page, size of the database if the frame ends a commit (else 0), two salts
-_FRAME_BYTES = 24
+_HEADER = struct.Struct(">16x8sII")  # the two salts together, and two checksums
+_FRAME = struct.Struct(">4xI8s")  # the size of the database if the frame ends a commit (else 0), and the salts
+_FRAME_BYTES = 24  # before its page
 _BIG_ENDIAN = 1  # the lowest bit of the magic number: the byte order of the checksums' input
 
 
@@ -52,8 +57,9 @@ class WalIndex:
 
     def reader_pid(self) -> int:
         """Return the id of another process that is reading the database; 0 if there is none."""
-        asked = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, _READ_LOCKS_AT, _READ_LOCKS, 0)
-        kind, _, _, _, pid = _FLOCK.unpack(fcntl.fcntl(self._file, fcntl.F_GETLK, asked))
+        # F_GETLK takes no lock. It describes a lock of another process that would prevent this one.
+        request = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, _READ_LOCKS_AT, _READ_LOCKS, 0)
+        kind, _, _, _, pid = _FLOCK.unpack(fcntl.fcntl(self._file, fcntl.F_GETLK, request))
         return 0 if kind == fcntl.F_UNLCK else int(pid)
 
     def close(self) -> None:
@@ -89,22 +95,29 @@ def ignored_commits(wal: Path, frames: int, *, page_bytes: int) -> int:
         header = file.read(_HEADER.size)
         if len(header) < _HEADER.size:
             return 0
-        header_is_valid = _header_checksums(header) == _HEADER.unpack(header)[6:]
-        salts = _HEADER.unpack(header)[4:6] if header_is_valid else None
+        salts, first_checksum, second_checksum = _HEADER.unpack(header)
+        header_is_valid = _header_checksums(header) == (first_checksum, second_checksum)
+        if not header_is_valid:
+            salts = None  # take those of the first frame instead
         commits = 0
         position = _HEADER.size + frames * (_FRAME_BYTES + page_bytes)
         while len(head := os.pread(file.fileno(), _FRAME.size, position)) == _FRAME.size:
-            _, ends, *its_salts = _FRAME.unpack(head)
-            salts = salts or tuple(its_salts)
-            commits += bool(ends) and tuple(its_salts) == salts
+            pages_after_commit, frame_salts = _FRAME.unpack(head)
+            if salts is None:
+                salts = frame_salts
+            if pages_after_commit and frame_salts == salts:
+                commits += 1
             position += _FRAME_BYTES + page_bytes
-    return commits if header_is_valid or not commits else commits + 1
+    if commits and not header_is_valid:
+        return commits + 1
+    return commits
 
 
 def _header_checksums(header: bytes) -> tuple[int, int]:
-    """Return the checksums over the first six words of a WAL's header."""
+    """Return the checksums over the first six words of a WAL's header, by SQLite's "Checksum Algorithm"."""
     words = struct.unpack(">6I" if header[3] & _BIG_ENDIAN else "<6I", header[:24])
-    first = second = 0
+    first = 0
+    second = 0
     for even, odd in zip(words[::2], words[1::2], strict=True):
         first = (first + even + second) & 0xFFFFFFFF
         second = (second + odd + first) & 0xFFFFFFFF

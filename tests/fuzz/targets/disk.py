@@ -14,7 +14,7 @@ from replicad.errors import DamagedError, OperatorError, StorageError
 from replicad.log.batch import Batch
 from replicad.storage.quarantine import DIRECTORY_NAME, Manifest, read_manifest, read_quarantine, write_quarantine
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.sqlite.schema import database_path
+from replicad.storage.sqlite.database import database_path
 from replicad.storage.verify import verify_directory
 from replicad.wire.frames import decode_batch, encode_batch
 from tests.fuzz.registry import Target
@@ -165,7 +165,7 @@ TARGETS = (
         "disk.database",
         database,
         (StorageError, OperatorError),
-        ("storage.sqlite.reader.read_tree", "log.body.decode_body"),
+        ("storage.sqlite.tree.read_tree", "log.body.decode_body"),
         _damages,
         64,
     ),

@@ -18,8 +18,10 @@ from replicad.log.limits import EPOCHS_SKIPPED
 from replicad.log.state import Membership
 from replicad.storage import backup, restore
 from replicad.storage.backup import Backup, back_up
+from replicad.storage.copying import STEP_BYTES
 from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import SqliteStore
+from replicad.storage.sqlite.offline import OfflineLog
 from replicad.storage.sqlite.reader import LogReader
 from replicad.storage.verify import Report, verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, keyring
@@ -75,8 +77,8 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "--lazy", str(disk)], check=True)
 
 
-def backup_of(node: Node, target: Path, *, cluster: str = CLUSTER) -> Backup:
-    return back_up(node.data_dir, target, cluster=cluster, keyring=keyring())
+def backup_of(node: Node, target: Path, *, cluster: str = CLUSTER, read_bytes: int = STEP_BYTES) -> Backup:
+    return back_up(node.data_dir, target, cluster=cluster, keyring=keyring(), read_bytes=read_bytes)
 
 
 def verify_report(path: Path) -> Report:
@@ -117,7 +119,6 @@ def test_a_backup_neither_waits_for_nor_includes_later_commits(
 ) -> None:
     """The log grows at every step, which would restart SQLite's own backup."""
     size, root = node.log.size, node.log.tree.root()
-    monkeypatch.setattr(backup, "STEP_BYTES", 1)
     real = LogReader.read
 
     def read(*args: object, **named: object) -> object:
@@ -125,7 +126,7 @@ def test_a_backup_neither_waits_for_nor_includes_later_commits(
         return real(*args, **named)  # type: ignore[arg-type]
 
     monkeypatch.setattr(LogReader, "read", read)
-    made = backup_of(node, outside / "one")
+    made = backup_of(node, outside / "one", read_bytes=1)
     assert (made.size, made.root, made.commit_size) == (size, root, size)
     assert node.log.size > size + 50
     assert verify_report(outside / "one").ok
@@ -134,7 +135,6 @@ def test_a_backup_neither_waits_for_nor_includes_later_commits(
 def test_truncation_during_a_backup_fails_the_backup(
     node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(backup, "STEP_BYTES", 1)
     real = LogReader.read
 
     def read(reader: LogReader, from_offset: int, **named: int) -> object:
@@ -144,7 +144,7 @@ def test_truncation_during_a_backup_fails_the_backup(
 
     monkeypatch.setattr(LogReader, "read", read)
     with pytest.raises(DamagedError, match="truncated meanwhile"):
-        backup_of(node, outside / "one")
+        backup_of(node, outside / "one", read_bytes=1)
     assert names(outside) == []
 
 
@@ -152,7 +152,6 @@ def test_truncation_and_appends_during_a_backup_are_not_reported_as_damage(
     node: Node, outside: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This happens when a former master follows its successor."""
-    monkeypatch.setattr(backup, "STEP_BYTES", 1)
     real, other = LogReader.read, LogBuilder("n1")
     other.add_epoch(1)
     for _ in range(12):
@@ -168,7 +167,7 @@ def test_truncation_and_appends_during_a_backup_are_not_reported_as_damage(
 
     monkeypatch.setattr(LogReader, "read", read)
     with pytest.raises(DamagedError, match="truncated meanwhile, as happens when a former master rejoins: try again"):
-        backup_of(node, outside / "one")
+        backup_of(node, outside / "one", read_bytes=1)
     assert names(outside) == []
 
 
@@ -302,7 +301,7 @@ def test_leftovers_of_a_killed_restore_are_removed_by_the_next(
     directory = tmp_path / "new"
     child = os.fork()
     if not child:
-        monkeypatch.setattr(restore, "intact_state", lambda *_: os.kill(os.getpid(), signal.SIGKILL))
+        monkeypatch.setattr(OfflineLog, "state", lambda *_: os.kill(os.getpid(), signal.SIGKILL))
         with suppress(BaseException):
             restored(outside / "one", directory)
         os._exit(1)

@@ -505,7 +505,7 @@ def killed(data_dir: Path, tmp_path: Path) -> tuple[Path, LogMaker, int]:
         store.set_promise(7, "node-2")
         for _ in range(COMMITS):
             store.append([log.append(10)], commit_size=0)
-        frames = store._wal.frames()
+        frames = store._writer._wal.frames()
         shutil.copytree(data_dir, copy)
     return copy, log, frames
 

@@ -13,7 +13,7 @@ from replicad.errors import DamagedError, DataDirectoryError
 from replicad.log.keyring import Keyring
 from replicad.storage.signatures import last_signed
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.sqlite.schema import database_path
+from replicad.storage.sqlite.database import database_path
 from replicad.storage.verify import verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, node_key
 

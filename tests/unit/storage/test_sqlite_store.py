@@ -24,7 +24,7 @@ from replicad.files import our_user
 from replicad.log.body import decode_records
 from replicad.log.record import Records
 from replicad.storage.lock import DirectoryLock
-from replicad.storage.sqlite import SqliteStore, schema
+from replicad.storage.sqlite import SqliteStore, database
 from replicad.storage.store import READ_THREADS
 from replicad.storage.verify import verify_directory
 from tests.storage_log import CLUSTER, NODE, LogMaker, other_program_reading
@@ -282,15 +282,15 @@ def test_acknowledged_writes_survive_a_kill_and_the_log_continues(data_dir: Path
 
 def test_every_commit_is_synced_before_it_is_answered(store: SqliteStore) -> None:
     """Only a power loss could show this, so the test checks the settings that SQLite documents for it."""
-    assert store._writer.execute("PRAGMA journal_mode").fetchone() == ("wal",)
-    assert store._writer.execute("PRAGMA synchronous").fetchone() == (2,)  # FULL
+    assert store._writer.connection.execute("PRAGMA journal_mode").fetchone() == ("wal",)
+    assert store._writer.connection.execute("PRAGMA synchronous").fetchone() == (2,)  # FULL
 
 
 # --- the WAL ----------------------------------------------------------------------------------------------------
 
 
 def wal_frames(store: SqliteStore) -> int:
-    return store._wal.frames()
+    return store._writer._wal.frames()
 
 
 def wal_bytes(data_dir: Path) -> int:
@@ -301,12 +301,12 @@ def test_the_wal_is_checkpointed_before_it_grows_large(data_dir: Path) -> None:
     log = LogMaker()
     store = open_store(data_dir)
     written = 0
-    while written < 3 * schema.CHECKPOINT_FRAMES * schema.PAGE_BYTES:
+    while written < 3 * database.CHECKPOINT_FRAMES * database.PAGE_BYTES:
         append = log.append(100, payload_bytes=10_000)
         store.append([append], commit_size=0)
         written += len(append.batch.body)
     largest = wal_bytes(data_dir)
-    assert largest < (schema.CHECKPOINT_FRAMES + 2 * 100 * 10_000 // schema.PAGE_BYTES) * schema.PAGE_BYTES * 1.1
+    assert largest < (database.CHECKPOINT_FRAMES + 2 * 100 * 10_000 // database.PAGE_BYTES) * database.PAGE_BYTES * 1.1
     assert (data_dir / "log.db").stat().st_size > written // 2
     store.close()
 
@@ -317,7 +317,7 @@ def test_the_wal_frame_count_matches_that_of_sqlite(store: SqliteStore) -> None:
         store.append([log.append(count)], commit_size=0)
         frames = wal_frames(store)
         assert frames > 0
-        assert store._writer.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone() == (0, frames, frames)
+        assert store._writer.connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone() == (0, frames, frames)
 
 
 def test_a_reader_that_delays_checkpoints_does_no_harm(data_dir: Path) -> None:
@@ -327,17 +327,17 @@ def test_a_reader_that_delays_checkpoints_does_no_harm(data_dir: Path) -> None:
     reader = sqlite3.connect(f"file:{data_dir}/log.db?mode=ro", uri=True, isolation_level=None)
     reader.execute("BEGIN")
     reader.execute("SELECT count(*) FROM ids").fetchone()
-    held_until = 2 * schema.CHECKPOINT_FRAMES * schema.PAGE_BYTES
+    held_until = 2 * database.CHECKPOINT_FRAMES * database.PAGE_BYTES
     while wal_bytes(data_dir) < held_until:
         store.append([log.append(100, payload_bytes=10_000)], commit_size=0)
     assert reader.execute("SELECT count(*) FROM ids").fetchone() == (1,)
     reader.execute("COMMIT")
     reader.close()
     frames = wal_frames(store)
-    assert frames >= 2 * schema.CHECKPOINT_FRAMES
+    assert frames >= 2 * database.CHECKPOINT_FRAMES
     for _ in range(20):  # of 250 frames and more: enough for the next checkpoint, and for the WAL to start over
         store.append([log.append(100, payload_bytes=10_000)], commit_size=0)
-    assert wal_frames(store) < schema.CHECKPOINT_FRAMES
+    assert wal_frames(store) < database.CHECKPOINT_FRAMES
     assert store.load().tree.root() == log.tree.root()
     store.close()
 
@@ -346,13 +346,13 @@ def test_a_wal_held_by_another_program_shrinks_on_release_without_writes(store: 
     log = LogMaker()
     store.append([log.append()], commit_size=0)
     with other_program_reading(data_dir) as pid:
-        while wal_bytes(data_dir) < 2 * schema.WAL_KEEP_BYTES:
+        while wal_bytes(data_dir) < 2 * database.WAL_KEEP_BYTES:
             store.append([log.append(100, payload_bytes=10_000)], commit_size=0)
         assert f"can't shrink while process {pid} reads the database" in store.shrink_wal()
-        assert wal_bytes(data_dir) >= 2 * schema.WAL_KEEP_BYTES
+        assert wal_bytes(data_dir) >= 2 * database.WAL_KEEP_BYTES
         store.append([log.append()], commit_size=log.size)
     assert store.shrink_wal() == ""
-    assert wal_bytes(data_dir) < schema.WAL_KEEP_BYTES
+    assert wal_bytes(data_dir) < database.WAL_KEEP_BYTES
     assert store.load().tree.root() == log.tree.root()
 
 
@@ -373,7 +373,7 @@ def test_reads_and_writes_work_without_free_file_descriptors(store: SqliteStore)
 def test_an_append_is_one_statement_and_releases_the_gil_once(store: SqliteStore) -> None:
     log = LogMaker()
     statements: set[str] = set()  # a set: SQLite traces each trigger as the statement that fires it
-    store._writer.set_trace_callback(statements.add)
+    store._writer.connection.set_trace_callback(statements.add)
     store.append([log.append(300)], commit_size=0)
     store.append(log.appends(1, 2, 3), commit_size=0)
     assert len(statements) == 2
@@ -383,8 +383,8 @@ def test_an_append_is_one_statement_and_releases_the_gil_once(store: SqliteStore
 def test_reads_continue_during_a_write(store: SqliteStore, data_dir: Path) -> None:
     log = LogMaker()
     store.append([log.append(3)], commit_size=0)
-    store._writer.execute("BEGIN IMMEDIATE")
-    store._writer.execute("UPDATE state SET commit_size = 3")
+    store._writer.connection.execute("BEGIN IMMEDIATE")
+    store._writer.connection.execute("UPDATE state SET commit_size = 3")
     try:
         done = threading.Event()
         results: list[int] = []
@@ -395,11 +395,11 @@ def test_reads_continue_during_a_write(store: SqliteStore, data_dir: Path) -> No
 
         began = time.monotonic()
         threading.Thread(target=read).start()
-        assert done.wait(schema.BUSY_TIMEOUT_S)
+        assert done.wait(database.BUSY_TIMEOUT_S)
         assert results == [1]
-        assert time.monotonic() - began < schema.BUSY_TIMEOUT_S
+        assert time.monotonic() - began < database.BUSY_TIMEOUT_S
     finally:
-        store._writer.execute("ROLLBACK")
+        store._writer.connection.execute("ROLLBACK")
 
 
 def test_a_log_copied_while_stopped_opens_under_another_path(data_dir: Path, tmp_path: Path) -> None:
@@ -419,12 +419,12 @@ def test_a_log_copied_while_stopped_opens_under_another_path(data_dir: Path, tmp
 
 
 def test_commits_overwrite_a_preallocated_wal(store: SqliteStore, data_dir: Path) -> None:
-    wal = data_dir / f"{schema.DATABASE_NAME}-wal"
+    wal = data_dir / f"{database.DATABASE_NAME}-wal"
     at_start = wal.stat().st_size
-    assert at_start >= schema.WAL_BYTES * 9 // 10
+    assert at_start >= database.WAL_BYTES * 9 // 10
     store.append(LogMaker().appends(*[1] * 100), commit_size=0)
     assert wal.stat().st_size == at_start
-    tables = store._writer.execute("SELECT name FROM sqlite_schema WHERE name = 'filler'").fetchall()
+    tables = store._writer.connection.execute("SELECT name FROM sqlite_schema WHERE name = 'filler'").fetchall()
     assert tables == []
 
 
@@ -433,8 +433,8 @@ def test_growing_the_wal_after_a_kill_keeps_its_content(store: SqliteStore, data
     store.append(log.appends(*[3] * 50), commit_size=10)
     copy = data_dir.parent / "copy"  # what a killed daemon leaves: a WAL with commits in it, here cut to those
     shutil.copytree(data_dir, copy)
-    frames = store._wal.frames()
-    os.truncate(copy / f"{schema.DATABASE_NAME}-wal", 32 + frames * (24 + schema.PAGE_BYTES))
+    frames = store._writer._wal.frames()
+    os.truncate(copy / f"{database.DATABASE_NAME}-wal", 32 + frames * (24 + database.PAGE_BYTES))
     again = open_store(copy)
     assert (again.load().size, again.load().tree.root()) == (150, log.tree.root())
     again.close()
@@ -446,7 +446,7 @@ def test_a_nearly_full_disk_keeps_the_space_reserved_for_promises(data_dir: Path
     with pytest.raises(DiskFullError):
         store.check_disk_space()
     store.shrink_wal()
-    assert wal_bytes(data_dir) >= schema.WAL_BYTES * 9 // 10
+    assert wal_bytes(data_dir) >= database.WAL_BYTES * 9 // 10
     store.close()
 
 
@@ -457,13 +457,13 @@ def test_the_wal_is_not_shrunk_repeatedly_on_a_nearly_full_disk(
     store = SqliteStore(data_dir, cluster=CLUSTER, node=NODE, reserve_bytes=everything)
     with pytest.raises(DiskFullError):
         store.check_disk_space()
-    store._kept_wal_bytes = schema.WAL_BYTES - 1  # as after a start with a WAL of an odd size
+    store._writer._kept_wal_bytes = database.WAL_BYTES - 1  # as after a start with a WAL of an odd size
     store.shrink_wal()
     moves: list[str] = []
-    monkeypatch.setattr(store, "_run_checkpoint", moves.append)
+    monkeypatch.setattr(store._writer, "_run_checkpoint", moves.append)
     store.shrink_wal()
     assert moves == []
-    assert wal_bytes(data_dir) >= schema.WAL_BYTES * 9 // 10
+    assert wal_bytes(data_dir) >= database.WAL_BYTES * 9 // 10
     store.close()
 
 
@@ -472,14 +472,14 @@ def test_a_damaged_free_page_does_not_keep_a_node_from_starting(data_dir: Path) 
     store.append([log.append(100, payload_bytes=2000) for _ in range(40)], commit_size=0)
     store.truncate(1000)
     store.close()
-    database = data_dir / schema.DATABASE_NAME
-    content = bytearray(database.read_bytes())
+    file = data_dir / database.DATABASE_NAME
+    content = bytearray(file.read_bytes())
     first_free, free = struct.unpack(
         ">II", content[32:40]
     )  # https://www.sqlite.org/fileformat.html#the_database_header
     assert free
-    content[(first_free - 1) * schema.PAGE_BYTES : first_free * schema.PAGE_BYTES] = b"\xff" * schema.PAGE_BYTES
-    database.write_bytes(content)
+    content[(first_free - 1) * database.PAGE_BYTES : first_free * database.PAGE_BYTES] = b"\xff" * database.PAGE_BYTES
+    file.write_bytes(content)
     store = open_store(data_dir)
     assert store.load().size == 1000
     store.set_promise(5, "n2")

@@ -180,8 +180,8 @@ def test_a_start_on_a_full_disk_serves_reads(small_disk: Path) -> None:
 def test_a_database_at_its_page_limit_refuses_an_append_and_changes_nothing(tmp_path: Path) -> None:
     store, log = open_store(tmp_path / "data"), LogMaker()
     store.append(log.appends(3, 300), commit_size=3)
-    pages = store._writer.execute("PRAGMA page_count").fetchone()[0]
-    store._writer.execute(f"PRAGMA max_page_count = {pages + 10}")
+    pages = store._writer.connection.execute("PRAGMA page_count").fetchone()[0]
+    store._writer.connection.execute(f"PRAGMA max_page_count = {pages + 10}")
     kept = log.tree.copy()
     for sizes in ((2000,), (1,) * 40 + (2000,)):
         with pytest.raises(DiskFullError):
@@ -190,7 +190,7 @@ def test_a_database_at_its_page_limit_refuses_an_append_and_changes_nothing(tmp_
         assert (store.load().size, store.load().commit_size) == (303, 3)
         assert store.find_ids(["id-000000303", "id-000000302"]) == {"id-000000302": 302}
         assert len(store.read(0, max_bytes=1 << 30)) == 2
-    store._writer.execute("PRAGMA max_page_count = 1000000")
+    store._writer.connection.execute("PRAGMA max_page_count = 1000000")
     store.append([log.append(2000)], commit_size=303)
     store.close()
     assert verifies(tmp_path / "data", log)
@@ -225,7 +225,7 @@ def test_after_a_disk_failure_writes_are_refused_and_reads_continue(tmp_path: Pa
     store.append([log.append(3)], commit_size=0)
     other = sqlite3.connect(tmp_path / "data" / "log.db", isolation_level=None)
     other.execute("BEGIN IMMEDIATE")  # a locked database is the easiest failure to cause
-    store._writer.execute("PRAGMA busy_timeout = 0")
+    store._writer.connection.execute("PRAGMA busy_timeout = 0")
     with pytest.raises(DiskFailedError, match="another program"):
         store.set_commit_size(1)
     other.execute("ROLLBACK")

@@ -20,7 +20,7 @@ from replicad.log.body import decode_records, encode_records
 from replicad.log.record import Records, payload_digest
 from replicad.storage.evidence import Proof
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import Report, Signing, Violation, verify_directory
+from replicad.storage.verify import Report, SignerRun, Violation, verify_directory
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 
 ROOT = Path(__file__).parents[3]
@@ -78,7 +78,7 @@ def test_a_valid_log_verifies_and_is_counted(directory: Path) -> None:
         root=report.root,
         commit_size=565,
         fault=None,
-        signers=(Signing(1, 0, "node-1"), Signing(2, 254, "node-1")),
+        signers=(SignerRun(1, 0, "node-1"), SignerRun(2, 254, "node-1")),
         proof=Proof(remark="it has no checkpoint"),
     )
     store = SqliteStore(directory, cluster=CLUSTER, node=NODE)

@@ -1,0 +1,244 @@
+"""Read the table ``batches``, which is the log itself. Each function takes the caller's connection.
+
+The disk may have changed any byte, so no row is trusted. A batch is *intact* if its values have the right types and
+ranges, and match its checksum. The readers differ in what they do with a batch that is not:
+
+- :func:`batches_from` raises DamagedError. It is for normal reads.
+- :func:`stored_batches` yields it with a flag, for callers that look for damage.
+- :func:`intact_before` and :func:`intact_after` skip it, to find the borders of a damaged range.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import struct
+import zlib
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from typing import NamedTuple
+
+from replicad.errors import DamagedError
+from replicad.log.base import begin_of
+from replicad.log.batch import Batch
+from replicad.log.body import decode_body
+from replicad.log.limits import MAX_INT64, MAX_UINT32
+from replicad.log.record import Leaf, Records, epoch_record_id, parse_leaf
+from replicad.log.state import EpochRecord
+from replicad.log.tree import EMPTY_ROOT
+from replicad.storage.sqlite.schema import check_types
+from replicad.storage.sqlite.state import stored_base
+
+_MAX_FIELD_BYTES = (1 << 16) - 1  # of a signer, signature or root: checksums and statements use 16-bit lengths
+
+#: The columns of a batch in the order of Batch's fields, then its checksum.
+_COLUMNS = "epoch, first_offset, count, time_ms, root, signer, signature, body, checksum"
+COLUMN_TYPES = (int, int, int, int, bytes, str, bytes, bytes)
+_BATCH_NUMBERS = struct.Struct(">qqqqHHI")  # what the checksum begins with
+
+# The batch that contains an offset is the last one that begins at or below it.
+_BATCHES_FROM = f"""SELECT {_COLUMNS} FROM batches
+WHERE first_offset >= ifnull((SELECT max(first_offset) FROM batches WHERE first_offset <= :start), 0)
+  AND first_offset < :until
+ORDER BY first_offset"""  # noqa: S608 (constants only)
+
+_BATCH_CONTAINING = "SELECT first_offset, epoch FROM batches WHERE first_offset <= ? ORDER BY first_offset DESC LIMIT 1"
+
+_END = """SELECT first_offset + count, epoch, root FROM batches WHERE first_offset < ?
+ORDER BY first_offset DESC LIMIT 1"""
+_PREVIOUS_BATCH = "SELECT max(first_offset) FROM batches WHERE first_offset < ?"
+_NEXT_BATCH = "SELECT min(first_offset) FROM batches WHERE first_offset > ?"
+
+
+def checksum_of(batch: Batch) -> int:
+    """Return the CRC-32 of a row of ``batches``. It detects damage by the disk; signatures detect forged records."""
+    signer = batch.signer.encode()
+    head = _BATCH_NUMBERS.pack(
+        batch.first_offset,
+        batch.count,
+        batch.epoch,
+        batch.time_ms,
+        len(signer),
+        len(batch.signature),
+        len(batch.root),
+    )
+    return zlib.crc32(batch.body, zlib.crc32(b"".join((head, signer, batch.signature, batch.root))))
+
+
+def has_valid_ranges(batch: Batch) -> bool:
+    """Return whether the batch's numbers and lengths are in their valid ranges."""
+    if max(len(batch.signer.encode()), len(batch.signature), len(batch.root)) > _MAX_FIELD_BYTES:
+        return False
+    return min(batch.first_offset, batch.epoch, batch.time_ms) >= 0 and 1 <= batch.count <= MAX_UINT32
+
+
+def stored_batches(
+    connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64
+) -> Generator[tuple[Batch, bool], None, None]:
+    """Read the batches from the one that contains ``start`` up to ``until``, one at a time.
+
+    Yields each with whether it is intact. Raises DamagedError at a row that is no batch at all.
+    """
+    offset = start  # of the next record, for errors
+    with closing(connection.execute(_BATCHES_FROM, {"start": start, "until": until})) as rows:
+        while True:
+            try:
+                row = next(rows, None)
+                if row is None:
+                    return
+                *values, checksum = row
+                batch = Batch(*check_types(tuple(values), COLUMN_TYPES, "batches"))
+            except DamagedError as exc:
+                raise DamagedError(str(exc), offset=offset) from exc
+            except sqlite3.OperationalError as exc:
+                if getattr(exc, "sqlite_errorcode", None) is not None:
+                    raise
+                # An error without a code is from Python's module: a text is not UTF-8.
+                raise DamagedError(f"the batch at offset {offset} is damaged: {exc}", offset=offset) from exc
+            if batch.end > start:  # otherwise `start` is beyond the log's last batch
+                # Rows that release 0.1 wrote have no checksum.
+                intact = has_valid_ranges(batch) and checksum in (None, checksum_of(batch))
+                yield batch, intact
+                offset = batch.end
+
+
+def batches_from(connection: sqlite3.Connection, start: int, *, until: int = MAX_INT64) -> Generator[Batch, None, None]:
+    """Like :func:`stored_batches`, but raise DamagedError at a damaged or missing batch."""
+    expected = start
+    with closing(stored_batches(connection, start, until=until)) as batches:
+        for batch, intact in batches:
+            offset = max(start, batch.first_offset)  # `start` may be in the middle of the first batch
+            if offset != expected:
+                raise DamagedError(f"the batch with offset {expected} is missing", offset=expected)
+            if not intact:
+                raise DamagedError(
+                    f"the batch at offset {batch.first_offset} is damaged: its checksum is wrong", offset=offset
+                )
+            yield batch
+            expected = batch.end
+
+
+def intact_batch(connection: sqlite3.Connection, first_offset: int) -> Batch | None:
+    """Return the batch that begins at ``first_offset``, if it is intact."""
+    try:
+        with closing(stored_batches(connection, first_offset, until=first_offset + 1)) as batches:
+            batch, intact = next(batches)
+    except (sqlite3.DatabaseError, DamagedError, StopIteration):
+        return None
+    return batch if intact and batch.first_offset == first_offset else None
+
+
+def intact_before(connection: sqlite3.Connection, offset: int) -> Iterator[Batch]:
+    """Yield the intact batches that begin below ``offset``, the nearest first."""
+    return _intact_batches(connection, _PREVIOUS_BATCH, offset)
+
+
+def intact_after(connection: sqlite3.Connection, offset: int) -> Iterator[Batch]:
+    """Yield the intact batches that begin above ``offset``, the nearest first."""
+    return _intact_batches(connection, _NEXT_BATCH, offset)
+
+
+def _intact_batches(connection: sqlite3.Connection, neighbor_query: str, offset: int) -> Iterator[Batch]:
+    """Walk from row to row with a query for each, so that an unreadable row does not end the walk."""
+    while True:
+        (offset,) = connection.execute(neighbor_query, (offset,)).fetchone()
+        if offset is None:
+            return
+        batch = intact_batch(connection, offset)
+        if batch is not None:
+            yield batch
+
+
+def next_intact(connection: sqlite3.Connection, offset: int) -> int:
+    """Return the offset of the first intact batch after ``offset``; MAX_INT64 if there is none."""
+    batch = next(intact_after(connection, offset), None)
+    return MAX_INT64 if batch is None else batch.first_offset
+
+
+class LogEnd(NamedTuple):
+    """The end of the log, from its last batch. An empty log has epoch 0."""
+
+    size: int
+    last_epoch: int
+    root: bytes
+
+
+def log_end(connection: sqlite3.Connection, size: int = MAX_INT64) -> LogEnd:
+    """Return the end of the log, or of its first ``size`` records."""
+    row = connection.execute(_END, (size,)).fetchone()
+    if row is None:
+        return LogEnd(size=0, last_epoch=0, root=EMPTY_ROOT)
+    return LogEnd(*check_types(row, (int, int, bytes), "batches"))
+
+
+def last_batch_offset(connection: sqlite3.Connection) -> int | None:
+    """Return the offset at which the last batch begins; None if the log is empty."""
+    offset: int | None = connection.execute("SELECT max(first_offset) FROM batches").fetchone()[0]
+    return offset
+
+
+def epoch_record(connection: sqlite3.Connection, epoch: int) -> EpochRecord | None:
+    """Return the first record of the log's last epoch; None if the log does not begin that epoch. Raises DamagedError.
+
+    Uses a binary search, because epochs never decrease in the log. The index of ids would be simpler, but if it were
+    damaged, the node would not notice a change of the voters.
+    """
+    last_offset = last_batch_offset(connection)
+    if last_offset is None:
+        return None
+    # Elections compare the last epoch, so it must be right even if its batch is damaged.
+    _check_epoch(connection, last_offset, below=epoch + 1)
+    base = stored_base(connection)
+    if base and base.retain.epoch == epoch:  # the record may have been dropped, but the base has a copy
+        return EpochRecord(base.retain.epoch_offset, base.retain.epoch_record)
+    offset = _start_of_epoch(connection, epoch, low=begin_of(base), high=last_offset)
+    # If a damaged epoch misled the search, the search ended next to that batch. So check both neighbors.
+    if offset > begin_of(base):
+        _check_epoch(connection, offset - 1, below=epoch)
+    with closing(batches_from(connection, offset, until=offset + 1)) as batches:
+        batch = next(batches, None)
+    if batch is None:
+        raise DamagedError(f"the batch with offset {offset} is missing", offset=offset)
+    records = decode_body(batch)
+    if _first_leaf(records, batch).id != epoch_record_id(epoch):
+        return None
+    return EpochRecord(batch.first_offset, records.payloads[0])
+
+
+def _start_of_epoch(connection: sqlite3.Connection, epoch: int, *, low: int, high: int) -> int:
+    """Return the offset of the epoch's first batch, which begins between ``low`` and ``high``, both included."""
+    while low < high:
+        middle = (low + high) // 2
+        row = connection.execute(_BATCH_CONTAINING, (middle,)).fetchone()
+        first_offset, batch_epoch = check_types(row or (), (int, int), "batches")  # a missing row is damage, too
+        if batch_epoch < epoch:
+            low = middle + 1
+        else:
+            high = first_offset
+    return high
+
+
+def _check_epoch(connection: sqlite3.Connection, offset: int, *, below: int) -> None:
+    """Check that the batch that contains the offset is of an epoch below ``below``; other parts of it may be damaged.
+
+    Raises DamagedError.
+    """
+    with closing(stored_batches(connection, offset, until=offset + 1)) as batches:
+        for batch, intact in batches:
+            # Each leaf repeats the epoch. If the two agree, the damage is in another part of the batch.
+            epoch_is_valid = intact or _first_leaf(decode_body(batch), batch).epoch == batch.epoch
+            if epoch_is_valid and batch.epoch < below:
+                return
+            raise DamagedError(
+                f"the batch at offset {batch.first_offset} is damaged: its records are of another epoch",
+                offset=batch.first_offset,
+            )
+    raise DamagedError(f"the batch with offset {offset} is missing", offset=offset)
+
+
+def _first_leaf(records: Records, batch: Batch) -> Leaf:
+    """Return the leaf of the batch's first record."""
+    try:
+        return parse_leaf(records.leaves[0])
+    except ValueError as exc:
+        text = f"the batch at offset {batch.first_offset} has an invalid leaf: {exc}"
+        raise DamagedError(text, offset=batch.first_offset) from exc

@@ -1,0 +1,119 @@
+"""Read what is left of a damaged database, so that a new one can be built from it.
+
+Lost batches can come from other nodes. The node's promise (the highest epoch that it has accepted) cannot, so nothing
+is salvaged without it.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from replicad.errors import DamagedError, PromiseLostError
+from replicad.log.base import Base
+from replicad.log.batch import Batch
+from replicad.log.limits import MAX_INT64
+from replicad.log.state import Membership
+from replicad.storage.errors import opening, translated
+from replicad.storage.sqlite import database, id_index, schema
+from replicad.storage.sqlite.batches import intact_batch, last_batch_offset, next_intact
+from replicad.storage.sqlite.state import intact_state, stored_base
+
+
+@dataclass(frozen=True, slots=True)
+class Salvaged:
+    """The readable content of a damaged database."""
+
+    connection: sqlite3.Connection
+    node: str
+    promised_epoch: int
+    promised_to: str
+    commit_size: int
+    membership: Membership
+    size: int | None  # of the old log, whose records may all have been acknowledged; None if it cannot be read
+    why: str = ""  # the reason, if ``size`` is None
+
+    def base(self) -> Base | None:
+        """Return the base, if there is one and it is intact."""
+        with suppress(sqlite3.DatabaseError, DamagedError):
+            return stored_base(self.connection)
+        return None
+
+    def batch_at(self, offset: int) -> Batch | None:
+        """Return the batch that begins at ``offset``, if it is intact."""
+        return intact_batch(self.connection, offset)
+
+    def next_after(self, offset: int) -> int:
+        """Return the offset of the next intact batch; MAX_INT64 if there is none."""
+        with suppress(sqlite3.DatabaseError):
+            return next_intact(self.connection, offset)
+        return MAX_INT64
+
+
+@contextmanager
+def salvaging(path: Path, *, cluster: str, node: str) -> Iterator[Salvaged]:
+    """Open a damaged database without changing it. This ignores its WAL, so call :func:`apply_wal` first.
+
+    Raises PromiseLostError if the promise cannot be read; DataDirectoryError if it is the log of another node.
+    """
+    with opening(path), closing(database.connect(path, mode=database.IMMUTABLE)) as connection:
+        try:
+            database.allow_missing_pages(connection)
+            database.set_up(connection, cache_kib=database.READER_CACHE_KIB)
+            schema.check_meta(connection, path, cluster=cluster, node=node)
+            state = intact_state(connection)
+        except PromiseLostError:  # a DamagedError that has the right text already
+            raise
+        except (sqlite3.DatabaseError, DamagedError) as exc:
+            raise PromiseLostError(f"the stored promise of this node cannot be read ({exc})") from exc
+        try:
+            size = max(_former_size(connection), state.commit_size)
+            why = ""
+        except DamagedError as exc:
+            size = None
+            why = str(exc)
+        yield Salvaged(
+            connection, node, state.promised_epoch, state.promised_to, state.commit_size, state.membership, size, why
+        )
+
+
+def _former_size(connection: sqlite3.Connection) -> int:
+    """Return the size that the log had before the damage. Raises DamagedError if no table shows it.
+
+    Both the last batch and the number of ids show it, and the larger result counts: a partly unreadable table appears
+    smaller than it was, and the missing records may have been acknowledged.
+    """
+    sizes = []
+    errors = []
+    try:
+        last_offset = last_batch_offset(connection)
+        if last_offset is not None and (last := intact_batch(connection, last_offset)):
+            sizes.append(last.end)
+    except sqlite3.DatabaseError as exc:
+        errors.append(str(exc))
+    try:
+        ids_from = id_index.complete_from(connection)
+        query = 'SELECT count(*) FROM ids WHERE "offset" NOT BETWEEN 0 AND ? - 1'
+        (count,) = connection.execute(query, (ids_from,)).fetchone()
+        sizes.append(ids_from + count)
+    except (sqlite3.DatabaseError, DamagedError) as exc:
+        errors.append(str(exc))
+    if not sizes:
+        raise DamagedError("; ".join(errors))
+    return max(sizes)
+
+
+def apply_wal(path: Path) -> None:
+    """Move the write-ahead log into the database. SQLite does not parse the pages, so damage does not prevent it."""
+    wal = database.wal_path(path)
+    if not database.wal_bytes(path):
+        return
+    database.check_wal(path)
+    with translated(f"apply {wal}"), closing(database.connect(path, mode="rw")) as connection:
+        database.allow_missing_pages(connection)
+        busy, frames, copied = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+    if busy or frames != copied or database.wal_bytes(path):
+        raise DamagedError(f"{wal}, which has the newest records, cannot be applied to {path.name}")

@@ -1,0 +1,130 @@
+"""The node's own state: the one row of the table ``state``, and the base in the table ``meta``.
+
+No signature covers them, and other nodes have no copy of the state. So each has a checksum.
+
+The *promise* is the highest epoch that the node has accepted, with the master of that epoch. The *base* stands for the
+records that retention has dropped (:mod:`replicad.log.base`).
+"""
+
+from __future__ import annotations
+
+import base64
+import sqlite3
+import struct
+import zlib
+from functools import lru_cache
+from typing import NamedTuple
+
+from replicad.errors import DamagedError, PromiseLostError
+from replicad.log.base import Base, begin_of, check_kept, parse_retain
+from replicad.log.state import Membership
+from replicad.storage.sqlite.schema import BASE_KEY, check_types
+
+_COLUMN_TYPES = (int, str, int, int, int, int)  # of the columns between `one` and `checksum`
+_CHECKED_NUMBERS = struct.Struct(">5q")
+
+
+class StoredState(NamedTuple):
+    """The row of the table ``state``. :class:`replicad.log.state.StoreState` describes the fields."""
+
+    promised_epoch: int
+    promised_to: str
+    commit_size: int
+    membership: Membership
+    intact: bool = True  # False if it was read with a wrong checksum
+
+
+def _columns(state: StoredState, commit_size: int) -> tuple[int, str, int, int, int, int]:
+    """Return the columns that the checksum covers, in the order of the table."""
+    membership = state.membership
+    return (
+        state.promised_epoch,
+        state.promised_to,
+        commit_size,
+        membership.log_id,
+        membership.partial,
+        membership.bootstrap,
+    )
+
+
+def _checksum(promised_epoch: int, promised_to: str, *numbers: int) -> int:
+    return zlib.crc32(_CHECKED_NUMBERS.pack(promised_epoch, *numbers) + promised_to.encode())
+
+
+def checksum_with(state: StoredState, commit_size: int) -> int:
+    """Return the checksum that the row needs if only its commit size changes."""
+    return _checksum(*_columns(state, commit_size))
+
+
+def write_state(connection: sqlite3.Connection, state: StoredState) -> None:
+    """Replace the state, with a valid checksum."""
+    columns = _columns(state, state.commit_size)
+    connection.execute("INSERT OR REPLACE INTO state VALUES (1, ?, ?, ?, ?, ?, ?, ?)", (*columns, _checksum(*columns)))
+
+
+def stored_state(connection: sqlite3.Connection) -> StoredState:
+    """Read the state, even if its checksum is wrong. Raises DamagedError if there is none, or its types are wrong."""
+    rows = connection.execute("SELECT * FROM state").fetchall()
+    if len(rows) != 1:
+        raise DamagedError(f"the table state has {len(rows)} rows, expected one: the file is damaged")
+    [row] = rows
+    columns = check_types(row[1:-1], _COLUMN_TYPES, "state")
+    checksum = row[-1]
+    epoch, master, commit_size, log_id, partial, bootstrap = columns
+    membership = Membership(log_id, partial=bool(partial), bootstrap=bool(bootstrap))
+    return StoredState(epoch, master, commit_size, membership, intact=checksum == _checksum(*columns))
+
+
+def intact_state(connection: sqlite3.Connection) -> StoredState:
+    """Read the state. Raises PromiseLostError if it is damaged."""
+    try:
+        state = stored_state(connection)
+    except DamagedError as exc:
+        raise PromiseLostError(str(exc)) from exc
+    if not state.intact:
+        raise PromiseLostError("the stored promise of this node is damaged: its checksum is wrong")
+    return state
+
+
+def write_base(connection: sqlite3.Connection, base: Base) -> None:
+    """Store the base as one line: a CRC-32, then the retain record's payload and each level of the edge in base64."""
+    text = b" ".join(base64.b64encode(part) for part in (base.retain.encode(), *base.edge))
+    connection.execute(
+        "INSERT OR REPLACE INTO meta VALUES (?, ?)", (BASE_KEY, f"{zlib.crc32(text):08x} {text.decode()}")
+    )
+
+
+@lru_cache(2)  # every read of the log needs the base, which seldom changes
+def parse_base(stored: bytes) -> Base:
+    """Parse what :func:`write_base` has stored. Raises DamagedError."""
+    checksum, _, text = stored.partition(b" ")
+    try:
+        if checksum != b"%08x" % zlib.crc32(text):
+            raise ValueError("its checksum is wrong")
+        retain, *edge = map(base64.b64decode, text.split(b" "))
+        base = Base(parse_retain(retain), tuple(edge))
+        base.tree()  # checks the lengths of the edge
+    except ValueError as exc:
+        raise DamagedError(f"the base, which says where the log begins, is damaged: {exc}") from exc
+    return base
+
+
+def stored_base(connection: sqlite3.Connection) -> Base | None:
+    """Read the base, if there is one. Raises DamagedError."""
+    # As a blob, because a damaged text may not be UTF-8.
+    row = connection.execute("SELECT CAST(value AS BLOB) FROM meta WHERE key = ?", (BASE_KEY,)).fetchone()
+    if row is None:
+        return None
+    return parse_base(row[0] or b"")
+
+
+def stored_begin(connection: sqlite3.Connection) -> int:
+    """Return the oldest offset that is kept. Raises DamagedError."""
+    return begin_of(stored_base(connection))
+
+
+def checked_base(connection: sqlite3.Connection, offset: int) -> Base | None:
+    """Like :func:`stored_base`, but raise OffsetExpired if the record at ``offset`` was dropped."""
+    base = stored_base(connection)
+    check_kept(offset, begin_of(base))
+    return base
