@@ -1,6 +1,10 @@
 """Retain records, and the base that a node keeps in place of the records that they drop (docs/understand/adr/0047).
 
-The *begin* of a log is the oldest offset that a node keeps: 0, or that of a retain record.
+When old records have expired, the master appends a *retain record*. It names a new *begin*, the oldest offset that
+nodes must keep. A node may then drop all records below it. Two things are still needed of them, and form the *base*:
+
+- the right *edge* of their Merkle tree, because every later root also covers the dropped records;
+- the first record of the epoch in which the log now begins, because it names the voters.
 """
 
 from __future__ import annotations
@@ -25,19 +29,24 @@ class Retain(NamedTuple):
 
     begin: int
     epoch: int  # of the record at ``begin``
-    epoch_offset: int  # this and the next: the first record of that epoch, which has the voters and the history
-    epoch_record: bytes
+    epoch_offset: int  # of the first record of that epoch
+    epoch_record: bytes  # the payload of that record
 
     def encode(self) -> bytes:
-        return json.dumps(self._asdict() | {"epoch_record": self.epoch_record.decode()}, separators=(",", ":")).encode()
+        """Return the payload of the record: compact JSON."""
+        fields = self._asdict()
+        fields["epoch_record"] = self.epoch_record.decode()
+        return json.dumps(fields, separators=(",", ":")).encode()
 
     def message(self) -> Messages:
-        """Return the message of its record."""
-        payload, headers = self.encode(), encode_headers({TYPE_HEADER: "retain"})
+        """Return the message that the master posts to append this record."""
+        payload = self.encode()
+        headers = encode_headers({TYPE_HEADER: "retain"})
         return Messages([retain_id(self.begin)], [payload], [headers], len(payload) + len(headers))
 
     @property
     def history(self) -> str:
+        """The history in the epoch's record (:class:`replicad.log.voters.EpochLists`); "" if it has none."""
         lists = parse_lists(self.epoch_record)
         return lists.history if lists else ""
 
@@ -51,14 +60,15 @@ def parse_retain(payload: bytes) -> Retain:
     """Parse the payload of a retain record. Fields of later releases are ignored. Raises ValueError."""
     try:
         fields = json.loads(payload)
-        found = Retain(fields["begin"], fields["epoch"], fields["epoch_offset"], fields["epoch_record"].encode())
+        retain = Retain(fields["begin"], fields["epoch"], fields["epoch_offset"], fields["epoch_record"].encode())
     except (TypeError, KeyError, AttributeError, RecursionError) as exc:
         raise ValueError("it is not a retain record") from exc
-    are_numbers = all(type(each) is int and 0 <= each <= MAX_INT64 for each in found[:3])
-    if not (are_numbers and found.begin and found.epoch and found.epoch_offset <= found.begin):
+    numbers = (retain.begin, retain.epoch, retain.epoch_offset)
+    are_numbers = all(type(number) is int and 0 <= number <= MAX_INT64 for number in numbers)
+    if not (are_numbers and retain.begin > 0 and retain.epoch > 0 and retain.epoch_offset <= retain.begin):
         raise ValueError("a retain record has an invalid number")
-    parse_lists(found.epoch_record)
-    return found
+    parse_lists(retain.epoch_record)  # only to check it
+    return retain
 
 
 class Base(NamedTuple):
@@ -77,11 +87,15 @@ class Base(NamedTuple):
 
     def tiles(self) -> list[Tile]:
         """Return the tiles of the edge that a store keeps: those above tile level 0."""
-        levels = [(level, hashes) for level, hashes in enumerate(self.edge) if level and hashes]
-        return [Tile(level, edge_start(self.begin, level) // TILE_WIDTH, hashes) for level, hashes in levels]
+        return [
+            Tile(level, edge_start(self.begin, level) // TILE_WIDTH, hashes)
+            for level, hashes in enumerate(self.edge)
+            if level > 0 and hashes
+        ]
 
 
 def begin_of(base: Base | None) -> int:
+    """Return the oldest kept offset of a log with this base, or without one."""
     return base.begin if base else 0
 
 
@@ -91,7 +105,10 @@ def tree_of(base: Base | None) -> Tree:
 
 
 def check_base(base: Base, first: Batch, *, cluster: str, keyring: Keyring) -> tuple[Append, Tree]:
-    """Check a base with its first kept batch, and return what :func:`check_batch` does. Raises PeerError."""
+    """Check a base by its first kept batch. Return the batch's Append and the tree after it. Raises PeerError.
+
+    The base has no signature, but only the true edge gives the signed root of that batch.
+    """
     if first.epoch != base.retain.epoch:
         raise PeerError("epoch", f"the base is of epoch {base.retain.epoch}, and its first batch of {first.epoch}")
     return check_batch(first, tree=base.tree(), last_epoch=first.epoch, cluster=cluster, keyring=keyring)

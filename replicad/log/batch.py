@@ -40,7 +40,8 @@ def signed_bytes(batch: Batch, *, cluster: str) -> bytes:
 
     The body is not included: the root covers all records. Names are prefixed with their lengths, to avoid ambiguity.
     """
-    cluster_name, signer_name = cluster.encode(), batch.signer.encode()
+    cluster_name = cluster.encode()
+    signer_name = batch.signer.encode()
     return b"".join(
         (
             SIGNED_CONTEXT,

@@ -25,20 +25,24 @@ def encode_records(records: Records) -> bytes:
 
 
 def decode_records(body: bytes) -> Records:
-    """Decode the body of a batch, without its leaves. Raises PeerError("malformed").
+    """Decode the body of a batch. The leaves stay bytes, and are not checked. Raises PeerError("malformed").
 
     The body must have exactly the length that its records need. The signed root does not cover bytes that belong to no
     record (an unknown field, a repeated one), so without this check an attacker could add some in transit.
     """
     message = parse_peer(body_pb2.Records, body)
-    leaves, payloads, headers = message.leaves[:], message.payloads[:], message.headers[:]
+    leaves = message.leaves[:]  # a slice of a repeated field is a plain list
+    payloads = message.payloads[:]
+    headers = message.headers[:]
     salts = message.salts
     count = len(leaves)
     if len(payloads) != count or len(salts) != SALT_BYTES * count or len(headers) not in (0, count):
         raise malformed(
             f"{count} leaves with {len(payloads)} payloads, {len(salts)} bytes of salts and {len(headers)} headers"
         )
-    length = sum(map(_list_bytes, (leaves, payloads, headers))) + (field_bytes(len(salts)) if salts else 0)
+    length = _list_bytes(leaves) + _list_bytes(payloads) + _list_bytes(headers)
+    if salts:  # protobuf leaves an empty field out
+        length += field_bytes(len(salts))
     if len(body) != length:
         raise malformed(f"a body has {len(body)} bytes, its records need {length}")
     return Records(leaves, salts, payloads, headers)

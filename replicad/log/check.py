@@ -1,4 +1,8 @@
-"""The checks that every batch from another node or from disk must pass before it is used."""
+"""The checks that every batch from another node or from disk must pass before it is used.
+
+They form a chain: the signature covers the root of the Merkle tree, the root covers the *leaf* of each record, and a
+leaf has the digests of the record's payload and headers (:mod:`replicad.log.record`).
+"""
 
 from __future__ import annotations
 
@@ -51,11 +55,11 @@ def check_batch(
     keyring.check(batch, signed_bytes(batch, cluster=cluster))
     records = decode_records(batch.body)
     ids = check_records(batch, records)
-    if records.headers and not any(records.headers):
+    if records.headers and not any(records.headers):  # the same records must always have the same body
         raise PeerError(
             "malformed", f"the batch at offset {batch.first_offset} has a list of headers, but all are empty"
         )
-    lists = _lists(batch, ids[0], records) if batch.epoch > last_epoch else None
+    lists = _voter_lists(batch, ids[0], records) if batch.epoch > last_epoch else None
     after = tree.copy()
     tiles = after.append(leaf_hashes(records.leaves))
     if after.root() != batch.root:
@@ -66,7 +70,7 @@ def check_batch(
     return Append(batch, ids, tiles, lists), after
 
 
-def _lists(batch: Batch, first_id: str, records: Records) -> EpochLists | None:
+def _voter_lists(batch: Batch, first_id: str, records: Records) -> EpochLists | None:
     """Return the lists of voters in the first batch of an epoch. Raises PeerError."""
     if first_id != epoch_record_id(batch.epoch):
         return None
@@ -89,25 +93,34 @@ def check_records(batch: Batch, records: Records) -> list[str]:
             f"the batch at offset {batch.first_offset} declares {batch.count} records, but has {len(records)}",
         )
     ids = []
-    salts, unpack, position, head = records.salts, LEAF_HEAD.unpack_from, LEAF_POSITION.pack, LEAF_HEAD.size
-    epoch, time_ms, offset, salt_at = batch.epoch, batch.time_ms, batch.first_offset, 0
+    # Local names, so that the loop looks up no attributes.
+    unpack_head = LEAF_HEAD.unpack_from
+    pack_position = LEAF_POSITION.pack
+    head_bytes = LEAF_HEAD.size
+    salts = records.salts
+    epoch = batch.epoch
+    time_ms = batch.time_ms
+
+    offset = batch.first_offset
+    salt_at = 0
     headers = records.headers or [NO_HEADERS] * batch.count
-    version = 2 if records.leaves[0].startswith(b"\x02") else 1  # of all leaves
+    version = 2 if records.leaves[0].startswith(b"\x02") else 1  # all leaves must have the version of the first
     for leaf, payload, encoded_headers in zip(records.leaves, records.payloads, headers, strict=True):
-        if len(leaf) < head or not leaf.startswith(position(version, epoch, offset, time_ms)):
+        if len(leaf) < head_bytes or not leaf.startswith(pack_position(version, epoch, offset, time_ms)):
             raise PeerError(
                 "leaf", f"the leaf at offset {offset} has another version, epoch, offset or time than its batch"
             )
-        _, _, _, _, length, payload_digest, digest, id_length, author_length = unpack(leaf)
-        if len(leaf) != head + id_length + author_length or not id_length:
+        _, _, _, _, length, payload_digest, digest_of_headers, id_length, author_length = unpack_head(leaf)
+        if len(leaf) != head_bytes + id_length + author_length or not id_length:
             raise PeerError("leaf", f"the leaf at offset {offset} has {len(leaf)} bytes, which does not match its head")
         salt = salts[salt_at : salt_at + SALT_BYTES]
         if length != len(payload) or sha256(salt + payload).digest() != payload_digest:
             raise PeerError("payload", f"the payload at offset {offset} does not match its hash")
-        if digest != (headers_digest(version, salt, encoded_headers) if encoded_headers else NO_HEADERS_DIGEST):
+        expected = headers_digest(version, salt, encoded_headers) if encoded_headers else NO_HEADERS_DIGEST
+        if digest_of_headers != expected:
             raise PeerError("headers", f"the headers at offset {offset} do not match their hash")
         try:
-            ids.append(leaf[head : head + id_length].decode("ascii"))
+            ids.append(leaf[head_bytes : head_bytes + id_length].decode("ascii"))
         except UnicodeDecodeError as exc:
             raise PeerError("leaf", f"the id at offset {offset} is not ASCII") from exc
         offset += 1

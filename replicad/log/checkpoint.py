@@ -1,5 +1,9 @@
 """Checkpoints: signed notes with the origin, size and root of a log (docs/understand/formats.md).
 
+A note has three lines of text, an empty line, and a line for each signature. The *origin* is the name of the log. The
+master signs in the name of the log. Each voter that has the records adds a *cosignature* in its own name, with a time.
+A policy (:mod:`replicad.log.policy`) decides which signatures are enough.
+
 Sources: C2SP signed-note 1.0.0, tlog-checkpoint 1.0.0 and tlog-cosignature 1.0.1. Every value has exactly one encoding,
 so no byte of a note can change unnoticed.
 """
@@ -23,8 +27,11 @@ TIME_BYTES = 8  # of a cosignature
 MAX_TIME_S = 253_402_300_799  # the end of the year 9999
 
 _SIGNATURE_LINE = re.compile(r"— ([^\s+]+) (\S+)")
+_ORIGIN = re.compile(r"replicad/(?P<cluster>[^/\s+]+)/[0-9a-f]{16}-[0-9a-f]{16}")
+# Control characters except the line feed, and the surrogates that stand for bytes that are not UTF-8.
 _CONTROL = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
+#: Returns the signature of a private key over these bytes.
 Sign = Callable[[bytes], bytes]
 
 
@@ -70,9 +77,11 @@ class Checkpoint:
     @property
     def note(self) -> str:
         """The signed note."""
-        return f"{self.text}\n{''.join(each.line for each in self.signatures)}"
+        signature_lines = "".join(signature.line for signature in self.signatures)
+        return f"{self.text}\n{signature_lines}"
 
     def with_signatures(self, more: Iterable[Signature]) -> Checkpoint:
+        """Return a copy that also has these signatures."""
         return replace(self, signatures=(*self.signatures, *more))
 
     def sign(self, public_key: bytes, sign: Sign) -> Signature:
@@ -90,6 +99,7 @@ class Checkpoint:
         return signature.is_by(key) and signature.time_s <= MAX_TIME_S and is_valid
 
     def _cosigned(self, time_s: int) -> bytes:
+        """Return the bytes that a cosignature of this time covers."""
         return f"cosignature/v1\ntime {time_s}\n{self.text}".encode()
 
     def check_extends(self, old: Checkpoint, proof: Sequence[bytes]) -> None:
@@ -117,12 +127,13 @@ class Consistency(NamedTuple):
     @property
     def text(self) -> str:
         """The encoding of a request to a witness: C2SP tlog-witness, add-checkpoint."""
-        hashes = "".join(f"{to_base64(each)}\n" for each in self.proof)
+        hashes = "".join(f"{to_base64(node)}\n" for node in self.proof)
         return f"old {self.old_size}\n{hashes}\n{self.checkpoint.note}"
 
     def covers(self, old_root: bytes) -> bool:
         """Return whether the checkpoint's first ``old_size`` records have this root."""
-        size, root = self.checkpoint.size, self.checkpoint.root
+        size = self.checkpoint.size
+        root = self.checkpoint.root
         if size == self.old_size:
             return root == old_root and not self.proof
         return is_consistent(self.proof, old_size=self.old_size, old_root=old_root, size=size, root=root)
@@ -131,20 +142,25 @@ class Consistency(NamedTuple):
 def parse_consistency(text: str) -> Consistency:
     """Parse :attr:`Consistency.text`, or a note alone, which covers its own size. Raises VerificationError."""
     if not text.startswith("old "):
-        return Consistency((checkpoint := parse_checkpoint(text)).size, (), checkpoint)
+        checkpoint = parse_checkpoint(text)
+        return Consistency(checkpoint.size, (), checkpoint)
     head, _, note = text.removeprefix("old ").partition("\n\n")
     old_size, *hashes = head.split("\n")
     return Consistency(parse_number(old_size, "old size"), tuple(map(parse_hash, hashes)), parse_checkpoint(note))
 
 
 def origin_of(cluster: str, log_id: int, history: str) -> str:
-    """Return the name of one history of a log."""
+    """Return the name of a log in checkpoints.
+
+    ``history`` is random, and new whenever committed records may have been lost. So under one name, a log only grows.
+    """
     return f"replicad/{cluster}/{log_id:016x}-{history}"
 
 
 def cluster_of(origin: str) -> str:
     """Return the cluster that an origin names; "" if replicad has not made it."""
-    return match[1] if (match := re.fullmatch(r"replicad/([^/\s+]+)/[0-9a-f]{16}-[0-9a-f]{16}", origin)) else ""
+    match = _ORIGIN.fullmatch(origin)
+    return match["cluster"] if match else ""
 
 
 def cosigner_key(cluster: str, node_key: Verifier) -> Verifier:
@@ -155,8 +171,10 @@ def cosigner_key(cluster: str, node_key: Verifier) -> Verifier:
 def parse_checkpoint(note: str | bytes) -> Checkpoint:
     """Parse a signed note, without verifying it. Raises VerificationError for the check format."""
     text, _, signed = checked_text(note, "checkpoint").partition("\n\n")
-    lines, signatures = text.split("\n"), signed.split("\n")
-    if len(lines) < 3 or not lines[0] or signatures.pop() or not 1 <= len(signatures) <= MAX_SIGNATURES:
+    lines = text.split("\n")
+    signatures = signed.split("\n")
+    unfinished_line = signatures.pop()  # empty if the note ends with a line feed, as it must
+    if len(lines) < 3 or not lines[0] or unfinished_line or not 1 <= len(signatures) <= MAX_SIGNATURES:
         text = f"not a checkpoint: it must have origin, size, root, an empty line and 1 to {MAX_SIGNATURES} signatures"
         raise VerificationError("format", text)
     origin, size, root, *extensions = lines
@@ -167,10 +185,12 @@ def parse_checkpoint(note: str | bytes) -> Checkpoint:
 
 def parse_signature(line: str) -> Signature:
     """Parse a signature line without its line feed. Raises VerificationError for the check format."""
-    match = _SIGNATURE_LINE.fullmatch(line)
-    if match is None or len(data := from_base64(match[2], "signature")) <= KEY_ID_BYTES:
-        raise VerificationError("format", f"{line[:40]!r} is not a signature line")
-    return Signature(match[1], data[:KEY_ID_BYTES], data[KEY_ID_BYTES:])
+    if match := _SIGNATURE_LINE.fullmatch(line):
+        name, encoded = match.groups()
+        data = from_base64(encoded, "signature")
+        if len(data) > KEY_ID_BYTES:
+            return Signature(name, key_id=data[:KEY_ID_BYTES], value=data[KEY_ID_BYTES:])
+    raise VerificationError("format", f"{line[:40]!r} is not a signature line")
 
 
 def checked_text(data: str | bytes, what: str) -> str:
@@ -186,13 +206,16 @@ def checked_text(data: str | bytes, what: str) -> str:
 
 
 def parse_number(text: str, what: str) -> int:
+    """Parse a decimal number without sign or leading zeros. Raises VerificationError, which calls it ``what``."""
     if not re.fullmatch("0|[1-9][0-9]{0,18}", text) or int(text) > MAX_INT64:
         raise VerificationError("format", f"the {what} {text[:40]!r} is not a number")
     return int(text)
 
 
 def parse_hash(text: str) -> bytes:
-    if len(data := from_base64(text, "hash")) != HASH_BYTES:
+    """Parse a hash in base64. Raises VerificationError."""
+    data = from_base64(text, "hash")
+    if len(data) != HASH_BYTES:
         raise VerificationError("format", f"the hash {text[:60]!r} does not have {HASH_BYTES} bytes")
     return data
 
@@ -202,8 +225,10 @@ def to_base64(data: bytes) -> str:
 
 
 def from_base64(text: str, what: str) -> bytes:
+    """Decode base64, but only the one spelling that :func:`to_base64` gives. Raises VerificationError."""
     try:
-        if to_base64(data := base64.b64decode(text)) == text:
+        data = base64.b64decode(text)
+        if to_base64(data) == text:
             return data
     except ValueError:
         pass

@@ -14,8 +14,8 @@ from replicad.errors import PeerError
 from replicad.log.batch import Batch
 
 
-class Verifier(Protocol):
-    """A public key."""
+class SignatureCheck(Protocol):
+    """What a keyring needs of a public key, such as a :class:`replicad.log.public_key.Verifier`."""
 
     def verify(self, signature: bytes, statement: bytes) -> bool: ...
 
@@ -25,7 +25,7 @@ class NodeKey:
     """A node's public key. It is valid for batches that end at or below the size ``until``; for all if that is None."""
 
     key_id: str
-    verifier: Verifier
+    verifier: SignatureCheck
     until: int | None = None
 
     def may_sign(self, batch: Batch) -> bool:
@@ -37,7 +37,7 @@ class Keyring:
 
     def __init__(self, keys: Mapping[str, Sequence[NodeKey]]) -> None:
         """``keys`` are the keys of each node, newest first."""
-        self._keys = {name: tuple(each) for name, each in keys.items()}
+        self._keys = {name: tuple(node_keys) for name, node_keys in keys.items()}
         # Each node's key that matched last. It is tried first, so that most batches need one verification.
         self._matched: dict[str, NodeKey] = {}
 
@@ -66,7 +66,8 @@ class Keyring:
 
 def _refusal(batch: Batch, statement: bytes, keys: Sequence[NodeKey]) -> PeerError:
     """Return the error for a batch that no valid key has signed."""
-    signer, first = batch.signer, batch.first_offset
+    signer = batch.signer
+    first = batch.first_offset
     for key in keys:
         if not key.may_sign(batch) and key.verifier.verify(batch.signature, statement):
             text = (

@@ -1,4 +1,9 @@
-"""Parse untrusted protobuf messages with any supported protobuf runtime."""
+"""Parse untrusted protobuf messages with any supported protobuf runtime.
+
+This adds two things to the runtime's parser. It refuses a message that the parser has read only in part. And it counts
+the fields of a large request before it is parsed, by walking through the encoding: each field is a *tag* (its number
+and its *wire type*) and a value. See https://protobuf.dev/programming-guides/encoding/.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +24,17 @@ M = TypeVar("M", bound=Message)
 warnings.filterwarnings("ignore", "Unexpected end-group tag", RuntimeWarning, module=__name__.replace(".", r"\."))
 
 
-_STOPS_EARLY = api_implementation.Type() == "cpp"
-_VARINT, _LENGTH_DELIMITED, _END_GROUP = 0, 2, 4  # wire types
-_FIXED_BYTES = {1: 8, 3: 0, _END_GROUP: 0, 5: 4}  # the size of a value of the other wire types
+_STOPS_EARLY = api_implementation.Type() == "cpp"  # whether this is that runtime
+
+# The wire type is in the lowest three bits of a tag.
+_WIRE_TYPE_MASK = 0b111
+_VARINT = 0
+_FIXED_64 = 1
+_LENGTH_DELIMITED = 2
+_START_GROUP = 3
+_END_GROUP = 4
+_FIXED_32 = 5
+_FIXED_BYTES = {_FIXED_64: 8, _START_GROUP: 0, _END_GROUP: 0, _FIXED_32: 4}  # the size of a value
 _FIELD_NUMBER_MASK = (1 << 29) - 1  # some parsers ignore the higher bits of a tag
 _PROBE = b"\xc0\x3e\x00"  # field 1000, which no message has; appended to test whether the parser stops early
 
@@ -40,8 +53,9 @@ def parse(kind: type[M], data: bytes) -> M:
         read = message.MergeFromString(data)
     except (DecodeError, ValueError) as exc:  # ValueError: text that is not UTF-8, in the pure Python runtime
         raise ParseError(f"{len(data)} bytes are not a valid {kind.DESCRIPTOR.name} message") from exc
-    if _STOPS_EARLY and data and (not data[-1] or data[-1] & 7 == _END_GROUP):
-        read = kind().MergeFromString(data + _PROBE) - len(_PROBE)  # a single such byte at the end counts as read
+    if _STOPS_EARLY and data and (data[-1] == 0 or data[-1] & _WIRE_TYPE_MASK == _END_GROUP):
+        # If the parser stopped at the very last byte, it counts that as read. One more field shows whether it did.
+        read = kind().MergeFromString(data + _PROBE) - len(_PROBE)
     if read != len(data):
         raise ParseError(
             f"{len(data)} bytes are not a valid {kind.DESCRIPTOR.name} message: it ends after {read} bytes"
@@ -72,7 +86,10 @@ def parse_request(kind: type[M], data: bytes, *, fields: int = REQUEST_FIELDS, s
 
 
 def _fields_left(kind: Any, data: memoryview, left: int) -> int:
-    """Return ``left`` less the fields of a message with the descriptor ``kind``; stop below 0. Raises ParseError."""
+    """Subtract the number of a message's fields, nested ones too, from ``left``, and return the rest.
+
+    ``kind`` is the message's descriptor. The count stops once the rest is negative. Raises ParseError.
+    """
     known = kind.fields_by_number
     for number, content in fields_in(data, kind.name):
         left -= 1
@@ -89,26 +106,31 @@ def fields_in(data: memoryview, name: str) -> Iterator[tuple[int, memoryview | N
     try:
         while at < len(data):
             tag, at = varint_at(data, at)
+            wire_type = tag & _WIRE_TYPE_MASK
             content = None
-            if tag & 7 == _LENGTH_DELIMITED:
+            if wire_type == _LENGTH_DELIMITED:
                 length, at = varint_at(data, at)
-                content, at = data[at : at + length], at + length
-            elif tag & 7 == _VARINT:
+                content = data[at : at + length]
+                at += length
+            elif wire_type == _VARINT:
                 _, at = varint_at(data, at)
             else:
-                at += _FIXED_BYTES[tag & 7]
+                at += _FIXED_BYTES[wire_type]
             if at > len(data):
                 raise IndexError(at)
-            yield tag >> 3 & _FIELD_NUMBER_MASK, content
-    except LookupError as exc:
+            yield (tag >> 3) & _FIELD_NUMBER_MASK, content
+    except LookupError as exc:  # the data ends within a field, or a wire type is unknown
         raise ParseError(f"{len(data)} bytes are not a valid {name} message") from exc
 
 
 def varint_at(data: bytes | memoryview, at: int) -> tuple[int, int]:
     """Return the integer that begins at index ``at``, and the index after it. Raises IndexError."""
-    value = shift = 0
-    while (byte := data[at]) & 0x80:
-        value, shift, at = value | (byte & 0x7F) << shift, shift + 7, at + 1
+    value = 0
+    shift = 0
+    while (byte := data[at]) & 0x80:  # each byte has 7 bits, the lowest first; its top bit says that more follow
+        value |= (byte & 0x7F) << shift
+        shift += 7
+        at += 1
         if shift >= 64:
             raise IndexError(at)
     return value | byte << shift, at + 1

@@ -1,5 +1,15 @@
 """Policies: the keys that a verifier trusts, and how many cosignatures it requires.
 
+A policy is a text with four kinds of lines::
+
+    log KEY                  a key that may sign checkpoints in the name of the log
+    witness NAME KEY         a key that may cosign; the witness is *met* if it has
+    group NAME K NAME...     is met if K of these witnesses or groups are; K may be "any" or "all"
+    quorum NAME              the witness or group that must be met, or "none"
+
+A checkpoint is accepted if a key of the log has signed it and the quorum is met. In replicad's own policies, the
+witnesses are the voting nodes, and each of them also has a line ``log``, because each can be the master.
+
 Source: C2SP tlog-policy at commit 5ba5ee8.
 """
 
@@ -18,10 +28,12 @@ from replicad.log.public_key import COSIGNATURE, Verifier, make_verifier, parse_
 NO_QUORUM = "none"
 MAX_LINES = 1000  # with keys and groups; 31 nodes in the middle of a key rotation need 157
 
-_VOTERS = "replicad/voters"  # no node has this name
+_VOTERS = "replicad/voters"  # the group of all voters; no node can have this name
 
 
 class Group(NamedTuple):
+    """Witnesses or other groups, of which ``needed`` must be met."""
+
     needed: int
     members: tuple[str, ...]
 
@@ -46,9 +58,10 @@ class Policy:
     @property
     def cosigners(self) -> int:
         """The least number of cosignatures that can be enough."""
-        least = dict.fromkeys(self.witnesses, 1)
+        least = dict.fromkeys(self.witnesses, 1)  # by name: the cosignatures that it takes to meet it
         for name, (needed, members) in self.groups.items():
-            least[name] = sum(sorted(least[each] for each in members)[:needed])
+            cheapest_first = sorted(least[member] for member in members)
+            least[name] = sum(cheapest_first[:needed])
         return least.get(self.quorum, 0)
 
     def verify(self, checkpoint: Checkpoint) -> Cosigned:
@@ -61,9 +74,12 @@ class Policy:
 
     def verify_cosignatures(self, checkpoint: Checkpoint) -> Cosigned:
         """Check only that enough nodes have cosigned, whatever the origin. Raises VerificationError."""
-        met, cosigners = set[str](), dict[str, int]()
+        met: set[str] = set()
+        cosigners: dict[str, int] = {}
         for name, key in self.witnesses.items():
-            for signature in (each for each in checkpoint.signatures if each.is_by(key)):
+            for signature in checkpoint.signatures:
+                if not signature.is_by(key):
+                    continue
                 if not checkpoint.has_cosignature(signature, key):
                     text = f"the cosignature of {key.name} is wrong: the checkpoint was changed"
                     raise VerificationError("cosignature", text)
@@ -72,14 +88,15 @@ class Policy:
         for name, (needed, members) in self.groups.items():
             if len(met.intersection(members)) >= needed:
                 met.add(name)
-        if self.quorum not in (*met, NO_QUORUM):
+        if self.quorum != NO_QUORUM and self.quorum not in met:
             raise VerificationError(
                 "quorum",
                 f"the policy requires cosignatures of {self.cosigners} nodes, and finds those of "
                 f"{', '.join(cosigners) or 'none'}; use the policy of that time, or a proof that was made while these "
                 "nodes ran",
             )
-        return Cosigned(checkpoint, cosigners, len(set(map(_node_of, self.witnesses.values()))))
+        nodes = {_node_of(key) for key in self.witnesses.values()}
+        return Cosigned(checkpoint, cosigners, len(nodes))
 
     def lacks_signatures(self, checkpoint: Checkpoint) -> bool:
         """Return whether it refuses the checkpoint only because signatures of its keys are missing, not wrong."""
@@ -91,32 +108,41 @@ class Policy:
         return False
 
     def _check_log_signature(self, checkpoint: Checkpoint) -> None:
+        """Raise VerificationError unless a key of the log has signed, and all lines of such keys are valid."""
         keys = [key for key in self.logs if key.name == checkpoint.origin]
         if not keys:
             known = ", ".join(sorted({key.name for key in self.logs}))
             text = f"the checkpoint is of the log {checkpoint.origin}, and the policy is for {known}"
             raise VerificationError("origin", f"{text}; a restore or accepted data loss changes the origin")
-        signed = [(each, key) for each in checkpoint.signatures for key in keys if each.is_by(key)]
+        signed = [(signature, key) for signature in checkpoint.signatures for key in keys if signature.is_by(key)]
         if not signed:
             text = "no key of the policy has signed the checkpoint; if keys have changed, use the policy of that time"
             raise VerificationError("signature", text)
-        if not all(key.verify(each.value, checkpoint.text.encode()) for each, key in signed):
+        if not all(key.verify(signature.value, checkpoint.text.encode()) for signature, key in signed):
             raise VerificationError("signature", "the log's signature is wrong: the checkpoint was changed")
 
 
 def _node_of(key: Verifier) -> str:
+    """Return the node of a key with the name replicad/CLUSTER/NODE; for another witness, the key's whole name."""
     return key.name.rpartition("/")[2] if key.name.startswith("replicad/") else key.name
 
 
 def policy_text(origin: str, cluster: str, voters: Mapping[str, Sequence[Verifier]], *, cosigners: int) -> str:
     """Return the policy that requires so many of the voters. Each has its keys, of which any one counts."""
     lines = [f"log {make_verifier(origin, key.public_key).line}" for keys in voters.values() for key in keys]
-    names = {node: f"{_VOTERS}/{node}" if node == NO_QUORUM else node for node in voters}
+    members = []
     for node, keys in voters.items():
-        each = [names[node]] if len(keys) == 1 else [f"{node}/{key.key_id.hex()}" for key in keys]
-        lines += [f"witness {name} {cosigner_key(cluster, key).line}" for name, key in zip(each, keys, strict=True)]
-        lines += [f"group {names[node]} any {' '.join(each)}"] * (len(keys) > 1)
-    lines += [f"group {_VOTERS} {cosigners} {' '.join(names.values())}", f"quorum {_VOTERS}"]
+        name = f"{_VOTERS}/{node}" if node == NO_QUORUM else node  # a node may be called "none", but a witness may not
+        members.append(name)
+        if len(keys) == 1:
+            lines.append(f"witness {name} {cosigner_key(cluster, keys[0]).line}")
+        elif keys:  # during a key rotation: a group, so that the node counts only once
+            key_names = [f"{node}/{key.key_id.hex()}" for key in keys]
+            for key_name, key in zip(key_names, keys, strict=True):
+                lines.append(f"witness {key_name} {cosigner_key(cluster, key).line}")
+            lines.append(f"group {name} any {' '.join(key_names)}")
+    lines.append(f"group {_VOTERS} {cosigners} {' '.join(members)}")
+    lines.append(f"quorum {_VOTERS}")
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -125,12 +151,13 @@ def parse_policy(policy: str | bytes) -> Policy:
     if len(policy) > MAX_TEXT_BYTES:
         raise KeyFileError(f"invalid policy: it has more than {MAX_TEXT_BYTES} bytes")
     parser = _Parser()
-    for number, line in enumerate(
-        (policy if isinstance(policy, str) else policy.decode("utf-8", "replace")).split("\n"), 1
-    ):
+    text = policy if isinstance(policy, str) else policy.decode("utf-8", "replace")
+    for number, line in enumerate(text.split("\n"), start=1):
+        words = line.split()
+        if not words or words[0].startswith("#"):
+            continue
         try:
-            if (words := line.split()) and not words[0].startswith("#"):
-                parser.add(words)
+            parser.add(words)
         except KeyFileError as exc:
             raise KeyFileError(f"invalid policy: line {number}: {exc}") from exc
     if not parser.logs or not parser.quorum:
@@ -139,18 +166,21 @@ def parse_policy(policy: str | bytes) -> Policy:
 
 
 class _Parser:
+    """The lines of a policy so far. All methods raise KeyFileError."""
+
     def __init__(self) -> None:
         self.logs: list[Verifier] = []
         self.witnesses: dict[str, Verifier] = {}
         self.groups: dict[str, Group] = {}
         self.quorum = ""
-        self._members = Counter[str]()
+        self._members = Counter[str]()  # how often each name is a member of a group
 
     def add(self, words: list[str]) -> None:
+        """Add a line, which is split into words."""
         if len(self.logs) + len(self.witnesses) + len(self.groups) >= MAX_LINES:
             raise KeyFileError(f"at most {MAX_LINES} keys and groups are allowed")
         match words:
-            case ["log", key] | ["log", key, _]:
+            case ["log", key] | ["log", key, _]:  # the format allows a URL after a key
                 self.logs.append(_new_key(parse_vkey(key), self.logs))
             case ["witness", name, key] | ["witness", name, key, _]:
                 self.witnesses[self._new(name)] = _new_key(parse_vkey(key, COSIGNATURE), [*self.witnesses.values()])
@@ -164,26 +194,37 @@ class _Parser:
                 )
 
     def _group(self, count: str, members: list[str]) -> Group:
+        """Check and return a group. A member that occurred twice would let one cosignature count twice."""
         self._members.update(map(self._known, members))
-        if any(self._members[each] > 1 for each in members):
+        if any(self._members[member] > 1 for member in members):
             raise KeyFileError("a name may be a member of one group only, and only once")
-        needed = int(count) if re.fullmatch("[0-9]{1,4}", count) else {"any": 1, "all": len(members)}.get(count, 0)
+        if count == "any":
+            needed = 1
+        elif count == "all":
+            needed = len(members)
+        elif re.fullmatch("[0-9]{1,4}", count):
+            needed = int(count)
+        else:
+            needed = 0  # refused below
         if not 1 <= needed <= len(members):
             raise KeyFileError(f"a group must require any, all, or 1 to {len(members)} of its members")
         return Group(needed, tuple(members))
 
     def _new(self, name: str) -> str:
+        """Return the name after a check that it is still free."""
         if name == NO_QUORUM or name in self.witnesses or name in self.groups:
             raise KeyFileError(f"the name {name[:64]!r} is already defined")
         return name
 
     def _known(self, name: str) -> str:
+        """Return the name after a check that it is defined already. So groups cannot form a cycle."""
         if name not in self.witnesses and name not in self.groups:
             raise KeyFileError(f"the name {name[:64]!r} is not defined on an earlier line")
         return name
 
 
 def _new_key(key: Verifier, others: Sequence[Verifier]) -> Verifier:
+    """Return the key after a check that it is none of the others, under whatever name."""
     if any(key.public_key == other.public_key for other in others):
         raise KeyFileError("an earlier line has the same public key")
     return key

@@ -18,7 +18,12 @@ CONSUMER_HEADER = f"{RESERVED_HEADER_PREFIX}consumer"
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}")
 NOTE_CHARS = 512  # of a note, and of a fault
 
-ADD, COMMIT, RESET, CHANGE, REMOVE = "add", "commit", "reset", "change", "remove"
+# The actions that lead to a new state.
+ADD = "add"
+COMMIT = "commit"  # the consumer has processed records
+RESET = "reset"  # it was moved to another position
+CHANGE = "change"  # the position is the same
+REMOVE = "remove"
 
 #: The fields of a record's payload, with their types.
 _REQUIRED = {"action": str, "origin": str, "position": int, "owner": str, "warn_after_ms": int, "note": str}
@@ -31,28 +36,33 @@ class Position(NamedTuple):
     name: str
     number: int  # from 1
     action: str
-    origin: str
-    position: int
-    owner: str
-    warn_after_ms: int
+    origin: str  # the name of the log when the position was set; a restore changes it
+    position: int  # the offset of the next record to process
+    owner: str  # the principal that may commit
+    warn_after_ms: int  # the lag at which the cluster warns
     note: str = ""
-    released: int | None = None
+    released: int | None = None  # an archiver has found the records below it in its archive; None without an archiver
     released_ms: int = 0  # when, by the master's clock
-    fault: str = ""
-    plain: bool = False
-    given_up: int = 0
+    fault: str = ""  # a break in the archive that the archiver cannot mend
+    plain: bool = False  # this is no archive: retention follows `position`, and needs no release
+    given_up: int = 0  # retention may drop the records below it without this consumer
 
     def moved(self, action: str, position: int, *, origin: str, note: str = "") -> Position:
-        """Return the state at another position. A release never grows with it, and does not outlast a restore."""
+        """Return the state at another position.
+
+        ``released`` is lowered to that position. With another origin it becomes 0, because it was about another log.
+        """
         released = self.released
         if released is not None:
             released = min(released, position) if origin == self.origin else 0
         return self._replace(action=action, origin=origin, position=position, note=note, released=released)
 
     def message(self) -> Messages:
-        """Return the message of its record."""
+        """Return the message that the master posts to store this state."""
         fields = {key: getattr(self, key) for key in _REQUIRED}
-        fields |= {key: getattr(self, key) for key in _OPTIONAL if getattr(self, key) != self._field_defaults[key]}
+        for key in _OPTIONAL:
+            if getattr(self, key) != self._field_defaults[key]:
+                fields[key] = getattr(self, key)
         payload = json.dumps(fields, separators=(",", ":")).encode()
         headers = encode_headers({TYPE_HEADER: "consumer", CONSUMER_HEADER: self.name})
         return Messages([position_id(self.name, self.number)], [payload], [headers], len(payload) + len(headers))
@@ -68,11 +78,13 @@ def parse_position(record_id: str, payload: bytes) -> Position:
     name, _, number = record_id.removeprefix(POSITION_PREFIX).partition(":")
     try:
         fields = json.loads(payload)
-        known = {key: fields[key] for key in _REQUIRED} | {key: fields[key] for key in _OPTIONAL if key in fields}
-        found = Position(name, int(number), **known)
+        known = {key: fields[key] for key in _REQUIRED}
+        known |= {key: fields[key] for key in _OPTIONAL if key in fields}
+        state = Position(name, int(number), **known)
     except (TypeError, KeyError, RecursionError) as exc:
         raise ValueError(f"{record_id} is not a position record") from exc
     has_types = all(type(known[key]) is kind for key, kind in (_REQUIRED | _OPTIONAL).items() if key in known)
-    if not has_types or not all(0 <= each <= MAX_INT64 for each in found if isinstance(each, int)):
+    is_in_range = all(0 <= value <= MAX_INT64 for value in state if isinstance(value, int))
+    if not (has_types and is_in_range):
         raise ValueError(f"{record_id} has an invalid field")
-    return found
+    return state

@@ -43,7 +43,8 @@ class Verifier:
 
 def make_verifier(name: str, public_key: bytes, kind: bytes = ED25519) -> Verifier:
     """Return the verifier for a raw 32-byte Ed25519 key. Raises KeyFileError if the key or the name is invalid."""
-    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm  # noqa: PLC0415 - a post needs no key
+    # Imported here, so that a client that only posts starts without it.
+    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm  # noqa: PLC0415
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey  # noqa: PLC0415
 
     def verify(signature: bytes, statement: bytes) -> bool:

@@ -1,5 +1,9 @@
 """Receipts: the proof that one record is in a log, as a text (docs/use/receipts.md).
 
+A receipt has the record's *leaf* (its metadata and digests), a signed checkpoint of the log, and the hashes that lead
+from the leaf to the checkpoint's root. The digests include a random *salt*. A *bare* receipt lacks it, so its reader
+cannot test guesses of the content.
+
 Source: C2SP tlog-proof at commit 5ba5ee8. Its line ``extra`` has the record's leaf, and then its salt.
 """
 
@@ -21,7 +25,8 @@ from replicad.log.checkpoint import (
 )
 from replicad.log.policy import Policy, parse_policy
 from replicad.log.record import (
-    LEAF_HEAD,
+    ID_AT,
+    ID_LENGTH_AT,
     NO_HEADERS_DIGEST,
     SALT_BYTES,
     Leaf,
@@ -56,8 +61,8 @@ class RecordProof:
 
     leaf: bytes
     salt: bytes
-    index: int
-    hashes: tuple[bytes, ...]
+    index: int  # the record's offset
+    hashes: tuple[bytes, ...]  # the inclusion proof
     checkpoint: Checkpoint
 
     def encode(self, *, bare: bool = False) -> str:
@@ -71,13 +76,15 @@ class RecordProof:
 
         Raises VerificationError for the check inclusion, offset, salt, payload or headers.
         """
-        size, leaf = self.checkpoint.size, parse_leaf(self.leaf)
+        size = self.checkpoint.size
+        leaf = parse_leaf(self.leaf)
         if not is_included(self.leaf, self.hashes, index=self.index, size=size, root=self.checkpoint.root):
             text = f"the proof does not show this record at offset {self.index} in the checkpoint's {size} records"
             raise VerificationError("inclusion", text)
         if leaf.offset != self.index:
             raise VerificationError("offset", f"the record at offset {self.index} claims the offset {leaf.offset}")
-        if not self.salt and (payload is not None or (headers and leaf.version > 1)):
+        has_salted_headers = bool(headers) and leaf.version > 1
+        if not self.salt and (payload is not None or has_salted_headers):
             raise VerificationError("salt", "a bare receipt cannot prove payload or headers; get one that is not bare")
         if payload is not None:
             self._check_payload(leaf, payload)
@@ -104,16 +111,22 @@ def parse_receipt(receipt: str | bytes) -> RecordProof:
     """Parse a receipt, without verifying it. Raises VerificationError for the check format."""
     head, _, note = checked_text(receipt, "receipt").partition("\n\n")
     match head.split("\n"):
-        case [first, extra, index, *hashes] if (first, extra[:6], index[:6]) == (FIRST_LINE, "extra ", "index "):
-            leaf, salt = _leaf_and_salt(from_base64(extra[6:], "line extra"))
-            offset, path = parse_number(index[6:], "index"), tuple(map(parse_hash, hashes))
+        case [first, extra, index, *hashes] if (
+            first == FIRST_LINE and extra.startswith("extra ") and index.startswith("index ")
+        ):
+            leaf, salt = _leaf_and_salt(from_base64(extra.removeprefix("extra "), "line extra"))
+            offset = parse_number(index.removeprefix("index "), "index")
+            path = tuple(parse_hash(line) for line in hashes)
             return RecordProof(leaf, salt, offset, path, parse_checkpoint(note))
     raise VerificationError("format", f"not a receipt: it must begin with the lines {FIRST_LINE}, extra and index")
 
 
 def _leaf_and_salt(extra: bytes) -> tuple[bytes, bytes]:
-    end = LEAF_HEAD.size + sum(extra[LEAF_HEAD.size - 2 : LEAF_HEAD.size])  # the lengths of id and author
-    leaf, salt = extra[:end], extra[end:]
+    """Split the content of the line ``extra``. Raises VerificationError."""
+    id_and_author_bytes = sum(extra[ID_LENGTH_AT:ID_AT])  # a slice, because `extra` may be too short
+    end = ID_AT + id_and_author_bytes
+    leaf = extra[:end]
+    salt = extra[end:]
     try:
         parse_leaf(leaf)
     except ValueError as exc:
@@ -145,7 +158,14 @@ def verify_receipt(
     checkpoint, cosigners, nodes = trusted.verify(proof.checkpoint)
     leaf = proof.check(payload=payload.encode() if isinstance(payload, str) else payload, headers=headers)
     return Verified(
-        *(checkpoint.origin, leaf.offset, leaf.id, leaf.author, leaf.time_ms, checkpoint.size, cosigners, nodes),
+        origin=checkpoint.origin,
+        offset=leaf.offset,
+        id=leaf.id,
+        author=leaf.author,
+        time_ms=leaf.time_ms,
+        size=checkpoint.size,
+        cosigners=cosigners,
+        nodes=nodes,
         payload_checked=payload is not None,
         headers_checked=headers is not None or leaf.headers_digest == NO_HEADERS_DIGEST,
     )

@@ -1,11 +1,14 @@
-"""Messages, records and leaves. A leaf is the part of a record that the Merkle tree is built over.
+"""Messages, records and leaves. A message is what a client posts; in the log it becomes a record.
 
-A leaf, big-endian: version u8, epoch u64, offset u64, time u64 (ms since 1970 UTC), payload length u32, SHA-256(salt ||
-payload), :func:`headers_digest`, id length u8, author length u8, id, author.
+A *leaf* is the part of a record that the Merkle tree is built over. Its fields, big-endian:
 
-Leaves are stored and sent as these bytes and
-never encoded again. The payload is stored beside the leaf, so that leaves stay small, and a payload could be erased
-without changing the tree.
+- version (u8), epoch (u64), offset (u64), and time (u64, ms since 1970 UTC);
+- the payload's length (u32), :func:`payload_digest` and :func:`headers_digest` (32 bytes each);
+- the lengths of id and author (u8 each). The fields up to here are the *head*;
+- id and author.
+
+Leaves are stored and sent as these bytes, and never encoded again. The payload is stored beside the leaf, so that
+leaves stay small, and a payload could be erased without changing the tree.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ def epoch_record_id(epoch: int) -> str:
     return f"{EPOCH_PREFIX}{epoch}"
 
 
-#: Header keys with this prefix are reserved. Messages may have only the one below.
+#: Header keys with this prefix are reserved. Of these, a posted message may have only ENCRYPTION_HEADER.
 RESERVED_HEADER_PREFIX = "replicad:"
 #: The kind of one of replicad's own records.
 TYPE_HEADER = f"{RESERVED_HEADER_PREFIX}type"
@@ -77,9 +80,8 @@ def parse_leaf(leaf: bytes) -> Leaf:
     """Parse a leaf. Raises ValueError if the bytes are not exactly one leaf of a known version."""
     if len(leaf) < LEAF_HEAD.size:
         raise ValueError(f"leaf of {len(leaf)} bytes is shorter than its head of {LEAF_HEAD.size}")
-    version, epoch, offset, time_ms, length, payload_digest, headers_digest, id_len, author_len = LEAF_HEAD.unpack_from(
-        leaf
-    )
+    head = LEAF_HEAD.unpack_from(leaf)
+    version, epoch, offset, time_ms, length, payload_digest, headers_digest, id_len, author_len = head
     if version not in LEAF_VERSIONS:
         raise ValueError(f"leaf version {version} is not supported, only 1 and 2")
     end_of_id = LEAF_HEAD.size + id_len
@@ -119,7 +121,8 @@ def encode_headers(headers: Mapping[str, str]) -> bytes:
         raise ValueError(f"{len(headers)} headers, at most {MAX_HEADERS} are allowed")
     parts: list[bytes] = []
     for key_text, value_text in sorted(headers.items(), key=lambda item: item[0].encode()):
-        key, value = key_text.encode(), value_text.encode()
+        key = key_text.encode()
+        value = value_text.encode()
         if not 1 <= len(key) <= MAX_HEADER_KEY_BYTES:
             raise ValueError(f"header key {key_text[:32]!r} has {len(key)} bytes, 1 to {MAX_HEADER_KEY_BYTES} allowed")
         if len(value) > MAX_HEADER_VALUE_BYTES:
@@ -129,19 +132,22 @@ def encode_headers(headers: Mapping[str, str]) -> bytes:
 
 
 def decode_headers(encoded: bytes) -> dict[str, str]:
-    """Decode headers. Raises ValueError if the bytes are not the canonical encoding."""
+    """Decode the result of :func:`encode_headers`. Raises ValueError if the bytes are not the canonical encoding."""
     headers: dict[str, str] = {}
-    at, last = 0, b""
+    at = 0
+    previous_key = b""
     while at < len(encoded):
         key_end = at + 1 + encoded[at]
         value_end = key_end + 2 + int.from_bytes(encoded[key_end : key_end + 2], "big")
-        key, value = encoded[at + 1 : key_end], encoded[key_end + 2 : value_end]
+        key = encoded[at + 1 : key_end]
+        value = encoded[key_end + 2 : value_end]
         if not key or value_end > len(encoded) or len(value) > MAX_HEADER_VALUE_BYTES:
             raise ValueError(f"headers are malformed at byte {at}")
-        if headers and key <= last:
+        if headers and key <= previous_key:
             raise ValueError(f"headers are not sorted by key, or have a duplicate key, at byte {at}")
         headers[key.decode("utf-8")] = value.decode("utf-8")
-        at, last = value_end, key
+        at = value_end
+        previous_key = key
         if len(headers) > MAX_HEADERS:
             raise ValueError(f"{len(headers)} headers or more, at most {MAX_HEADERS} are allowed")
     return headers
@@ -153,7 +159,7 @@ def check_encoded_headers(encoded: bytes) -> int:
     Return their number. Raises ValueError.
     """
     headers = decode_headers(encoded)
-    if _RESERVED_HEADER_BYTES not in encoded:
+    if _RESERVED_HEADER_BYTES not in encoded:  # the usual case, which needs no look at each key
         return len(headers)
     for key, value in headers.items():
         if key == ENCRYPTION_HEADER:
@@ -175,6 +181,7 @@ def header_key_fault(key: str) -> str | None:
 
 def is_marked_encrypted(encoded_headers: bytes) -> bool:
     """Return whether these encoded headers mark the payload as encrypted."""
+    # The search in the bytes is fast, but would also match a value. So a match is confirmed by decoding.
     return _ENCRYPTION_HEADER_BYTES in encoded_headers and ENCRYPTION_HEADER in decode_headers(encoded_headers)
 
 

@@ -1,4 +1,7 @@
-"""The outcome of posted messages, as the master decides it and as clients receive it."""
+"""The outcome of posted messages, as the master decides it and as clients receive it.
+
+A *frame* is a group of messages that a client sends together.
+"""
 
 from __future__ import annotations
 

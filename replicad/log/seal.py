@@ -26,9 +26,9 @@ class Sealer:
     """A master's key, and the functions that it needs to make batches."""
 
     cluster: str
-    signer: str
+    signer: str  # the name of the node
     sign: Callable[[bytes], bytes]
-    random_bytes: Callable[[int], bytes]
+    random_bytes: Callable[[int], bytes]  # as os.urandom; a simulation passes a seeded one
 
     def seal(
         self,
@@ -50,10 +50,12 @@ class Sealer:
         salts = self.random_bytes(SALT_BYTES * count)
         records = make_records(parts, salts, first_offset=first_offset, epoch=epoch, time_ms=time_ms, version=version)
         tiles = tree.append(leaf_hashes(records.leaves))
-        signed_fields = (epoch, first_offset, count, time_ms, tree.root(), self.signer)
-        signature = self.sign(signed_bytes(Batch(*signed_fields, b"", b""), cluster=self.cluster))
-        batch = Batch(*signed_fields, signature, encode_records(records))
-        return Append(batch, [message_id for part in parts for message_id in part.messages.ids], tiles, lists)
+        root = tree.root()
+        unsigned = Batch(epoch, first_offset, count, time_ms, root, self.signer, signature=b"", body=b"")
+        signature = self.sign(signed_bytes(unsigned, cluster=self.cluster))
+        batch = Batch(epoch, first_offset, count, time_ms, root, self.signer, signature, encode_records(records))
+        ids = [message_id for part in parts for message_id in part.messages.ids]
+        return Append(batch, ids, tiles, lists)
 
 
 def make_records(
@@ -63,10 +65,11 @@ def make_records(
     payloads: list[bytes] = []
     headers: list[bytes] = []
     leaves: list[bytes] = []
-    with_headers = any(
-        any(part.messages.headers) for part in parts
-    )  # if all are empty, the batch has no list of headers
-    pack, offset, salt_at = LEAF_HEAD.pack, first_offset, 0
+    # If no message has headers, the batch has no list of headers.
+    with_headers = any(any(part.messages.headers) for part in parts)
+    pack_head = LEAF_HEAD.pack  # a local name, so that the loop need not look it up
+    offset = first_offset
+    salt_at = 0
     for messages, author_name in parts:
         author = author_name.encode()
         author_length = len(author)
@@ -74,24 +77,22 @@ def make_records(
         for message_id, payload, encoded in zip(messages.ids, messages.payloads, part_headers, strict=True):
             salt = salts[salt_at : salt_at + SALT_BYTES]
             digest = sha256(salt + payload).digest()
-            name = message_id.encode()
-            leaves.append(
-                pack(
-                    version,
-                    epoch,
-                    offset,
-                    time_ms,
-                    len(payload),
-                    digest,
-                    headers_digest(version, salt, encoded) if encoded else NO_HEADERS_DIGEST,
-                    len(name),
-                    author_length,
-                )
-                + name
-                + author
+            id_bytes = message_id.encode()
+            head = pack_head(
+                version,
+                epoch,
+                offset,
+                time_ms,
+                len(payload),
+                digest,
+                headers_digest(version, salt, encoded) if encoded else NO_HEADERS_DIGEST,
+                len(id_bytes),
+                author_length,
             )
+            leaves.append(head + id_bytes + author)
             offset += 1
             salt_at += SALT_BYTES
         payloads += messages.payloads
-        headers += part_headers if with_headers else ()
+        if with_headers:
+            headers += part_headers
     return Records(leaves, salts, payloads, headers)

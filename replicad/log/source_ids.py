@@ -1,5 +1,7 @@
 """The ids of records from sources: ``NAME~HASH``, then ``.1`` for a part, and ``~2`` after a conflict.
 
+A *source* is a log shipper that sends events to the gateway. A large event is stored as several parts.
+
 A sender knows only its own id of an event, the key. NAME is made from the key alone, so the records of a key are
 neighbors in the index of ids (docs/understand/formats.md).
 """
@@ -12,7 +14,7 @@ from urllib.parse import quote
 
 KEY_CHARS = 96  # of an id, before its hash
 HASH_CHARS = 24
-NAMED_IDS = 5  # in an error, which must fit into gRPC's metadata
+NAMED_IDS = 5  # the most ids in the text of an error, which must fit into gRPC's metadata
 STORED_AS = "a source's event with this id is stored as"
 
 _IS_PLAIN = re.compile("[A-Za-z0-9/_.=@~-]*").fullmatch
@@ -39,7 +41,7 @@ def has_key(record_id: str, *, key: str) -> bool:
 def id_range(key: str) -> tuple[str, str]:
     """Return the start and stop of a range that has all ids with this key. It can have others, too."""
     name = name_of(key)
-    return f"{name}~0", f"{name}~g"
+    return f"{name}~0", f"{name}~g"  # the hash is in hex, and "g" follows its last digit
 
 
 def stored_as_text(key: str, record_ids: Sequence[str], *, has_more: bool = False) -> str:

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-_VARINT, _LENGTH_DELIMITED = 0, 2  # wire types
+# Wire types. A field begins with its tag: its number, and the wire type in the lowest three bits.
+_VARINT = 0
+_LENGTH_DELIMITED = 2
 
 
 def varint(value: int) -> bytes:
@@ -23,7 +25,8 @@ def varint(value: int) -> bytes:
 
 def field_bytes(length: int) -> int:
     """Return the encoded size of a field of ``length`` bytes, with tag and length, if its number is below 16."""
-    return 1 + max(1, (length.bit_length() + 6) // 7) + length
+    varint_bytes = max(1, (length.bit_length() + 6) // 7)
+    return 1 + varint_bytes + length
 
 
 def integer_field(number: int, value: int) -> list[bytes]:

@@ -1,4 +1,4 @@
-"""The state of a node's log on disk, from which a machine starts."""
+"""The state of a node's log on disk, from which the core's state machine starts."""
 
 from __future__ import annotations
 

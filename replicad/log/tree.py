@@ -4,9 +4,20 @@ The leaf hash is SHA-256(0x00 || leaf), a node's hash is SHA-256(0x01 || left ||
 SHA-256(""). A node is identified by (level, index): it covers the leaves from index * 2**level up to, but not
 including, (index + 1) * 2**level.
 
-The hashes at the right edge are enough to append and to compute the current root (:class:`Tree`). Complete hashes are
-stored in tiles of 256, as in C2SP tlog-tiles. :func:`root_at` computes earlier roots from them, and
-:func:`inclusion_proof` and :func:`consistency_proof` the proofs of RFC 9162, sections 2.1.3 and 2.1.4.
+A subtree is *complete* if it has all its 2**level leaves; then its hash never changes. A tree consists of one complete
+subtree for each bit that is set in its size. Their roots are the *peaks*. With 7 leaves::
+
+    leaves   0 1 2 3   4 5      6
+    peaks    (2, 0)    (1, 2)   (0, 6)
+
+The peaks are enough to append, and to compute the current root (:class:`Tree`).
+
+Earlier roots and proofs need more hashes. As in C2SP tlog-tiles, only every eighth level is stored: *tile level* n is
+tree level 8 * n. A *tile* has 256 neighbors of such a level, and the levels between are computed from it. The *edge*
+is the last tile of each tile level, which is not full yet. The peaks can be computed from it.
+
+An *inclusion proof* shows that a leaf is in a tree, and a *consistency proof* that a tree begins with an older one
+(RFC 9162, sections 2.1.3 and 2.1.4). Both consist of the hashes of the siblings along a path to the root.
 """
 
 from __future__ import annotations
@@ -24,6 +35,8 @@ TILE_WIDTH = 1 << TILE_HEIGHT
 
 #: Returns the hash of the complete subtree (level, index). Raises LookupError if it is not complete.
 Hashes = Callable[[int, int], bytes]
+#: The leaves of a subtree, from start up to stop.
+_Span = tuple[int, int]
 
 
 def leaf_hash(leaf: bytes) -> bytes:
@@ -46,7 +59,7 @@ def split_hashes(joined: bytes) -> list[bytes]:
 
 def _parents(nodes: Sequence[bytes]) -> list[bytes]:
     """Return the hashes of the level above an even number of neighbours."""
-    pairs = iter(nodes)
+    pairs = iter(nodes)  # zip takes from the same iterator twice
     return [sha256(b"\x01" + left + right).digest() for left, right in zip(pairs, pairs, strict=True)]
 
 
@@ -85,11 +98,13 @@ class Tree:
                 len(hashes) == edge_length(size, tile_level),
                 f"the last tile on tile level {tile_level} has a wrong number of hashes",
             )
-            nodes, level = list(hashes), TILE_HEIGHT * tile_level
+            nodes = list(hashes)
+            level = TILE_HEIGHT * tile_level
             while nodes:
                 if len(nodes) % 2:
                     tree._peaks[level] = nodes.pop()
-                nodes, level = _parents(nodes), level + 1
+                nodes = _parents(nodes)
+                level += 1
         return tree
 
     def copy(self) -> Tree:
@@ -101,7 +116,7 @@ class Tree:
         return copy
 
     def edge(self) -> tuple[bytes, ...]:
-        """Return what :func:`edge_of` does."""
+        """Return the joined hashes of the last tile on each tile level, lowest first."""
         return tuple(b"".join(hashes) for hashes in self._edge[: tile_levels(self.size)])
 
     def root(self) -> bytes:
@@ -111,22 +126,25 @@ class Tree:
     def append(self, hashes: Sequence[bytes]) -> list[Tile]:
         """Append leaf hashes. Return the tiles that are full now, and the changed ones above tile level 0."""
         tiles: list[Tile] = []
-        nodes, level, start = list(hashes), 0, self.size
+        nodes = list(hashes)  # the new complete nodes of `level`
+        level = 0
+        old_size = self.size
         self.size += len(nodes)
         self._peaks += [b""] * (self.size.bit_length() - len(self._peaks))
         while nodes:
             if level % TILE_HEIGHT == 0:
-                tiles += self._extend_edge(level // TILE_HEIGHT, start >> level, nodes)
+                tiles += self._extend_edge(level // TILE_HEIGHT, old_size >> level, nodes)
             if self._peaks[level]:  # the left neighbour of the first new node
                 nodes.insert(0, self._peaks[level])
                 self._peaks[level] = b""
-            if len(nodes) % 2:
+            if len(nodes) % 2:  # the last node has no right neighbour yet
                 self._peaks[level] = nodes.pop()
-            nodes, level = _parents(nodes), level + 1
+            nodes = _parents(nodes)
+            level += 1
         return tiles
 
     def _extend_edge(self, tile_level: int, first: int, nodes: Sequence[bytes]) -> list[Tile]:
-        """Add nodes to one tile level. ``first`` is the index of the first one."""
+        """Add nodes to one tile level. ``first`` is the index of the first one. Return the tiles to store."""
         if tile_level == len(self._edge):
             self._edge.append([])
         edge = self._edge[tile_level]
@@ -140,7 +158,7 @@ class Tree:
             tiles.append(Tile(tile_level, index, b"".join(edge[:TILE_WIDTH])))
             del edge[:TILE_WIDTH]
             index += 1
-        if edge and tile_level:
+        if edge and tile_level > 0:  # a partial tile of level 0 is not stored: it would change with every append
             tiles.append(Tile(tile_level, index, b"".join(edge)))
         return tiles
 
@@ -157,24 +175,24 @@ def edge_length(size: int, tile_level: int) -> int:
 
 def tile_levels(size: int) -> int:
     """Return the number of tile levels of a tree of that size, at least 1."""
-    return max(1, -(-size.bit_length() // TILE_HEIGHT))
+    return max(1, (size.bit_length() + TILE_HEIGHT - 1) // TILE_HEIGHT)
 
 
 def edge_of(hashes: Hashes, size: int) -> list[bytes]:
     """Return the joined hashes of the last tile on each tile level, lowest first, of the first ``size`` leaves."""
-    return [
-        b"".join(
-            hashes(TILE_HEIGHT * level, index) for index in range(edge_start(size, level), size >> TILE_HEIGHT * level)
-        )
-        for level in range(tile_levels(size))
-    ]
+    edge = []
+    for tile_level in range(tile_levels(size)):
+        level = TILE_HEIGHT * tile_level
+        indexes = range(edge_start(size, tile_level), size >> level)
+        edge.append(b"".join(hashes(level, index) for index in indexes))
+    return edge
 
 
 def tree_from_edge(size: int, edge: Sequence[bytes]) -> Tree:
     """Return the tree with this result of :func:`edge_of`. Raises ValueError if its lengths are wrong."""
     if list(map(len, edge)) != [HASH_BYTES * edge_length(size, level) for level in range(tile_levels(size))]:
         raise ValueError(f"the edge is not that of a tree of {size} leaves")
-    return Tree.restore(size, [[tile[at : at + HASH_BYTES] for at in range(0, len(tile), HASH_BYTES)] for tile in edge])
+    return Tree.restore(size, [split_hashes(tile) for tile in edge])
 
 
 def subtree_root(nodes: Sequence[bytes]) -> bytes:
@@ -186,12 +204,12 @@ def subtree_root(nodes: Sequence[bytes]) -> bytes:
 
 def tile_node(tile: bytes, level: int, index: int) -> bytes:
     """Return the hash of the complete subtree (level, index) from its tile. Raises LookupError if it is missing."""
-    above = level % TILE_HEIGHT
+    above = level % TILE_HEIGHT  # the node is so many levels above the tile, so it covers 2**above of its hashes
     start = (index << above) % TILE_WIDTH * HASH_BYTES
     stop = start + (HASH_BYTES << above)
     if stop > len(tile):
         raise LookupError(f"tile does not hold node ({level}, {index}) yet")
-    return subtree_root([tile[at : at + HASH_BYTES] for at in range(start, stop, HASH_BYTES)])
+    return subtree_root(split_hashes(tile[start:stop]))
 
 
 def tile_of(level: int, index: int) -> tuple[int, int]:
@@ -209,26 +227,38 @@ def _root_of(hashes: Hashes, start: int, stop: int) -> bytes:
     """Return the root of the subtree with the leaves ``start`` to ``stop - 1``."""
     peaks = []
     while start < stop:
-        level = (stop - start).bit_length() - 1
+        level = (stop - start).bit_length() - 1  # of the largest complete subtree that fits
         peaks.append(hashes(level, start >> level))
         start += 1 << level
     return _fold(reversed(peaks))
 
 
-def _siblings(index: int, size: int) -> list[tuple[int, int]]:
+def _split(start: int, stop: int) -> int:
+    """Return the first leaf of a subtree's right child. The left one has the largest power of two below the count."""
+    return start + (1 << ((stop - start - 1).bit_length() - 1))
+
+
+def _siblings(index: int, size: int) -> list[_Span]:
     """Return the leaves (start, stop) of each subtree beside the path from leaf ``index`` up to the root."""
-    siblings, start, stop = [], 0, size
-    while stop - start > 1:
-        split = start + (1 << ((stop - start - 1).bit_length() - 1))
-        siblings.append((split, stop) if index < split else (start, split))
-        start, stop = (start, split) if index < split else (split, stop)
-    return siblings[::-1]
+    siblings = []
+    start = 0
+    stop = size
+    while stop - start > 1:  # walk down from the root
+        split = _split(start, stop)
+        if index < split:
+            siblings.append((split, stop))
+            stop = split
+        else:
+            siblings.append((start, split))
+            start = split
+    siblings.reverse()
+    return siblings
 
 
 def inclusion_proof(hashes: Hashes, index: int, size: int) -> list[bytes]:
     """Return the proof that leaf ``index`` is in the tree of ``size`` leaves: hashes from its sibling upwards."""
     invariant(0 <= index < size, f"no leaf {index} in a tree of {size}")
-    return [_root_of(hashes, *each) for each in _siblings(index, size)]
+    return [_root_of(hashes, start, stop) for start, stop in _siblings(index, size)]
 
 
 def is_included(leaf: bytes, proof: Sequence[bytes], *, index: int, size: int, root: bytes) -> bool:
@@ -242,29 +272,33 @@ def is_included(leaf: bytes, proof: Sequence[bytes], *, index: int, size: int, r
     return node == root
 
 
-def _consistency_subtrees(old_size: int, size: int) -> list[tuple[int, int]]:
+def _consistency_subtrees(old_size: int, size: int) -> list[_Span]:
     """Return the last complete subtree of the old tree, and the subtrees beside its path to the new root."""
-    width = old_size & -old_size
-    return [(old_size - width, old_size), *_siblings(old_size - 1, size)[width.bit_length() - 1 :]]
+    width = old_size & -old_size  # the lowest bit that is set: the number of leaves in that subtree
+    level = width.bit_length() - 1
+    # The path is that of the last old leaf, without the steps inside the subtree.
+    siblings = _siblings(old_size - 1, size)[level:]
+    return [(old_size - width, old_size), *siblings]
 
 
 def consistency_proof(hashes: Hashes, old_size: int, size: int) -> list[bytes]:
     """Return the proof that the tree of ``size`` leaves begins with that of ``old_size``; none for equal sizes."""
     invariant(0 < old_size <= size, f"no consistency proof from size {old_size} to {size}")
-    return [_root_of(hashes, *each) for each in _proof_subtrees(old_size, size)]
+    return [_root_of(hashes, start, stop) for start, stop in _proof_subtrees(old_size, size)]
 
 
-def _proof_subtrees(old_size: int, size: int) -> list[tuple[int, int]]:
+def _proof_subtrees(old_size: int, size: int) -> list[_Span]:
     """Return the leaves (start, stop) that each hash of a consistency proof covers. The verifier has the old root."""
     if old_size == size:
         return []
-    return [each for each in _consistency_subtrees(old_size, size) if each != (0, old_size)]
+    return [span for span in _consistency_subtrees(old_size, size) if span != (0, old_size)]
 
 
 def inclusion_beyond(hashes: Hashes, index: int, *, old_size: int, size: int, proof: Sequence[bytes]) -> list[bytes]:
     """Return :func:`inclusion_proof` for ``size`` leaves, from the hashes of only the first ``old_size``.
 
-    ``proof`` is the valid consistency proof between the two sizes. It has all largest subtrees beyond ``old_size``.
+    This is for an archive that ends before its checkpoint. ``proof`` is the valid consistency proof between the two
+    sizes. Its hashes cover all leaves beyond ``old_size``.
     """
     known = dict(zip(_proof_subtrees(old_size, size), proof, strict=True))
 
@@ -273,16 +307,17 @@ def inclusion_beyond(hashes: Hashes, index: int, *, old_size: int, size: int, pr
             return known[start, stop]
         if stop <= old_size:
             return _root_of(hashes, start, stop)
-        split = start + (1 << ((stop - start - 1).bit_length() - 1))
+        split = _split(start, stop)
         return node_hash(root_of(start, split), root_of(split, stop))
 
     return [root_of(*sibling) for sibling in _siblings(index, size)]
 
 
 def hashes_after(edge: Sequence[bytes], first: int, leaves: Sequence[bytes]) -> Hashes:
-    """Return the hashes of the subtrees that end in ``leaves``, and of their left siblings.
+    """Return the hashes of a part of the tree, such as one file of an archive.
 
-    ``leaves`` are the leaf hashes from index ``first`` on, and ``edge`` is from :func:`edge_of` for that size.
+    ``leaves`` are the leaf hashes from index ``first`` on, and ``edge`` is from :func:`edge_of` for that size. The
+    result knows the subtrees that end in these leaves, and their left siblings.
     """
 
     def node(level: int, index: int) -> bytes:
@@ -299,20 +334,26 @@ def hashes_after(edge: Sequence[bytes], first: int, leaves: Sequence[bytes]) -> 
 
 def is_consistent(proof: Sequence[bytes], *, old_size: int, old_root: bytes, size: int, root: bytes) -> bool:
     """Return whether the proof shows that the new tree begins with the old one. An empty old tree proves nothing."""
-    if not 0 < old_size < size:
-        return 0 < old_size == size and not proof and old_root == root
+    if not 0 < old_size <= size:
+        return False
+    if old_size == size:
+        return not proof and old_root == root
     first, *siblings = _consistency_subtrees(old_size, size)
+    # If the old tree is one complete subtree, the proof leaves its hash out.
     nodes = [old_root, *proof] if first == (0, old_size) else proof
     if not _has_hashes(nodes, 1 + len(siblings)):
         return False
-    old = new = nodes[0]
+    # Compute both roots. A sibling on the left is in both trees; one on the right is only in the new one.
+    old = nodes[0]
+    new = nodes[0]
     for (start, _), sibling in zip(siblings, nodes[1:], strict=True):
         if start < old_size:
-            old, new = node_hash(sibling, old), node_hash(sibling, new)
+            old = node_hash(sibling, old)
+            new = node_hash(sibling, new)
         else:
             new = node_hash(new, sibling)
     return (old, new) == (old_root, root)
 
 
 def _has_hashes(proof: Sequence[bytes], count: int) -> bool:
-    return len(proof) == count and all(len(each) == HASH_BYTES for each in proof)
+    return len(proof) == count and all(len(node) == HASH_BYTES for node in proof)

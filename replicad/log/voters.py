@@ -17,8 +17,8 @@ VoterList = tuple[str, ...]  # node names: sorted, no duplicates
 
 MAX_VOTERS = 31  # the limit for nodes in a config
 MAX_PRIOR = 16  # each one needs a quorum of its own; a real change of voters leaves one or two
-MAX_IN_FORCE = MAX_PRIOR + 1
-HISTORY_BYTES = 8  # random
+MAX_IN_FORCE = MAX_PRIOR + 1  # with the epoch's own list
+HISTORY_BYTES = 8  # the random bytes of EpochLists.history
 MAX_LISTS_BYTES = 65_536  # the longest valid payload has 36 KB
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}")  # the same as in a config
@@ -74,7 +74,8 @@ def parse_lists(payload: bytes) -> EpochLists | None:
     if not isinstance(fields, dict) or not {"voters"} <= fields.keys() <= {"voters", "prior", "waived", "history"}:
         raise ValueError("not an object with the key voters and, optionally, prior, waived and history")
     voters = _voter_list(fields["voters"])
-    prior, waived = (_voter_lists(fields.get(key, []), key) for key in ("prior", "waived"))
+    prior = _voter_lists(fields.get("prior", []), "prior")
+    waived = _voter_lists(fields.get("waived", []), "waived")
     history = fields.get("history", "")
     if not isinstance(history, str) or not re.fullmatch("([0-9a-f]{16})?", history):
         raise ValueError("history is not 16 hex digits")
@@ -82,20 +83,22 @@ def parse_lists(payload: bytes) -> EpochLists | None:
     others = [*lists.prior, *lists.waived]
     if len(others) > MAX_PRIOR:
         raise ValueError(f"{len(others)} lists in prior and waived, at most {MAX_PRIOR} are allowed")
-    once = len({voters, *others}) == 1 + len(others)
-    in_order = all(list(each) == sorted(each) for each in (lists.prior, lists.waived))
-    if not once or not in_order or lists.encode() != payload:
+    are_distinct = len({voters, *others}) == 1 + len(others)
+    in_order = list(prior) == sorted(prior) and list(waived) == sorted(waived)
+    if not are_distinct or not in_order or lists.encode() != payload:
         raise ValueError("not in canonical form: sorted, without duplicates, compact")
     return lists
 
 
 def _voter_lists(lists: object, key: str) -> tuple[VoterList, ...]:
+    """Check the JSON value of the key prior or waived. Raises ValueError."""
     if not isinstance(lists, list) or len(lists) > MAX_PRIOR:
         raise ValueError(f"{key} is not a list of at most {MAX_PRIOR} lists")
-    return tuple(_voter_list(each) for each in lists)
+    return tuple(_voter_list(names) for names in lists)
 
 
 def _voter_list(names: object) -> VoterList:
+    """Check the JSON value of one list of voters. Raises ValueError."""
     if not isinstance(names, list) or not 1 <= len(names) <= MAX_VOTERS:
         raise ValueError(f"a list of voters does not have 1 to {MAX_VOTERS} names")
     if not all(isinstance(name, str) and _NAME.fullmatch(name) for name in names) or names != sorted(set(names)):

@@ -48,7 +48,7 @@ from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
 from replicad.log.check import check_records
-from replicad.log.keyring import Keyring, NodeKey, Verifier
+from replicad.log.keyring import Keyring, NodeKey, SignatureCheck
 from replicad.log.state import EpochRecord, StoreState
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import VoterList, lists_in_force, parse_lists
@@ -303,7 +303,7 @@ def only_the_newest_key_of_a_node_is_believed() -> list[Replacement]:
 def a_former_key_is_believed_for_one_record_less_than_it_signed() -> list[Replacement]:
     original = NodeKey.__init__
 
-    def init(self: NodeKey, key_id: str, verifier: Verifier, until: int | None = None) -> None:
+    def init(self: NodeKey, key_id: str, verifier: SignatureCheck, until: int | None = None) -> None:
         original(self, key_id, verifier, None if until is None else until - 1)
 
     return [(NodeKey, "__init__", init)]
