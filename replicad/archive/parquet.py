@@ -30,7 +30,17 @@ from replicad.archive.structure import check_structure
 from replicad.errors import VerificationError
 from replicad.log.batch import Batch
 from replicad.log.body import decode_records
-from replicad.log.record import LEAF_HEAD, NO_HEADERS, SALT_BYTES, Messages, Records, decode_headers, encode_headers
+from replicad.log.record import (
+    ID_AT,
+    ID_LENGTH_AT,
+    NO_HEADERS,
+    SALT_BYTES,
+    VERSION_AT,
+    Messages,
+    Records,
+    decode_headers,
+    encode_headers,
+)
 from replicad.log.seal import Part, make_records
 from replicad.log.source_ids import has_key, name_of
 from replicad.log.tree import Tree, leaf_hashes, tree_from_edge
@@ -82,11 +92,6 @@ OPTIONS: dict[str, Any] = {
     ],
     "store_schema": False,  # some readers would prefer that second schema
 }
-
-# A leaf begins with its version. Its head ends with the lengths of id and author, one byte each, and these two follow.
-_VERSION_AT = 0
-_ID_LENGTH_AT = LEAF_HEAD.size - 2
-_ID_AT = LEAF_HEAD.size
 
 #: The columns batch_records, signer and signature of a batch's last row.
 _Seal = tuple[int, str, bytes]
@@ -177,13 +182,13 @@ def _rows_of(batches: Sequence[Batch], cluster: str) -> Any:
         "log_offset": range(first, first + len(leaves)),
         "epoch": epochs,
         "time": times_us,
-        "id": [leaf[_ID_AT : _ID_AT + leaf[_ID_LENGTH_AT]] for leaf in leaves],
-        "author": [leaf[_ID_AT + leaf[_ID_LENGTH_AT] :] for leaf in leaves],
+        "id": [leaf[ID_AT : ID_AT + leaf[ID_LENGTH_AT]] for leaf in leaves],
+        "author": [leaf[ID_AT + leaf[ID_LENGTH_AT] :] for leaf in leaves],
         "headers": _headers_column(headers),
         "text": text,
         "data": data,
         "salt": salts,
-        "leaf_version": [leaf[_VERSION_AT] for leaf in leaves],
+        "leaf_version": [leaf[VERSION_AT] for leaf in leaves],
         "batch_records": batch_records,
         "signer": signers,
         "signature": signatures,

@@ -33,6 +33,11 @@ LEAF_HEAD = struct.Struct(">BQQQI32s32sBB")
 #: The first fields of the head: version, epoch, offset, time.
 LEAF_POSITION = struct.Struct(">BQQQ")
 #: The indexes of some fields in a leaf, for loops that are too hot for :func:`parse_leaf`.
+VERSION_AT = 0
+EPOCH_AT = 1
+OFFSET_AT = 9
+TIME_AT = 17
+TIME_END = LEAF_POSITION.size
 ID_LENGTH_AT = LEAF_HEAD.size - 2
 AUTHOR_LENGTH_AT = LEAF_HEAD.size - 1
 ID_AT = LEAF_HEAD.size

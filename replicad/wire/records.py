@@ -20,9 +20,18 @@ from typing import Any, NamedTuple, cast
 from replicad.errors import PeerError
 from replicad.log.parsing import malformed, parse_peer
 from replicad.log.record import (
+    AUTHOR_LENGTH_AT,
     ENCRYPTION_HEADER,
+    EPOCH_AT,
+    ID_AT,
+    ID_LENGTH_AT,
     LEAF_HEAD,
+    OFFSET_AT,
     RESERVED_ID_PREFIX,
+    TIME_AT,
+    TIME_END,
+    VERSION_AT,
+    StoredRecord,
     decode_headers,
     parse_leaf,
 )
@@ -36,16 +45,6 @@ _RECORDS_FIELD = log_pb2.ListResponse.RECORDS_FIELD_NUMBER
 _NO_HEADERS: Mapping[str, str] = MappingProxyType({})
 _ALL = slice(None)
 _MIN_UNIFORM_LEAVES = 8  # fewer leaves are faster to decode one by one
-
-# Where the fields of a leaf begin.
-_VERSION = 0
-_EPOCH = 1
-_OFFSET = 9
-_TIME = 17
-_TIME_END = 25
-_ID_LENGTH = LEAF_HEAD.size - 2
-_AUTHOR_LENGTH = LEAF_HEAD.size - 1
-_ID = LEAF_HEAD.size
 
 
 class Record(NamedTuple):
@@ -152,6 +151,23 @@ def stored_records(body: bytes, commit_size: int) -> Callable[[slice], list[Reco
     return partial(_records_of, body_pb2.Records.FromString(body), commit_size)
 
 
+def committed_record(stored: StoredRecord) -> Record:
+    """Return a committed record of this node's store as a reader gets it."""
+    leaf = parse_leaf(stored.leaf)
+    headers = MappingProxyType(decode_headers(stored.headers))
+    return Record(
+        offset=leaf.offset,
+        epoch=leaf.epoch,
+        time_ms=leaf.time_ms,
+        id=leaf.id,
+        author=leaf.author,
+        headers=headers,
+        payload=stored.payload,
+        committed=True,
+        encrypted=ENCRYPTION_HEADER in headers,
+    )
+
+
 def _records_of(body: body_pb2.Records, commit_size: int, part: slice = _ALL) -> list[Record]:
     """Decode the records of a body, or a slice of them. Raises PeerError or ValueError if they are invalid."""
     leaves = body.leaves[part]
@@ -194,19 +210,19 @@ def _columns_of_uniform(leaves: Sequence[bytes]) -> _Columns | None:
     if count < _MIN_UNIFORM_LEAVES or width < LEAF_HEAD.size or len(set(map(len, leaves))) > 1:
         return None
     joined = b"".join(leaves)
-    id_end = _ID + first[_ID_LENGTH]
+    id_end = ID_AT + first[ID_LENGTH_AT]
     author = range(id_end, width)
     shared_positions = chain(
-        (_VERSION, _ID_LENGTH, _AUTHOR_LENGTH), range(_EPOCH, _OFFSET), range(_TIME, _TIME_END), author
+        (VERSION_AT, ID_LENGTH_AT, AUTHOR_LENGTH_AT), range(EPOCH_AT, OFFSET_AT), range(TIME_AT, TIME_END), author
     )
     if any(joined[at::width].count(first[at]) != count for at in shared_positions):
         return None
     leaf = parse_leaf(first)
     text = joined.decode("latin-1")  # one character for each byte, so the positions stay the same
-    ids = [text[at : at + id_end - _ID] for at in range(_ID, len(text), width)]
+    ids = [text[at : at + id_end - ID_AT] for at in range(ID_AT, len(text), width)]
     if not "".join(ids).isascii():
         raise malformed("an id is not ASCII")
-    only_the_offset = f">{_OFFSET}xQ{width - _TIME}x"  # "x" skips a byte
+    only_the_offset = f">{OFFSET_AT}xQ{width - TIME_AT}x"  # "x" skips a byte
     offsets = [offset for (offset,) in struct.iter_unpack(only_the_offset, joined)]
     return offsets, repeat(leaf.epoch), repeat(leaf.time_ms), ids, repeat(leaf.author)
 
