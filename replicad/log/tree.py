@@ -52,7 +52,7 @@ def leaf_hashes(leaves: Iterable[bytes]) -> list[bytes]:
     return [sha256(b"\x00" + leaf).digest() for leaf in leaves]
 
 
-def split_hashes(joined: bytes) -> list[bytes]:
+def single_hashes(joined: bytes) -> list[bytes]:
     """Return the single hashes of a tile, or of a part of one."""
     return [joined[at : at + HASH_BYTES] for at in range(0, len(joined), HASH_BYTES)]
 
@@ -192,7 +192,7 @@ def tree_from_edge(size: int, edge: Sequence[bytes]) -> Tree:
     """Return the tree with this result of :func:`edge_of`. Raises ValueError if its lengths are wrong."""
     if list(map(len, edge)) != [HASH_BYTES * edge_length(size, level) for level in range(tile_levels(size))]:
         raise ValueError(f"the edge is not that of a tree of {size} leaves")
-    return Tree.restore(size, [split_hashes(tile) for tile in edge])
+    return Tree.restore(size, [single_hashes(tile) for tile in edge])
 
 
 def subtree_root(nodes: Sequence[bytes]) -> bytes:
@@ -209,7 +209,7 @@ def tile_node(tile: bytes, level: int, index: int) -> bytes:
     stop = start + (HASH_BYTES << above)
     if stop > len(tile):
         raise LookupError(f"tile does not hold node ({level}, {index}) yet")
-    return subtree_root(split_hashes(tile[start:stop]))
+    return subtree_root(single_hashes(tile[start:stop]))
 
 
 def tile_of(level: int, index: int) -> tuple[int, int]:

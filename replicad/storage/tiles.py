@@ -19,7 +19,7 @@ from replicad.log.tree import (
     Tree,
     edge_length,
     edge_start,
-    split_hashes,
+    single_hashes,
     tile_levels,
     tile_node,
     tile_of,
@@ -74,7 +74,7 @@ def restore_tree(size: int, *, tile: StoredTile, leaf_hashes: LeafHashes) -> Tre
         hashes = tile(level, index) or b""
         if len(hashes) != length * HASH_BYTES:
             raise DamagedError(f"tile ({level}, {index}) has {len(hashes)} bytes, expected {length * HASH_BYTES}")
-        edge.append(split_hashes(hashes))
+        edge.append(single_hashes(hashes))
     return Tree.restore(size, edge)
 
 
