@@ -15,7 +15,7 @@ from replicad.cli.options import Group, Session, common_options, epilog, offset,
 from replicad.cli.output import Output
 from replicad.client import AsyncClient, Consumer
 from replicad.config.units import period_text
-from replicad.errors import Forbidden, NotFound, OffsetExpired
+from replicad.errors import ErrorVariant, Forbidden, NotFound, OffsetExpired
 
 T = TypeVar("T")
 
@@ -41,7 +41,8 @@ def without_remedy(name: str = "") -> Iterator[None]:
         raise failure from error
     except (NotFound, Forbidden) as error:
         failure = service_failure(error)
-        failure.remedy = "" if "; " in error.message else failure.remedy
+        if isinstance(error, NotFound) or error.variant == ErrorVariant.NOT_OWNER:
+            failure.remedy = ""  # the node's message says what an admin can do
         raise failure from error
 
 

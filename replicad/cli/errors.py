@@ -17,6 +17,7 @@ import click
 from replicad.errors import (
     Applied,
     CommandRefused,
+    ErrorVariant,
     Forbidden,
     IdConflict,
     InvariantError,
@@ -36,7 +37,6 @@ from replicad.errors import (
     WriteConcernTimeout,
 )
 from replicad.errors import ExitCode as Exit
-from replicad.log.source_ids import STORED_AS
 from replicad.net import tls_errors
 from replicad.wire.json_text import to_json
 
@@ -315,7 +315,7 @@ def _remedy(error: ReplicadError) -> str:
 
 
 def _remedy_if_not_found(error: NotFound) -> str:
-    if STORED_AS in error.message:
+    if error.variant == ErrorVariant.SOURCE_EVENT_ID:
         return "use the whole id of a record; to see the records: replicad-cli list --id ID"
     if error.offset:  # the log has dropped the records below it
         return (

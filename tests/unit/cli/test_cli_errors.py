@@ -8,7 +8,8 @@ from pathlib import Path
 import click
 import pytest
 
-from replicad.cli.errors import EXIT_CODES, expected_failure, post_failure, service_failure, unexpected_failure
+from replicad.cli.consumers import without_remedy
+from replicad.cli.errors import EXIT_CODES, Failure, expected_failure, post_failure, service_failure, unexpected_failure
 from replicad.cli.main import cli, main
 from replicad.errors import (
     SERVICE_ERRORS,
@@ -17,7 +18,9 @@ from replicad.errors import (
     ConfigError,
     DamagedError,
     DataDirectoryError,
+    ErrorVariant,
     ExitCode,
+    Forbidden,
     IdConflict,
     InvariantError,
     KeyFileError,
@@ -220,3 +223,22 @@ def test_an_unreachable_master_suggests_starting_or_replacing_it() -> None:
 def test_a_tls_error_names_the_required_option() -> None:
     failure = post_failure(Unavailable("h:1: the node may require TLS: pass a CA (Socket closed)"), message_id="x")
     assert "try: pass the nodes' CA bundle: --ca FILE or REPLICAD_CA" in failure.as_text()
+
+
+def test_the_remedy_for_an_unknown_id_depends_on_the_variant() -> None:
+    assert "use the whole id" in service_failure(NotFound("text", variant=ErrorVariant.SOURCE_EVENT_ID)).remedy
+    assert "safe to post" in service_failure(NotFound("text")).remedy
+
+
+@pytest.mark.parametrize(
+    ("error", "remedy"),
+    [
+        (NotFound("text"), ""),
+        (Forbidden("text", variant=ErrorVariant.NOT_OWNER), ""),
+        (Forbidden("text; more text"), "use a token with the required role"),
+    ],
+)
+def test_an_error_about_a_consumer_suggests_a_token_only_for_a_missing_role(error: ServiceError, remedy: str) -> None:
+    with pytest.raises(Failure) as raised, without_remedy():
+        raise error
+    assert raised.value.remedy == remedy
