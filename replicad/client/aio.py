@@ -18,7 +18,6 @@ from typing import Self, Unpack
 
 from replicad.client import consumers, control, proofs
 from replicad.client.availability import Availability
-from replicad.client.connection import OUTCOME, STATUS
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.cursors import Range
 from replicad.client.encryption import Encryption
@@ -49,7 +48,7 @@ from replicad.client.settings import (
     checked_timeout,
     make_settings,
 )
-from replicad.client.status import status_of
+from replicad.client.status import status_from_message
 from replicad.client.tls import ClientTls
 from replicad.client.types import (
     Filters,
@@ -66,13 +65,14 @@ from replicad.client.types import (
 from replicad.errors import BadRequest, IdConflict, NotMaster, ServiceError, TooLarge, Unavailable
 from replicad.log.checkpoint import Checkpoint, parse_checkpoint
 from replicad.log.limits import LEVELS, MAX_INT64, MAX_PAYLOAD_BYTES, MAX_UINT32
-from replicad.log.parsing import parse_peer
 from replicad.log.policy import parse_policy
 from replicad.log.record import decode_headers
 from replicad.net import os_fork
 from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer, Place, Request, checked_name, place_of
 from replicad.wire.filters import Filter
+from replicad.wire.v1 import log_pb2 as internal
 
 Results = list[PostResult]  # named here, because inside the class `list` is the method
 Consumers = list[Consumer]
@@ -620,20 +620,19 @@ class AsyncClient:
             >>> outcome.offset == posted.offset
             True
         """
-        request = pb.OutcomeRequest(id=checked_id(id)).SerializeToString()
+        request = pb.OutcomeRequest(id=checked_id(id))
         loop = asyncio.get_running_loop()
-        addresses = self._settings.addresses
         deadline = loop.time() + self._settings.timeout_s
-        if master := (await self.status()).master_address:  # only the master knows how many nodes have the record
-            addresses = tuple(dict.fromkeys([master, *addresses]))
+        addresses = self._settings.addresses
+        status = await self.status()
+        if status.master_address:  # ask the master first: only it knows how many nodes have the record
+            addresses = tuple(dict.fromkeys([status.master_address, *addresses]))
         try:
-            data = await self._nodes_at(addresses).query(OUTCOME, request, timeout_s=deadline - loop.time())
+            response = await self._nodes_at(addresses).call(rpcs.OUTCOME, request, timeout_s=deadline - loop.time())
         except (NotMaster, Unavailable) as error:
             raise Unavailable(f"no master answers, and no other node has the id ({error.message})") from error
-        response = parse_peer(pb.OutcomeResponse, data)
-        return Outcome(
-            id, response.offset, response.epoch, response.time.ToMilliseconds(), response.committed, response.nodes
-        )
+        time_ms = response.time.ToMilliseconds()
+        return Outcome(id, response.offset, response.epoch, time_ms, response.committed, response.nodes)
 
     # --- consume ----------------------------------------------------------------------------------------------------
 
@@ -942,10 +941,13 @@ class AsyncClient:
             >>> [node.name for node in status.nodes]
             ['node-1', 'node-2', 'node-3']
         """
-        if not address:
-            return status_of(await self._nodes.query(STATUS, b""))
-        connection = self._connections.to(checked_address(address))
-        return status_of(await connection.unary(STATUS, b"", timeout_s=self._settings.timeout_s))
+        request = internal.StatusRequest()
+        if address:
+            connection = self._connections.to(checked_address(address))
+            response = await connection.call(rpcs.FULL_STATUS, request, timeout_s=self._settings.timeout_s)
+        else:
+            response = await self._nodes.call(rpcs.FULL_STATUS, request)
+        return status_from_message(response)
 
     async def promote(
         self, address: str, *, accept_data_loss: bool = False, timeout_s: float | None = None

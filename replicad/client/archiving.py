@@ -10,13 +10,12 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from replicad.client import consumers, proofs
-from replicad.client.connection import BATCHES
 from replicad.client.sync import Client, run_with_nodes
 from replicad.errors import PeerError
 from replicad.log.batch import Batch
 from replicad.log.checkpoint import Consistency
-from replicad.log.parsing import parse_peer
 from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer
 from replicad.wire.frames import decode_batch
 from replicad.wire.v1 import log_pb2 as internal
@@ -37,8 +36,7 @@ def stored_batches(client: Client, from_offset: int, *, with_edge: bool = False)
         PeerError: The node sent other batches.
     """
     request = internal.StoredRequest(from_offset=from_offset, with_edge=with_edge)
-    data = run_with_nodes(client, lambda nodes: nodes.query(BATCHES, request.SerializeToString()))
-    response = parse_peer(internal.StoredResponse, data)
+    response = run_with_nodes(client, lambda nodes: nodes.call(rpcs.BATCHES, request))
     batches = tuple(map(decode_batch, response.batches))
     if not batches or not batches[0].first_offset <= from_offset < batches[0].end:
         raise PeerError("gap", f"the node did not send the batch with offset {from_offset}")

@@ -1,4 +1,9 @@
-"""gRPC connections to the nodes. gRPC errors become :class:`replicad.errors.ServiceError`."""
+"""gRPC connections to the nodes. gRPC errors become :class:`replicad.errors.ServiceError`.
+
+A :class:`Connection` makes single attempts at one node; :mod:`replicad.client.nodes` chooses nodes and retries. gRPC
+gets only paths and bytes. So a forked program, which cannot use gRPC, can pass the same calls to a helper process
+(:mod:`replicad.client.fork.relay`). ``never_free`` keeps such a child from freeing the gRPC objects of its parent.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +11,7 @@ import asyncio
 import re
 from collections.abc import Awaitable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Final, Protocol, Self, TypeVar, cast
+from typing import Protocol, Self, TypeVar, cast
 from weakref import WeakSet
 
 import grpc
@@ -24,10 +29,12 @@ from replicad.errors import (
     Unauthorized,
     Unavailable,
 )
+from replicad.log.parsing import parse_peer
 from replicad.net.calls import StreamingCall, is_cancelled, next_message
 from replicad.net.dial import Dial, first_success, plain
 from replicad.net.os_fork import never_free
 from replicad.wire.errors import error_of_call
+from replicad.wire.rpcs import RequestT, ResponseT, Rpc
 
 T = TypeVar("T")
 
@@ -45,26 +52,6 @@ _OPTIONS: Options = [
 def _as_is(data: bytes) -> bytes:
     """Serialize nothing: requests and responses are bytes."""
     return data
-
-
-POST: Final = "/replicad.v1.Log/Post"
-PUBLIC_POST_STREAM: Final = "/replicad.v1.Log/PostStream"
-LIST: Final = "/replicad.v1.Log/List"
-TAIL: Final = "/replicad.v1.Log/Tail"
-HISTOGRAM: Final = "/replicad.v1.Log/Histogram"
-OUTCOME: Final = "/replicad.v1.Log/Outcome"
-RECEIPT: Final = "/replicad.v1.Log/Receipt"
-CHECKPOINT: Final = "/replicad.v1.Log/Checkpoint"
-POLICY: Final = "/replicad.v1.Log/Policy"
-POST_STREAM: Final = "/replicad.wire.v1.Log/PostStream"
-LIST_STORED: Final = "/replicad.wire.v1.Log/List"
-TAIL_STORED: Final = "/replicad.wire.v1.Log/Tail"
-BATCHES: Final = "/replicad.wire.v1.Log/Batches"
-STATUS: Final = "/replicad.wire.v1.Log/Status"
-PRINCIPAL: Final = "/replicad.wire.v1.Log/Principal"
-_CONTROL: Final = "/replicad.wire.v1.Control/"
-PROMOTE: Final = _CONTROL + "Promote"
-SWITCHOVER: Final = _CONTROL + "Switchover"
 
 
 class ResponseStream(StreamingCall, Protocol):
@@ -117,7 +104,7 @@ class Connection:
             if self._connecting is None or self._connecting.done():
                 self._connecting = asyncio.create_task(self._connect())
             connecting = self._connecting
-            await asyncio.wait([connecting])
+            await asyncio.wait([connecting])  # unlike a plain await, this does not pass a cancellation on
             if connecting.cancelled():
                 raise closed_error(self.address)
             if obstacle := connecting.result():
@@ -130,13 +117,14 @@ class Connection:
         if loop.time() < self._next_attempt_at:
             return self._last_obstacle
         tls = self._tls
-        self._dial = dial = Dial(
+        dial = Dial(
             self.address,
             credentials=tls.credentials if tls else None,
             shows_certificate=tls is not None and tls.shows_certificate,
             options=self._options,
         )
-        with suppress(ConnectionError):
+        self._dial = dial
+        with suppress(ConnectionError):  # dial.obstacle has the reason
             self._channel = await dial.connect()  # calls on the old channel continue
         self._last_obstacle = dial.obstacle
         if dial.is_wrong_port:
@@ -148,37 +136,58 @@ class Connection:
         """Why there is no connection, or "" if no reason is known."""
         return self._last_obstacle or (self._dial.obstacle if self._dial else "")
 
-    async def unary(self, method: str, request: bytes, *, timeout_s: float, token: str | None = None) -> bytes:
-        """Connect if necessary, send a request and return the response. Raises ServiceError."""
+    async def call(
+        self, rpc: Rpc[RequestT, ResponseT], request: RequestT, *, timeout_s: float, token: str | None = None
+    ) -> ResponseT:
+        """Connect if necessary, send one request and return the response.
+
+        Args:
+            rpc: The method, from :mod:`replicad.wire.rpcs`.
+            request: Its request.
+            timeout_s: For the connection and the call together.
+            token: The token to send instead of the client's own.
+
+        Raises:
+            ServiceError: The node has refused the request, or has not answered.
+            PeerError: The response is malformed.
+        """
+        data = await self.unary(rpc.path, request.SerializeToString(), timeout_s=timeout_s, token=token)
+        return parse_peer(rpc.response, data)
+
+    async def unary(self, path: str, request: bytes, *, timeout_s: float, token: str | None = None) -> bytes:
+        """As :meth:`call`, but with the path of the method, and with encoded messages."""
         deadline = asyncio.get_running_loop().time() + timeout_s
         await first_ready([self], timeout_s)
-        return await self._unary(method, request, deadline - asyncio.get_running_loop().time(), token)
+        return await self._unary(path, request, deadline - asyncio.get_running_loop().time(), token)
 
-    async def _unary(self, method: str, request: bytes, timeout_s: float, token: str | None) -> bytes:
-        call = self._open.unary_unary(method, _as_is, _as_is)(request, timeout=timeout_s, metadata=self._auth(token))
+    async def _unary(self, path: str, request: bytes, timeout_s: float, token: str | None) -> bytes:
+        """Make the call on a connection that is ready."""
+        call = self._open_channel.unary_unary(path, _as_is, _as_is)(
+            request, timeout=timeout_s, metadata=self._auth(token)
+        )
         self._calls.add(never_free(call))
         return await _answer(call, self.address)
 
     @contextmanager
-    def stream(self, method: str, request: bytes, *, token: str | None = None) -> Iterator[ResponseStream]:
+    def stream(self, path: str, request: bytes, *, token: str | None = None) -> Iterator[ResponseStream]:
         """Start a call that streams responses. It ends with the context."""
-        stream = self.start(method, request, token)
+        stream = self.start(path, request, token)
         try:
             yield stream
         finally:
             stream.cancel()
 
-    def duplex(self, method: str) -> DuplexStream:
+    def duplex(self, path: str) -> DuplexStream:
         """Start a call that streams both ways."""
-        return cast(DuplexStream, self.start(method, None))
+        return cast(DuplexStream, self.start(path, None))
 
-    def start(self, method: str, request: bytes | None, token: str | None = None) -> ResponseStream:
+    def start(self, path: str, request: bytes | None, token: str | None = None) -> ResponseStream:
         """Start a call that streams responses, and also requests if ``request`` is None. The caller must cancel it."""
         call: object
         if request is None:
-            call = self._open.stream_stream(method)(metadata=self._auth(token))
+            call = self._open_channel.stream_stream(path)(metadata=self._auth(token))
         else:
-            call = self._open.unary_stream(method, _as_is, _as_is)(request, metadata=self._auth(token))
+            call = self._open_channel.unary_stream(path, _as_is, _as_is)(request, metadata=self._auth(token))
         stream = cast(ResponseStream, never_free(call))
         self._calls.add(stream)
         return stream
@@ -186,10 +195,12 @@ class Connection:
     def _auth(self, token: str | None) -> tuple[tuple[str, str], ...]:
         """Return the metadata of a call with this token; None is the client's own."""
         token = self._token if token is None else token
-        return (("authorization", f"Bearer {token}"),) if token and self._is_private else ()
+        if token and self._is_private:
+            return (("authorization", f"Bearer {token}"),)
+        return ()
 
     @property
-    def _open(self) -> grpc.aio.Channel:
+    def _open_channel(self) -> grpc.aio.Channel:
         if self._channel is None:
             raise InvariantError(f"a call to {self.address} before ready()")
         return self._channel
@@ -212,7 +223,7 @@ async def _answer(call: Awaitable[T], address: str) -> T:
     except asyncio.CancelledError:
         if is_cancelled():
             raise
-        raise closed_error(address) from None
+        raise closed_error(address) from None  # close() has cancelled the call, but not the caller's task
 
 
 async def read_response(stream: ResponseStream, address: str) -> bytes | None:
@@ -254,8 +265,8 @@ class Connections:
         self._tls = tls
         self._options = options
         self._by_address: dict[str, Connection] = {}
-        self._retired: list[Connection] = []
-        self._closing: set[asyncio.Task[None]] = set()
+        self._retired: list[Connection] = []  # replaced by newer ones, but their calls continue
+        self._closing: set[asyncio.Task[None]] = set()  # asyncio itself keeps only weak references to tasks
         self._closed = closed
         self._loop: asyncio.AbstractEventLoop | None = None  # the loop that owns the connections
 
@@ -273,7 +284,8 @@ class Connections:
             self._retire()
         connection = self._by_address.get(address)
         if connection is None:
-            connection = self._by_address[address] = self._new(address)
+            connection = self._new(address)
+            self._by_address[address] = connection
         return connection
 
     def _is_outdated(self) -> bool:
@@ -290,11 +302,13 @@ class Connections:
 
     async def drop(self, address: str) -> None:
         """End all calls to the address. The next call connects again."""
-        dropped = [each for each in (*self._by_address.values(), *self._retired) if each.address == address]
+        connections = [*self._by_address.values(), *self._retired]
+        dropped = [connection for connection in connections if connection.address == address]
         self._by_address.pop(address, None)
         await asyncio.gather(*(connection.close() for connection in dropped))
 
     def _retire(self) -> None:
+        """Replace the connections. The current ones may finish their calls; those retired before are closed now."""
         for connection in self._retired:
             closing = asyncio.get_running_loop().create_task(connection.close())
             self._closing.add(closing)
@@ -303,6 +317,7 @@ class Connections:
         self._by_address = {}
 
     async def close(self) -> None:
+        """End all calls, and refuse new ones."""
         self._closed = True
         connections = [*self._by_address.values(), *self._retired]
         self._by_address = {}
@@ -336,9 +351,8 @@ def service_error(exc: grpc.aio.AioRpcError, address: str) -> ServiceError:
         return error
     status = exc.code()
     text = f"{address}: {plain(exc.details() or exc.code().name)}"
-    if (
-        status is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in text
-    ):  # gRPC's limit on the size of a message
+    # gRPC has no status of its own for a message above its size limit.
+    if status is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in text:
         return TooLarge(text)
     if status is grpc.StatusCode.UNIMPLEMENTED:
         text += "; it runs an older release of replicad, or is another program"

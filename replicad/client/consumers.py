@@ -10,28 +10,38 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
-from typing import Self
+from typing import Any, Self
 
 from replicad.client.cursors import Range, Search
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.types import Record, RecordBatches
 from replicad.errors import BadRequest, NotMaster, RateLimited, ServiceError
 from replicad.log.limits import MAX_INT64
-from replicad.log.parsing import malformed, parse_peer
+from replicad.log.parsing import malformed
 from replicad.log.position import POSITION_PREFIX
 from replicad.v1 import log_pb2 as pb
-from replicad.wire.consumers import Consumer, Request, consumer_of, method_of
+from replicad.wire import rpcs
+from replicad.wire.consumers import Consumer, Request, consumer_of
 from replicad.wire.filters import Filter
 
 COMMIT_S = 5.0  # the least time between two writes of the position
 CHECK_S = 60.0  # an idle consumer is checked this often: after a restore, its read can be beyond the end of the log
 MAX_RECORDS = 1000  # in each list that a subscription returns, by default
 
+#: The method for each class of request that changes a consumer.
+_CHANGES: dict[type, rpcs.Rpc[Any, Any]] = {
+    rpc.request: rpc for rpc in (rpcs.ADD_CONSUMER, rpcs.RESET_CONSUMER, rpcs.REMOVE_CONSUMER, rpcs.COMMIT_CONSUMER)
+}
+
 
 async def ask(nodes: Nodes, request: Request, *, token: str | None = None) -> list[Consumer]:
     """Return the consumers in the answer: one if the request has a name. Raises ServiceError, PeerError."""
-    data = await nodes.query(method_of(type(request)), request.SerializeToString(), token=token)
-    consumers = list(map(consumer_of, parse_peer(pb.ListConsumersResponse, data).consumers))
+    if isinstance(request, pb.ListConsumersRequest):
+        listing = await nodes.call(rpcs.LIST_CONSUMERS, request, token=token)
+        consumers = list(map(consumer_of, listing.consumers))
+    else:
+        response = await nodes.call(_CHANGES[type(request)], request, token=token)
+        consumers = [consumer_of(response.consumer)] if response.HasField("consumer") else []
     if request.name and len(consumers) != 1:
         raise malformed(f"{len(consumers)} consumers have the name {request.name}")
     return consumers

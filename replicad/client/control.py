@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from replicad.client.connection import PROMOTE, SWITCHOVER, Connections
+from replicad.client.connection import Connections
 from replicad.client.types import NewMaster, Status
 from replicad.errors import NotMaster, ServiceError, Unavailable
 from replicad.log.limits import MAX_UINT32
-from replicad.log.parsing import parse_peer
+from replicad.wire import rpcs
 from replicad.wire.v1 import control_pb2 as pb
 
 GRACE_S = 2.0  # extra time for the answer, after the node's own timeout
@@ -23,9 +23,8 @@ async def promote(
     connections: Connections, address: str, timeout_s: float, *, accept_data_loss: bool = False
 ) -> NewMaster:
     """Make the node at ``address`` the master and return it once it accepts posts."""
-    request = pb.PromoteRequest(timeout_ms=_ms(timeout_s), accept_data_loss=accept_data_loss).SerializeToString()
-    data = await connections.to(address).unary(PROMOTE, request, timeout_s=timeout_s + GRACE_S)
-    response = parse_peer(pb.PromoteResponse, data)
+    request = pb.PromoteRequest(timeout_ms=_ms(timeout_s), accept_data_loss=accept_data_loss)
+    response = await connections.to(address).call(rpcs.PROMOTE, request, timeout_s=timeout_s + GRACE_S)
     return NewMaster(response.node, address, response.epoch, response.size)
 
 
@@ -35,13 +34,17 @@ async def switchover(
     """Replace the master at ``address`` and return the new one once it accepts posts."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
-    request = pb.SwitchoverRequest(to=to, timeout_ms=_ms(timeout_s)).SerializeToString()
+    request = pb.SwitchoverRequest(to=to, timeout_ms=_ms(timeout_s))
     try:
-        data = await connections.to(address).unary(SWITCHOVER, request, timeout_s=timeout_s + GRACE_S)
+        response = await connections.to(address).call(rpcs.SWITCHOVER, request, timeout_s=timeout_s + GRACE_S)
     except NotMaster as exc:  # the caller has chosen this master: do not switch another one over
         raise Unavailable(f"another node has become the master meanwhile: {exc.message}") from exc
-    master = parse_peer(pb.SwitchoverResponse, data).master
-    new_address = next(node.address for node in (await ask_status(address)).nodes if node.name == master)
+    master = response.master
+    old_status = await ask_status(address)
+    addresses = {node.name: node.address for node in old_status.nodes}
+    new_address = addresses[master]
+
+    # The new master accepts posts only when it is "open": it has committed the first record of its epoch.
     why = f"{master} is the new master, but does not accept posts yet"
     while loop.time() < deadline + GRACE_S:
         try:
@@ -57,4 +60,5 @@ async def switchover(
 
 
 def _ms(timeout_s: float) -> int:
+    """Return the timeout for a field of 32 bits."""
     return int(min(timeout_s * 1000, MAX_UINT32))

@@ -1,6 +1,11 @@
 """The position of a list or tail: what to ask a node next, and which records of its answer to return.
 
-A read continues on another node if its call fails. No record is skipped or repeated.
+A read can take many calls, and continues on another node if one fails. A cursor holds all that must survive from one
+call to the next, so that no record is skipped or repeated. It does no I/O: ``Nodes.read`` sends its ``request()``, and
+gives each response to ``take()``.
+
+There are two ways to read. A :class:`Scan` downloads all records and filters them here. A :class:`Search` has the node
+filter them.
 """
 
 from __future__ import annotations
@@ -8,15 +13,16 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, replace
 from itertools import pairwise
+from typing import Any
 
-from replicad.client.connection import LIST, LIST_STORED, TAIL, TAIL_STORED
 from replicad.client.types import Record
 from replicad.errors import OffsetExpired, PeerError, ServiceError, Unavailable
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_peer
 from replicad.v1 import log_pb2 as public
+from replicad.wire import rpcs
 from replicad.wire.filters import ALL_RECORDS, Filter
-from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, record_of
+from replicad.wire.public import LEVEL_NUMBERS, PAGE_RECORDS, Page, record_of
 from replicad.wire.records import decode_list_response
 from replicad.wire.v1 import log_pb2
 
@@ -29,12 +35,21 @@ class Range:
     level: str = "committed"
     filter: Filter = ALL_RECORDS
     limit: int | None = None
-    min_offset: int | None = None
+    min_offset: int | None = None  # the node first waits until it has this offset
     end: int = MAX_INT64  # the offset after the last one
     follow: bool = False  # wait for new records
     newest_first: bool = False  # from ``end`` down to ``from_offset``
     scan: bool = False  # without the search index
     from_begin: bool = False  # the caller gave no offset: begin later if ``from_offset`` was dropped
+
+    def within(self, log_size: int) -> Range:
+        """Return the part of the range that a log of this size has.
+
+        A read of that part ends even if posts are faster than it. If it continues on a node that is behind, that node
+        waits for the records, instead of ending the read early.
+        """
+        end = min(self.end, log_size)
+        return replace(self, end=end, min_offset=end - 1 if end else None, follow=False)
 
 
 class Cursor(ABC):
@@ -43,22 +58,21 @@ class Cursor(ABC):
     It applies the filter itself, too, because a node ignores a condition that its release does not know.
     """
 
-    method: str
-    response: type[log_pb2.ListResponse | public.ListResponse | public.TailResponse]
+    rpc: rpcs.Rpc[Any, Any]  # the method that takes its requests
 
-    def __init__(self, wanted: Range) -> None:
-        self.wanted = wanted
-        self.next_offset = wanted.from_offset  # all records before it are processed
-        self.left = wanted.limit
+    def __init__(self, read_range: Range) -> None:
+        self.range = read_range
+        self.next_offset = read_range.from_offset  # all records before it are processed
+        self.left = read_range.limit  # how many more records to return; None without a limit
         self.waits_forever = False  # true for a tail after its first answer
         self.damage: ServiceError | None = None  # from the first node whose copy of the next record is damaged
-        self.damaged_at = 0.0  # by the loop's clock
+        self.damaged_at = 0.0  # when that error came, by the loop's clock
         self.skipped: OffsetExpired | None = None  # why the read does not include ``from_offset``
         self._has_more = True
 
     @abstractmethod
     def request(self) -> bytes:
-        """Return the request with which a call of ``method`` continues the read."""
+        """Return the request with which a call of ``rpc`` continues the read."""
 
     @abstractmethod
     def _advance(self, data: bytes) -> list[list[Record]]:
@@ -66,50 +80,63 @@ class Cursor(ABC):
 
     @property
     def is_done(self) -> bool:
-        return not self.wanted.follow and (self.left == 0 or not self._has_more or self.next_offset >= self.wanted.end)
+        if self.range.follow:
+            return False
+        return self.left == 0 or not self._has_more or self.next_offset >= self.range.end
 
     def is_stale(self, data: bytes) -> bool:
         """Return whether a response says that other nodes may have more of the wanted records. Raises PeerError."""
-        return self.wanted.level != "local" and parse_peer(self.response, data).stale
+        return self.range.level != "local" and parse_peer(self.rpc.response, data).stale
 
     def take(self, data: bytes) -> list[list[Record]]:
         """Return the wanted records of a response. Raises PeerError if it is malformed, or skips or repeats one."""
-        wanted, before, taken = self.wanted, self.next_offset, []
+        read_range = self.range
+        offset_before = self.next_offset
+        taken = []
         for received in self._advance(data):
-            records = wanted.filter.select(received)
-            if self.next_offset > wanted.end:
-                records = [record for record in records if record.offset < wanted.end]
+            records = read_range.filter.select(received)
+            if self.next_offset > read_range.end:
+                records = [record for record in records if record.offset < read_range.end]
             if self.left is not None:
                 del records[self.left :]
                 self.left -= len(records)
             if records:
                 taken.append(records)
-        if self.next_offset != before:
+        if self.next_offset != offset_before:  # this node has an intact copy
             self.damage = None
-        self.waits_forever = wanted.follow
+        self.waits_forever = read_range.follow
         return taken
 
     def call_ended(self, address: str) -> None:
         """Note that the node has ended the call without an error. Raises Unavailable for a tail."""
-        if self.wanted.follow:
+        if self.range.follow:
             raise Unavailable(f"{address} ended the tail")
 
     def skips(self, error: OffsetExpired) -> bool:
-        """Leave out the dropped records, if the caller gave no offset and has not got any older one."""
-        wanted, begin = self.wanted, error.offset or 0
-        has_begun = not wanted.newest_first and self.next_offset != wanted.from_offset
-        if has_begun or not wanted.from_begin or begin <= wanted.from_offset:
+        """Move past the records that retention has dropped, and return True; or return False if the read must fail.
+
+        They may be left out only if the caller has not asked for a certain offset, and if that leaves no gap after
+        records that it has already got.
+        """
+        read_range = self.range
+        begin = error.offset or 0
+        has_begun = not read_range.newest_first and self.next_offset != read_range.from_offset
+        if has_begun or not read_range.from_begin or begin <= read_range.from_offset:
             return False
-        self.wanted, self.skipped = replace(wanted, from_offset=begin), error
-        self.next_offset = self.next_offset if wanted.newest_first else begin
+        self.range = replace(read_range, from_offset=begin)
+        self.skipped = error
+        if not read_range.newest_first:
+            self.next_offset = begin
         return True
 
     def failed(self, error: ServiceError, now: float) -> None:
         """Remember the error if it reports that the next record is damaged."""
         if self.damage is None and isinstance(error, Unavailable) and error.offset is not None:
-            self.damage, self.damaged_at = error, now
+            self.damage = error
+            self.damaged_at = now
 
     def _check_next(self, offset: int, *, may_skip: bool) -> None:
+        """Raise PeerError if the node has gone back, or has left out records although it must send all."""
         if offset < self.next_offset or (offset > self.next_offset and not may_skip):
             raise PeerError("gap", f"the next record is {self.next_offset}, but the node sent {offset}")
 
@@ -117,112 +144,125 @@ class Cursor(ABC):
 class Scan(Cursor):
     """Reads the batches as they are stored, which costs a node a tenth of a search. Only a list can skip by time."""
 
-    def __init__(self, wanted: Range) -> None:
-        super().__init__(wanted)
-        self.method = TAIL_STORED if wanted.follow else LIST_STORED
-        self.response = log_pb2.ListResponse
+    def __init__(self, read_range: Range) -> None:
+        super().__init__(read_range)
+        self.rpc = rpcs.TAIL_STORED if read_range.follow else rpcs.LIST_STORED
         self.commit_size = 0  # the largest that a node has reported
         self._received = 0  # records, in all calls
         self._requested = MAX_INT64  # at this value of _received, the node ends the call because of its limit
 
     def request(self) -> bytes:
-        wanted, offset = self.wanted, self.next_offset
-        if wanted.follow:
-            return log_pb2.TailRequest(from_offset=offset, level=wanted.level).SerializeToString()
-        request = log_pb2.ListRequest(from_offset=offset, level=wanted.level, min_offset=wanted.min_offset)
-        if wanted.end < MAX_INT64:
-            request.limit = wanted.end - offset
-        elif wanted.limit and self.left:
+        read_range = self.range
+        offset = self.next_offset
+        if read_range.follow:
+            return log_pb2.TailRequest(from_offset=offset, level=read_range.level).SerializeToString()
+        request = log_pb2.ListRequest(from_offset=offset, level=read_range.level, min_offset=read_range.min_offset)
+        if read_range.end < MAX_INT64:
+            request.limit = read_range.end - offset
+        elif read_range.limit and self.left:
             # The node also counts its own records, which the filter may omit. Asking for as many more as were omitted
             # gets past a long run of them in few calls.
-            omitted = self._received - (wanted.limit - self.left)
+            omitted = self._received - (read_range.limit - self.left)
             request.limit = min(self.left + omitted, MAX_INT64)
             self._requested = self._received + request.limit
-        if wanted.filter.has_times:
-            request.since_ms, request.until_ms = wanted.filter.since_ms, wanted.filter.until_ms
-        if self.commit_size > offset and wanted.level == "committed":
-            # A list that continues on a node that is behind must not end earlier.
-            end = offset + request.limit if request.limit and not wanted.filter.has_times else MAX_INT64
-            request.min_offset = max(min(end, self.commit_size) - 1, request.min_offset)
+        if read_range.filter.has_times:
+            request.since_ms = read_range.filter.since_ms
+            request.until_ms = read_range.filter.until_ms
+        if self.commit_size > offset and read_range.level == "committed":
+            # A list that continues on a node that is behind must not end earlier. So that node must wait for the
+            # requested records that an earlier node had. With times, the limit does not say where they end.
+            needed_size = self.commit_size
+            if request.limit and not read_range.filter.has_times:
+                needed_size = min(needed_size, offset + request.limit)
+            request.min_offset = max(needed_size - 1, request.min_offset)
         return request.SerializeToString()
 
     def _advance(self, data: bytes) -> list[list[Record]]:
         commit_size, bodies = decode_list_response(data)
         self.commit_size = max(self.commit_size, commit_size)
-        for records in filter(None, bodies):
-            self._check_next(records[0].offset, may_skip=self.wanted.filter.has_times)
+        for records in bodies:
+            if not records:
+                continue
+            self._check_next(records[0].offset, may_skip=self.range.filter.has_times)
             self.next_offset = records[-1].offset + 1
             self._received += len(records)
         return bodies
 
     def call_ended(self, address: str) -> None:
         super().call_ended(address)
+        # If the node has sent fewer records than were requested, it has reached the end of its log.
         self._has_more = self._received >= self._requested
 
 
 class Search(Cursor):
-    """Reads pages of replicad.v1.Log, in which the node sends only the records that match."""
+    """Reads pages of the public API, in which the node sends only the records that match."""
 
-    def __init__(self, wanted: Range) -> None:
-        super().__init__(wanted)
-        self.method, self.response = (TAIL, public.TailResponse) if wanted.follow else (LIST, public.ListResponse)
-        self._is_exact = True  # the node applies the whole filter; release 0.3 ignores texts
+    def __init__(self, read_range: Range) -> None:
+        super().__init__(read_range)
+        self.rpc = rpcs.TAIL if read_range.follow else rpcs.LIST
 
     def request(self) -> bytes:
-        wanted, level = self.wanted, LEVEL_NUMBERS[self.wanted.level]
-        kind = public.TailRequest if wanted.follow else public.ListRequest
-        request = kind(from_offset=self.next_offset, level=level, filter=wanted.filter.encode())
-        if isinstance(request, public.ListRequest):
-            request.limit = min(self.left, PAGE_RECORDS) if self.left and self._is_exact else PAGE_RECORDS
-            request.scan = wanted.scan
-            request.before_offset = wanted.end
-            if wanted.min_offset is not None:
-                request.min_offset = wanted.min_offset
-        return request.SerializeToString()
+        if self.range.follow:
+            level = LEVEL_NUMBERS[self.range.level]
+            request = public.TailRequest(from_offset=self.next_offset, level=level, filter=self.range.filter.encode())
+            return request.SerializeToString()
+        return self._list_request(from_offset=self.next_offset, before_offset=self.range.end)
+
+    def _list_request(self, *, from_offset: int, before_offset: int) -> bytes:
+        return public.ListRequest(
+            from_offset=from_offset,
+            before_offset=before_offset,
+            limit=min(self.left or PAGE_RECORDS, PAGE_RECORDS),
+            level=LEVEL_NUMBERS[self.range.level],
+            filter=self.range.filter.encode(),
+            min_offset=self.range.min_offset,
+            newest_first=self.range.newest_first,
+            scan=self.range.scan,
+        ).SerializeToString()
 
     def _advance(self, data: bytes) -> list[list[Record]]:
-        page = parse_peer(public.TailResponse, data) if self.wanted.follow else parse_peer(public.ListResponse, data)
+        page: Page = parse_peer(self.rpc.response, data)
+        if isinstance(page, public.ListResponse):
+            self.range = self.range.within(log_size_of(page))
+            self._has_more = page.has_more
         for record in page.records:
             self._check_next(record.offset, may_skip=True)
             self.next_offset = record.offset + 1
         self._check_next(page.next_offset, may_skip=True)
         self.next_offset = page.next_offset
-        self._has_more = isinstance(page, public.TailResponse) or page.has_more
-        self._is_exact = isinstance(page, public.ListResponse) and page.HasField("size")
         return [list(map(record_of, page.records))]
 
 
 class SearchBackwards(Search):
     """Reads pages newest first. ``next_offset`` is the lowest offset that is processed."""
 
-    def __init__(self, wanted: Range) -> None:
-        super().__init__(wanted)
-        self.next_offset = wanted.end
+    def __init__(self, read_range: Range) -> None:
+        super().__init__(read_range)
+        self.next_offset = read_range.end
 
     @property
     def is_done(self) -> bool:
-        return self.left == 0 or self.next_offset <= self.wanted.from_offset
+        return self.left == 0 or self.next_offset <= self.range.from_offset
 
     def request(self) -> bytes:
-        request = public.ListRequest.FromString(super().request())
-        request.from_offset, request.before_offset, request.newest_first = (
-            self.wanted.from_offset,
-            self.next_offset,
-            True,
-        )
-        return request.SerializeToString()
+        return self._list_request(from_offset=self.range.from_offset, before_offset=self.next_offset)
 
     def _advance(self, data: bytes) -> list[list[Record]]:
         page = parse_peer(public.ListResponse, data)
-        require_search(page)
-        bounds = [self.next_offset, *(record.offset for record in page.records)]
-        if any(later <= earlier for later, earlier in pairwise(bounds)) or page.next_offset > bounds[-1]:
+        self.range = self.range.within(log_size_of(page))
+        offsets = [self.next_offset, *(record.offset for record in page.records)]
+        is_descending = all(higher > lower for higher, lower in pairwise(offsets))
+        if not is_descending or page.next_offset > offsets[-1]:
             raise PeerError("gap", f"the node sent records that are not in order below offset {self.next_offset}")
         self.next_offset = page.next_offset
         return [list(map(record_of, page.records))]
 
 
-def require_search(page: public.ListResponse) -> None:
-    """Raise Unavailable if the node has ignored the fields of a request that are new in release 0.4."""
+def log_size_of(page: public.ListResponse) -> int:
+    """Return the size of the node's log. Raises Unavailable if the node is too old to send it.
+
+    Such a node also ignores parts of the request, so its records must not be used.
+    """
     if not page.HasField("size"):
-        raise Unavailable("the node runs release 0.3, which cannot search this way; upgrade the nodes")
+        raise Unavailable("the node runs a release before 0.4; upgrade the nodes")
+    return page.size

@@ -1,5 +1,9 @@
 """Choose a node, call it, and retry on the next one. The library, the command line and the gateway all call this way.
 
+* :meth:`Nodes.call` is for any method of :mod:`replicad.wire.rpcs` with one request and one response.
+* A post also remembers whether any attempt may have been "applied", which means that the message is in the log.
+* A read continues where its last call has ended. It avoids "stale" nodes, which are not in sync with a master.
+
 Only the stream of posts has a loop of its own (:mod:`replicad.client.post.poster`), with the same connections and
 rules.
 """
@@ -8,24 +12,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from random import Random
 from typing import TypeVar
 
 from replicad.client.availability import Availability
-from replicad.client.connection import (
-    LIST,
-    POST,
-    PUBLIC_POST_STREAM,
-    Connection,
-    Connections,
-    ResponseStream,
-    first_ready,
-    read_response,
-)
-from replicad.client.cursors import Cursor, require_search
-from replicad.client.retry import Route, expects_master, may_retry, next_delay
-from replicad.client.types import RecordBatches
+from replicad.client.connection import Connection, Connections, ResponseStream, first_ready, read_response
+from replicad.client.cursors import Cursor, log_size_of
+from replicad.client.retry import MIN_WAIT_S, Route, expects_master, may_retry, next_delay
+from replicad.client.types import Record, RecordBatches
 from replicad.errors import (
     Applied,
     InternalError,
@@ -38,17 +34,20 @@ from replicad.errors import (
 from replicad.log.limits import MAX_UINT32
 from replicad.log.parsing import malformed, parse_peer
 from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
 from replicad.wire.errors import error_from_detail
+from replicad.wire.rpcs import RequestT, ResponseT, Rpc
 
 T = TypeVar("T")
+CosignRequestT = TypeVar("CosignRequestT", pb.ReceiptRequest, pb.CheckpointRequest)
 
 #: Called with an error if no node has served a tail for the client's timeout, and with None when one does again.
 OnOutage = Callable[[ServiceError | None], None]
 
-TAIL_SILENCE_S = 10.0  # a node sends something on an idle tail each second
+TAIL_SILENCE_S = 10.0  # a tail leaves a node that is silent for this long; even an idle one answers each second
 MIN_ATTEMPT_S = 1.0  # the shortest wait for an answer
 GRACE_S = 1.0  # extra time for the last attempt of a post, so that the master's own timeout is reported
-COSIGN_PART = 0.8  # of an attempt, for the master's wait for cosignatures
+COSIGN_PART = 0.8  # the master may wait for cosignatures for this part of an attempt's time
 STALE_S = 5.0  # if all nodes are stale, one of them is used for this long before the others are asked again
 EMPTY_BYTES = 64  # a response without records is smaller
 MAX_DOUBLINGS = 6  # of a wait: enough for the largest record, 64 MiB, at 1 Mbit/s
@@ -66,27 +65,42 @@ class Nodes:
         attempt_s: float | None = None,
         retries: Callable[[ServiceError], bool] = may_retry,
         availability: Availability | None = None,
+        tail_silence_s: float = TAIL_SILENCE_S,
     ) -> None:
-        """``timeout_s`` is for all attempts of a call, and ``attempt_s`` for one: by default an equal part per node,
-        so that a node that hangs leaves time for the others. ``retries`` says whether an error is worth a retry.
+        """Begin with the first address.
+
+        Args:
+            addresses: HOST:PORT of the nodes.
+            connections: The connections to use, which several instances can share.
+            timeout_s: The time for all attempts of a call.
+            attempt_s: The time for one attempt. Default: an equal part for each node, so that a node that hangs leaves
+                time for the others.
+            retries: Returns whether an error is worth a retry.
+            availability: Where to report outages.
+            tail_silence_s: How long a tail waits for a response before it leaves the node.
         """
         self._rng = Random()  # noqa: S311 - jitter
         self.route = Route(addresses, self._rng)
         self._stale = _StaleNodes(self.route)
-        self._connections, self._retries = connections, retries
+        self._connections = connections
+        self._retries = retries
         self._availability = availability or Availability(addresses)
-        self._timeout_s, self._attempt_s = timeout_s, attempt_s or max(MIN_ATTEMPT_S, timeout_s / len(addresses))
+        self._timeout_s = timeout_s
+        self._attempt_s = attempt_s or max(MIN_ATTEMPT_S, timeout_s / len(addresses))
+        self._tail_silence_s = tail_silence_s
 
     async def retry(self, attempt: Callable[[Connection, float], Awaitable[T]], timeout_s: float | None = None) -> T:
         """Return the first result of ``attempt(connection, seconds left)``. Raises the last ServiceError."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (self._timeout_s if timeout_s is None else timeout_s)
         while True:
-            address, candidates = self.route.current, self._candidates()
+            address = self.route.current
+            candidates = self._candidates()
             try:
-                connection = await first_ready(candidates, max(0.001, deadline - loop.time()))
-                address = self.route.current = connection.address
-                result = await attempt(connection, max(0.001, deadline - loop.time()))
+                connection = await first_ready(candidates, max(MIN_WAIT_S, deadline - loop.time()))
+                address = connection.address
+                self.route.current = address
+                result = await attempt(connection, max(MIN_WAIT_S, deadline - loop.time()))
             except ServiceError as error:
                 if not self._retries(error):
                     raise
@@ -100,54 +114,72 @@ class Nodes:
                 self._availability.answered()
                 return result
 
-    async def query(
-        self, method: str, request: bytes, *, token: str | None = None, timeout_s: float | None = None
-    ) -> bytes:
-        """Return the response to a request that changes nothing. Raises ServiceError."""
+    async def call(
+        self,
+        rpc: Rpc[RequestT, ResponseT],
+        request: RequestT,
+        *,
+        token: str | None = None,
+        timeout_s: float | None = None,
+    ) -> ResponseT:
+        """Return the response of the first node that serves the request.
 
-        return await self.retry(
-            lambda connection, left_s: self._query_at(connection, method, request, token, left_s), timeout_s
-        )
+        Args:
+            rpc: The method, from :mod:`replicad.wire.rpcs`.
+            request: Its request. It must be safe to repeat, because an attempt without an answer is retried.
+            token: The token to send instead of the client's own.
+            timeout_s: The time for all attempts, instead of the default.
 
-    async def _query_at(
-        self, connection: Connection, method: str, request: bytes, token: str | None, left_s: float
-    ) -> bytes:
+        Raises:
+            ServiceError: The error of the last attempt.
+            PeerError: The response is malformed.
+        """
+        return await self.retry(partial(self._call_once, rpc, request, token=token), timeout_s)
+
+    async def _call_once(
+        self,
+        rpc: Rpc[RequestT, ResponseT],
+        request: RequestT,
+        connection: Connection,
+        left_s: float,
+        *,
+        token: str | None,
+    ) -> ResponseT:
+        """Make one attempt of a request that is safe to repeat."""
         try:
-            return await connection.unary(method, request, token=token, timeout_s=min(left_s, self._attempt_s))
-        except OutcomeUnknown as exc:  # of a worker that has lost the master's answer
+            return await connection.call(rpc, request, token=token, timeout_s=min(left_s, self._attempt_s))
+        except OutcomeUnknown as exc:  # a worker has forwarded the request, and has lost the master's answer
             raise Unavailable(exc.message) from exc
 
     async def cosigned(
-        self, method: str, request: pb.ReceiptRequest | pb.CheckpointRequest, *, token: str | None = None
-    ) -> bytes:
+        self, rpc: Rpc[CosignRequestT, ResponseT], request: CosignRequestT, *, token: str | None = None
+    ) -> ResponseT:
         """Return the response to a request for cosignatures, within ``request.timeout_ms`` if it has one.
 
         The master gives up before each attempt ends, so that the error names the nodes that are missing.
         """
 
-        def attempt(connection: Connection, left_s: float) -> Awaitable[bytes]:
-            request.timeout_ms = max(1, int(min(left_s, self._attempt_s * COSIGN_PART, MAX_UINT32 // 1000) * 1000))
-            return self._query_at(connection, method, request.SerializeToString(), token, left_s + GRACE_S)
+        def attempt(connection: Connection, left_s: float) -> Awaitable[ResponseT]:
+            master_wait_s = min(left_s, self._attempt_s * COSIGN_PART, MAX_UINT32 // 1000)
+            request.timeout_ms = max(1, int(master_wait_s * 1000))
+            return self._call_once(rpc, request, connection, left_s + GRACE_S, token=token)
 
-        return await self.retry(attempt, request.timeout_ms / 1000 or None)
+        return await self.retry(attempt, _seconds_or_none(request.timeout_ms))
 
     async def page(self, request: pb.ListRequest, *, token: str | None = None) -> pb.ListResponse:
         """Return a page of records, from a node that is in sync if there is one. Raises ServiceError, PeerError."""
-        answered = ""
+        address = ""  # of the node that has answered
 
         async def attempt(connection: Connection, left_s: float) -> pb.ListResponse:
-            nonlocal answered
-            answered = connection.address
-            page = parse_peer(
-                pb.ListResponse, await self._query_at(connection, LIST, request.SerializeToString(), token, left_s)
-            )
-            if request.filter.text or request.newest_first or request.HasField("before_offset"):
-                require_search(page)
+            nonlocal address
+            address = connection.address
+            page = await self._call_once(rpcs.LIST, request, connection, left_s, token=token)
+            log_size_of(page)  # refuses a node that is too old
             return page
 
         while True:
             page = await self.retry(attempt)
-            if request.level == pb.LEVEL_LOCAL or not self._stale.leave(answered, is_stale=page.stale):
+            if request.level == pb.LEVEL_LOCAL or not self._stale.leave(address, is_stale=page.stale):
                 return page
 
     async def post(self, request: pb.PostRequest, *, token: str | None = None) -> pb.PostResponse:
@@ -155,7 +187,7 @@ class Nodes:
 
         Raises ServiceError, whose ``applied`` covers all attempts.
         """
-        return await self._post(POST, request, partial(parse_peer, pb.PostResponse), token)
+        return await self._post(rpcs.POST.path, request, partial(parse_peer, pb.PostResponse), token)
 
     async def post_batch(
         self, request: pb.PostStreamRequest, *, token: str | None = None
@@ -172,43 +204,51 @@ class Nodes:
             if len(response.results) != len(request.messages):
                 raise malformed(f"{len(response.results)} results for {len(request.messages)} messages")
             results: list[pb.PostResponse | ServiceError] = [
-                each.posted if each.HasField("posted") else error_from_detail(each.error) for each in response.results
+                result.posted if result.HasField("posted") else error_from_detail(result.error)
+                for result in response.results
             ]
-            errors = [each for each in results if isinstance(each, ServiceError)]
-            for error in filter(self._retries, errors):
-                refused = sum(each.applied is Applied.NO for each in errors)
-                raise error if refused == len(results) else OutcomeUnknown(error.message)
+            errors = [result for result in results if isinstance(result, ServiceError)]
+            temporary = [error for error in errors if self._retries(error)]
+            if temporary:
+                # The error stands for the whole call, so it may say "not applied" only if that holds for all messages.
+                refused = [error for error in errors if error.applied is Applied.NO]
+                if len(refused) == len(results):
+                    raise temporary[0]
+                raise OutcomeUnknown(temporary[0].message)
             return results
 
-        return await self._post(PUBLIC_POST_STREAM, request, results_of, token)
+        return await self._post(rpcs.POST_STREAM.path, request, results_of, token)
 
     async def _post(
         self,
-        method: str,
+        path: str,
         request: pb.PostRequest | pb.PostStreamRequest,
         decode: Callable[[bytes], T],
         token: str | None,
     ) -> T:
+        """Send the request until an attempt succeeds. ``decode`` returns the result, or raises the error in it."""
         maybe_applied = False
 
         async def attempt(connection: Connection, left_s: float) -> T:
             nonlocal maybe_applied
             if request.timeout_ms:
                 request.timeout_ms = min(max(1, int(left_s * 1000)), MAX_UINT32)
-            wait_s = left_s + GRACE_S if left_s <= self._attempt_s else self._attempt_s
+            is_last = left_s <= self._attempt_s
+            wait_s = left_s + GRACE_S if is_last else self._attempt_s
             try:
-                return decode(
-                    await connection.unary(method, request.SerializeToString(), token=token, timeout_s=wait_s)
-                )
+                return decode(await connection.unary(path, request.SerializeToString(), token=token, timeout_s=wait_s))
             except ServiceError as error:
                 is_lost = isinstance(error, Unavailable | InternalError) and not error.from_node
-                maybe_applied |= is_lost or error.applied is not Applied.NO
+                if is_lost or error.applied is not Applied.NO:
+                    maybe_applied = True
                 raise
 
         try:
-            return await self.retry(attempt, request.timeout_ms / 1000 or None)
+            return await self.retry(attempt, _seconds_or_none(request.timeout_ms))
         except ServiceError as error:
-            if maybe_applied and not (error.from_node and error.applied in (Applied.YES, Applied.UNKNOWN)):
+            # A refusal of the last attempt says nothing about the earlier ones.
+            says_maybe_applied = error.from_node and error.applied in (Applied.YES, Applied.UNKNOWN)
+            if maybe_applied and not says_maybe_applied:
                 text = f"an attempt got no answer (last error: {error.message}); post the same id again"
                 raise OutcomeUnknown(text) from error
             raise
@@ -222,56 +262,78 @@ class Nodes:
         so only before its first answer. It also fails if the next record is damaged on all nodes for that long.
         """
         loop = asyncio.get_running_loop()
-        tries = 0  # attempts that got neither a record nor an error
         outage = _Outage(waits, self._availability, self._timeout_s)
-        give_up_at = loop.time() + self._timeout_s
+        state = _ReadState(outage, give_up_at=loop.time() + self._timeout_s)
         while not cursor.is_done:
-            address, candidates, heard = self.route.current, self._candidates(), False
+            address = self.route.current
+            candidates = self._candidates()
+            state.heard = False
             try:
-                connect_s = None if cursor.waits_forever else max(0.001, give_up_at - loop.time())
+                connect_s = None if cursor.waits_forever else max(MIN_WAIT_S, state.give_up_at - loop.time())
                 connection = await first_ready(candidates, connect_s)
-                address = self.route.current = connection.address
-                with connection.stream(cursor.method, cursor.request(), token=token) as stream:
-                    while not cursor.is_done:
-                        left_s = give_up_at - loop.time()
-                        wait_s = self._wait_s(endless=cursor.waits_forever, heard=heard, tries=tries, left_s=left_s)
-                        if (data := await _response(stream, address, wait_s)) is None:
-                            cursor.call_ended(address)
-                            break
-                        is_idle = cursor.wanted.follow and len(data) < EMPTY_BYTES
-                        if (is_idle or not heard) and self._stale.leave(address, is_stale=cursor.is_stale(data)):
-                            break
-                        taken = cursor.take(data)
-                        if taken or heard:  # an empty first response alone does not show that the node works
-                            tries = 0
-                            self.route.succeeded()
-                        heard = True
-                        outage.over()
-                        for records in taken or [[]]:
+                address = connection.address
+                self.route.current = address
+                with connection.stream(cursor.rpc.path, cursor.request(), token=token) as stream:
+                    while (lists := await self._next_lists(stream, address, cursor, state)) is not None:
+                        for records in lists:
                             yield records
                 self.route.succeeded()
-                give_up_at = loop.time() + self._timeout_s
+                state.give_up_at = loop.time() + self._timeout_s
             except OffsetExpired as exc:
                 if not cursor.skips(exc):
                     raise
             except ServiceError as exc:
-                tries += isinstance(exc.__cause__, TimeoutError)  # only a timeout makes the next wait longer
-                if heard:
-                    give_up_at = loop.time() + self._timeout_s
-                await self._pause(cursor, exc, address, give_up_at)
+                if isinstance(exc.__cause__, TimeoutError):
+                    state.timeouts += 1
+                if state.heard:
+                    state.give_up_at = loop.time() + self._timeout_s
+                await self._pause(cursor, exc, address, state.give_up_at)
                 outage.failed(exc, loop.time())
                 if cursor.waits_forever:
                     yield []
+
+    async def _next_lists(
+        self, stream: ResponseStream, address: str, cursor: Cursor, state: _ReadState
+    ) -> list[list[Record]] | None:
+        """Return the wanted records of the call's next response, as at least one list, which may be empty.
+
+        Return None to end the call: the cursor is done, the node has sent all, or the node is stale.
+        """
+        if cursor.is_done:
+            return None
+        left_s = state.give_up_at - asyncio.get_running_loop().time()
+        wait_s = self._wait_s(endless=cursor.waits_forever, heard=state.heard, timeouts=state.timeouts, left_s=left_s)
+        data = await _response(stream, address, wait_s)
+        if data is None:
+            cursor.call_ended(address)
+            return None
+
+        # The check for a stale node parses the response once more. So it is made only for the first response of a
+        # call, and for the small ones of an idle tail.
+        is_idle = cursor.range.follow and len(data) < EMPTY_BYTES
+        if (is_idle or not state.heard) and self._stale.leave(address, is_stale=cursor.is_stale(data)):
+            return None
+
+        lists = cursor.take(data)
+        if lists or state.heard:  # an empty first response alone does not show that the node works
+            state.timeouts = 0
+            self.route.succeeded()
+        state.heard = True
+        state.outage.over()
+        return lists or [[]]
 
     async def _pause(self, cursor: Cursor, error: ServiceError, tried: str, give_up_at: float) -> None:
         """Wait for the next attempt of a read that has failed. Raises ServiceError if there is none."""
         now = asyncio.get_running_loop().time()
         if not self._retries(error):
             raise error
-        delay_s, waits_forever = self._next_address(error, tried), cursor.waits_forever
+        delay_s = self._next_address(error, tried)
+        waits_forever = cursor.waits_forever
         cursor.failed(error, now)
-        if cursor.damage is not None:
-            error, waits_forever, give_up_at = cursor.damage, False, cursor.damaged_at + self._timeout_s
+        if cursor.damage is not None:  # other nodes get one timeout to supply the record; even a tail ends then
+            error = cursor.damage
+            waits_forever = False
+            give_up_at = cursor.damaged_at + self._timeout_s
         if not waits_forever and now + delay_s >= give_up_at:
             self._availability.failed(error)
             raise error
@@ -282,19 +344,36 @@ class Nodes:
 
     def _next_address(self, error: ServiceError, tried: str) -> float:
         """Choose the next address after an error. Return the seconds to wait first."""
-        if isinstance(error, RateLimited):
+        if isinstance(error, RateLimited):  # the node works, so stay with it
             return max(error.retry_after_s or 0.0, next_delay(0, self._rng))
         return self.route.failed(error.master_address, tried, fast_retry=expects_master(error))
 
-    def _wait_s(self, *, endless: bool, heard: bool, tries: int, left_s: float) -> float:
+    def _wait_s(self, *, endless: bool, heard: bool, timeouts: int, left_s: float) -> float:
         """Return how long to wait for a complete response.
 
-        The wait grows with each attempt, so that a large response can get through a slow line.
+        Args:
+            endless: The read is a tail that has begun, and has no deadline.
+            heard: The current call has had a response.
+            timeouts: How many calls have timed out. Each doubles the wait, so that a large response can get through a
+                slow line.
+            left_s: The time until the read gives up.
         """
-        longer = 1 << min(tries, MAX_DOUBLINGS)
+        factor = 1 << min(timeouts, MAX_DOUBLINGS)
         if endless:
-            return TAIL_SILENCE_S * longer
-        return self._timeout_s if heard else max(0.001, min(left_s, self._attempt_s * longer))
+            return self._tail_silence_s * factor
+        if heard:
+            return self._timeout_s
+        return max(MIN_WAIT_S, min(left_s, self._attempt_s * factor))
+
+
+@dataclass
+class _ReadState:
+    """How well the nodes have answered one read."""
+
+    outage: _Outage
+    give_up_at: float  # by the loop's clock; each call that gets a response moves it
+    timeouts: int = 0  # the calls that have timed out since a node last worked
+    heard: bool = False  # the current call has had a response
 
 
 class _StaleNodes:
@@ -302,8 +381,8 @@ class _StaleNodes:
 
     def __init__(self, route: Route) -> None:
         self._route = route
-        self._left: set[str] = set()  # since a node that is in sync has answered
-        self._used_until: dict[str, float] = {}  # by address
+        self._left: set[str] = set()  # the stale nodes that were left since a node in sync has answered
+        self._used_until: dict[str, float] = {}  # until when a stale node is accepted, by the loop's clock
 
     def leave(self, address: str, *, is_stale: bool) -> bool:
         """Return whether to drop an answer of this node, and ask the route's current node."""
@@ -311,9 +390,12 @@ class _StaleNodes:
         if not is_stale:
             self._left.clear()
             self._used_until.clear()
-        if not is_stale or len(self._route.candidates) == 1 or now < self._used_until.get(address, 0.0):
             return False
-        if address in self._left and address == self._route.current:  # else a concurrent read has just left it
+        if len(self._route.candidates) == 1 or now < self._used_until.get(address, 0.0):
+            return False
+        # Back at a node that was left: all nodes are stale. But if the route is elsewhere, a concurrent read has only
+        # just left this node.
+        if address in self._left and address == self._route.current:
             self._left.clear()
             self._used_until[address] = now + STALE_S
             return False
@@ -326,12 +408,15 @@ class _Outage:
     """Reports that no node has served a read for ``timeout_s``, and that one does again, once each."""
 
     def __init__(self, waits: OnOutage, availability: Availability, timeout_s: float) -> None:
-        self._waits, self._availability, self._timeout_s = waits, availability, timeout_s
+        self._waits = waits
+        self._availability = availability
+        self._timeout_s = timeout_s
         self._since: float | None = None  # when a node first failed, by the loop's clock
         self._reported = False
 
     def failed(self, error: ServiceError, now: float) -> None:
-        self._since = now if self._since is None else self._since
+        if self._since is None:
+            self._since = now
         if not self._reported and now - self._since >= self._timeout_s:
             self._reported = True
             self._availability.failed(error)
@@ -345,7 +430,13 @@ class _Outage:
             self._waits(None)
 
 
+def _seconds_or_none(timeout_ms: int) -> float | None:
+    """Return the timeout of a request, in which 0 means that it has none."""
+    return timeout_ms / 1000 if timeout_ms else None
+
+
 async def _response(stream: ResponseStream, address: str, wait_s: float) -> bytes | None:
+    """Return the next response, or None at the end. A timeout raises Unavailable, with TimeoutError as its cause."""
     try:
         async with asyncio.timeout(wait_s):
             return await read_response(stream, address)

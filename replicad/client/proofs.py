@@ -1,4 +1,9 @@
-"""Ask for receipts, checkpoints and the policy, and check the answers."""
+"""Ask for receipts, checkpoints and the policy, and check the answers.
+
+A checkpoint states the size and the Merkle root of the log. The master signs it, and the voters cosign it. A receipt
+proves that one record is under a checkpoint's root. A policy lists the keys that a verifier trusts, and how many
+cosignatures it requires. The node that answers may lie, so each answer is compared with what was asked.
+"""
 
 from __future__ import annotations
 
@@ -8,23 +13,26 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from replicad.client.connection import CHECKPOINT, POLICY, RECEIPT
 from replicad.client.nodes import Nodes
 from replicad.client.types import Receipt, Record
 from replicad.errors import BadRequest, KeyFileError, OutdatedPolicyError, Unavailable, VerificationError
 from replicad.log.checkpoint import Checkpoint, Consistency, parse_checkpoint
-from replicad.log.parsing import parse_peer
 from replicad.log.policy import Cosigned, Policy, parse_policy
 from replicad.log.receipt import RecordProof, parse_receipt
 from replicad.log.voters import MAX_VOTERS
 from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
 from replicad.wire.public import record_of
 
-ASK_AGAIN_S = 2.0  # after a smaller checkpoint: a master that has just been replaced may have answered
-MAX_AGE_S = 600  # of a new checkpoint's cosignatures; so long only because clocks differ
+#: The wait before a second request, if the log seems to have shrunk. A master that was just replaced may have answered.
+ASK_AGAIN_S = 2.0
+#: The greatest age of a new checkpoint's cosignatures. It is so long only because clocks differ.
+MAX_AGE_S = 600
 
 
 class _ProvedRecord(NamedTuple):
+    """A record and its receipt, neither checked yet."""
+
     proof: RecordProof
     record: Record
     checkpoint: Checkpoint
@@ -45,7 +53,11 @@ def checked_cosigners(cosigners: int | None, policy: Policy | None = None) -> in
 async def _cosigned(
     request: pb.ReceiptRequest | pb.CheckpointRequest, policy: Policy | None, ask: Callable[[], Awaitable[_Proof]]
 ) -> _Proof:
-    """Return ``ask()``, which sends ``request``. If the policy may accept more cosigners or other ones, ask again."""
+    """Return the result of ``ask()``, which sends ``request``.
+
+    The voters may have changed since the policy was made. If the first answer does not satisfy the policy, change
+    ``request`` to wait for all voters, and ask once more.
+    """
     try:
         proof = await ask()
         if policy is None or request.all_voters or not policy.lacks_signatures(proof.checkpoint):
@@ -76,14 +88,16 @@ async def receipt(nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | Non
     """Return the receipt if it proves the requested record as it was sent. Raises ServiceError, VerificationError."""
 
     async def ask() -> _ProvedRecord:
-        response = parse_peer(pb.ReceiptResponse, await nodes.cosigned(RECEIPT, request))
+        response = await nodes.cosigned(rpcs.RECEIPT, request)
         proof = parse_receipt(response.receipt)
         return _ProvedRecord(proof, record_of(response.record), proof.checkpoint)
 
     proof, record, _ = await _cosigned(request, policy, ask)
     leaf = proof.check(payload=record.payload, headers=record.headers)
     is_requested = leaf.id == request.id if request.HasField("id") else leaf.offset == request.offset
-    if not is_requested or record[:5] != (leaf.offset, leaf.epoch, leaf.time_ms, leaf.id, leaf.author):
+    claimed = (record.offset, record.epoch, record.time_ms, record.id, record.author)
+    proved = (leaf.offset, leaf.epoch, leaf.time_ms, leaf.id, leaf.author)
+    if not is_requested or claimed != proved:
         raise VerificationError("record", f"the node has answered with another record: {leaf.id!r} at {leaf.offset}")
     if policy is not None:
         _verified(policy, proof.checkpoint)
@@ -92,7 +106,7 @@ async def receipt(nodes: Nodes, request: pb.ReceiptRequest, policy: Policy | Non
 
 async def consistency(nodes: Nodes, request: pb.CheckpointRequest) -> Consistency:
     """Return the newest checkpoint with its proof from the old size, both unverified. Raises ServiceError."""
-    response = parse_peer(pb.CheckpointResponse, await nodes.cosigned(CHECKPOINT, request))
+    response = await nodes.cosigned(rpcs.CHECKPOINT, request)
     return Consistency(request.old_size, tuple(response.consistency_proof), parse_checkpoint(response.checkpoint))
 
 
@@ -103,29 +117,36 @@ async def checkpoint(
     old_size = since.size if since else 0
     request = pb.CheckpointRequest(old_size=old_size, cosigners=cosigners, all_voters=all_voters)
     ask = partial(consistency, nodes, request)
-    _, proof, found = await _cosigned(request, policy, ask)
-    if since and found.origin == since.origin and found.size < old_size:
+    _, proof, newest = await _cosigned(request, policy, ask)
+    if since and newest.origin == since.origin and newest.size < old_size:
         await asyncio.sleep(ASK_AGAIN_S)
-        _, proof, found = await _cosigned(request, policy, ask)
+        _, proof, newest = await _cosigned(request, policy, ask)
     try:
         if since and old_size:  # first: a rewrite with new keys must not pass for an outdated policy
-            found.check_extends(since, proof)
-        times_s = sorted(_verified(policy, found).cosigners.values()) if policy else []
+            newest.check_extends(since, proof)
+        times_s = sorted(_verified(policy, newest).cosigners.values()) if policy else []
     except VerificationError as error:
-        error.checkpoint = found.note
+        error.checkpoint = newest.note
         raise
-    if policy and policy.cosigners and (age_s := time.time() - times_s[-policy.cosigners]) > MAX_AGE_S:
+    if policy and policy.cosigners:
+        _check_age(times_s[-policy.cosigners])  # the oldest of the newest cosignatures that satisfy the policy
+    return newest
+
+
+def _check_age(cosigned_at_s: int) -> None:
+    """Raise Unavailable if a cosignature is too old to say anything about the log as it is now."""
+    age_s = time.time() - cosigned_at_s
+    if age_s > MAX_AGE_S:
         raise Unavailable(
             f"the checkpoint was cosigned {age_s:.0f} s ago, so the log may have changed since: a node repeats an old "
             "answer, or the clocks differ; ask another node, and compare the clocks"
         )
-    return found
 
 
 async def policy(nodes: Nodes, cosigners: int, *, token: str | None = None) -> str:
     """Return the policy if it is valid and as strict as was asked. Raises ServiceError, VerificationError."""
-    request = pb.PolicyRequest(cosigners=cosigners).SerializeToString()
-    text = parse_peer(pb.PolicyResponse, await nodes.query(POLICY, request, token=token)).policy
+    response = await nodes.call(rpcs.POLICY, pb.PolicyRequest(cosigners=cosigners), token=token)
+    text = response.policy
     if not text.replace("\n", "").isprintable():
         raise VerificationError("format", "the node has sent a policy with control characters")
     try:

@@ -1,22 +1,25 @@
-"""``list`` and ``tail``: find where a read begins and ends, and choose how to read."""
+"""``list`` and ``tail``: find where a read begins and ends, and choose how to read.
+
+A node reads from an offset, and does not know "the last N records". Without a filter, the offset follows from the size
+of the log. With one, the client searches backwards for N matches, and returns them in the order of the log. A tail then
+continues at that size. :mod:`replicad.client.cursors` keeps the position while the read runs.
+"""
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
 
-from replicad.client.connection import STATUS
-from replicad.client.cursors import Range, Scan, Search, SearchBackwards
+from replicad.client.cursors import Cursor, Range, Scan, Search, SearchBackwards
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.types import Record, RecordBatches
 from replicad.errors import ErrorVariant, NotFound, OffsetExpired
 from replicad.log.limits import MAX_INT64
-from replicad.log.parsing import parse_peer
 from replicad.log.source_ids import NAMED_IDS, stored_as_text
 from replicad.v1 import log_pb2 as public
+from replicad.wire import rpcs
 from replicad.wire.filters import ALL_RECORDS
 from replicad.wire.public import record_of
 from replicad.wire.v1 import log_pb2
@@ -29,7 +32,7 @@ OnDropped = Callable[[OffsetExpired], None]
 
 async def list_or_tail(
     nodes: Nodes,
-    wanted: Range,
+    read_range: Range,
     *,
     last: int | None = None,
     waits: OnOutage = lambda _: None,
@@ -38,59 +41,84 @@ async def list_or_tail(
 ) -> RecordBatches:
     """Yield the records, from ``wanted.from_offset`` or from the ``last`` ones on. Raises ServiceError, PeerError."""
     read = partial(_read, nodes, waits=waits, progress=progress, dropped=dropped)
-    if last is not None or (_is_search(wanted) and not wanted.follow):
-        size = await _size(nodes, wanted)
-        # A node that is behind waits for these records, and a search ends even if posts are faster than it.
-        known = replace(wanted, min_offset=size - 1 if size else None, end=min(size, wanted.end), follow=False)
-        limit = min(each for each in (last, wanted.limit, MAX_INT64) if each is not None)
-        if last is None or wanted.newest_first:
-            wanted = replace(known, limit=limit)
-        elif wanted.filter == ALL_RECORDS or last == 0:
-            wanted = replace(wanted, from_offset=max(0, known.end - last))
-            wanted = wanted if wanted.follow else replace(wanted, limit=limit, min_offset=known.min_offset)
+    if last is not None:
+        size = await _log_size(nodes, read_range)
+        existing = read_range.within(size)
+        limit = last if read_range.limit is None else min(last, read_range.limit)
+        if read_range.newest_first:
+            read_range = replace(existing, limit=limit)
+        elif read_range.filter == ALL_RECORDS or last == 0:
+            read_range = replace(read_range, from_offset=max(0, existing.end - last))
+            if not read_range.follow:
+                read_range = replace(read_range, limit=limit, min_offset=existing.min_offset)
         else:
-            if records := (await _last(nodes, known, last, read))[:limit]:
+            matches = await _last_matches(existing, last, read)
+            if records := matches[:limit]:
                 yield records
-            if not wanted.follow:
+            if not read_range.follow:
                 return
-            wanted = replace(wanted, from_offset=size, from_begin=False)
-    async with aclosing(read(wanted)) as batches:
+            read_range = replace(read_range, from_offset=size, from_begin=False)
+    elif read_range.level == "linearizable" and _is_search(read_range):
+        # Other searches learn the size from their first page. Here the extra call leads the client to the master,
+        # because a worker refuses it. The worker would otherwise have to forward each page.
+        read_range = read_range.within(await _log_size(nodes, read_range))
+    async with aclosing(read(read_range)) as batches:
         async for records in batches:
             yield records
 
 
-async def _last(nodes: Nodes, wanted: Range, count: int, read: Callable[[Range], RecordBatches]) -> list[Record]:
-    """Return the last matches, the oldest first. A node of release 0.3 can search only from the beginning."""
-    backwards = (await nodes.page(public.ListRequest(from_offset=MAX_INT64, level=public.LEVEL_LOCAL))).HasField("size")
-    found = deque[Record](maxlen=count)
-    async for records in read(replace(wanted, newest_first=backwards, limit=count if backwards else None)):
-        found.extend(records)
-    return list(found)[:: -1 if backwards else 1]
+async def _last_matches(read_range: Range, count: int, read: Callable[[Range], RecordBatches]) -> list[Record]:
+    """Return the last ``count`` records of the range that match its filter, the oldest first."""
+    matches: list[Record] = []
+    async for records in read(replace(read_range, newest_first=True, limit=count)):
+        matches.extend(records)
+    matches.reverse()
+    return matches
 
 
 async def _read(
-    nodes: Nodes, wanted: Range, *, waits: OnOutage, progress: OnProgress, dropped: OnDropped
+    nodes: Nodes, read_range: Range, *, waits: OnOutage, progress: OnProgress, dropped: OnDropped
 ) -> RecordBatches:
-    cursor = (SearchBackwards if wanted.newest_first else Search if _is_search(wanted) else Scan)(wanted)
-
-    async def report_dropped() -> None:
-        if error := cursor.skipped:
-            cursor.skipped, since_ms = None, wanted.filter.since_ms
-            oldest = await record_at(nodes, error.offset) if since_ms else None
-            if oldest is None or oldest.time_ms >= since_ms:
-                dropped(error)
-
+    """Yield the records of the range, in lists that are not empty, and call the caller's callbacks."""
+    cursor = _cursor_for(read_range)
     async with aclosing(nodes.read(cursor, waits=waits)) as batches:
         async for records in batches:
-            if not wanted.newest_first:
-                await report_dropped()
+            if not read_range.newest_first:  # backwards, the dropped records come last
+                await _report_dropped(nodes, cursor, dropped)
             if records:
                 yield records
-            if (start := cursor.wanted.from_offset) < wanted.end < MAX_INT64:
-                first = wanted.end if wanted.newest_first else start
-                progress(min(1, abs(cursor.next_offset - first) / (wanted.end - start)))
-    if cursor.left != 0:
-        await report_dropped()
+            _report_progress(cursor, progress)
+    if cursor.left != 0:  # a read that has reached its limit misses nothing
+        await _report_dropped(nodes, cursor, dropped)
+
+
+def _cursor_for(read_range: Range) -> Cursor:
+    if read_range.newest_first:
+        return SearchBackwards(read_range)
+    if _is_search(read_range):
+        return Search(read_range)
+    return Scan(read_range)
+
+
+async def _report_dropped(nodes: Nodes, cursor: Cursor, dropped: OnDropped) -> None:
+    """Report once that the cursor has skipped records that retention has dropped, unless they are too old to match."""
+    error = cursor.skipped
+    if error is None:
+        return
+    cursor.skipped = None
+    since_ms = cursor.range.filter.since_ms
+    oldest_kept = await record_at(nodes, error.offset) if since_ms else None
+    if oldest_kept is None or oldest_kept.time_ms >= since_ms:
+        dropped(error)
+
+
+def _report_progress(cursor: Cursor, progress: OnProgress) -> None:
+    """Report which part of its offsets the cursor has passed, if their end is known."""
+    start = cursor.range.from_offset
+    end = cursor.range.end
+    if start < end < MAX_INT64:
+        passed = end - cursor.next_offset if cursor.range.newest_first else cursor.next_offset - start
+        progress(min(1, passed / (end - start)))
 
 
 async def record_at(nodes: Nodes, offset: int | None) -> Record | None:
@@ -109,33 +137,37 @@ async def record_with_id(
     """Return the committed record with exactly this id. Raises NotFound, and the errors of ``read_page``."""
     match = public.Filter(id=record_id, include_system=True)
     page = public.ListResponse()
-    for level in (public.LEVEL_COMMITTED, public.LEVEL_LINEARIZABLE):  # the node may be behind the master
+    # The node may be behind the master. So only a linearizable read shows that the record does not exist.
+    for level in (public.LEVEL_COMMITTED, public.LEVEL_LINEARIZABLE):
         page = await read_page(public.ListRequest(level=level, filter=match, limit=NAMED_IDS + 1))
         if page.has_more and not page.records:  # an oversized record comes only at the start of a page
             page = await read_page(public.ListRequest(level=level, filter=match, limit=1, from_offset=page.next_offset))
         for record in page.records:
             if record.id == record_id:
                 return record_of(record)
-    if page.records:
+    if page.records:  # the id is the key of a source's event, whose records have the ids ID~...
         text = stored_as_text(record_id, [record.id for record in page.records], has_more=page.has_more)
         raise NotFound(text, variant=ErrorVariant.SOURCE_EVENT_ID)
     kept = f" from offset {page.begin} on, and older ones were dropped" if page.begin else ""
     raise NotFound(f"the log has no committed record with this id{kept}; a post that is on its way may still add it")
 
 
-def _is_search(wanted: Range) -> bool:
+def _is_search(read_range: Range) -> bool:
     """Return whether the node must filter: a scan would download many records that do not match."""
-    match = wanted.filter
-    has_values = match.id or match.author or match.headers or match.texts
-    return bool(has_values or wanted.newest_first or (match.has_times and (wanted.follow or wanted.scan)))
+    match = read_range.filter
+    if match.id or match.author or match.headers or match.texts or read_range.newest_first:
+        return True
+    # A list of stored batches can skip by time, but not for a tail, and not if the caller wants all records examined.
+    return match.has_times and (read_range.follow or read_range.scan)
 
 
-async def _size(nodes: Nodes, wanted: Range) -> int:
+async def _log_size(nodes: Nodes, read_range: Range) -> int:
     """Return the number of records that a read at this level sees."""
-    cursor = Scan(Range(MAX_INT64 - 1, wanted.level, min_offset=wanted.min_offset))
-    if wanted.level != "local" or wanted.min_offset is not None:
+    cursor = Scan(Range(MAX_INT64 - 1, read_range.level, min_offset=read_range.min_offset))
+    if read_range.level != "local" or read_range.min_offset is not None:
         async for _ in nodes.read(cursor):
             pass  # there are no records at this offset, but the node waits for min_offset, and sends its commit size
-    if wanted.level == "local":
-        return parse_peer(log_pb2.StatusResponse, await nodes.query(STATUS, b"")).size
+    if read_range.level == "local":
+        status = await nodes.call(rpcs.FULL_STATUS, log_pb2.StatusRequest())
+        return status.size
     return cursor.commit_size

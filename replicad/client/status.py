@@ -12,7 +12,11 @@ from replicad.wire.v1 import log_pb2
 
 def status_of(response: bytes) -> Status:
     """Return the status in a StatusResponse. Raises PeerError."""
-    message = parse_peer(log_pb2.StatusResponse, response)
+    return status_from_message(parse_peer(log_pb2.StatusResponse, response))
+
+
+def status_from_message(message: log_pb2.StatusResponse) -> Status:
+    """Return a node's status as the library's type."""
     same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields}
     same |= {name: None for name in ("spare", "heard_ms", "obstacle", "indexed") if not message.HasField(name)}
     same["nodes"] = tuple(map(_node_status, message.nodes))

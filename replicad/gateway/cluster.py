@@ -11,16 +11,7 @@ from contextlib import suppress
 from replicad.address import is_local
 from replicad.admin.status import Answer, survey
 from replicad.client import availability, consumers, proofs
-from replicad.client.connection import (
-    CHECKPOINT,
-    HISTOGRAM,
-    PRINCIPAL,
-    RECEIPT,
-    STATUS,
-    Connection,
-    Connections,
-    first_ready,
-)
+from replicad.client.connection import Connection, Connections, first_ready
 from replicad.client.cursors import Search
 from replicad.client.nodes import Nodes
 from replicad.client.status import status_of
@@ -28,14 +19,14 @@ from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import RecordBatches, Status
 from replicad.errors import Applied, Forbidden, ServiceError, Unavailable
 from replicad.gateway.groups import PostGroups
-from replicad.log.parsing import parse_peer
 from replicad.net.guard import AUTH_DELAY_S
 from replicad.process.logger import get_logger
 from replicad.v1 import log_pb2 as pb
+from replicad.wire import rpcs
 from replicad.wire.consumers import Consumer, Request
-from replicad.wire.health import CHECK, MASTER, POSTS
+from replicad.wire.health import MASTER, POSTS
 from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
-from replicad.wire.v1.log_pb2 import PrincipalResponse
+from replicad.wire.v1.log_pb2 import PrincipalRequest, PrincipalResponse
 
 TIMEOUT_S = 20.0  # for all attempts of a call: several elections, and less than the 30 s of many HTTP clients
 CONNECT_TIMEOUT_S = 10.0
@@ -124,7 +115,9 @@ class ClusterClient:
         """Ask a node's gRPC health service about POSTS or MASTER. Raises ServiceError."""
         request = HealthCheckRequest(service=service).SerializeToString()
         # On the other connection, the check could wait behind large messages.
-        return await self._unverified.to(address).unary(CHECK, request, timeout_s=CHECK_TIMEOUT_S) == _SERVING
+        connection = self._unverified.to(address)
+        response = await connection.unary(rpcs.HEALTH_CHECK.path, request, timeout_s=CHECK_TIMEOUT_S)
+        return response == _SERVING
 
     @property
     def why_not_ready(self) -> str:
@@ -138,7 +131,7 @@ class ClusterClient:
 
         async def attempt(connection: Connection, _: float) -> None:
             # A short timeout would let a guesser skip the delay with which a node answers wrong tokens.
-            await connection.unary("/replicad.v1.Log/Status", b"", token=token, timeout_s=2 * AUTH_DELAY_S)
+            await connection.unary(rpcs.STATUS.path, b"", token=token, timeout_s=2 * AUTH_DELAY_S)
 
         with suppress(Forbidden):  # the node knows the token, which only lacks the role for this call
             await self._login_nodes.retry(attempt, timeout_s)
@@ -153,11 +146,7 @@ class ClusterClient:
 
     async def principal(self, token: str, *, timeout_s: float) -> PrincipalResponse:
         """Return the name and the roles of a verified token. Raises ServiceError."""
-
-        async def attempt(connection: Connection, left_s: float) -> bytes:
-            return await connection.unary(PRINCIPAL, b"", token=token, timeout_s=left_s)
-
-        return parse_peer(PrincipalResponse, await self._nodes.retry(attempt, timeout_s))
+        return await self._nodes.call(rpcs.PRINCIPAL, PrincipalRequest(), token=token, timeout_s=timeout_s)
 
     async def list_records(self, token: str, request: pb.ListRequest) -> pb.ListResponse:
         """Return a page of records. Raises ServiceError."""
@@ -165,17 +154,16 @@ class ClusterClient:
 
     async def histogram(self, token: str, request: pb.HistogramRequest) -> pb.HistogramResponse:
         """Return counts of records by time. Raises ServiceError."""
-        return parse_peer(
-            pb.HistogramResponse, await self._nodes.query(HISTOGRAM, request.SerializeToString(), token=token)
-        )
+        return await self._nodes.call(rpcs.HISTOGRAM, request, token=token)
 
     async def receipt(self, token: str, request: pb.ReceiptRequest) -> str:
         """Return a receipt. Raises ServiceError."""
-        return parse_peer(pb.ReceiptResponse, await self._nodes.cosigned(RECEIPT, request, token=token)).receipt
+        response = await self._nodes.cosigned(rpcs.RECEIPT, request, token=token)
+        return response.receipt
 
     async def checkpoint(self, token: str, request: pb.CheckpointRequest) -> pb.CheckpointResponse:
         """Return a checkpoint. Raises ServiceError."""
-        return parse_peer(pb.CheckpointResponse, await self._nodes.cosigned(CHECKPOINT, request, token=token))
+        return await self._nodes.cosigned(rpcs.CHECKPOINT, request, token=token)
 
     async def policy(self, token: str, cosigners: int) -> str:
         """Return the policy. Raises ServiceError."""
@@ -206,7 +194,9 @@ class ClusterClient:
             if not (self._has_tls or is_local(address)):
                 raise Unavailable(f"{address}: not asked; without TLS, the gateway sends tokens only to this host")
             connection = self._verified.to(address)
-            return status_of(await connection.unary(STATUS, b"", token=token, timeout_s=2 * AUTH_DELAY_S))
+            return status_of(
+                await connection.unary(rpcs.FULL_STATUS.path, b"", token=token, timeout_s=2 * AUTH_DELAY_S)
+            )
 
         def forget(task: asyncio.Task[dict[str, Answer]]) -> None:
             del self._surveys[token]

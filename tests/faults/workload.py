@@ -10,9 +10,10 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import count
 
 from replicad.client import AsyncClient
-from replicad.client.connection import LIST_STORED, Connections, read_response
+from replicad.client.connection import Connections, read_response
 from replicad.errors import NotFound, OffsetExpired, ServiceError, VerificationError
 from replicad.log.receipt import parse_receipt
+from replicad.wire import rpcs
 from replicad.wire.records import decode_list_response
 from replicad.wire.v1.log_pb2 import ListRequest
 from tests.faults.cluster import FaultCluster
@@ -152,7 +153,7 @@ class Workload:
                 ids: dict[int, str] = {}
                 async with asyncio.timeout_at(next_at):
                     connection = await connections.to(address).ready()
-                    with connection.stream(LIST_STORED, request) as stream:
+                    with connection.stream(rpcs.LIST_STORED.path, request) as stream:
                         while (response := await read_response(stream, address)) is not None:
                             _, bodies = decode_list_response(response)
                             ids |= {record.offset: record.id for records in bodies for record in records}

@@ -62,7 +62,7 @@ def new_handler(host: Host, spool: Path) -> Iterator[NewHandler]:
     made: list[Handler] = []
 
     def new(addresses: str = host.env["REPLICAD_ADDRESS"], **options: Any) -> Handler:
-        defaults = {"token": host.env["AUTH_TOKEN"], "spool": spool, "timeout_s": PATIENCE_S}
+        defaults: dict[str, Any] = {"token": host.env["AUTH_TOKEN"], "spool": spool, "timeout_s": PATIENCE_S}
         made.append(Handler(addresses, **defaults | options))
         return made[-1]
 

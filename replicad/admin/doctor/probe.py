@@ -16,7 +16,7 @@ from grpc import aio
 
 from replicad.admin.doctor.files import Site
 from replicad.client import Status
-from replicad.client.connection import STATUS, service_error
+from replicad.client.connection import service_error
 from replicad.client.status import status_of
 from replicad.config.model import Config, Node
 from replicad.core.voters_text import not_listed
@@ -25,6 +25,7 @@ from replicad.net.dial import Dial, resolve_patiently, try_connect
 from replicad.security.certificates import Identity
 from replicad.transport.listeners import Targets
 from replicad.transport.peers.calls import token_metadata
+from replicad.wire import rpcs
 
 NODE_STATUS = "/replicad.wire.v1.Replication/Status"
 
@@ -103,7 +104,7 @@ class Prober:
             # Forbidden: the token is not a node's.
             may_fall_back = probe.error is None or probe.refuses_certificate or isinstance(probe.error, Forbidden)
             if probe.status is None and for_clients is not None and may_call and may_fall_back:
-                await self._ask(probe, for_clients, STATUS, with_token=True)
+                await self._ask(probe, for_clients, rpcs.FULL_STATUS.path, with_token=True)
         return probe
 
     async def _connect(self, probe: Probe, address: str, stack: AsyncExitStack) -> aio.Channel | None:

@@ -55,16 +55,16 @@ class Requests:
             self._connections[connection] = Connection(address, token, tls)
         await self._connections[connection].ready()
 
-    async def unary(self, connection: int, method: str, request: bytes, timeout_s: float, token: str | None) -> bytes:
-        return await self._connections[connection].unary(method, request, timeout_s=timeout_s, token=token)
+    async def unary(self, connection: int, path: str, request: bytes, timeout_s: float, token: str | None) -> bytes:
+        return await self._connections[connection].unary(path, request, timeout_s=timeout_s, token=token)
 
     async def close(self, connection: int) -> None:
         if connection in self._connections:
             await self._connections.pop(connection).close()
 
-    def start(self, connection: int, stream: int, method: str, request: bytes | None, token: str | None) -> None:
+    def start(self, connection: int, stream: int, path: str, request: bytes | None, token: str | None) -> None:
         """Start a streaming call, and keep it under the number ``stream``."""
-        self._calls[stream] = self._connections[connection].start(method, request, token)
+        self._calls[stream] = self._connections[connection].start(path, request, token)
 
     async def read(self, stream: int, address: str) -> bytes | None:
         return await read_response(self._calls[stream], address)

@@ -248,21 +248,21 @@ class RelayedConnection(Connection):
     def obstacle(self) -> str:
         return self._last_obstacle or self._step_obstacle
 
-    async def _unary(self, method: str, request: bytes, timeout_s: float, token: str | None) -> bytes:
+    async def _unary(self, path: str, request: bytes, timeout_s: float, token: str | None) -> bytes:
         self._check_open()
         try:
             async with asyncio.timeout(timeout_s + GRACE_S):
-                return cast(bytes, await self._helper.ask("unary", self._number, method, request, timeout_s, token))
+                return cast(bytes, await self._helper.ask("unary", self._number, path, request, timeout_s, token))
         except TimeoutError:
             raise Unavailable(f"{self.address}: the client's helper process does not answer") from None
 
-    def start(self, method: str, request: bytes | None, token: str | None = None) -> DuplexStream:
+    def start(self, path: str, request: bytes | None, token: str | None = None) -> DuplexStream:
         stream = RelayedStream(self._helper, self.address)
         self._calls.add(stream)
         if self._closed:
             stream.cancel()
         else:
-            self._helper.send("start", self._number, stream.number, method, request, token)
+            self._helper.send("start", self._number, stream.number, path, request, token)
         return stream
 
     async def close(self) -> None:

@@ -10,11 +10,12 @@ import asyncio
 from contextlib import suppress
 from typing import NamedTuple
 
-from replicad.client.connection import POST_STREAM, Connections, read_response
+from replicad.client.connection import Connections, read_response
 from replicad.client.post.stream import PostStream
 from replicad.client.retry import ELECTION_DELAY_S, MAX_DELAY_S
 from replicad.errors import NotMaster, PeerError, ServiceError
 from replicad.log.parsing import parse_peer
+from replicad.wire import rpcs
 from replicad.wire.v1 import log_pb2
 
 ASK_TIMEOUT_S = 1.0  # for a node's answer
@@ -74,7 +75,7 @@ async def _master_epoch(connections: Connections, address: str) -> int:
     """Open a stream only to read its epoch. Raises ServiceError if the node is no master."""
     async with asyncio.timeout(ASK_TIMEOUT_S):
         connection = await connections.to(address).ready()
-        call = connection.duplex(POST_STREAM)
+        call = connection.duplex(rpcs.POST_FRAMES.path)
         try:
             return epoch_of(await read_response(call, address) or b"")
         finally:

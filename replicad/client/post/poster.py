@@ -35,13 +35,7 @@ from random import Random
 import grpc.aio
 
 from replicad.client.availability import Availability
-from replicad.client.connection import (
-    POST_STREAM,
-    PUBLIC_POST_STREAM,
-    Connections,
-    first_ready,
-    read_response,
-)
+from replicad.client.connection import Connections, first_ready, read_response
 from replicad.client.post.batching import WINDOW_BYTES, Lane, Lanes
 from replicad.client.post.detour import Detour, public_request, public_results
 from replicad.client.post.frames import BulkFrame, LaneKey, PendingFrame, outcomes_of, timeout_error
@@ -66,6 +60,7 @@ from replicad.errors import (
 )
 from replicad.log.results import FrameResult
 from replicad.net.calls import is_cancelled
+from replicad.wire import rpcs
 from replicad.wire.posts import decode_post_results
 
 #: A replicad server sends an empty response when it accepts a stream. After this time the client sends without it.
@@ -211,7 +206,8 @@ class Poster:
             return None
         self._route.current = connection.address
         is_detour = self._detour.is_needed(self._last_error, connection.address, self._loop.time())
-        call = connection.duplex(PUBLIC_POST_STREAM if is_detour else POST_STREAM)
+        rpc = rpcs.POST_STREAM if is_detour else rpcs.POST_FRAMES
+        call = connection.duplex(rpc.path)
         stream = PostStream(connection.address, call, is_detour=is_detour)
         self._streams.add(stream)
         stream.reader = self._start_task(self._read(stream))

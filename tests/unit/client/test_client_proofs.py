@@ -22,10 +22,10 @@ def answering(response: pb.CheckpointResponse | pb.PolicyResponse) -> Any:
     """Return nodes that give this answer to every call."""
 
     class Liar:
-        async def query(self, *_: object, **__: object) -> bytes:
-            return response.SerializeToString()
+        async def call(self, *_: object, **__: object) -> object:
+            return response
 
-        cosigned = query
+        cosigned = call
 
     return Liar()
 

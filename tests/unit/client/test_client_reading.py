@@ -43,10 +43,10 @@ def at_ms(time_ms: int) -> datetime:
     return datetime.fromtimestamp(time_ms / 1000, UTC)
 
 
-def page(*records: tuple[int, str], next_offset: int, has_more: bool = False) -> bytes:
+def page(*records: tuple[int, str], next_offset: int, has_more: bool = False, size: int | None = 90) -> bytes:
     """Return a response of the public List with records of these offsets and authors."""
     found = [public.Record(offset=offset, author=author) for offset, author in records]
-    return public.ListResponse(records=found, next_offset=next_offset, has_more=has_more).SerializeToString()
+    return public.ListResponse(records=found, next_offset=next_offset, has_more=has_more, size=size).SerializeToString()
 
 
 def log(*counts: int) -> list[bytes]:
@@ -432,7 +432,7 @@ def test_the_response_timeout_grows_with_each_attempt() -> None:
     reader = Nodes(("a", "b"), Connections(""), timeout_s=10.0)
 
     def waits(**known: bool) -> list[float]:
-        return [reader._wait_s(tries=tries, left_s=9.0, **known) for tries in (0, 1, 3, 99)]
+        return [reader._wait_s(timeouts=tries, left_s=9.0, **known) for tries in (0, 1, 3, 99)]
 
     assert waits(endless=True, heard=True) == [10.0, 20.0, 80.0, 640.0]
     assert waits(endless=False, heard=False) == [5.0, 9.0, 9.0, 9.0]
@@ -453,14 +453,14 @@ async def test_a_tail_whose_first_node_hangs_goes_to_another(a: ScriptedServer, 
 
 
 async def test_immediate_errors_do_not_extend_the_timeout_for_a_silent_node(
-    a: ScriptedServer, b: ScriptedServer, monkeypatch: pytest.MonkeyPatch
+    a: ScriptedServer, b: ScriptedServer
 ) -> None:
-    monkeypatch.setattr("replicad.client.nodes.TAIL_SILENCE_S", 0.3)
     first, second = log(1, 1)
     refused = [Unavailable("restarting")]
     a.scripts += [[listing(first), *refused], refused, refused, refused, _hangs]
     b.scripts += [refused] * 4 + [[listing(), listing(second)]]
     async with AsyncClient([a.address, b.address], token="") as client:
+        client._nodes = Nodes([a.address, b.address], client._connections, timeout_s=10.0, tail_silence_s=0.3)
         tail = client.tail()
         await soon(anext(tail))
         async with asyncio.timeout(4.0):  # the attempts take up to 2.5; seven doublings would take 20
@@ -486,23 +486,30 @@ async def test_a_reader_cancelled_while_its_call_ends_is_cancelled() -> None:
 
 
 async def test_the_node_searches_and_a_search_continues_on_another_node(a: ScriptedServer, b: ScriptedServer) -> None:
-    a.scripts += [[listing(commit_size=90)], [page((3, "anna"), next_offset=40, has_more=True)], [Unavailable("gone")]]
-    b.scripts += [[page(next_offset=70, has_more=True)], [page((89, "anna"), (90, "anna"), next_offset=99)]]
+    a.scripts += [[page((3, "anna"), next_offset=40, has_more=True)], [Unavailable("gone")]]
+    b.scripts += [[page(next_offset=70, has_more=True)], [page((89, "anna"), (90, "anna"), next_offset=99, size=99)]]
     async with AsyncClient([a.address, b.address], token="") as client:
         assert await offsets(client.list(author="anna")) == [3, 89]
-    searches = [(each.from_offset, each.min_offset, each.filter.author) for each in a.requests[1:] + b.requests]
-    assert searches == [(offset, 89, "anna") for offset in (0, 40, 40, 70)]
+    searches = [(each.from_offset, each.min_offset, each.filter.author) for each in a.requests + b.requests]
+    assert searches == [(0, 0, "anna"), (40, 89, "anna"), (40, 89, "anna"), (70, 89, "anna")]
+
+
+async def test_a_search_refuses_a_node_that_is_too_old(a: ScriptedServer, b: ScriptedServer) -> None:
+    a.scripts += [[page((1, "anna"), next_offset=2, size=None)]]
+    b.scripts += [[page((3, "anna"), next_offset=90)]]
+    async with AsyncClient([a.address, b.address], token="") as client:
+        assert await offsets(client.list(author="anna")) == [3]
 
 
 async def test_a_filter_holds_even_if_the_node_ignores_it(a: ScriptedServer, client: AsyncClient) -> None:
-    a.scripts += [[listing(commit_size=9)], [page((0, "bob"), (1, "anna"), next_offset=2, has_more=True)]]
+    a.scripts += [[page((0, "bob"), (1, "anna"), next_offset=2, has_more=True)]]
     a.scripts += [[page((2, "bob"), (3, "anna"), (4, "anna"), next_offset=5, has_more=True)]]
     assert await offsets(client.list(author="anna", limit=2)) == [1, 3]
 
 
 async def test_a_search_that_goes_backwards_is_an_error(a: ScriptedServer, client: AsyncClient) -> None:
     for wrong in page((4, "anna"), next_offset=9), page((6, "anna"), next_offset=6):
-        a.scripts += [[listing(commit_size=9)], [wrong]]
+        a.scripts += [[wrong]]
         with pytest.raises(PeerError, match="the next record is"):
             await offsets(client.list(5, author="anna"))
 
