@@ -38,7 +38,6 @@ from replicad.errors import (
 )
 from replicad.files import sync_directory
 from replicad.log.batch import Batch
-from replicad.log.body import encode_records
 from replicad.log.seal import Sealer
 from replicad.log.state import StoreState
 from replicad.net import listening
@@ -241,7 +240,7 @@ class Node:
     def _sealer(self) -> Sealer:
         """Return what a master makes and signs its batches with."""
         config = self._live.config
-        return Sealer(config.cluster, config.node, self._services.keys.signer.sign, encode_records, os.urandom)
+        return Sealer(config.cluster, config.node, self._services.keys.signer.sign, os.urandom)
 
     def _role_changed(self) -> None:
         self._peers.reconnect_all()

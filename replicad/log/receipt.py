@@ -143,15 +143,28 @@ def verify_receipt(
     payload: bytes | str | None = None,
     headers: Mapping[str, str] | None = None,
 ) -> Verified:
-    """Verify a receipt offline, and return what it proves.
+    """Verify a receipt offline.
 
-    **Parameters:**
+    Args:
+        receipt: The ``text`` from ``receipt()`` of a client.
+        policy: The text from ``policy()`` of a client.
+        payload: The payload to prove; text is encoded as UTF-8. For an encrypted record it is the ciphertext.
+        headers: All headers of the record, to prove them.
 
-    * **receipt**, **policy** - The texts from ``receipt()`` and ``policy()`` of a client.
-    * **payload** - The payload to prove; text is encoded as UTF-8. For an encrypted record it is the ciphertext.
-    * **headers** - All headers of the record, to prove them.
+    Returns:
+        What the receipt proves.
 
-    Raises VerificationError, whose ``check`` names the check that failed, and KeyFileError for an invalid policy.
+    Raises:
+        VerificationError: The receipt does not prove this. The error's ``check`` names the check that failed.
+        KeyFileError: The policy is invalid.
+
+    Example:
+        >>> policy = await client.policy()
+        >>> posted = await client.post("contract signed")
+        >>> receipt = await client.receipt(posted.id)
+        >>> verified = verify_receipt(receipt.text, policy, payload="contract signed")
+        >>> verified.id == posted.id, verified.payload_checked
+        (True, True)
     """
     trusted = policy if isinstance(policy, Policy) else parse_policy(policy)
     proof = parse_receipt(receipt)

@@ -16,14 +16,14 @@ from replicad.core.master import Master
 from replicad.errors import (
     BadRequest,
     DamagedError,
+    ErrorVariant,
     NotFound,
     ServiceError,
     Unavailable,
 )
 from replicad.log.parsing import parse_request
-from replicad.log.record import MAX_ID_BYTES, Leaf, parse_leaf
+from replicad.log.record import MAX_ID_BYTES, StoredRecord
 from replicad.log.source_ids import STORED_AS, has_key, id_range, stored_as_text
-from replicad.node.reads import read_contents
 from replicad.services.context import NodeContext
 from replicad.services.service import Service
 from replicad.transport.call import Call, Methods
@@ -54,7 +54,7 @@ class OutcomeService(Service):
             return await self._find_exactly(message_id, call.principal.name)
         except (NotFound, BadRequest) as error:  # a key need not be a valid id
             if record_ids := await self._ids_with_key(message_id, call):
-                raise NotFound(stored_as_text(message_id, record_ids)) from error
+                raise NotFound(stored_as_text(message_id, record_ids), variant=ErrorVariant.SOURCE_EVENT_ID) from error
             raise
 
     async def _find_exactly(self, message_id: str, principal: str) -> pb.OutcomeResponse:
@@ -72,13 +72,13 @@ class OutcomeService(Service):
         if offset is None:
             raise _not_found(message_id, begin=runtime.store.begin)
 
-        # The order matters. An uncommitted record can be replaced, and the other one committed. Only a leaf that is
+        # The order matters. An uncommitted record can be replaced, and the other one committed. Only a record that is
         # read after the commit size shows that the committed record has this id.
         is_committed = await runtime.visible_size("committed") > offset
-        leaf = await self._leaf(message_id, offset, principal)
+        record = await self._record(message_id, offset, principal)
         nodes = machine.nodes_with(offset + 1) if isinstance(machine, Master) else 1  # a worker knows only of itself
-        response = pb.OutcomeResponse(offset=offset, epoch=leaf.epoch, committed=is_committed, nodes=nodes)
-        response.time.FromMilliseconds(leaf.time_ms)
+        response = pb.OutcomeResponse(offset=offset, epoch=record.epoch, committed=is_committed, nodes=nodes)
+        response.time.FromMilliseconds(record.time_ms)
         return response
 
     async def _offset_of(self, message_id: str, principal: str) -> int | None:
@@ -107,34 +107,36 @@ class OutcomeService(Service):
             if call.has_role(Role.READER) or await self._is_by(principal, record_id, offsets[record_id]):
                 record_ids.append(record_id)
         if not record_ids and len(offsets) == _KEY_RECORDS:
-            raise NotFound(f"no record has exactly this id, and {STORED_AS} too many records to look for yours")
+            raise NotFound(
+                f"no record has exactly this id, and {STORED_AS} too many records to look for yours",
+                variant=ErrorVariant.SOURCE_EVENT_ID,
+            )
         return record_ids
 
     async def _is_by(self, principal: str, record_id: str, offset: int) -> bool:
         """Return whether the principal is known to be the author of the record."""
         try:
-            leaf = await self._leaf(record_id, offset, principal)
+            record = await self._record(record_id, offset, principal)
         except ServiceError:  # it must not reach the caller: its text may be about another author's record
             return False
-        return leaf.author == principal
+        return record.author == principal
 
-    async def _leaf(self, message_id: str, offset: int, principal: str) -> Leaf:
-        """Return the leaf of the record with that id.
+    async def _record(self, message_id: str, offset: int, principal: str) -> StoredRecord:
+        """Return the record with that id.
 
         Raises Unavailable if it cannot be read, or if this node has truncated it for a new master since, and perhaps
         stored another.
         """
         runtime = self._runtime
         try:
-            contents = await runtime.disk.read(lambda: read_contents(runtime.store, [offset]), principal)
+            [record] = await runtime.disk.read(lambda: list(runtime.store.records([offset])), principal)
         except DamagedError as exc:
             if offset >= runtime.log.stored_size:  # it is missing for a good reason
                 raise self._truncated(message_id) from None
             raise runtime.damaged(exc) from exc
-        leaf = parse_leaf(contents[offset].leaf)
-        if leaf.id != message_id:
+        if record.id != message_id:
             raise self._truncated(message_id)
-        return leaf
+        return record
 
     def _truncated(self, message_id: str) -> Unavailable:
         text = f"{self._node.config.node} has truncated uncommitted records since, including {message_id!r}"

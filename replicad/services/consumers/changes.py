@@ -20,6 +20,7 @@ from typing import Protocol
 from replicad.config.principals import Role
 from replicad.errors import (
     BadRequest,
+    ErrorVariant,
     Forbidden,
     IdConflict,
     NotFound,
@@ -131,7 +132,8 @@ class Changes:
         if caller != state.owner and not call.has_role(Role.ADMIN):
             raise Forbidden(
                 f"{caller} is not the owner of the consumer {state.name}; an admin can change that: "
-                f"replicad-cli consumers reset {state.name} --owner {caller}"
+                f"replicad-cli consumers reset {state.name} --owner {caller}",
+                variant=ErrorVariant.NOT_OWNER,
             )
         if not request.version:
             raise BadRequest("a commit must have the consumer's version")

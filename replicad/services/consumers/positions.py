@@ -6,15 +6,11 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from replicad.errors import DamagedError
-from replicad.log.batch import Batch
 from replicad.log.limits import MAX_INT64
 from replicad.log.position import CHANGE, POSITION_PREFIX, REMOVE, Position, parse_position, position_id
-from replicad.log.record import parse_leaf
-from replicad.storage.reader import decode_body
-from replicad.storage.store import Readable
+from replicad.storage.store import Readable, batch_at
 
 MAX_CONSUMERS = 100  # the master reads all of them each second, and each has metrics
-STEP_BYTES = 64 << 10  # of position records that are skipped at a time
 
 _AFTER_ALL = f"{POSITION_PREFIX}~"  # sorts after the id of every position record
 
@@ -97,25 +93,16 @@ class Positions:
     def _find_waiting(self, offset: int, size: int, *, now_ms: int) -> Waiting:
         begin = self._store.begin
         if offset < begin:
-            [oldest] = self._batches(begin, begin + 1)
+            oldest = batch_at(self._store, begin)
             return Waiting(offset, min(oldest.time_ms, now_ms))
-        while offset < size:
-            for batch in self._batches(offset, size):
-                for encoded in decode_body(batch).leaves[max(0, offset - batch.first_offset) :]:
-                    leaf = parse_leaf(encoded)
-                    if not leaf.id.startswith(POSITION_PREFIX):
-                        return Waiting(leaf.offset, min(leaf.time_ms, now_ms))
-                offset = batch.end
-        return Waiting(offset, None)
+        for record in self._store.records(range(offset, size)):
+            if not record.id.startswith(POSITION_PREFIX):
+                return Waiting(record.offset, min(record.time_ms, now_ms))
+        return Waiting(max(offset, size), None)
 
     def _read(self, record_id: str, offset: int) -> Position:
-        [batch] = self._batches(offset, offset + 1)
+        [record] = self._store.records([offset])
         try:
-            return parse_position(record_id, decode_body(batch).payloads[offset - batch.first_offset])
+            return parse_position(record_id, record.payload)
         except ValueError as exc:
             raise DamagedError(f"the record at offset {offset} is invalid: {exc}", offset=offset) from exc
-
-    def _batches(self, offset: int, stop: int) -> list[Batch]:
-        if not (batches := self._store.read(offset, max_bytes=STEP_BYTES, until_offset=stop)):
-            raise DamagedError(f"no batch holds offset {offset}", offset=offset)
-        return batches

@@ -13,13 +13,11 @@ from replicad.config.principals import Role
 from replicad.core.master import Master
 from replicad.errors import (
     BadRequest,
-    DamagedError,
     Forbidden,
     NotFound,
     TreeDamagedError,
     Unavailable,
 )
-from replicad.log.body import decode_records, encode_records
 from replicad.log.checkpoint import Checkpoint
 from replicad.log.parsing import parse_request
 from replicad.log.receipt import RecordProof
@@ -40,7 +38,7 @@ from replicad.transport.forwarding import RETRY_S
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.public import set_record
-from replicad.wire.records import Record, stored_records
+from replicad.wire.records import Record, committed_record
 from replicad.wire.v1.replication_pb2 import CosignRequest, CosignResponse
 
 # For the commit of a record, and for the cosignatures.
@@ -194,16 +192,13 @@ def _required_cosigners(master: Master, requested: int) -> int:
 
 def _prove_record(store: Store, offset: int, checkpoint: Checkpoint) -> _ProvedRecord:
     """Return a committed record with its inclusion proof (RFC 9162, 2.1.3). Raises DamagedError."""
-    if not (batches := store.read(offset, max_bytes=1)):
-        raise DamagedError(f"no batch holds offset {offset}", offset=offset)
-    index = offset - batches[0].first_offset
+    [stored] = store.records([offset])
     size = checkpoint.size
-    one = decode_records(batches[0].body).cut(index, index + 1)
     hashes = store.with_tree(offset, lambda tree: inclusion_proof(tree, offset, size))
-    if not is_included(one.leaves[0], hashes, index=offset, size=size, root=checkpoint.root):
+    if not is_included(stored.leaf, hashes, index=offset, size=size, root=checkpoint.root):
         raise TreeDamagedError(f"the stored tree gives a wrong proof for offset {offset} at size {size}")
-    [record] = stored_records(encode_records(one), size)(slice(1))
-    return _ProvedRecord(RecordProof(one.leaves[0], one.salts, offset, tuple(hashes), checkpoint), record)
+    record = committed_record(stored)
+    return _ProvedRecord(RecordProof(stored.leaf, stored.salt, offset, tuple(hashes), checkpoint), record)
 
 
 def _prove_growth(store: Store, old_size: int, checkpoint: Checkpoint) -> list[bytes]:

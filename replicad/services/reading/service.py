@@ -14,7 +14,7 @@ from functools import partial
 from typing import NamedTuple
 
 from replicad.log.batch import Batch
-from replicad.log.body import decode_records, encode_records
+from replicad.log.body import cut_body
 from replicad.log.limits import MAX_INT64
 from replicad.log.parsing import parse_request
 from replicad.log.tree import edge_of
@@ -145,10 +145,6 @@ def _cut(batches: Iterable[Batch], *, start: int, stop: int, limit: int = MAX_IN
         end = min(stop, batch.end, first + limit - record_count)
         if first >= end:
             continue
-        if first == batch.first_offset and end == batch.end:
-            bodies.append(batch.body)
-        else:
-            records = decode_records(batch.body).cut(first - batch.first_offset, end - batch.first_offset)
-            bodies.append(encode_records(records))
+        bodies.append(cut_body(batch, first, end))
         record_count += end - first
     return _Cut(bodies, record_count)
