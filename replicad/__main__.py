@@ -14,7 +14,7 @@ import signal
 import sys
 from typing import TYPE_CHECKING
 
-from replicad.process.hangup import Hangup
+from replicad.process.hangup import EarlySighup
 
 if TYPE_CHECKING:
     from replicad.config.tuning import Tuning
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 def main(tuning: Tuning | None = None) -> int:
     """Run the command and return its exit code. Only tests pass ``tuning``."""
-    hangup = Hangup()
+    hangup = EarlySighup()
     try:
         from replicad.files import fill_standard_streams  # noqa: PLC0415 - what they import takes 20 ms
         from replicad.net import grpc_tuning  # noqa: PLC0415

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from replicad.admin.status import Ask, ask_all, reaches_size
 from replicad.client import Status
-from replicad.config.model import Config, Node
+from replicad.config.model import Config, NodeEntry
 from replicad.errors import CommandRefused, ExitCode, Forbidden, ServiceError, Unauthorized
 from replicad.security.key_rotation import KeyFiles
 from replicad.security.keyring import node_key
@@ -58,7 +58,7 @@ class KeyView:
     untils: Mapping[str, int] | None = None  # the new `until` of former keys, by public key; None before `retire`
 
     @property
-    def node(self) -> Node:
+    def node(self) -> NodeEntry:
         return self.config.this_node
 
     @property

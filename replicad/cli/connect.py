@@ -23,7 +23,7 @@ from replicad.net.dial import resolve_patiently
 from replicad.security import fernet_keys
 
 if TYPE_CHECKING:  # slow to import, and only for the commands that read a config
-    from replicad.config.model import Config, Node
+    from replicad.config.model import Config, NodeEntry
 
 DEFAULT_TIMEOUT_S = 10.0  # enough for the restart of a node
 DEFAULT_TIMEOUT = f"{DEFAULT_TIMEOUT_S:g}s"
@@ -61,7 +61,7 @@ def node_addresses(session: Session) -> tuple[str, ...]:
     return settings.addresses
 
 
-def address_for(session: Session, node: Node) -> str:
+def address_for(session: Session, node: NodeEntry) -> str:
     """Return the address of a node. A caller with a client certificate needs its port for mutual TLS."""
     by_certificate = session.certificate or os.environ.get(CERTIFICATE_VARIABLE)
     return node.mutual_address if by_certificate and node.mutual_address else node.address

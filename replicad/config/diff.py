@@ -27,7 +27,7 @@ class Change:
 
     path: Path
     runs_with: str
-    wanted: str
+    in_file: str
     live: bool  # whether this reload applies it
 
     @property
@@ -37,7 +37,7 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class ReloadPlan:
     """The result of a reload. ``config`` is valid, and is the running one with only the ``taken`` changes."""
 
     config: Config
@@ -45,7 +45,7 @@ class Plan:
     need_restart: tuple[Change, ...]
 
 
-def plan(running: Config, in_file: Config) -> Plan:
+def plan(running: Config, in_file: Config) -> ReloadPlan:
     """Return which changes in ``in_file`` apply at a reload.
 
     Raises ConfigError if they are not valid without the changes that need a restart. No change applies then.
@@ -64,7 +64,7 @@ def plan(running: Config, in_file: Config) -> Plan:
         raise ConfigError([f"{fault.line()}; or restart the node to apply the whole file" for fault in faults])
     taken = tuple(change for change in changes if change.live)
     need_restart = tuple(change for change in changes if not change.live)
-    return Plan(config, taken, need_restart)
+    return ReloadPlan(config, taken, need_restart)
 
 
 def _principal_changes(running: Config, in_file: Config) -> Iterator[Change]:

@@ -25,7 +25,7 @@ from replicad.errors import (
 from replicad.log.state import StoreState
 from replicad.net import event_loop, listening
 from replicad.node.repair import repair_and_load, with_remedy
-from replicad.process.hangup import Hangup
+from replicad.process.hangup import EarlySighup
 from replicad.process.logger import get_logger
 from replicad.process.systemd import Notifier, run_extending_timeout
 from replicad.security.keyring import keyring_of
@@ -39,7 +39,7 @@ GIL_SWITCH_S = 0.0002  # the longest wait of the writing thread for the interpre
 _log = get_logger("replicad")
 
 
-async def run_node(setup: NodeSetup, config_file: str, hangup: Hangup, tuning: Tuning) -> int:
+async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuning: Tuning) -> int:
     """Run the node until a signal or an error ends it. Return the exit code."""
     config = setup.config
     sys.setswitchinterval(GIL_SWITCH_S)

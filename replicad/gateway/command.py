@@ -22,7 +22,7 @@ from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.net import event_loop, grpc_tuning
 from replicad.process import streams
 from replicad.process.command import invoke
-from replicad.process.hangup import Hangup
+from replicad.process.hangup import EarlySighup
 from replicad.process.libraries import missing_gateway_library
 from replicad.process.logger import set_up_logging
 from replicad.process.systemd import Notifier
@@ -30,7 +30,7 @@ from replicad.process.systemd import Notifier
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the gateway until SIGTERM or SIGINT. Return an exit code of :class:`ExitCode`."""
-    hangup = Hangup()
+    hangup = EarlySighup()
     fill_standard_streams()
     grpc_tuning.tune(os.environ)
     try:

@@ -22,7 +22,7 @@ from replicad.gateway.cluster import CHECK_TIMEOUT_S, TIMEOUT_S, ClusterClient
 from replicad.gateway.connections import ADDRESS_CONNECTIONS
 from replicad.net.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
 from replicad.process.logger import get_logger
-from replicad.security.roles import Refused, hash_of
+from replicad.security.roles import LoginRefused, hash_of
 from replicad.wire.v1.log_pb2 import PrincipalResponse
 
 ADDRESS_CHECKS = 4  # concurrent token checks for one address
@@ -87,7 +87,7 @@ class Logins:
         except Unauthorized as exc:
             self._verified.pop(key, None)
             self._principals.pop(token_hash, None)
-            await self._guard.failed(peer, Refused("wrong"))
+            await self._guard.failed(peer, LoginRefused("wrong"))
             raise Unauthorized(WRONG_TOKEN) from exc
 
     async def principal(self, token: str) -> PrincipalResponse:

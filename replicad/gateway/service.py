@@ -18,7 +18,7 @@ from replicad.gateway.connections import Listener
 from replicad.gateway.metrics import GatewayMeter
 from replicad.gateway.settings import Settings
 from replicad.net.listening import listening_socket, raise_file_limit
-from replicad.process.hangup import Hangup
+from replicad.process.hangup import EarlySighup
 from replicad.process.logger import get_logger
 from replicad.process.systemd import Notifier
 from replicad.security import certificates
@@ -31,7 +31,7 @@ WARN_EVERY_S = 6 * 3600.0
 _log = get_logger("replicad.gateway")
 
 
-async def serve(settings: Settings, hangup: Hangup) -> None:
+async def serve(settings: Settings, hangup: EarlySighup) -> None:
     """Serve until SIGTERM or SIGINT. Raises OperatorError if a file or the listen address cannot be used."""
     loop = asyncio.get_running_loop()
     notifier = Notifier()

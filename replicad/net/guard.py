@@ -1,6 +1,12 @@
-"""Slow down failed authentications by address, and log them. Callers with a valid token are never slowed.
+"""Slow down the guessing of tokens, and log failed authentications (docs/understand/adr/0020).
 
-The memory for addresses is bounded.
+The first failures of an address are answered at once. After those, each answer waits twice as long as the one before. A
+delay alone would not slow down parallel guesses. So while many answers to an address wait, it is *locked out*: its
+calls get 429, and their tokens are not even checked. A connection that has shown a valid token is *trusted* and exempt,
+so that an attacker at the same address cannot cut it off.
+
+A *peer* is gRPC's name for one connection, such as ``ipv4:192.0.2.1:40000``. Strangers can create any number of them,
+so every table by peer or address has a limit.
 """
 
 from __future__ import annotations
@@ -17,7 +23,7 @@ from urllib.parse import unquote
 from replicad.config.tuning import Tuning
 from replicad.errors import RateLimited
 from replicad.process.logger import Logger
-from replicad.security.roles import Refused
+from replicad.security.roles import LoginRefused
 
 # The limits of an installed node. The gateway applies them too, and must stay within them.
 AUTH_FAILURES = Tuning().auth_failures
@@ -26,33 +32,46 @@ AUTH_DELAY_S = Tuning().auth_delay_s
 FORGET_S = 60.0  # after this time without a failure an address starts from zero
 FIRST_DELAY_S = 0.1  # doubles with each further failure
 WAITING = 1024  # delayed answers at a time, of all addresses: about 30 KiB of memory each
-ADDRESSES = 4096  # remembered at a time
+ADDRESSES = 4096  # addresses whose failures are remembered
 TRUSTED = 4096  # connections that have presented a valid token and are not limited
+_MAX_DOUBLINGS = 30  # without a limit, the power would overflow a float after many failures
 
 LOCKED_OUT = "too many failed authentications from this address; only connections with a valid token go on"
 
 
 @dataclass(slots=True)
 class _Failures:
+    """The recent failures of one address."""
+
     count: int = 0
-    last: float = 0.0
+    latest_at: float = 0.0
 
 
 class Guard:
-    """Delays the answers to failed authentications. A token is checked first, and a valid one is never delayed.
+    """The failures of all addresses.
 
-    While ``waiting`` answers to an address are delayed, its new connections get 429 and their tokens are not checked.
-    Otherwise parallel guesses would not be slowed down.
+    Call :meth:`check` before you verify a token, and :meth:`succeeded` or :meth:`failed` afterwards.
     """
 
     def __init__(
         self, *, free: int, waiting: int, longest_s: float, log: Logger, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        """Answer ``free`` failures of an address at once, and delay at most ``waiting`` answers to it at a time."""
-        self._free, self._waiting_max, self._longest_s = free, waiting, longest_s
-        self._log, self._clock = log, clock
-        self._failures: OrderedDict[str, _Failures] = OrderedDict()
-        self._waiting: Counter[str] = Counter()
+        """Start without any failures.
+
+        Args:
+            free: The failures of an address that are answered at once.
+            waiting: The number of delayed answers to an address at which it is locked out.
+            longest_s: The longest delay.
+            log: Gets a warning for each failure.
+            clock: Returns the time in seconds.
+        """
+        self._free = free
+        self._waiting_max = waiting
+        self._longest_s = longest_s
+        self._log = log
+        self._clock = clock
+        self._failures: OrderedDict[str, _Failures] = OrderedDict()  # by address, the least recent first
+        self._waiting: Counter[str] = Counter()  # the answers that are being delayed, by address
         self.trusted: OrderedDict[str, str] = OrderedDict()  # the principal of each connection's last call
         self.refused: Counter[str] = Counter()  # by reason, since the start
 
@@ -61,16 +80,17 @@ class Guard:
         if not self._waiting or peer in self.trusted:
             return
         address = host_of(peer)
-        full = self._waiting.total() >= WAITING and address in self._failures
-        if full or self._waiting[address] >= self._waiting_max:
+        # If too many answers wait in total, every address with a failure is locked out, but no other one.
+        is_full = self._waiting.total() >= WAITING and address in self._failures
+        if is_full or self._waiting[address] >= self._waiting_max:
             error = RateLimited(LOCKED_OUT, retry_after_s=1.0)
             error.locked_out = True
             raise error
 
     def has_failed(self, peer: str) -> bool:
         """Return whether this peer's address has had a failure within FORGET_S."""
-        known = self._failures.get(host_of(peer))
-        return known is not None and self._clock() - known.last <= FORGET_S
+        failures = self._failures.get(host_of(peer))
+        return failures is not None and self._clock() - failures.latest_at <= FORGET_S
 
     def succeeded(self, peer: str, principal: str = "") -> None:
         """Record that this connection has presented a valid token."""
@@ -79,12 +99,12 @@ class Guard:
         if len(self.trusted) > TRUSTED:
             self.trusted.popitem(last=False)
 
-    async def failed(self, peer: str, refused: Refused) -> None:
+    async def failed(self, peer: str, refused: LoginRefused) -> None:
         """Log a failure, and return when it may be answered."""
         self.refused[refused.reason] += 1
         self.trusted.pop(peer, None)
         address = host_of(peer)
-        delay_s = self._delay_s(address)
+        delay_s = self._count_failure(address)
         self._log.warning(
             "unauthorized",
             f"a call from {address} was refused: its token or certificate is {refused.reason}",
@@ -103,26 +123,35 @@ class Guard:
             if self._waiting[address] <= 0:
                 del self._waiting[address]
 
-    def _delay_s(self, address: str) -> float:
+    def _count_failure(self, address: str) -> float:
+        """Count a failure of this address, and return the seconds by which its answer is delayed."""
         now = self._clock()
-        known = self._failures.setdefault(address, _Failures())
+        failures = self._failures.setdefault(address, _Failures())
         self._failures.move_to_end(address)
         if len(self._failures) > ADDRESSES:
             self._failures.popitem(last=False)
-        if now - known.last > FORGET_S:
-            known.count = 0
-        known.count, known.last = known.count + 1, now
-        beyond = known.count - self._free
-        return 0.0 if beyond <= 0 else min(self._longest_s, FIRST_DELAY_S * 2.0 ** min(beyond - 1, 30))
+        if now - failures.latest_at > FORGET_S:
+            failures.count = 0
+        failures.count += 1
+        failures.latest_at = now
+        beyond_free = failures.count - self._free
+        if beyond_free <= 0:
+            return 0.0
+        doublings = min(beyond_free - 1, _MAX_DOUBLINGS)
+        return min(self._longest_s, FIRST_DELAY_S * 2.0**doublings)
 
 
 @lru_cache(maxsize=ADDRESSES)
 def host_of(peer: str) -> str:
-    """Return the IP address in gRPC's name of a peer; for IPv6 its /64 network, which is usually one customer's."""
+    """Return the IP address in gRPC's name of a peer; for IPv6 its /64 network, which is usually one customer's.
+
+    For a peer without an IP address, return its kind, such as "unix".
+    """
     kind, _, rest = peer.partition(":")
     if kind not in ("ipv4", "ipv6"):
         return kind
-    host = unquote(rest).rpartition(":")[0].strip("[]").partition("%")[0]
+    host, _, _port = unquote(rest).rpartition(":")  # gRPC may write the brackets of IPv6 as %5B and %5D
+    host, _, _scope = host.strip("[]").partition("%")
     try:
         address = ipaddress.ip_address(host)
     except ValueError:

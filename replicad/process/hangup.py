@@ -6,7 +6,7 @@ import signal
 from types import FrameType
 
 
-class Hangup:
+class EarlySighup:
     """Remember a SIGHUP that arrives during the start; by default it would end the process.
 
     The node may have read its files before the signal, so it reloads once it runs.

@@ -2,12 +2,17 @@
 
 It uses the standard ``logging``, so messages of grpc and asyncio and Python's warnings have the same form. A field is a
 plain value. Any other object appears as the name of its type only, so that no key, token or payload gets into the log.
+
+:class:`Logger` attaches the event's name and fields to a log record, as ``replicad_event`` and ``replicad_fields``;
+records of libraries lack both. :class:`RepeatLimit` may then drop the record, :class:`_Formatter` makes a line of it,
+and :class:`_LineHandler` writes that.
 """
 
 from __future__ import annotations
 
 import json
 import logging
+import math
 import re
 import select
 import sys
@@ -31,7 +36,7 @@ READER_WAIT_MS = 100  # for the reader of a full pipe; much less than a heartbea
 
 BURST = 10  # lines with the same event, peer and reason that are logged before the limit applies
 REFILL_S = 600.0  # one more line is allowed after this time
-CAUSES = 1024  # remembered at a time, because clients can cause any number of them
+CAUSES = 1024  # combinations of event, peer and reason that are remembered; clients can cause any number
 
 _BARE = re.compile(r"[!#-&(-<>-\[\]-~]+")  # printable ASCII without space, quotes, equals sign and backslash
 
@@ -81,23 +86,25 @@ def set_up_logging(
     """
     stream = stream if stream is not None else sys.stderr
     send = native_send() if is_journal(stream) else None
-    handler = _Handler(stream, send, program)
+    handler = _LineHandler(stream, send, program)
     handler.setFormatter(_Formatter(_FORMATS[format], for_journal=send is not None))
     handler.addFilter(_REPEATS)
     root = logging.getLogger()
-    root.handlers = [old for old in root.handlers if not isinstance(old, _Handler)]
+    root.handlers = [old for old in root.handlers if not isinstance(old, _LineHandler)]
     root.addHandler(handler)
-    own = logging.getLogger("replicad")
-    own.setLevel(level.upper())
-    root.setLevel(logging.INFO if level == "debug" else max(own.level, logging.WARNING))
+    our_logger = logging.getLogger("replicad")
+    our_logger.setLevel(level.upper())
+    root.setLevel(logging.INFO if level == "debug" else max(our_logger.level, logging.WARNING))
     logging.captureWarnings(True)
 
 
 @dataclass(slots=True)
 class _Bucket:
+    """How many lines one cause may still log. It gains one every REFILL_S, up to BURST."""
+
     lines: float  # that may be logged now
-    at: float
-    left_out: int = 0
+    refilled_at: float
+    left_out: int = 0  # since the last line that was logged
 
 
 class RepeatLimit(logging.Filter):
@@ -113,16 +120,20 @@ class RepeatLimit(logging.Filter):
         self._buckets: dict[tuple[object, ...], _Bucket] = {}
 
     def filter(self, record: logging.LogRecord) -> bool:
+        """Return whether the record is logged."""
         event: str = getattr(record, "replicad_event", "")
         if record.levelno <= logging.DEBUG or event not in EVENTS or not EVENTS[event].repeats:
             return True
         fields: Mapping[str, object] = getattr(record, "replicad_fields", {})
         # A principal has one bucket, however many connections it uses.
-        key, now = (event, fields.get("principal") or fields.get("peer"), fields.get("reason")), self._clock()
+        key = (event, fields.get("principal") or fields.get("peer"), fields.get("reason"))
+        now = self._clock()
         if key not in self._buckets and len(self._buckets) >= CAUSES:
-            del self._buckets[next(iter(self._buckets))]
+            oldest = next(iter(self._buckets))
+            del self._buckets[oldest]
         bucket = self._buckets.setdefault(key, _Bucket(BURST, now))
-        bucket.lines, bucket.at = min(BURST, bucket.lines + (now - bucket.at) / REFILL_S), now
+        bucket.lines = min(BURST, bucket.lines + (now - bucket.refilled_at) / REFILL_S)
+        bucket.refilled_at = now
         if bucket.lines < 1:
             bucket.left_out += 1
             return False
@@ -136,7 +147,7 @@ class RepeatLimit(logging.Filter):
 _REPEATS = RepeatLimit()  # one for the process: a reload sets up the log again
 
 
-class _Handler(logging.StreamHandler[TextIO]):
+class _LineHandler(logging.StreamHandler[TextIO]):
     """Writes to the stream or, with ``send``, to the journal.
 
     If the reader of a pipe or socket stops, lines are dropped and counted: a write would stop the event loop.
@@ -144,8 +155,10 @@ class _Handler(logging.StreamHandler[TextIO]):
 
     def __init__(self, stream: TextIO, send: Send | None, program: str) -> None:
         super().__init__(stream)
-        self._send, self._program = send, program
-        self._dropped, self._has_cut = 0, False  # since the last whole line
+        self._send = send
+        self._program = program
+        self._dropped = 0  # lines since the last one that was written completely
+        self._is_mid_line = False  # only the beginning of a line was written
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
@@ -154,19 +167,27 @@ class _Handler(logging.StreamHandler[TextIO]):
                 return
             if self._dropped:
                 record.replicad_fields = {**getattr(record, "replicad_fields", {}), "lines_dropped": self._dropped}
-            is_written = self._write("\n" * self._has_cut + self.format(record) + "\n")
-            self._dropped = 0 if is_written else self._dropped + 1
+            line = self.format(record) + "\n"
+            if self._is_mid_line:
+                line = "\n" + line
+            if self._write(line):
+                self._dropped = 0
+            else:
+                self._dropped += 1
         except Exception:
             self.handleError(record)
 
     def _write(self, line: str) -> bool:
         """Write ASCII text in parts that cannot block. Return whether all of it was written."""
-        for at in range(0, len(line), select.PIPE_BUF):
-            if not _is_writable(self.stream, 0 if self._dropped else READER_WAIT_MS):
+        # A reader that has already missed a line is not waited for, or each further line would delay the node.
+        wait_ms = 0 if self._dropped else READER_WAIT_MS
+        for start in range(0, len(line), select.PIPE_BUF):
+            if not _is_writable(self.stream, wait_ms):
                 return False
-            self.stream.write(part := line[at : at + select.PIPE_BUF])
+            part = line[start : start + select.PIPE_BUF]
+            self.stream.write(part)
             self.stream.flush()
-            self._has_cut = not part.endswith("\n")
+            self._is_mid_line = not part.endswith("\n")
         return True
 
     def handleError(self, record: logging.LogRecord) -> None:
@@ -178,23 +199,29 @@ def _is_writable(stream: TextIO, wait_ms: int) -> bool:
     poll = select.poll()
     try:
         poll.register(stream.fileno(), select.POLLOUT)
-    except OSError:  # it is in memory
+    except OSError:  # the stream is in memory, and has no file descriptor
         return True
     return bool(poll.poll(wait_ms))
 
 
 class _Formatter(logging.Formatter):
+    """Collects the fields of a record, and has ``render`` make one line of them."""
+
     def __init__(self, render: Callable[[Mapping[str, Value]], str], *, for_journal: bool) -> None:
         """``for_journal`` leaves out time and level, which the journal records itself."""
         super().__init__()
-        self._render, self._for_journal = render, for_journal
+        self._render = render
+        self._for_journal = for_journal
 
     def format(self, record: logging.LogRecord) -> str:
         pairs: dict[str, Value] = {}
         if not self._for_journal:
             pairs |= {"time": _utc(record.created), "level": record.levelname.lower()}
         event: str | None = getattr(record, "replicad_event", None)
-        pairs |= {"event": "library", "logger": record.name} if event is None else {"event": event}
+        if event is None:
+            pairs |= {"event": "library", "logger": record.name}
+        else:
+            pairs["event"] = event
         pairs |= _plain_fields(record)
         if text := record.getMessage():
             pairs["msg"] = _cut(text, VALUE_CHARS)
@@ -204,6 +231,7 @@ class _Formatter(logging.Formatter):
 
 
 def _plain_fields(record: logging.LogRecord) -> dict[str, str | int | float | bool | None]:
+    """Return the fields of the record's event in a form that is safe to log."""
     fields: Mapping[str, object] = getattr(record, "replicad_fields", {})
     return {name: _plain(value) for name, value in fields.items()}
 
@@ -215,8 +243,8 @@ def _plain(value: object) -> str | int | float | bool | None:
     if isinstance(value, bool | int | None):
         return value
     if isinstance(value, float):
-        short = float(f"{value:.12g}")
-        return short if abs(short) < float("inf") else str(value)  # JSON has neither nan nor infinity
+        short = float(f"{value:.12g}")  # hides rounding errors, as in 0.30000000000000004
+        return short if math.isfinite(short) else str(value)  # JSON has neither nan nor infinity
     if isinstance(value, str):
         return _cut(value, VALUE_CHARS)
     if isinstance(value, bytes):
@@ -229,8 +257,11 @@ def _render_text(pairs: Mapping[str, Value]) -> str:
 
 
 def _quoted(value: Value) -> str:
-    if value is None or (isinstance(value, str) and _BARE.fullmatch(value)):
-        return value or ""
+    """Return a value for key=value, in quotes only if it needs them."""
+    if value is None:
+        return ""
+    if isinstance(value, str) and _BARE.fullmatch(value):
+        return value
     return json.dumps(value)  # in ASCII: a value can't begin a new line or change the terminal
 
 
@@ -242,8 +273,9 @@ _FORMATS: Mapping[str, Callable[[Mapping[str, Value]], str]] = {"text": _render_
 
 
 def _utc(seconds: float) -> str:
+    """Return seconds since 1970 as 2027-01-31T12:00:00.000Z."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
 
 
-def _cut(text: str, most: int) -> str:
-    return text if len(text) <= most else f"{text[:most]}...({len(text)} characters)"
+def _cut(text: str, max_chars: int) -> str:
+    return text if len(text) <= max_chars else f"{text[:max_chars]}...({len(text)} characters)"

@@ -17,9 +17,14 @@ Values = Mapping[str, Value | Mapping[str, Value] | None]
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """A metric. ``name`` is without PREFIX. The values of ``label`` come from a fixed list, or from an admin.
+    """The description of a metric for Prometheus.
 
-    If there are several labels, commas separate their names, and also their values.
+    Attributes:
+        name: Its name without PREFIX.
+        help: What it measures.
+        kind: Its type in Prometheus.
+        label: The name of its label, if it has one. If there are several, commas separate their names, and also their
+            values. Each value is a time series of its own, so values must come from a fixed list or from an admin.
     """
 
     name: str

@@ -46,7 +46,8 @@ class Notifier:
 
     def status(self, text: str) -> None:
         """Set the line that `systemctl status` shows."""
-        line = "".join(c if c.isprintable() else " " for c in text[:STATUS_CHARS])
+        # A line break would begin another message of the protocol.
+        line = "".join(char if char.isprintable() else " " for char in text[:STATUS_CHARS])
         self._send(f"STATUS={line}")
 
     def watchdog(self) -> None:
@@ -71,23 +72,31 @@ def watchdog_interval_s(env: Mapping[str, str]) -> float | None:
 
     None if no watchdog is set, or it is meant for another process, or the value is not a number.
     """
-    is_ours, interval = env.get("WATCHDOG_PID", "") in ("", str(os.getpid())), env.get("WATCHDOG_USEC", "")
-    return int(interval) / 2_000_000 or None if is_ours and interval.isdecimal() else None
+    if env.get("WATCHDOG_PID", "") not in ("", str(os.getpid())):
+        return None
+    microseconds = env.get("WATCHDOG_USEC", "")
+    if not microseconds.isdecimal() or int(microseconds) == 0:
+        return None
+    timeout_s = int(microseconds) / 1_000_000
+    return timeout_s / 2
 
 
 class Supervision:
     """Decides when systemd is notified.
 
     1. READY=1 is sent once, when the node asks for it, and after each later reload.
-    2. WATCHDOG=1 is sent by the event loop, and only while no write hangs.
+    2. WATCHDOG=1 is sent by the event loop, and only while no write to the disk hangs. So systemd restarts a node
+       whose loop or disk hangs.
     3. More time is requested during a start and a stop, unless a write hangs.
     """
 
     def __init__(self, notifier: Notifier, *, describe: Callable[[], str], stalled_s: Callable[[], float]) -> None:
         """``describe`` returns the status line; ``stalled_s`` returns the duration of the current write so far."""
-        self._notifier, self._describe, self._stalled_s = notifier, describe, stalled_s
-        self._sent = ""
-        self._failure = ""
+        self._notifier = notifier
+        self._describe = describe
+        self._stalled_s = stalled_s
+        self._sent = ""  # the status line that systemd has
+        self._failure = ""  # once set, it replaces the usual status line
         self._stopping = False
         self.is_ready = False
 
@@ -128,6 +137,7 @@ class Supervision:
             self._notifier.ready()
 
     def stopping(self) -> None:
+        """Report that the node has begun to stop, and request more time for that from now on."""
         self._stopping = True
         self._notifier.stopping()
 
@@ -141,21 +151,25 @@ async def run_extending_timeout(function: Callable[[], T], notifier: Notifier, *
     """Run a slow ``function`` in a thread, and extend systemd's start timeout while it makes progress.
 
     Progress is processor time: a thread that waits for a hung disk uses none.
+
+    ``status`` becomes the status line if the function takes longer than STATUS_S.
     """
     loop = asyncio.get_running_loop()
-    clock: asyncio.Future[int] = loop.create_future()
+    clock: asyncio.Future[int] = loop.create_future()  # the id of the clock of the thread's processor time
 
     def run() -> T:
         loop.call_soon_threadsafe(clock.set_result, time.pthread_getcpuclockid(threading.get_ident()))
         return function()
 
     running = asyncio.ensure_future(asyncio.to_thread(run))
-    used_s = -1.0
-    while not (await asyncio.wait([running], timeout=STATUS_S))[0]:
-        now_s = time.clock_gettime(await clock)
-        if used_s < 0:
+    previous_cpu_s: float | None = None
+    while True:
+        ended, _ = await asyncio.wait([running], timeout=STATUS_S)
+        if ended:
+            return await running
+        cpu_s = time.clock_gettime(await clock)
+        if previous_cpu_s is None:
             notifier.status(status)
-        if now_s > used_s:
+        if previous_cpu_s is None or cpu_s > previous_cpu_s:
             notifier.extend_timeout(EXTEND_S)
-        used_s = now_s
-    return await running
+        previous_cpu_s = cpu_s

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from replicad.config.model import Config, Node
+from replicad.config.model import Config, NodeEntry
 from replicad.log.keyring import Keyring, NodeKey
 from replicad.log.policy import policy_text
 from replicad.log.public_key import Verifier, parse_vkey
@@ -17,7 +17,7 @@ def node_key(line: str, until: int | None = None) -> NodeKey:
     return NodeKey(verifier.key_id.hex(), verifier, until)
 
 
-def keys_of(node: Node) -> list[NodeKey]:
+def keys_of(node: NodeEntry) -> list[NodeKey]:
     """Return all keys that a node has or had, newest first."""
     former = [node_key(former.public_key, former.until) for former in node.former_keys]
     return [node_key(node.public_key), *former]
@@ -47,7 +47,7 @@ def keyring_of(config: Config) -> Keyring:
     return Keyring(keys_by_node(config))
 
 
-def current_keys(node: Node) -> list[Verifier]:
+def current_keys(node: NodeEntry) -> list[Verifier]:
     """Return the keys with which a node may sign today: more than one during a rotation."""
     return [parse_vkey(line) for line in node.signing_keys]
 

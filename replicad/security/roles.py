@@ -35,7 +35,7 @@ def hash_of(token: str) -> str:
 
 #: The same text for every invalid credential, so that a caller learns nothing from it.
 REFUSAL = "invalid token or certificate: it is wrong, revoked or expired, or belongs to another cluster"
-#: For a call without any, which its caller knows already.
+#: A call without any credential gets a precise text, which tells its caller nothing new.
 NO_CREDENTIAL = "missing token: set AUTH_TOKEN, or send `authorization: Bearer TOKEN`"
 #: The same text for every caller that is not a node, over TLS.
 NODE_REFUSAL = "this call requires the certificate of a node; use tls.mutual_listen"
@@ -43,13 +43,18 @@ NODE_REFUSAL = "this call requires the certificate of a node; use tls.mutual_lis
 REASONS = ("missing", "wrong", "unknown", "expired")
 
 
-class Refused(Unauthorized):
-    """401. ``reason`` (one of REASONS, or "revoked" for an open stream) and ``principal`` (for an unknown certificate:
-    its names) are only for the node's own log and metrics."""
+class LoginRefused(Unauthorized):
+    """A caller's token or certificate is not accepted (401). The caller gets only ``text``.
+
+    Attributes:
+        reason: For the node's log and metrics: one of REASONS, or "revoked" for an open stream.
+        principal: For the node's log: the caller's name if it is known, or the names in an unknown certificate.
+    """
 
     def __init__(self, reason: str, principal: str = "", *, text: str = REFUSAL) -> None:
         super().__init__(text)
-        self.reason, self.principal = reason, principal
+        self.reason = reason
+        self.principal = principal
 
 
 class Principals:
@@ -63,38 +68,56 @@ class Principals:
     def __init__(
         self, principals: Iterable[Principal], *, nodes: Iterable[str], shared_token: str = "", is_open: bool = False
     ) -> None:
+        """Build the indexes.
+
+        Args:
+            principals: The entries of the tokens file.
+            nodes: The names of the cluster's nodes. A certificate with such a name has the role node, without an entry.
+            shared_token: AUTH_TOKEN, which has all roles; "" for none.
+            is_open: Whether to accept callers without a token.
+        """
         shared = [Principal(SHARED_NAME, ALL_ROLES, hash=hash_of(shared_token))] if shared_token else []
         principals = [*shared, *principals]  # an entry in the file for the same token overrides its roles
         self._key = secrets.token_bytes(32)
-        self._by_token = {self._blind(each.hash): each for each in principals if each.hash}
-        self._by_certificate = {each.certificate: each for each in principals if each.certificate}
+        self._by_token = {self._blind(entry.hash): entry for entry in principals if entry.hash}
+        self._by_certificate = {entry.certificate: entry for entry in principals if entry.certificate}
         self._by_certificate |= {node: Principal(node, frozenset({Role.NODE}), certificate=node) for node in nodes}
         self.is_open = is_open and not shared_token
         self._entries = principals
-        self.names = {each.name: each for each in principals}  # for rates only: entries of a name can differ in roles
+        # One entry for each name. Use it only for rates: the entries of a name can differ in their roles.
+        self.names = {entry.name: entry for entry in principals}
 
     def names_with(self, role: Role) -> set[str]:
         """Return the names for which some token or certificate has the role."""
         return {principal.name for principal in self._entries if role in principal.roles}
 
     def _blind(self, token_hash: str) -> bytes:
+        """Return a token's key in the index. No caller can predict it, so the time of a lookup tells nothing."""
         return hashlib.blake2s(token_hash.encode(), key=self._key).digest()  # a MAC (RFC 7693), faster than HMAC
 
     def by_token(self, token: str) -> Principal | None:
+        """Return the principal with this token, even if it has expired; None for an unknown token."""
         return self._by_hash(hash_of(token))
 
     def _by_hash(self, token_hash: str) -> Principal | None:
-        found = self._by_token.get(self._blind(token_hash))
-        same = hmac.compare_digest(token_hash, found.hash if found else "sha256:")
-        return found if same else None
+        principal = self._by_token.get(self._blind(token_hash))
+        # Compare even if there is no entry, so that both cases take the same steps.
+        is_same = hmac.compare_digest(token_hash, principal.hash if principal else "sha256:")
+        return principal if is_same else None
 
     def by_certificate(self, names: Iterable[str]) -> Principal | None:
         """Return the principal of a certificate with these names; if there are several, a node first."""
-        found = [self._by_certificate[name] for name in sorted(names) if name in self._by_certificate]
-        return next((each for each in found if Role.NODE in each.roles), found[0] if found else None)
+        candidates = [self._by_certificate[name] for name in sorted(names) if name in self._by_certificate]
+        for principal in candidates:
+            if Role.NODE in principal.roles:
+                return principal
+        return candidates[0] if candidates else None
 
     def recheck(self, principal: Principal, roles: tuple[Role, ...], *, now_s: float, secure: bool) -> None:
-        """Check again that an accepted call is still allowed. Raises Unauthorized or Forbidden."""
+        """Check again that an accepted call is still allowed. Raises Unauthorized or Forbidden.
+
+        A stream can stay open while its token expires, or while a reload revokes it or changes its roles.
+        """
         current: Principal | None = ANONYMOUS
         if principal.hash:
             current = self._by_hash(principal.hash)
@@ -103,7 +126,7 @@ class Principals:
         elif not self.is_open:
             current = None
         if current is None or current.name != principal.name:
-            raise Refused("revoked", principal.name)
+            raise LoginRefused("revoked", principal.name)
         authorize(current, roles, now_s=now_s, secure=secure)
 
 
@@ -116,7 +139,7 @@ def authorize(principal: Principal, roles: tuple[Role, ...], *, now_s: float, se
     ``secure``: the call came over TLS, where only a certificate identifies a node.
     """
     if principal.expired(now_s):
-        raise Refused("expired", principal.name)
+        raise LoginRefused("expired", principal.name)
     if principal.roles.isdisjoint(roles):
         raise Forbidden(f"{principal.name} lacks the role {' or '.join(roles)}, which this call requires")
     if roles == NODES and secure and not principal.certificate:

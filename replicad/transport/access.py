@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from replicad.config.live import LiveConfig
 from replicad.config.principals import Principal, Role
 from replicad.security.certificates import names_in
-from replicad.security.roles import ANONYMOUS, NO_CREDENTIAL, NODE_REFUSAL, NODES, Principals, Refused, authorize
+from replicad.security.roles import ANONYMOUS, NO_CREDENTIAL, NODE_REFUSAL, NODES, LoginRefused, Principals, authorize
 
 Context = Any  # grpc.aio.ServicerContext; its type arguments add nothing here
 
@@ -51,7 +51,7 @@ class Access:
         self.writers = max(1, len(self.principals.names_with(Role.WRITER)))
 
     def caller(self, context: Context, roles: tuple[Role, ...]) -> Caller:
-        """Return the caller if it has one of ``roles``. Raises Refused (401) or Forbidden (403)."""
+        """Return the caller if it has one of ``roles``. Raises LoginRefused (401) or Forbidden (403)."""
         auth = context.auth_context()
         secure = is_secure(auth)
         certificate = peer_pem(auth)
@@ -62,7 +62,7 @@ class Access:
             principal = self._by_token(context) or self._by_certificate(certificate)
         if principal is None:
             if secure or not self.principals.is_open:
-                raise Refused("missing", text=NO_CREDENTIAL)
+                raise LoginRefused("missing", text=NO_CREDENTIAL)
             principal = ANONYMOUS
         authorize(principal, roles, now_s=time.time(), secure=secure)
         return Caller(principal, secure, certificate)
@@ -75,7 +75,7 @@ class Access:
             return None
         principal = self.principals.by_token(headers[0].removeprefix(_BEARER))
         if principal is None or len(headers) > 1 or not headers[0].startswith(_BEARER):
-            raise Refused("wrong")
+            raise LoginRefused("wrong")
         return principal
 
     def _by_certificate(self, certificate: bytes) -> Principal | None:
@@ -85,7 +85,7 @@ class Access:
             return None
         principal = self.principals.by_certificate(names)
         if principal is None:
-            raise Refused("unknown", _names_text(names))
+            raise LoginRefused("unknown", _names_text(names))
         return principal
 
     def _node_by_certificate(self, certificate: bytes) -> Principal:
@@ -93,7 +93,7 @@ class Access:
         principal = self.principals.by_certificate(names_in(certificate, of_server=True))
         if principal is None:
             reason = "unknown" if certificate else "missing"
-            raise Refused(reason, _names_text(names_in(certificate)), text=NODE_REFUSAL)
+            raise LoginRefused(reason, _names_text(names_in(certificate)), text=NODE_REFUSAL)
         return principal
 
     def recheck(self, caller: Caller, roles: tuple[Role, ...]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextvars import ContextVar
 
-from replicad.config.model import Config, Node
+from replicad.config.model import Config, NodeEntry
 from replicad.core.worker import Worker
 from replicad.errors import NotMaster, Unavailable
 
@@ -13,7 +13,7 @@ from replicad.errors import NotMaster, Unavailable
 by_mutual_port: ContextVar[bool] = ContextVar("by_mutual_port", default=False)
 
 
-def address_for_caller(node: Node) -> str:
+def address_for_caller(node: NodeEntry) -> str:
     """Return the address at which the current caller reaches ``node``."""
     return node.mutual_address if by_mutual_port.get() else node.address
 
@@ -24,7 +24,7 @@ def address_of(config: Config, name: str) -> str:
     return address_for_caller(node) if node else ""
 
 
-def node_named(config: Config, name: str) -> Node | None:
+def node_named(config: Config, name: str) -> NodeEntry | None:
     """Return the config's entry of the node ``name``, if it has one."""
     for node in config.nodes:
         if node.name == name:

@@ -38,8 +38,8 @@ class Call:
 
     async def read(self) -> bytes | None:
         """Return the next request of a client's stream; None at its end."""
-        request: bytes = await self.context.read()
-        return None if request is aio.EOF else request
+        request = await self.context.read()
+        return None if request is aio.EOF else bytes(request)
 
     def has_role(self, role: Role) -> bool:
         """Return whether the caller's token or certificate has the role now. Raises Unauthorized if it was revoked."""

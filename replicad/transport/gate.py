@@ -27,7 +27,7 @@ from replicad.net.guard import Guard, host_of
 from replicad.net.quota import Quota
 from replicad.net.turns import Turns
 from replicad.process.logger import Logger
-from replicad.security.roles import ANONYMOUS, NODES, Refused
+from replicad.security.roles import ANONYMOUS, NODES, LoginRefused
 from replicad.transport.access import Access, Caller, Context, peer_pem
 from replicad.transport.call import Call, StreamHandler, UnaryHandler
 from replicad.transport.call_limits import CallLimits, is_admin_call
@@ -101,7 +101,7 @@ class Gate:
             self._guard.check(peer)
         try:
             caller = self.access.caller(context, roles)
-        except Refused as refusal:
+        except LoginRefused as refusal:
             if shows_node_certificate:
                 self._guard.check(peer)
             await self._guard.failed(peer, refusal)

@@ -32,7 +32,7 @@ from replicad.config.tuning import Tuning
 from replicad.daemon import startup
 from replicad.daemon.run import run_node
 from replicad.dev import DevNode, create
-from replicad.process.hangup import Hangup
+from replicad.process.hangup import EarlySighup
 from replicad.process.logger import set_up_logging
 from replicad.services.retention.retainer import Retainer
 from tests.support.commandline import Ran
@@ -99,12 +99,12 @@ class Cluster:
         os.environ.update(REPLICAD_ADDRESS=",".join(node.address for node in self.nodes), AUTH_TOKEN=TOKEN)
 
     def start(self) -> None:
-        async def run(node: DevNode, hangup: Hangup) -> int:
+        async def run(node: DevNode, hangup: EarlySighup) -> int:
             _node_name.set(node.name)
             path = str(node.config_file)
             return await run_node(startup.load_all(path, now_s=time.time()), path, hangup, TUNING)
 
-        self._running = {node.name: self._machine.submit(run(node, Hangup())) for node in reversed(self.nodes)}
+        self._running = {node.name: self._machine.submit(run(node, EarlySighup())) for node in reversed(self.nodes)}
         self.client = Client(timeout_s=PATIENCE_S)
         eventually_true(self._is_ready, what="the nodes are in sync")
 

@@ -18,7 +18,7 @@ from replicad.admin.doctor.files import Site
 from replicad.client import Status
 from replicad.client.connection import service_error
 from replicad.client.status import status_of
-from replicad.config.model import Config, Node
+from replicad.config.model import Config, NodeEntry
 from replicad.core.voters_text import not_listed
 from replicad.errors import Forbidden, PeerError, ServiceError, Unauthorized, Unavailable
 from replicad.net.dial import Dial, resolve_patiently, try_connect
@@ -38,7 +38,7 @@ class Probe:
     2. Without ``status`` and ``error``, there was no connection or no credential to ask with.
     """
 
-    node: Node
+    node: NodeEntry
     unresolved: list[str] = field(default_factory=list)
     closed: dict[str, str] = field(default_factory=dict)  # by address: why there is no TCP connection
     rejected: dict[str, str] = field(default_factory=dict)  # by address: why TLS or gRPC then failed; "": no answer
@@ -59,7 +59,7 @@ class Probe:
         return list(dict.fromkeys((self.node_address, self.node.address)))
 
 
-def _node_dial(node: Node, identity: Identity) -> Dial:
+def _node_dial(node: NodeEntry, identity: Identity) -> Dial:
     credentials = grpc.ssl_channel_credentials(identity.ca_pem, identity.key_pem, identity.certificate_pem)
     return Dial(node.mutual_address, name=node.name, credentials=credentials, shows_certificate=True)
 
@@ -90,7 +90,7 @@ class Prober:
     def __init__(self, site: Site, config: Config, targets: Targets, *, timeout_s: float) -> None:
         self._site, self._config, self._targets, self._timeout_s = site, config, targets, timeout_s
 
-    async def probe(self, node: Node) -> Probe:
+    async def probe(self, node: NodeEntry) -> Probe:
         """Connect to all ports of the node, and ask for its status."""
         probe, config = Probe(node), self._config
         async with AsyncExitStack() as stack:
@@ -127,7 +127,7 @@ class Prober:
             probe.rejected[address] = str(exc)
             return None
 
-    def _dial(self, node: Node, address: str) -> Dial | None:
+    def _dial(self, node: NodeEntry, address: str) -> Dial | None:
         """Return the connection attempt of a node for a mutual address, and that of a client for another."""
         identity, ca_pem = self._site.identity, self._site.ca_pem
         if self._config.tls is None:

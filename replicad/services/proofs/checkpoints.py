@@ -17,7 +17,7 @@ from typing import NamedTuple
 import grpc
 from grpc import aio
 
-from replicad.config.model import Node
+from replicad.config.model import NodeEntry
 from replicad.core.master import Master
 from replicad.errors import (
     PeerError,
@@ -154,7 +154,7 @@ class Checkpoints:
             self.results[result] += 1
             self._wake_callers()
 
-    async def _ask(self, voter: Node, request: CosignRequest, checkpoint: Checkpoint, round_: _Round) -> None:
+    async def _ask(self, voter: NodeEntry, request: CosignRequest, checkpoint: Checkpoint, round_: _Round) -> None:
         """Add the voter's cosignature of the master's ``checkpoint`` to the round, or why there is none."""
         try:
             signature = await self._cosignature_of(voter, request, checkpoint)
@@ -173,7 +173,7 @@ class Checkpoints:
             round_.checkpoint = with_earlier_answers.with_signatures([signature])
             self._wake_callers()
 
-    async def _cosignature_of(self, voter: Node, request: CosignRequest, checkpoint: Checkpoint) -> Signature:
+    async def _cosignature_of(self, voter: NodeEntry, request: CosignRequest, checkpoint: Checkpoint) -> Signature:
         """Call the voter, and return its signature if that is valid for the master's checkpoint."""
         config = self._node.config
         async with asyncio.timeout(ROUND_S):
@@ -219,7 +219,7 @@ class _Channels:
         self._connections: dict[str, _Connection] = {}  # by node
         self._dialling: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # concurrent rounds connect once
 
-    async def to(self, node: Node) -> aio.Channel:
+    async def to(self, node: NodeEntry) -> aio.Channel:
         """Return a connected channel. Raises ConnectionError."""
         identity = self._tls.identity if self._tls else None
         async with self._dialling[node.name]:
@@ -230,7 +230,7 @@ class _Channels:
             self._connections[node.name] = _Connection(channel, identity)
             return channel
 
-    def forget(self, node: Node) -> None:
+    def forget(self, node: NodeEntry) -> None:
         """Forget a connection that may be broken without notice."""
         self._connections.pop(node.name, None)
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from grpc import aio
 
-from replicad.config.model import Config, Node
+from replicad.config.model import Config, NodeEntry
 from replicad.errors import Unavailable
 from replicad.net.dial import Dial
 from replicad.transport.addresses import node_named
@@ -20,7 +20,7 @@ from replicad.wire.rpcs import Rpc
 PEER_TIMEOUT_S = 10.0  # for a connection to another node, and for each of its answers
 
 
-async def connect(node: Node, tls: NodeTls | None, *, timeout_s: float) -> aio.Channel:
+async def connect(node: NodeEntry, tls: NodeTls | None, *, timeout_s: float) -> aio.Channel:
     """Connect to another node. Over TLS its certificate must have the node's name.
 
     Raises ConnectionError with the reason if there is no connection within ``timeout_s``.
@@ -40,7 +40,7 @@ async def connect(node: Node, tls: NodeTls | None, *, timeout_s: float) -> aio.C
 
 
 @asynccontextmanager
-async def connected(node: Node, tls: NodeTls | None, *, timeout_s: float) -> AsyncIterator[aio.Channel]:
+async def connected(node: NodeEntry, tls: NodeTls | None, *, timeout_s: float) -> AsyncIterator[aio.Channel]:
     """Keep a connection to another node during the block. Raises as :func:`connect` does."""
     async with await connect(node, tls, timeout_s=timeout_s) as channel:
         yield channel

@@ -19,7 +19,7 @@ import grpc
 from grpc import aio
 
 from replicad.config.live import LiveConfig
-from replicad.config.model import Node
+from replicad.config.model import NodeEntry
 from replicad.core.effects import State
 from replicad.core.messages import (
     Ack,
@@ -67,7 +67,7 @@ class Dialer:
 
     def __init__(
         self,
-        node: Node,
+        node: NodeEntry,
         runtime: Runtime,
         live: LiveConfig,
         *,

@@ -11,7 +11,7 @@ import asyncio
 import errno
 import time
 
-from replicad.config.model import Node
+from replicad.config.model import NodeEntry
 from replicad.core.effects import PortChecked
 from replicad.net.dial import resolve, try_connect
 from replicad.node.runtime import Runtime
@@ -26,7 +26,7 @@ _CLOSED = (None, errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errn
 class PortWatch:
     """Watches the ports of one other node, and reports each result to the runtime."""
 
-    def __init__(self, node: Node, runtime: Runtime, *, has_tls: bool) -> None:
+    def __init__(self, node: NodeEntry, runtime: Runtime, *, has_tls: bool) -> None:
         self._node = node
         self._runtime = runtime
         self._has_tls = has_tls

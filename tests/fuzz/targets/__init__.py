@@ -28,5 +28,5 @@ EXEMPT = {
     "transport.tls.load": "reads files by certificates.load",
     "node.reads.read_contents": "reads batches that the store has checked",
     "node.reads.read_base": "reads the base and a batch that the store has checked",
-    "storage.retention.load_marks": "reads the node's own file with json, and ignores an invalid one",
+    "services.retention.expiry.load_marks": "reads the node's own file with json, and ignores an invalid one",
 }

@@ -27,7 +27,7 @@ from replicad.admin.doctor.finding import Finding, Result
 from replicad.admin.doctor.probe import Probe, Prober
 from replicad.client import NodeKey, NodeStatus, Status
 from replicad.config.file import load_config
-from replicad.config.model import Node
+from replicad.config.model import NodeEntry
 from replicad.config.principals import Principal, Role
 from replicad.dev import DevNode, layout
 from replicad.files import unit_of
@@ -222,7 +222,7 @@ def test_clock_synchronization_is_read_from_the_kernel_maximum_error() -> None:
     assert results == [Result.OK, Result.WARNING]
 
 
-def with_keys(entry: NodeStatus, node: Node) -> NodeStatus:
+def with_keys(entry: NodeStatus, node: NodeEntry) -> NodeStatus:
     return entry._replace(keys=tuple(NodeKey(key.key_id, key.until) for key in keys_of(node)))
 
 

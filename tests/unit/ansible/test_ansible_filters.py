@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from replicad.config.model import Node
+from replicad.config.model import NodeEntry
 from replicad.config.sections import keys_of
 from tests.unit.ansible.collection import ROOT, plugin
 
@@ -80,7 +80,7 @@ def test_a_priority_is_in_the_config_unless_it_is_the_default(tmp_path: Path) ->
 
 
 def test_an_entry_has_the_keys_that_the_daemon_requires(tmp_path: Path) -> None:
-    assert set(filters.config_entries(peers(tmp_path))[0]) <= {key.name for key in keys_of(Node)}
+    assert set(filters.config_entries(peers(tmp_path))[0]) <= {key.name for key in keys_of(NodeEntry)}
 
 
 @pytest.mark.parametrize("example", ["master", "worker", "replicad"])

@@ -103,7 +103,7 @@ def test_the_metrics_port_changes_only_at_a_restart() -> None:
 
 def test_a_change_reports_both_values_in_config_syntax() -> None:
     (change,) = plan(config(), config(timeouts={"suspect": "1500ms"})).taken
-    assert (change.key, change.runs_with, change.wanted) == ("timeouts.suspect", "2s", "1.5s")
+    assert (change.key, change.runs_with, change.in_file) == ("timeouts.suspect", "2s", "1.5s")
 
 
 def test_live_keys_are_applied_even_if_others_need_a_restart() -> None:
@@ -118,7 +118,7 @@ def test_node_keys_are_reported_by_path_and_other_nodes_by_count() -> None:
     assert [change.key for change in plan(config(), wanted).need_restart] == ["nodes[1].address"]
     fewer = config(nodes=sample()["nodes"][:2])
     (change,) = plan(config(), fewer).need_restart
-    assert (change.key, change.runs_with, change.wanted) == ("nodes", "3 entries", "2 entries")
+    assert (change.key, change.runs_with, change.in_file) == ("nodes", "3 entries", "2 entries")
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def test_turning_tls_on_or_off_needs_a_restart() -> None:
     ):
         made = plan(running, wanted)
         (change,) = [change for change in made.need_restart if change.key == "tls"]
-        assert (change.runs_with, change.wanted) == words
+        assert (change.runs_with, change.in_file) == words
         assert made.config == running
 
 
@@ -172,7 +172,7 @@ def test_public_keys_are_reloaded_regardless_of_node_order() -> None:
 
     mapping["nodes"][0]["former_keys"][0]["until"] = 9
     (change,) = plan(made.config, parse(mapping, env={})).taken
-    assert (change.key, change.runs_with, change.wanted) == ("nodes[2].former_keys[0].until", "7", "9")
+    assert (change.key, change.runs_with, change.in_file) == ("nodes[2].former_keys[0].until", "7", "9")
 
 
 def test_no_public_key_is_reloaded_from_a_file_with_other_nodes() -> None:
@@ -189,7 +189,7 @@ def test_former_nodes_are_reloaded_if_the_nodes_are_unchanged() -> None:
     assert made.config == config(former_nodes=[former_node()])
     assert [change.key for change in made.taken] == ["former_nodes"]
     (change,) = plan(made.config, config(former_nodes=[former_node(until=9)])).taken
-    assert (change.key, change.runs_with, change.wanted) == ("former_nodes[0].keys[0].until", "7", "9")
+    assert (change.key, change.runs_with, change.in_file) == ("former_nodes[0].keys[0].until", "7", "9")
     other = plan(made.config, config(former_nodes=[former_node("node-9")]))
     assert (other.config.former_nodes[0].name, other.need_restart) == ("node-9", ())
 
@@ -207,7 +207,7 @@ def test_a_removed_node_becomes_a_former_node_only_at_restart() -> None:
 def test_changing_a_vote_needs_a_restart() -> None:
     made = plan(config(), parse(with_node(2, voter=False), env={}))
     (change,) = made.need_restart
-    assert (change.key, change.runs_with, change.wanted) == ("nodes[2].voter", "true", "false")
+    assert (change.key, change.runs_with, change.in_file) == ("nodes[2].voter", "true", "false")
     assert (made.config, made.taken) == (config(), ())
 
 

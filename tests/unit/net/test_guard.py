@@ -9,9 +9,9 @@ import pytest
 from replicad.errors import RateLimited
 from replicad.net.guard import ADDRESSES, FORGET_S, TRUSTED, Guard, host_of
 from replicad.process.logger import get_logger
-from replicad.security.roles import Refused
+from replicad.security.roles import LoginRefused
 
-REFUSED = Refused("wrong")
+REFUSED = LoginRefused("wrong")
 WAITING = 64
 
 
@@ -28,23 +28,23 @@ def guard(*, free: int = 2, longest_s: float = 1.0, clock: Clock | None = None) 
 
 def test_the_delay_doubles_after_the_free_failures_up_to_a_maximum() -> None:
     made = guard()
-    assert [made._delay_s("x") for _ in range(8)] == [0, 0, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0]
-    assert made._delay_s("y") == 0
+    assert [made._count_failure("x") for _ in range(8)] == [0, 0, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0]
+    assert made._count_failure("y") == 0
 
 
 def test_a_minute_without_a_failure_resets_the_delay() -> None:
     clock = Clock()
     made = guard(free=0, clock=clock)
-    made._delay_s("x")
-    assert made._delay_s("x") == 0.2
+    made._count_failure("x")
+    assert made._count_failure("x") == 0.2
     clock.now += FORGET_S + 1
-    assert made._delay_s("x") == 0.1
+    assert made._count_failure("x") == 0.1
 
 
 async def test_too_many_waiters_turn_away_new_connections_but_not_authenticated_ones() -> None:
     made = guard(free=0, longest_s=30.0)
     for _ in range(10):
-        made._delay_s("1.2.3.4")
+        made._count_failure("1.2.3.4")
     made.succeeded("ipv4:1.2.3.4:1")
     tasks = [asyncio.create_task(made.failed(f"ipv4:1.2.3.4:{port}", REFUSED)) for port in range(2, WAITING + 2)]
     await asyncio.sleep(0)
@@ -69,7 +69,7 @@ async def test_a_failed_authentication_removes_the_trust_in_a_connection() -> No
 def test_memory_is_bounded() -> None:
     made = guard()
     for number in range(ADDRESSES + 10):
-        made._delay_s(str(number))
+        made._count_failure(str(number))
         made.succeeded(str(number))
     assert (len(made._failures), len(made.trusted)) == (ADDRESSES, TRUSTED)
 

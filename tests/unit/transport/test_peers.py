@@ -12,7 +12,7 @@ import pytest
 
 from replicad.config.limits import Timeouts
 from replicad.config.live import LiveConfig
-from replicad.config.model import Node
+from replicad.config.model import NodeEntry
 from replicad.config.tuning import Tuning
 from replicad.core.effects import State
 from replicad.process.logger import get_logger
@@ -56,7 +56,7 @@ class Peers:
 
 def dialer_to_n2(runtime: Any) -> Dialer:
     live = LiveConfig(cast(Any, SimpleNamespace(timeouts=Timeouts(), auth_token="")), Tuning(reconnect_max_s=0.0))
-    node = Node("n2", "127.0.0.1:1", public_key="")
+    node = NodeEntry("n2", "127.0.0.1:1", public_key="")
     return Dialer(node, runtime, live, tls=None, logger=get_logger("replicad"))
 
 
