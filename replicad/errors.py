@@ -265,6 +265,7 @@ class ErrorVariant(StrEnum):
 
     SOURCE_EVENT_ID = "SOURCE_EVENT_ID"  # NotFound: a sender's id of an event, which is stored under a longer id
     NOT_OWNER = "NOT_OWNER"  # Forbidden: the caller has the role, but the consumer belongs to another principal
+    LOCKED_OUT = "LOCKED_OUT"  # RateLimited: this node refuses the address after too many failed authentications
 
 
 class ServiceError(ReplicadError):
@@ -277,7 +278,6 @@ class ServiceError(ReplicadError):
         applied: Whether the message is in the log. Read it from the error, not from its class: an earlier attempt
             without an answer can make it UNKNOWN.
         from_node: It is the answer of a node, not a failure on the way there.
-        locked_out: With RateLimited: the node refuses this address after too many failed authentications.
         message: What has happened and what to do, for people.
         offset: After a post, the offset of the record if it is in the log. After a read that has met damaged or dropped
             records, the offset at which to continue. Otherwise None.
@@ -294,7 +294,6 @@ class ServiceError(ReplicadError):
     grpc_status: ClassVar[str] = "INTERNAL"
     applied: Applied = Applied.UNKNOWN
     from_node = False
-    locked_out = False
 
     def __init__(
         self,

@@ -17,7 +17,7 @@ from replicad.client.nodes import Nodes
 from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import RecordBatches, Status
-from replicad.errors import Applied, Forbidden, ServiceError, Unavailable
+from replicad.errors import Applied, ErrorVariant, Forbidden, ServiceError, Unavailable
 from replicad.gateway.groups import PostGroups
 from replicad.net.guard import AUTH_DELAY_S
 from replicad.process.logger import get_logger
@@ -227,4 +227,4 @@ def should_retry(error: ServiceError) -> bool:
         return False
     # A lockout concerns the gateway's address on one node. Any other 429 is the caller's own rate limit: it applies on
     # every node, and the caller must slow down.
-    return error.code >= 500 or error.locked_out
+    return error.code >= 500 or error.variant == ErrorVariant.LOCKED_OUT

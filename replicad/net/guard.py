@@ -21,7 +21,7 @@ from functools import lru_cache
 from urllib.parse import unquote
 
 from replicad.config.tuning import Tuning
-from replicad.errors import RateLimited
+from replicad.errors import ErrorVariant, RateLimited
 from replicad.process.logger import Logger
 from replicad.security.roles import LoginRefused
 
@@ -83,9 +83,7 @@ class Guard:
         # If too many answers wait in total, every address with a failure is locked out, but no other one.
         is_full = self._waiting.total() >= WAITING and address in self._failures
         if is_full or self._waiting[address] >= self._waiting_max:
-            error = RateLimited(LOCKED_OUT, retry_after_s=1.0)
-            error.locked_out = True
-            raise error
+            raise RateLimited(LOCKED_OUT, retry_after_s=1.0, variant=ErrorVariant.LOCKED_OUT)
 
     def has_failed(self, peer: str) -> bool:
         """Return whether this peer's address has had a failure within FORGET_S."""

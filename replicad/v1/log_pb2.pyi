@@ -127,10 +127,9 @@ class Consumer(_message.Message):
     def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., owner: _Optional[str] = ..., note: _Optional[str] = ..., version: _Optional[str] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., warn_after_ms: _Optional[int] = ..., action: _Optional[str] = ..., origin: _Optional[str] = ..., commit_size: _Optional[int] = ..., released: _Optional[int] = ..., release_age_ms: _Optional[int] = ..., fault: _Optional[str] = ..., plain: bool = ..., given_up: _Optional[int] = ..., begin: _Optional[int] = ..., expired: _Optional[int] = ...) -> None: ...
 
 class ErrorDetail(_message.Message):
-    __slots__ = ["applied", "code", "locked_out", "master", "master_address", "message", "name", "nodes", "offset", "retry_after_ms", "variant"]
+    __slots__ = ["applied", "code", "master", "master_address", "message", "name", "nodes", "offset", "retry_after_ms", "variant"]
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     CODE_FIELD_NUMBER: _ClassVar[int]
-    LOCKED_OUT_FIELD_NUMBER: _ClassVar[int]
     MASTER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -141,7 +140,6 @@ class ErrorDetail(_message.Message):
     VARIANT_FIELD_NUMBER: _ClassVar[int]
     applied: Applied
     code: int
-    locked_out: bool
     master: str
     master_address: str
     message: str
@@ -150,7 +148,7 @@ class ErrorDetail(_message.Message):
     offset: int
     retry_after_ms: int
     variant: str
-    def __init__(self, code: _Optional[int] = ..., name: _Optional[str] = ..., applied: _Optional[_Union[Applied, str]] = ..., message: _Optional[str] = ..., offset: _Optional[int] = ..., master_address: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., nodes: _Optional[int] = ..., master: _Optional[str] = ..., locked_out: bool = ..., variant: _Optional[str] = ...) -> None: ...
+    def __init__(self, code: _Optional[int] = ..., name: _Optional[str] = ..., applied: _Optional[_Union[Applied, str]] = ..., message: _Optional[str] = ..., offset: _Optional[int] = ..., master_address: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., nodes: _Optional[int] = ..., master: _Optional[str] = ..., variant: _Optional[str] = ...) -> None: ...
 
 class Filter(_message.Message):
     __slots__ = ["author", "headers", "id", "include_system", "since", "text", "until"]

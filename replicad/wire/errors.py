@@ -57,7 +57,6 @@ def error_to_detail(error: ServiceError) -> pb.ErrorDetail:
         master=error.master,
         master_address=error.master_address,
         retry_after_ms=min(max(0, retry_after_ms), MAX_UINT32),
-        locked_out=error.locked_out,
     )
 
 
@@ -82,7 +81,6 @@ def error_from_detail(detail: pb.ErrorDetail) -> ServiceError:
     )
     error.applied = _APPLIED_BY_NUMBER.get(detail.applied, Applied.UNKNOWN)
     error.from_node = True
-    error.locked_out = detail.locked_out
     return error
 
 
