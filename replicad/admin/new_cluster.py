@@ -11,7 +11,8 @@ from pathlib import Path
 
 import yaml
 
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.files import exists, replace_atomically
 from replicad.security import pki, signing_key, tokens_file
 from replicad.security.id_key import generate_id_key, load_id_key

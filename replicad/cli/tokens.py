@@ -14,7 +14,8 @@ from replicad.admin.text import count_text
 from replicad.admin.tokens import create_token, revoke_tokens
 from replicad.cli.options import FilePath, Group, Session, epilog, output_option, size
 from replicad.cli.output import Output
-from replicad.config.principals import RESERVED_NAMES, Principal, Role, Roles, time_text
+from replicad.config.principals import RESERVED_NAMES, Principal, Roles, time_text
+from replicad.config.role import Role
 from replicad.config.units import DAY_S
 from replicad.config.values import is_name
 from replicad.security import tokens_file

@@ -9,26 +9,16 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from enum import StrEnum
 from typing import Annotated, Any
 
 from replicad.config.limits import MAX_RATE
+from replicad.config.role import Role
 from replicad.config.sections import Draft, Fault, InvalidError, Path, SectionReader, Sections, build, path_text
 from replicad.config.units import parse_time
 from replicad.config.values import BadValue, Complaint, Count, Key, Name, Size, Text, any_of, did_you_mean, shown
 
 TOKEN_PREFIX = "rpcd_"  # noqa: S105 - people and secret scanners recognize tokens by it
 MAX_PRINCIPALS = 4096  # entries; the file has about 600 KiB then
-
-
-class Role(StrEnum):
-    """A role of a principal."""
-
-    READER = "reader"  # may read records and the cluster's status
-    WRITER = "writer"  # may post
-    ADMIN = "admin"  # may change the master and read the cluster's status
-    MONITOR = "monitor"  # may read the metrics and the cluster's status, and no record
-    NODE = "node"  # may replicate
 
 
 ANONYMOUS_NAME = "anonymous"  # author of records on a node that accepts all calls

@@ -13,6 +13,7 @@ from replicad.client import status
 from replicad.client.types import Status
 from replicad.dev.layout import DevNode, Layout
 from replicad.errors import Unavailable
+from replicad.wire import rpcs
 
 _TIMEOUT_S = 5.0
 # Without a pool of its own, a new channel inherits gRPC's backoff after a failed connection.
@@ -28,7 +29,7 @@ def status_of(cluster: Layout, node: DevNode) -> Status:
         channel = grpc.insecure_channel(node.address, options=_OPTIONS)
     metadata = (("authorization", f"Bearer {cluster.token}"),) if cluster.token else ()
     with channel:
-        call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/replicad.wire.v1.Log/Status")
+        call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.FULL_STATUS.path)
         return status.status_of(call(b"", metadata=metadata, timeout=_TIMEOUT_S))
 
 

@@ -22,7 +22,7 @@ from aiohttp import web
 from replicad import __version__
 from replicad.client.cursors import Search
 from replicad.client.reading import record_with_id
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.core.settings import READ_BYTES
 from replicad.errors import (
     BadRequest,

@@ -18,7 +18,7 @@ from functools import partial
 
 from aiohttp import web
 
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.errors import (
     BadRequest,
     RateLimited,

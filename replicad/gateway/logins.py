@@ -16,7 +16,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.errors import Forbidden, RateLimited, Unauthorized, Unavailable
 from replicad.gateway.cluster import CHECK_TIMEOUT_S, TIMEOUT_S, ClusterClient
 from replicad.gateway.connections import ADDRESS_CONNECTIONS

@@ -29,7 +29,7 @@ from grpc import aio
 from replicad.address import canonical_host, join_address, split_address
 from replicad.net.os_fork import never_free
 from replicad.net.tls_errors import explain
-from replicad.wire.health import CHECK
+from replicad.wire import rpcs
 
 STAGGER_S = 0.25  # after this time the next address is tried as well (RFC 8305, section 5)
 FRESH_ANSWER_S = 0.25  # the longest wait for the resolver if it has answered before
@@ -134,7 +134,7 @@ class Dial:
 
     async def _raise_reason(self, channel: aio.Channel) -> None:
         """Raise ConnectionError with the reason why the channel has no connection; return if it has one by now."""
-        probe: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(CHECK)
+        probe: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.HEALTH_CHECK.path)
         try:
             await never_free(probe(b"", timeout=_PROBE_S))  # gRPC gives the reason only to a call
         except aio.AioRpcError as exc:

@@ -10,7 +10,8 @@ import hmac
 import secrets
 from collections.abc import Iterable
 
-from replicad.config.principals import ANONYMOUS_NAME, SHARED_NAME, TOKEN_PREFIX, Principal, Role
+from replicad.config.principals import ANONYMOUS_NAME, SHARED_NAME, TOKEN_PREFIX, Principal
+from replicad.config.role import Role
 from replicad.errors import Forbidden, Unauthorized
 
 TOKEN_BYTES = 32  # random: nobody can guess the token, or find it from its hash

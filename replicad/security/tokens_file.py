@@ -21,7 +21,8 @@ import yaml
 
 from replicad.config.file import FILE_BYTES, parse_yaml, text_of
 from replicad.config.model import Config
-from replicad.config.principals import Principal, Role, parse_tokens, time_text
+from replicad.config.principals import Principal, parse_tokens, time_text
+from replicad.config.role import Role
 from replicad.errors import ConfigError, KeyFileError, OperatorError
 from replicad.files import KEEP_ID, ROOT_UID, access_of_others, exists, replace_atomically, take_lock, unwritable
 from replicad.security.key_files import read_file

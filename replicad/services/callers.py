@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from google.protobuf import timestamp_pb2
 
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.log.parsing import parse_request
 from replicad.log.v1 import body_pb2
 from replicad.net.listening import max_connections

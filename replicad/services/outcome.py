@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.core.master import Master
 from replicad.errors import (
     BadRequest,

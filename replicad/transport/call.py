@@ -7,7 +7,7 @@ from typing import Any
 
 from grpc import aio
 
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.errors import Forbidden
 from replicad.net.quota import Quota, Share
 from replicad.transport.access import Access, Caller, Context

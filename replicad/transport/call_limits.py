@@ -19,7 +19,7 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Any, NamedTuple
 
 from replicad.config.live import LiveConfig
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.core.shares import Shares
 from replicad.net.guard import host_of
 from replicad.net.turns import Turns

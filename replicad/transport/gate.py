@@ -21,7 +21,7 @@ from contextlib import aclosing, closing, suppress
 from typing import Any, TypeVar
 
 from replicad.config.live import LiveConfig
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.errors import BadRequest, InternalError, ServiceError, TooLarge
 from replicad.net.guard import Guard, host_of
 from replicad.net.quota import Quota

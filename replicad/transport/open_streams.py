@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.errors import ServiceError, Unavailable
 from replicad.transport.access import Caller
 from replicad.transport.call import Call

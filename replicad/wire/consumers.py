@@ -75,11 +75,6 @@ def consumer_of(message: pb.Consumer) -> Consumer:
     return Consumer(**fields)
 
 
-def method_of(kind: type[Request]) -> str:
-    """Return the path of the method that takes such requests."""
-    return f"/replicad.v1.Log/{kind.__name__.removesuffix('Request')}"
-
-
 def checked_name(name: str) -> str:
     """Return the name of a consumer if it is valid. Raises BadRequest."""
     if not (isinstance(name, str) and NAME.fullmatch(name)):

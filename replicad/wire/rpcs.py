@@ -12,7 +12,7 @@ from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.v1 import log_pb2 as public
 from replicad.wire.v1 import control_pb2 as control
 from replicad.wire.v1 import log_pb2 as internal

@@ -17,7 +17,8 @@ import pytest
 from grpc import aio
 
 from replicad.client import AsyncClient
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.errors import ExitCode, Forbidden, NotFound, RateLimited, Unauthorized
 from replicad.security import tokens_file

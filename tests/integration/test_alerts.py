@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from replicad.client import Client
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.dev.layout import CLUSTER
 from replicad.errors import ServiceError

@@ -13,7 +13,8 @@ import grpc
 import yaml
 
 from replicad.client import Client, Record
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.dev.status import status_of
 from replicad.security import pki, tokens_file

@@ -10,7 +10,8 @@ from cryptography import x509
 from grpc import aio
 
 from replicad.config.model import parse
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.config.tuning import Tuning
 from replicad.net import guard
 from replicad.security.roles import hash_of

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from replicad.client import AsyncClient, BadRequest, Client, Forbidden, IdConflict, NotFound, consumers
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.log.position import POSITION_PREFIX
 from tests.support.commandline import CommandLine, lines_from

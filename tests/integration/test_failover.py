@@ -13,7 +13,8 @@ import pytest
 import yaml
 
 from replicad.client import AsyncClient
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, ExitCode, Forbidden, Unavailable
 from replicad.security import tokens_file

@@ -21,7 +21,7 @@ import pytest
 from yarl import URL
 
 from replicad.client import AsyncClient, Encryption
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.security import tokens_file
 from tests.support.certificates import new_ca, node_of

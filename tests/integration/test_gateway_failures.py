@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from replicad.client import AsyncClient
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.net.guard import AUTH_FAILURES, AUTH_WAITING, LOCKED_OUT
 from replicad.security import tokens_file

@@ -21,7 +21,7 @@ import zstandard
 from yarl import URL
 
 from replicad.client import Client, NotFound, Record
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest
 from replicad.gateway.sources.entry import Entry, Flaw, SenderIdentity, id_of

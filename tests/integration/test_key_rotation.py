@@ -15,7 +15,8 @@ import yaml
 
 from replicad.client import AsyncClient
 from replicad.config.file import load_config
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.core.messages import AppendBatch
 from replicad.dev import DevCluster, DevNode
 from replicad.log.keyring import Keyring

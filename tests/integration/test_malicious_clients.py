@@ -17,7 +17,8 @@ import pytest
 from grpc import aio
 
 from replicad.client import Encryption
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest, IdConflict, RateLimited, TooLarge, Unauthorized
 from replicad.log.record import decode_headers

@@ -17,7 +17,8 @@ import grpc
 import pytest
 
 from replicad.client import Client
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.daemon.services import all_metrics
 from replicad.dev import DevCluster, DevNode
 from replicad.errors import ExitCode, IdConflict

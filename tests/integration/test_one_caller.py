@@ -24,7 +24,7 @@ from grpc import aio
 from replicad.client import AsyncClient, IdConflict, NewMessage, Posted
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.lines.ids import LineIds
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.core.settings import BATCH_RECORDS, WAITING_FRAMES
 from replicad.core.shares import SHARE
 from replicad.dev import DevCluster

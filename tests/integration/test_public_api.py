@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 from grpc import aio
 
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.security import tokens_file
 from replicad.security.pki import Authority

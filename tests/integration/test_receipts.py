@@ -15,7 +15,7 @@ from cryptography.fernet import Fernet
 from grpc import aio
 
 from replicad.client import AsyncClient, BadRequest, Forbidden, NotFound, Unavailable, verify_receipt
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.errors import ServiceError
 from replicad.log.checkpoint import parse_checkpoint, parse_hash

@@ -20,7 +20,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 from grpc import aio
 
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.security import tokens_file
 from replicad.security.pki import Authority

@@ -25,7 +25,7 @@ from cryptography.fernet import Fernet
 from selenium.webdriver import Keys
 
 from replicad.client import Client, Encryption, NewMessage, verify_receipt
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.gateway.sources.journal import parse_journal
 from tests.support.browser import CHROMIUM, DRIVER, Browser, running_browser

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from replicad.client import Client, Record
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.dev import DevCluster
 from tests.packaging.user import readme_block
 from tests.support.gateway import add_token

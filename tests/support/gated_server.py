@@ -17,7 +17,7 @@ from grpc import aio
 
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.config.tuning import Tuning
 from replicad.net.turns import Turns
 from replicad.process.logger import get_logger

@@ -17,7 +17,8 @@ from typing import Any, NamedTuple
 import aiohttp
 from yarl import URL
 
-from replicad.config.principals import TOKEN_PREFIX, Principal, Role
+from replicad.config.principals import TOKEN_PREFIX, Principal
+from replicad.config.role import Role
 from replicad.dev import DevNode, process
 from replicad.gateway import command
 from replicad.net import grpc_tuning

@@ -11,7 +11,7 @@ from http import HTTPStatus
 from typing import Any, TypeVar
 
 from replicad.config.model import Metrics
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.daemon.metrics.http import HttpServer, Request, Response, server_context
 from replicad.errors import (
     NotFound,

@@ -17,7 +17,7 @@ import time
 from functools import partial
 from typing import Protocol
 
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.errors import (
     BadRequest,
     ErrorVariant,

@@ -9,7 +9,7 @@ import asyncio
 from functools import partial
 from typing import NamedTuple
 
-from replicad.config.principals import Role
+from replicad.config.role import Role
 from replicad.core.master import Master
 from replicad.errors import (
     BadRequest,

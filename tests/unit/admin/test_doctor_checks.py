@@ -28,7 +28,8 @@ from replicad.admin.doctor.probe import Probe, Prober
 from replicad.client import NodeKey, NodeStatus, Status
 from replicad.config.file import load_config
 from replicad.config.model import NodeEntry
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.dev import DevNode, layout
 from replicad.files import unit_of
 from replicad.security import signing_key, tokens_file

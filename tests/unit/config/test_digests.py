@@ -10,7 +10,8 @@ import pytest
 from replicad.config.digests import digests_of
 from replicad.config.file import load_config
 from replicad.config.model import Config, Retention
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.dev import create
 
 

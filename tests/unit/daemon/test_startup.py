@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.daemon import startup
 from replicad.errors import CertificateDateError, ConfigError
 from replicad.process.logger import Logger

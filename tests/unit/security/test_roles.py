@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from replicad.config.principals import TOKEN_PREFIX, Principal, Role, parse_tokens, time_text
+from replicad.config.principals import TOKEN_PREFIX, Principal, parse_tokens, time_text
+from replicad.config.role import Role
 from replicad.config.sections import InvalidError
 from replicad.errors import Forbidden
 from replicad.security.roles import (

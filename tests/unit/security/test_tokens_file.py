@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from replicad.config.principals import Principal, Role
+from replicad.config.principals import Principal
+from replicad.config.role import Role
 from replicad.config.sections import keys_of
 from replicad.errors import ConfigError, OperatorError
 from replicad.security import tokens_file

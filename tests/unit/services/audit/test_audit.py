@@ -14,7 +14,8 @@ import pytest
 from replicad.config.file import load_config
 from replicad.config.live import LiveConfig
 from replicad.config.model import Audit, Config, FormerKeyEntry, Retention
-from replicad.config.principals import MAX_PRINCIPALS, Principal, Role
+from replicad.config.principals import MAX_PRINCIPALS, Principal
+from replicad.config.role import Role
 from replicad.dev import create
 from replicad.errors import BadRequest, Unavailable
 from replicad.log.record import MAX_ID_BYTES, check_encoded_headers, id_fault
