@@ -32,7 +32,7 @@ from replicad.errors import (
 )
 from replicad.gateway import requests
 from replicad.gateway.body import Body
-from replicad.gateway.cluster import TIMEOUT_S, ClusterClient
+from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.ids import IdKeyFile
 from replicad.gateway.ingest import Ingest
 from replicad.gateway.limits import TokenLimits
@@ -52,6 +52,7 @@ from replicad.gateway.settings import Settings
 from replicad.gateway.sources import OTHER, SOURCES, WEBHOOK
 from replicad.gateway.sources.entry import Entry, id_after_conflict, id_of
 from replicad.gateway.status import status_fields
+from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
 from replicad.log.checkpoint import Consistency, parse_checkpoint
 from replicad.process import exposition
 from replicad.v1 import log_pb2 as pb
@@ -61,7 +62,6 @@ from replicad.wire.json_text import record_parts, time_text, to_json
 from replicad.wire.public import record_of
 from replicad.wire.records import Record
 
-BODY_TIMEOUT_S = 20.0  # for a body to arrive: the largest payload of 64 MiB at 30 Mbit/s
 STATUS_TIMEOUT_S = 3.0  # to verify a token for the status, which must report an outage quickly
 
 NEXT_OFFSET = "Replicad-Next-Offset"  # the header of a page of CSV after which there may be more records
@@ -88,12 +88,13 @@ class Api:
     No body is read before a node has accepted the token. A body or page counts for the memory limits until answered.
     """
 
-    def __init__(self, cluster: ClusterClient, settings: Settings) -> None:
+    def __init__(self, cluster: ClusterClient, settings: Settings, tuning: GatewayTuning) -> None:
         self.stopping = False  # when this is set, each stream ends after its next write
         self.meter = GatewayMeter()
         self._cluster = cluster
-        self._logins = Logins(cluster)
-        self._limits = TokenLimits(self._logins, settings.payload_bytes)
+        self._tuning = tuning
+        self._logins = Logins(cluster, tuning)
+        self._limits = TokenLimits(self._logins, settings.payload_bytes, tuning)
         self._payload_bytes = settings.payload_bytes
         self._page_bytes = max(READ_BYTES, settings.payload_bytes)  # a page can be one record of the largest size
         self.id_key = IdKeyFile(settings.id_key)
@@ -164,7 +165,7 @@ class Api:
             size_bytes = self._payload_bytes if body.size_bytes is None else body.size_bytes
             timeout_s = post.timeout_ms / 1000 or TIMEOUT_S
             async with self._limits.admitted(request, token, peer, size_bytes, timeout_s=timeout_s):
-                post.payload = await body.whole(timeout_s=BODY_TIMEOUT_S)
+                post.payload = await body.whole(timeout_s=self._tuning.body_s)
                 if key is None:
                     posted = await self._cluster.post(token, post)
                 else:

@@ -19,7 +19,7 @@ from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import RecordBatches, Status
 from replicad.errors import Applied, ErrorVariant, Forbidden, ServiceError, Unavailable
 from replicad.gateway.groups import PostGroups
-from replicad.net.guard import AUTH_DELAY_S
+from replicad.gateway.tuning import GatewayTuning
 from replicad.process.logger import get_logger
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
@@ -28,10 +28,8 @@ from replicad.wire.health import MASTER, POSTS
 from replicad.wire.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from replicad.wire.v1.log_pb2 import PrincipalRequest, PrincipalResponse
 
-TIMEOUT_S = 20.0  # for all attempts of a call: several elections, and less than the 30 s of many HTTP clients
 CONNECT_TIMEOUT_S = 10.0
 CHECK_INTERVAL_S = 1.0  # between two health checks
-CHECK_TIMEOUT_S = 3.0  # without an answer to a health check, the node counts as failed and its calls end
 STRAGGLER_S = 1.0  # a node whose status comes this much later than the first one counts as unreachable
 
 #: gRPC would widen the window of each stream, and fill it with records that a slow client has not asked for.
@@ -47,17 +45,19 @@ class ClusterClient:
     A node stops trusting a connection that sends a wrong token, so unverified tokens use separate connections.
     """
 
-    def __init__(self, addresses: Sequence[str], *, ca_file: str) -> None:
+    def __init__(self, addresses: Sequence[str], tuning: GatewayTuning, *, ca_file: str) -> None:
         """``ca_file`` is "" for no TLS. Raises ConfigError."""
         logging.getLogger(availability.LOGGER_NAME).disabled = True  # the health checks report each node
         self._addresses = addresses
+        self._tuning = tuning
+        self._status_timeout_s = 2 * tuning.node_auth_delay_s  # outlasts the delayed answer to a wrong token
         self._has_tls = bool(ca_file)
         self._verified = _connections(ca_file)  # for tokens that a node has accepted
         self._unverified = _connections(ca_file)  # for new tokens, and for health checks
         # Each of these has its own route, which is its choice of the node to call next.
-        self._nodes = _nodes(addresses, self._verified)
-        self._login_nodes = _nodes(addresses, self._unverified)
-        self._post_nodes = _nodes(addresses, self._verified)  # the health checks point its route at the master
+        self._nodes = _nodes(addresses, self._verified, tuning)
+        self._login_nodes = _nodes(addresses, self._unverified, tuning)
+        self._post_nodes = _nodes(addresses, self._verified, tuning)  # health checks point its route at the master
         self._groups = PostGroups(self._post_nodes)
         self._faults: dict[str, str] = {}  # by address, after its first health check; "" while the node answers
         self._ready: set[str] = set()  # the addresses at which a post with the default write concern can commit
@@ -116,7 +116,7 @@ class ClusterClient:
         request = HealthCheckRequest(service=service).SerializeToString()
         # On the other connection, the check could wait behind large messages.
         connection = self._unverified.to(address)
-        response = await connection.unary(rpcs.HEALTH_CHECK.path, request, timeout_s=CHECK_TIMEOUT_S)
+        response = await connection.unary(rpcs.HEALTH_CHECK.path, request, timeout_s=self._tuning.health_check_s)
         return response == _SERVING
 
     @property
@@ -131,13 +131,13 @@ class ClusterClient:
 
         async def attempt(connection: Connection, _: float) -> None:
             # A short timeout would let a guesser skip the delay with which a node answers wrong tokens.
-            await connection.unary(rpcs.STATUS.path, b"", token=token, timeout_s=2 * AUTH_DELAY_S)
+            await connection.unary(rpcs.STATUS.path, b"", token=token, timeout_s=self._status_timeout_s)
 
         with suppress(Forbidden):  # the node knows the token, which only lacks the role for this call
             await self._login_nodes.retry(attempt, timeout_s)
 
     async def post(self, token: str, request: pb.PostRequest) -> pb.PostResponse:
-        """Post within ``request.timeout_ms``, or TIMEOUT_S. An error's ``applied`` covers all attempts."""
+        """Post within ``request.timeout_ms``, or ``tuning.call_s``. An error's ``applied`` covers all attempts."""
         return await self._groups.post(token, request)
 
     async def post_batch(self, token: str, request: pb.PostStreamRequest) -> list[pb.PostResponse | ServiceError]:
@@ -179,7 +179,7 @@ class ClusterClient:
         After the first response, only a refusal ends it: the gateway waits for the cluster as long as the caller does.
         """
         # With a route of its own, so that a stream that leaves its node does not move the posts.
-        return _nodes(self._nodes.route.candidates, self._verified).read(cursor, token=token)
+        return _nodes(self._nodes.route.candidates, self._verified, self._tuning).read(cursor, token=token)
 
     async def survey(self, token: str) -> dict[str, Answer]:
         """Return the status of all nodes by address, the node in use first. Raises ServiceError if there is none.
@@ -195,7 +195,7 @@ class ClusterClient:
                 raise Unavailable(f"{address}: not asked; without TLS, the gateway sends tokens only to this host")
             connection = self._verified.to(address)
             return status_of(
-                await connection.unary(rpcs.FULL_STATUS.path, b"", token=token, timeout_s=2 * AUTH_DELAY_S)
+                await connection.unary(rpcs.FULL_STATUS.path, b"", token=token, timeout_s=self._status_timeout_s)
             )
 
         def forget(task: asyncio.Task[dict[str, Answer]]) -> None:
@@ -216,9 +216,9 @@ def _connections(ca_file: str) -> Connections:
     return Connections("", tls, options=_SMALL_WINDOW)
 
 
-def _nodes(addresses: Sequence[str], connections: Connections) -> Nodes:
+def _nodes(addresses: Sequence[str], connections: Connections, tuning: GatewayTuning) -> Nodes:
     # An attempt may take all the time: the health checks end the calls of a node that hangs.
-    return Nodes(addresses, connections, timeout_s=TIMEOUT_S, attempt_s=math.inf, retries=should_retry)
+    return Nodes(addresses, connections, timeout_s=tuning.call_s, attempt_s=math.inf, retries=should_retry)
 
 
 def should_retry(error: ServiceError) -> bool:

@@ -18,6 +18,7 @@ from replicad.config.units import parse_size
 from replicad.errors import OperatorError, ReplicadError
 from replicad.files import fill_standard_streams
 from replicad.gateway.settings import Settings
+from replicad.gateway.tuning import GatewayTuning
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.net import event_loop, grpc_tuning
 from replicad.process import streams
@@ -28,8 +29,8 @@ from replicad.process.logger import set_up_logging
 from replicad.process.systemd import Notifier
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Run the gateway until SIGTERM or SIGINT. Return an exit code of :class:`ExitCode`."""
+def main(argv: Sequence[str] | None = None, tuning: GatewayTuning | None = None) -> int:
+    """Run the gateway until SIGTERM or SIGINT. Return an exit code of :class:`ExitCode`. Only tests pass ``tuning``."""
     hangup = EarlySighup()
     fill_standard_streams()
     grpc_tuning.tune(os.environ)
@@ -40,7 +41,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         from replicad.gateway.service import serve  # noqa: PLC0415 - imports aiohttp
 
         set_up_logging(program="replicad-gateway")
-        event_loop.run(serve(settings, hangup))
+        event_loop.run(serve(settings, hangup, tuning or GatewayTuning()))
     except ReplicadError as exc:
         streams.print_error(f"replicad-gateway: {exc}")
         Notifier().status(f"not started: {exc}")

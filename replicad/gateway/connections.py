@@ -3,8 +3,9 @@
 The gateway accepts sockets itself, so that a connection counts before its TLS handshake, and gets the current
 certificate.
 
-A connection that waits for a request has a deadline: IDLE_TIMEOUT_S until the first byte, and then HEAD_TIMEOUT_S for
+A connection that waits for a request has a deadline: ``idle_s`` until the first byte, and then ``head_s`` for
 the *head*, which is the request line with the headers. While a request is handled, the timeouts of its endpoint apply.
+The periods are in tuning.py.
 """
 
 from __future__ import annotations
@@ -26,16 +27,12 @@ from replicad.address import join_address
 from replicad.errors import BadRequest, InternalError
 from replicad.gateway.problems import RequestTimeout, problem
 from replicad.gateway.settings import Network
+from replicad.gateway.tuning import BUFFER_BYTES, CONNECTIONS, GatewayTuning
 from replicad.net.guard import host_of
 from replicad.process.logger import get_logger
 
-CONNECTIONS = 1000  # each has at most one call to a node, which allows 1024 calls on a connection
-ADDRESS_CONNECTIONS = 250  # of one address that is not a trusted proxy
-HEAD_TIMEOUT_S = 10.0  # for the TLS handshake, and for the head of a request
-IDLE_TIMEOUT_S = 75.0  # between two requests: longer than the 60 s after which most proxies close their side
 HEAD_BYTES = 32 << 10  # of an incomplete head; aiohttp alone would keep 1 MiB
 MAX_PIPELINED = 16  # queued requests; aiohttp 3.8 has no limit
-BUFFER_BYTES = 16 << 10  # aiohttp stops reading a body that has twice as many unread bytes
 LEFT_S = 1.0  # how long a request goes on without its client: some send a post, and wait for no answer
 ACCEPT_RETRY_S = 0.1
 WATCH_S = 1.0  # between two checks of a connection's deadline; timers for each request would cost more
@@ -76,12 +73,20 @@ def while_connected(request: web.BaseRequest) -> AbstractAsyncContextManager[Non
     return cast(_HttpConnection, request.protocol).while_connected()
 
 
+def send_timeout_s(request: web.BaseRequest) -> float:
+    """Return how long the request's client may take to read a response, or a part of a stream."""
+    return cast(_HttpConnection, request.protocol).tuning.send_s
+
+
 class Listener:
     """Accepts connections and closes those beyond the limits. Each counts until it is closed and its request ends."""
 
-    def __init__(self, handler: Handler, *, tls: ssl.SSLContext | None, proxies: Sequence[Network]) -> None:
+    def __init__(
+        self, handler: Handler, tuning: GatewayTuning, *, tls: ssl.SSLContext | None, proxies: Sequence[Network]
+    ) -> None:
         self.tls = tls  # for new connections
         self._handler = handler
+        self._tuning = tuning
         self._proxies = proxies
         self._server = web.Server(self._handle)
         self._open: dict[asyncio.Task[None], _HttpConnection] = {}
@@ -111,7 +116,7 @@ class Listener:
         """Serve a new connection in a task, or close it if it is beyond a limit."""
         address = host_of(_peer_name(peer))
         is_proxy = any(peer in network for network in self._proxies)
-        is_address_full = self._open_by_address[address] >= ADDRESS_CONNECTIONS and not is_proxy
+        is_address_full = self._open_by_address[address] >= self._tuning.address_connections and not is_proxy
         if len(self._open) >= CONNECTIONS or is_address_full:
             accepted.close()
             _log.warning("gateway_full", f"a connection from {address} was closed: too many are open", peer=address)
@@ -123,7 +128,7 @@ class Listener:
             if not self._open_by_address[address]:
                 del self._open_by_address[address]
 
-        connection = _HttpConnection(self._server, peer)
+        connection = _HttpConnection(self._server, peer, self._tuning)
         task = asyncio.create_task(connection.serve(accepted, self.tls))
         self._open[task] = connection
         self._open_by_address[address] += 1
@@ -144,11 +149,12 @@ class Listener:
 class _HttpConnection(web.RequestHandler):
     """An HTTP connection. While no request is handled, it has a deadline at which it is dropped."""
 
-    def __init__(self, server: web.Server, peer: Address) -> None:
+    def __init__(self, server: web.Server, peer: Address, tuning: GatewayTuning) -> None:
         loop = asyncio.get_running_loop()
         super().__init__(
             server, loop=loop, logger=_NO_LOG, access_log=_NO_LOG, read_bufsize=BUFFER_BYTES, auto_decompress=False
         )
+        self.tuning = tuning
         self.peer = peer
         self.peer_name = _peer_name(peer)
         # aiohttp forgets its own reference to the transport before the last bytes are sent.
@@ -171,7 +177,7 @@ class _HttpConnection(web.RequestHandler):
         """Return when the connection is closed, and its request has ended."""
         with suppress(OSError):  # the handshake has failed
             await asyncio.get_running_loop().connect_accepted_socket(
-                lambda: self, accepted, ssl=tls, ssl_handshake_timeout=HEAD_TIMEOUT_S if tls else None
+                lambda: self, accepted, ssl=tls, ssl_handshake_timeout=self.tuning.head_s if tls else None
             )
             await self._disconnected.wait()
             if self._handling:
@@ -187,7 +193,7 @@ class _HttpConnection(web.RequestHandler):
         """Begin to wait for the next request, or close the connection if the gateway is stopping."""
         self._handling = False
         self._handled.set()
-        self._drop_at = self._now() + IDLE_TIMEOUT_S
+        self._drop_at = self._now() + self.tuning.idle_s
         if self._finishing:
             self.finish()
 
@@ -218,7 +224,7 @@ class _HttpConnection(web.RequestHandler):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._open_transport = cast(asyncio.Transport, transport)
-        self._drop_at = self._now() + HEAD_TIMEOUT_S
+        self._drop_at = self._now() + self.tuning.head_s
         self._check_deadline()
         super().connection_made(transport)
 
@@ -233,7 +239,7 @@ class _HttpConnection(web.RequestHandler):
         is_in_head = self._body is None or self._body.is_eof()
         if data and is_in_head:
             if not self._head_bytes and not self._handling:  # the first bytes after an idle time
-                self._drop_at = self._now() + HEAD_TIMEOUT_S
+                self._drop_at = self._now() + self.tuning.head_s
             self._head_bytes += len(data)
         # This is aiohttp's private queue of parsed requests. Its public hooks, the handler and the request factory,
         # see a request only after all earlier ones are answered. Until then they can neither count it, nor tell its

@@ -10,19 +10,16 @@ from aiohttp import web
 
 from replicad.core.shares import Shares
 from replicad.errors import RateLimited
-from replicad.gateway.cluster import TIMEOUT_S
-from replicad.gateway.connections import BUFFER_BYTES, CONNECTIONS, while_connected
+from replicad.gateway.connections import while_connected
 from replicad.gateway.logins import Logins
+from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
 from replicad.net.guard import host_of
 from replicad.net.quota import Quota, Share
 from replicad.net.turns import Turn, Turns
 from replicad.process.logger import get_logger
 from replicad.security.roles import hash_of
 
-TOKEN_BODIES_BYTES = 16 << 20  # of a token's posts and pages in flight; in memory they take several times as much
 FULL_TOKENS = 4  # the common memory suffices for this many tokens at their limit
-MAX_STREAMS = 256  # a stream whose client does not read holds about 5 MiB
-TOKEN_STREAMS = MAX_STREAMS // 4
 HASH_CHARS = len("sha256:") + 8  # in the log: enough to find the principal in the tokens file
 
 _log = get_logger("replicad.gateway")
@@ -31,11 +28,14 @@ _log = get_logger("replicad.gateway")
 class Reservation:
     """The memory that one request holds, of its token's quota and of the common one."""
 
-    def __init__(self, token_quota: Quota, common_quota: Quota, token_hash: str, peer: str) -> None:
+    def __init__(
+        self, token_quota: Quota, common_quota: Quota, token_hash: str, peer: str, uncounted_bytes: int
+    ) -> None:
         self._token_quota = token_quota
         self._common_quota = common_quota
         self._token_hash = token_hash
         self._peer = peer
+        self._uncounted_bytes = uncounted_bytes  # a request up to this size holds nothing
         self._shares: tuple[Share, ...] = ()  # what the request holds of each quota; empty if nothing
 
     async def hold(self, size_bytes: int, *, timeout_s: float) -> None:
@@ -48,7 +48,7 @@ class Reservation:
                 share.give(share.held_bytes - size_bytes)
             return
         self.close()
-        if size_bytes <= BUFFER_BYTES:  # each connection may buffer as much anyway
+        if size_bytes <= self._uncounted_bytes:
             return
         # A quota has a limit for each name. In the common one, all requests use the same name.
         self._shares = (self._token_quota.share(self._token_hash), self._common_quota.share(""))
@@ -70,9 +70,10 @@ class Reservation:
 class TokenLimits:
     """Admits requests. It counts by the hash of the token, which needs no call to a node."""
 
-    def __init__(self, logins: Logins, payload_bytes: int) -> None:
-        token_bytes = max(TOKEN_BODIES_BYTES, payload_bytes)
+    def __init__(self, logins: Logins, payload_bytes: int, tuning: GatewayTuning) -> None:
+        token_bytes = max(tuning.token_bodies_bytes, payload_bytes)
         self._logins = logins
+        self._tuning = tuning
         self._memory = Quota(FULL_TOKENS * token_bytes)
         self._token_memory = Quota(token_bytes)
         self._requests = Shares()
@@ -90,9 +91,9 @@ class TokenLimits:
         """Enter when the token is verified, and ``size_bytes`` of memory are reserved. Raises ServiceError."""
         token_hash = hash_of(token)
         async with self._logins.verified(token, peer, timeout_s=timeout_s), while_connected(request):
-            if not self._requests.has_room(token_hash, CONNECTIONS):
+            if not self._requests.has_room(token_hash, self._tuning.requests):
                 raise _refusal("calls", "this token has its share of the open requests; try again", token_hash, peer)
-            memory = Reservation(self._token_memory, self._memory, token_hash, peer)
+            memory = Reservation(self._token_memory, self._memory, token_hash, peer, self._tuning.uncounted_bytes)
             with _held(self._requests, token_hash), closing(memory):
                 await memory.hold(size_bytes, timeout_s=timeout_s)
                 yield memory
@@ -100,8 +101,10 @@ class TokenLimits:
     def stream(self, token: str, peer: str) -> AbstractContextManager[None]:
         """Count a stream while the context lasts. Raises RateLimited."""
         token_hash = hash_of(token)
-        if self._streams.total >= MAX_STREAMS or self._streams.of(token_hash) >= TOKEN_STREAMS:
-            text = f"too many streams: the limits are {TOKEN_STREAMS} for a token and {MAX_STREAMS} in all; close one"
+        total_limit = self._tuning.streams
+        token_limit = self._tuning.token_streams
+        if self._streams.total >= total_limit or self._streams.of(token_hash) >= token_limit:
+            text = f"too many streams: the limits are {token_limit} for a token and {total_limit} in all; close one"
             raise _refusal("streams", text, token_hash, peer)
         return _held(self._streams, token_hash)
 

@@ -18,8 +18,8 @@ from weakref import WeakValueDictionary
 
 from replicad.config.role import Role
 from replicad.errors import Forbidden, RateLimited, Unauthorized, Unavailable
-from replicad.gateway.cluster import CHECK_TIMEOUT_S, TIMEOUT_S, ClusterClient
-from replicad.gateway.connections import ADDRESS_CONNECTIONS
+from replicad.gateway.cluster import ClusterClient
+from replicad.gateway.tuning import ADDRESS_CONNECTIONS, TIMEOUT_S, GatewayTuning
 from replicad.net.guard import AUTH_DELAY_S, AUTH_FAILURES, AUTH_WAITING, Guard, host_of
 from replicad.process.logger import get_logger
 from replicad.security.roles import LoginRefused, hash_of
@@ -28,7 +28,6 @@ from replicad.wire.v1.log_pb2 import PrincipalResponse
 ADDRESS_CHECKS = 4  # concurrent token checks for one address
 MAX_CHECKS = AUTH_WAITING // 4  # concurrent checks for addresses with recent failures, and as many for all others
 MAX_VERIFIED = 16_384  # pairs of token and address that are remembered: about 300 bytes each
-PRINCIPAL_S = 10.0  # after this time, the name and the roles of a token are read again
 
 WRONG_TOKEN = "invalid token: it is wrong, revoked or expired, or belongs to another cluster"  # noqa: S105
 REFUSAL = "missing or invalid token: send `Authorization: Bearer TOKEN`, or the token as the password of Basic"
@@ -56,8 +55,9 @@ class Logins:
     A token is verified for one address. Otherwise a locked-out attacker could guess verified tokens at full speed.
     """
 
-    def __init__(self, cluster: ClusterClient) -> None:
+    def __init__(self, cluster: ClusterClient, tuning: GatewayTuning) -> None:
         self._cluster = cluster
+        self._tuning = tuning
         log = get_logger("replicad.gateway")
         self._guard = Guard(free=AUTH_FAILURES, waiting=AUTH_WAITING, longest_s=AUTH_DELAY_S, log=log)
         # Pairs of a token's hash and an address, as a set in the order of their last use.
@@ -99,11 +99,11 @@ class Logins:
         cached = self._principals.get(token_hash)
         if cached is None:
             principal = await self._cluster.principal(token, timeout_s=TIMEOUT_S)
-        elif time.monotonic() - cached.read_at < PRINCIPAL_S:
+        elif time.monotonic() - cached.read_at < self._tuning.principal_fresh_s:
             return cached.principal
         else:
             try:
-                principal = await self._cluster.principal(token, timeout_s=CHECK_TIMEOUT_S)
+                principal = await self._cluster.principal(token, timeout_s=self._tuning.health_check_s)
             except Unavailable:
                 principal = cached.principal
         _remember(self._principals, token_hash, _CachedPrincipal(principal, read_at=time.monotonic()))

@@ -12,12 +12,12 @@ from itertools import chain
 
 from aiohttp import web
 
+from replicad.gateway.connections import send_timeout_s
 from replicad.gateway.problems import (
     HEADERS,
     json_response,
 )
 
-SEND_TIMEOUT_S = 60.0  # for the client to read a response, or a part of a stream
 WRITE_BYTES = 64 << 10  # this much of a response is encoded and sent at a time
 
 
@@ -72,7 +72,7 @@ async def write(request: web.BaseRequest, response: web.StreamResponse, data: by
     if transport is None or transport.is_closing():
         return False
     try:
-        async with asyncio.timeout(SEND_TIMEOUT_S):
+        async with asyncio.timeout(send_timeout_s(request)):
             await response.prepare(request)
             if data is None:
                 await response.write_eof()

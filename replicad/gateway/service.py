@@ -17,13 +17,13 @@ from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.connections import Listener
 from replicad.gateway.metrics import GatewayMeter
 from replicad.gateway.settings import Settings
+from replicad.gateway.tuning import GatewayTuning
 from replicad.net.listening import listening_socket, raise_file_limit
 from replicad.process.hangup import EarlySighup
 from replicad.process.logger import get_logger
 from replicad.process.systemd import Notifier
 from replicad.security import certificates
 
-STOP_TIMEOUT_S = 8.0  # for open requests to end: long enough for a failover
 # The gateway warns of its certificate's expiry as early and as often as a node does by default.
 WARN_BEFORE_S = 7 * DAY_S
 WARN_EVERY_S = 6 * 3600.0
@@ -31,15 +31,15 @@ WARN_EVERY_S = 6 * 3600.0
 _log = get_logger("replicad.gateway")
 
 
-async def serve(settings: Settings, hangup: EarlySighup) -> None:
+async def serve(settings: Settings, hangup: EarlySighup, tuning: GatewayTuning) -> None:
     """Serve until SIGTERM or SIGINT. Raises OperatorError if a file or the listen address cannot be used."""
     loop = asyncio.get_running_loop()
     notifier = Notifier()
     stop = asyncio.Event()
     raise_file_limit()
-    cluster = ClusterClient(settings.addresses, ca_file=settings.ca)
-    api = Api(cluster, settings)
-    listener = Listener(api.handle, tls=_server_tls(settings, api.meter), proxies=settings.trusted_proxies)
+    cluster = ClusterClient(settings.addresses, tuning, ca_file=settings.ca)
+    api = Api(cluster, settings, tuning)
+    listener = Listener(api.handle, tuning, tls=_server_tls(settings, api.meter), proxies=settings.trusted_proxies)
     url = f"{'https' if listener.tls else 'http'}://{join_address(*settings.listen)}"
     status = f"listening on {url}"
 
@@ -83,7 +83,7 @@ async def serve(settings: Settings, hangup: EarlySighup) -> None:
         notifier.stopping()
         accepting.cancel()
         api.stopping = True
-        await listener.close(STOP_TIMEOUT_S)
+        await listener.close(tuning.stop_s)
         connecting.cancel()
 
 

@@ -23,6 +23,7 @@ from yarl import URL
 from replicad.client import AsyncClient, Encryption
 from replicad.config.role import Role
 from replicad.dev import DevCluster
+from replicad.gateway.tuning import GatewayTuning
 from replicad.security import tokens_file
 from tests.support.certificates import new_ca, node_of
 from tests.support.commandline import CommandLine
@@ -222,7 +223,7 @@ async def test_the_status_lists_all_nodes_and_does_not_wait_for_a_hanging_one(
     cluster: DevCluster, tmp_path: Path
 ) -> None:
     env = cluster.client_env() | {"REPLICAD_ADDRESS": cluster.node("node-2").address}
-    with running_gateway(tmp_path, env, cluster__CHECK_TIMEOUT_S=3600, cluster__AUTH_DELAY_S=3600) as gateway:
+    with running_gateway(tmp_path, env, tuning=GatewayTuning(health_check_s=3600, node_auth_delay_s=3600)) as gateway:
         async with gateway.client() as http:
 
             async def has(*states: str) -> bool:

@@ -13,6 +13,7 @@ import pytest
 from replicad.client import AsyncClient
 from replicad.config.role import Role
 from replicad.dev import DevCluster
+from replicad.gateway.tuning import GatewayTuning
 from replicad.net.guard import AUTH_FAILURES, AUTH_WAITING, LOCKED_OUT
 from replicad.security import tokens_file
 from replicad.security.roles import new_token
@@ -72,7 +73,7 @@ async def test_posts_and_streams_leave_a_node_that_is_cut_off_or_silent(cluster:
     await asyncio.to_thread(cluster.stop, cut_off.name)
     await asyncio.to_thread(cluster.start, cut_off.name, wait=False)
     env, label = {"REPLICAD_ADDRESS": f"{elsewhere},{worker.address},{master.address}"}, f"run={new_id()}"
-    with running_gateway(tmp_path, env, cluster__TIMEOUT_S=PATIENCE_S) as gateway:
+    with running_gateway(tmp_path, env, tuning=GatewayTuning(call_s=PATIENCE_S)) as gateway:
         await gateway.connected(3)
         async with gateway.client() as http, http.stream(f"header={label}") as events:
             assert not (await http.get("/v1/records?limit=1")).json["stale"]
@@ -88,7 +89,7 @@ async def test_posts_and_streams_leave_a_node_that_is_cut_off_or_silent(cluster:
     await asyncio.to_thread(cluster.restart, cut_off.name)
     env = {"REPLICAD_ADDRESS": f"{worker.address},{master.address}"}
     (tmp_path / "log").unlink()
-    with running_gateway(tmp_path, env, cluster__TIMEOUT_S=PATIENCE_S) as gateway:
+    with running_gateway(tmp_path, env, tuning=GatewayTuning(call_s=PATIENCE_S)) as gateway:
         await gateway.connected(2)
         async with gateway.client() as http, http.stream(f"header={label}") as events:
             assert (await events.record())["id"] == first.json["id"]
@@ -117,7 +118,7 @@ async def test_a_flood_of_wrong_tokens_locks_out_no_other_client(cluster: DevClu
             async with RawLog(cluster.node(name).address, token=TOKEN) as log:
                 assert (await PublicLog(log).call("Status")).node == name
 
-    with running_gateway(tmp_path, cluster.client_env(), service__STOP_TIMEOUT_S=0.1) as gateway:
+    with running_gateway(tmp_path, cluster.client_env(), tuning=GatewayTuning(stop_s=0.1)) as gateway:
         await gateway.connected(3)
         async with gateway.client("127.0.0.9") as stranger:
             assert (await stranger.post()).status == 201  # this token is now proven at the stranger's address

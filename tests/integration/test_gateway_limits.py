@@ -11,7 +11,7 @@ import pytest
 
 from replicad.client import AsyncClient
 from replicad.dev import DevCluster
-from replicad.gateway.cluster import TIMEOUT_S
+from replicad.gateway.tuning import TIMEOUT_S, GatewayTuning
 from tests.support.gateway import TOKEN, Gateway, running_gateway
 from tests.support.nodes import PATIENT
 from tests.support.shared_clusters import SharedClusters
@@ -58,13 +58,15 @@ def gateway(cluster: DevCluster, tmp_path_factory: pytest.TempPathFactory) -> It
         cluster.client_env(),
         "--max-payload=1000",
         "--trusted-proxy=127.0.0.3",
-        limits__TOKEN_BODIES_BYTES=1500,
-        limits__BUFFER_BYTES=0,
-        limits__TOKEN_STREAMS=2,
-        api__BODY_TIMEOUT_S=LONG_S,
-        connections__ADDRESS_CONNECTIONS=8,
-        connections__HEAD_TIMEOUT_S=LONG_S,
-        connections__IDLE_TIMEOUT_S=LONG_S,
+        tuning=GatewayTuning(
+            token_bodies_bytes=1500,
+            uncounted_bytes=0,
+            token_streams=2,
+            body_s=LONG_S,
+            address_connections=8,
+            head_s=LONG_S,
+            idle_s=LONG_S,
+        ),
     ) as running:
         yield running
 
@@ -112,7 +114,7 @@ async def test_a_token_gets_a_share_of_the_requests_which_is_free_when_its_clien
     cluster: DevCluster, tmp_path: Path
 ) -> None:
     waits = f"GET /v1/records?min_offset={1 << 40} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {TOKEN}\r\n\r\n"
-    with running_gateway(tmp_path, cluster.client_env(), limits__CONNECTIONS=4) as gateway:
+    with running_gateway(tmp_path, cluster.client_env(), tuning=GatewayTuning(requests=4)) as gateway:
         async with gateway.client() as http:
 
             async def answers(status: int) -> bool:
@@ -130,10 +132,8 @@ async def test_a_token_gets_a_share_of_the_requests_which_is_free_when_its_clien
 
 
 async def test_slow_clients_are_dropped(cluster: DevCluster, tmp_path: Path) -> None:
-    short = {
-        f"{name}_TIMEOUT_S": 1.0 for name in ("api__BODY", "responses__SEND", "connections__HEAD", "connections__IDLE")
-    }
-    with running_gateway(tmp_path, cluster.client_env(), limits__MAX_STREAMS=1, **short) as gateway:
+    tuning = GatewayTuning(streams=1, head_s=1.0, body_s=1.0, send_s=1.0, idle_s=1.0)
+    with running_gateway(tmp_path, cluster.client_env(), tuning=tuning) as gateway:
 
         async def until_closed(data: str, *, trickle: bytes = b"") -> bytes:
             async with gateway.raw(data) as (reader, writer):
@@ -157,9 +157,7 @@ async def test_slow_clients_are_dropped(cluster: DevCluster, tmp_path: Path) -> 
 
 
 async def test_a_stop_ends_streams_and_completes_posts(cluster: DevCluster, tmp_path: Path) -> None:
-    with running_gateway(
-        tmp_path, cluster.client_env(), service__STOP_TIMEOUT_S=LONG_S, api__BODY_TIMEOUT_S=LONG_S
-    ) as gateway:
+    with running_gateway(tmp_path, cluster.client_env(), tuning=GatewayTuning(stop_s=LONG_S, body_s=LONG_S)) as gateway:
         async with (
             gateway.client() as http,
             http.stream("id=none") as events,

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from replicad.dev import DevCluster
+from replicad.gateway.tuning import GatewayTuning
 from tests.support.gateway import TOKEN, running_gateway
 
 NOT_CHECKED = (
@@ -32,7 +33,7 @@ enabled = false # it never ends
 @pytest.mark.slow
 def test_the_gateway_conforms_to_its_openapi_document(cluster: DevCluster, tmp_path: Path) -> None:
     (tmp_path / "schemathesis.toml").write_text(CONFIG)
-    with running_gateway(tmp_path, cluster.client_env(), cluster__TIMEOUT_S=0.2) as gateway:
+    with running_gateway(tmp_path, cluster.client_env(), tuning=GatewayTuning(call_s=0.2)) as gateway:
         command = [
             *(sys.executable, "-m", "schemathesis.cli", "run", f"{gateway.url}/openapi.json"),
             *(

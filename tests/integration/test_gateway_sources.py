@@ -25,6 +25,7 @@ from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.errors import BadRequest
 from replicad.gateway.sources.entry import Entry, Flaw, SenderIdentity, id_of
+from replicad.gateway.tuning import GatewayTuning
 from replicad.security import tokens_file
 from replicad.security.id_key import generate_id_key
 from tests.packaging.user import readme_block
@@ -66,7 +67,7 @@ def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
 
 @pytest.fixture(scope="module")
 def gateway(stage: Stage) -> Iterator[Gateway]:
-    with running_gateway(stage.tokens.parent, stage.cluster.client_env(), service__STOP_TIMEOUT_S=0.1) as running:
+    with running_gateway(stage.tokens.parent, stage.cluster.client_env(), tuning=GatewayTuning(stop_s=0.1)) as running:
         yield running
 
 
@@ -198,8 +199,12 @@ async def test_only_a_gateway_with_the_id_key_of_the_nodes_derives_ids(tmp_path:
 
     with (
         running_cluster(tmp_path / "dev", nodes=1) as cluster,
-        running_gateway(tmp_path, cluster.client_env(), "--id-key=id.key", logins__PRINCIPAL_S=0) as gateway,
-        running_gateway(tmp_path / "dev", cluster.client_env(), logins__PRINCIPAL_S=0) as gateway_without_key,
+        running_gateway(
+            tmp_path, cluster.client_env(), "--id-key=id.key", tuning=GatewayTuning(principal_fresh_s=0)
+        ) as gateway,
+        running_gateway(
+            tmp_path / "dev", cluster.client_env(), tuning=GatewayTuning(principal_fresh_s=0)
+        ) as gateway_without_key,
     ):
         async with gateway.client() as http, gateway_without_key.client() as http_without_key:
             await assert_refuses(http, "but a node names none")
@@ -402,7 +407,7 @@ async def test_an_entry_that_a_lost_connection_cuts_off_is_not_stored(stage: Sta
 async def test_the_memory_of_the_gateway_is_bounded(stage: Stage, tmp_path: Path) -> None:
     """An endless entry, and a sender that is faster than the cluster."""
     token, mebibyte = await stage.token("flood", rate=1), bytes(1 << 20)
-    with running_gateway(tmp_path, stage.cluster.client_env(), service__STOP_TIMEOUT_S=0.1) as gateway:
+    with running_gateway(tmp_path, stage.cluster.client_env(), tuning=GatewayTuning(stop_s=0.1)) as gateway:
         head = f"POST /upload HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {token}\r\nContent-Length: {1 << 40}\r\n\r\n"
         before = metrics(gateway)["process_resident_memory_bytes"]
         async with gateway.raw(f"{head}MESSAGE=") as (_, endless), gateway.raw(head) as (_, fast):
@@ -424,7 +429,7 @@ async def test_a_refused_body_leaves_no_memory_in_use(gateway: Gateway, http: Ht
 
 async def test_an_upload_waits_for_the_cluster_and_other_senders_get_503(stage: Stage, tmp_path: Path) -> None:
     token, env = await stage.token("patient"), stage.cluster.client_env()
-    with running_gateway(tmp_path, env, "--max-payload=2MiB", cluster__TIMEOUT_S=1.0) as gateway:
+    with running_gateway(tmp_path, env, "--max-payload=2MiB", tuning=GatewayTuning(call_s=1.0)) as gateway:
         async with gateway.client() as http:
 
             async def fails(body: bytes, words: str) -> bool:

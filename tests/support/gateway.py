@@ -1,16 +1,14 @@
-"""A real gateway process for tests, and a client of it. As a program: the gateway with other values of constants."""
+"""A real gateway process for tests, and a client of it. As a program: the gateway with the tuning of a test."""
 
 from __future__ import annotations
 
 import asyncio
 import json
-import os
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
-from dataclasses import dataclass
-from importlib import import_module
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -21,7 +19,7 @@ from replicad.config.principals import TOKEN_PREFIX, Principal
 from replicad.config.role import Role
 from replicad.dev import DevNode, process
 from replicad.gateway import command
-from replicad.net import grpc_tuning
+from replicad.gateway.tuning import GatewayTuning
 from replicad.security import tokens_file
 from replicad.security.roles import hash_of, new_token
 from tests.support.ports import free_ports
@@ -139,15 +137,14 @@ def add_token(file: Path, name: str, *roles: Role, rate: int = 0) -> str:
 
 
 @contextmanager
-def running_gateway(directory: Path, env: Mapping[str, str], *options: str, **constants: float) -> Iterator[Gateway]:
-    """Run a gateway for the cluster of ``env``. It must stop with 0, and log neither a token nor a bug.
-
-    ``constants`` are named as ``module__NAME``.
-    """
+def running_gateway(
+    directory: Path, env: Mapping[str, str], *options: str, tuning: GatewayTuning | None = None
+) -> Iterator[Gateway]:
+    """Run a gateway for the cluster of ``env``. It must stop with 0, and log neither a token nor a bug."""
     [port] = free_ports(1)
     place = DevNode("the gateway", "", f"127.0.0.1:{port}", directory)
     nodes = ("--address", env["REPLICAD_ADDRESS"], "--ca", env.get("REPLICAD_CA", ""))
-    program = (sys.executable, "-m", __name__, json.dumps(constants))
+    program = (sys.executable, "-m", __name__, json.dumps(asdict(tuning or GatewayTuning())))
     starting = process.launch(place, [*program, "--listen", place.address, *nodes, *options])
     with starting.notifications, starting.child as child:
         try:
@@ -165,9 +162,4 @@ def running_gateway(directory: Path, env: Mapping[str, str], *options: str, **co
 
 
 if __name__ == "__main__":
-    grpc_tuning.tune(os.environ)
-    for name, value in json.loads(sys.argv[1]).items():
-        module, _, constant = name.partition("__")
-        assert hasattr(import_module(f"replicad.gateway.{module}"), constant), name
-        setattr(import_module(f"replicad.gateway.{module}"), constant, value)
-    sys.exit(command.main(sys.argv[2:]))
+    sys.exit(command.main(sys.argv[2:], GatewayTuning(**json.loads(sys.argv[1]))))
