@@ -13,7 +13,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from replicad.log.batch import Append
-from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.tree import Tree
@@ -31,7 +31,7 @@ class KeyPair:
     @property
     def keyring(self) -> Keyring:
         """Return a keyring with this key for NODE."""
-        return Keyring({NODE: [NodeKey("0c0ffee0", self)]})
+        return Keyring({NODE: [TrustedKey("0c0ffee0", self)]})
 
     @property
     def key_id(self) -> str:

@@ -15,12 +15,14 @@ from replicad.errors import CommandRefused, ExitCode
 from replicad.security.keyring import keyring_of
 from replicad.storage.evidence import Evidence
 from replicad.storage.restore import check_source, restore
-from replicad.storage.verify import Report
+from replicad.storage.verify import VerificationReport
 
 _CONNECT_TIMEOUT_S = 2.0  # a node that accepts no connection in this time counts as stopped
 
 
-def restore_node(config: Config, backup: Path, *, log_id: int, evidence: Evidence, unproved: bool) -> Report:
+def restore_node(
+    config: Config, backup: Path, *, log_id: int, evidence: Evidence, unproved: bool
+) -> VerificationReport:
     """Verify a backup, and make it the log of the config's node.
 
     Args:

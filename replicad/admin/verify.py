@@ -10,10 +10,10 @@ from replicad.config.model import Config
 from replicad.log.keyring import Keyring, NoKeyring
 from replicad.node.missing_keys import Missing, missing_keys
 from replicad.storage.evidence import Evidence
-from replicad.storage.verify import Report, verify_directory
+from replicad.storage.verify import VerificationReport, verify_directory
 
 
-class LogCopy(NamedTuple):
+class CopyToVerify(NamedTuple):
     """A copy of the log, and whose it must be."""
 
     path: Path  # a data directory, or a backup file
@@ -24,12 +24,12 @@ class LogCopy(NamedTuple):
 class CopyVerification(NamedTuple):
     """The result of :func:`verify_copy`."""
 
-    report: Report
+    report: VerificationReport
     missing_keys: Sequence[Missing]  # if there are any, they explain the report's fault, and the copy may be intact
     signatures_checked: bool  # those of the batches
 
 
-def verify_copy(copy: LogCopy, evidence: Evidence, config: Config | None) -> CopyVerification:
+def verify_copy(copy: CopyToVerify, evidence: Evidence, config: Config | None) -> CopyVerification:
     """Check every record of the copy, and compare it with the checkpoints in ``evidence``.
 
     ``config`` is the one that the keyring came from, if any. A bad record is a fault in the report. Raises DamagedError

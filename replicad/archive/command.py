@@ -26,8 +26,8 @@ from replicad.archive.verify import COLD, UNREADABLE, ArchiveProblem, VerifyOpti
 from replicad.cli import main as cli_main
 from replicad.cli.errors import TERMINATED, Failure
 from replicad.cli.options import (
+    CommandGroup,
     FilePath,
-    Group,
     Session,
     common_options,
     epilog,
@@ -57,7 +57,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 @click.group(
     PROGRAM,
-    cls=Group,
+    cls=CommandGroup,
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog=epilog(
         """\

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from replicad.admin import bundle
-from replicad.cli.options import FilePath, Group, Session, epilog, output_option
+from replicad.cli.options import CommandGroup, FilePath, Session, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.model import MAX_NODES
 from replicad.config.values import is_name
@@ -17,7 +17,7 @@ from replicad.errors import OperatorError
 _STDIN_DESCRIPTOR = 0
 
 
-@click.group("bundle", cls=Group, no_args_is_help=False)
+@click.group("bundle", cls=CommandGroup, no_args_is_help=False)
 @output_option
 def command() -> None:
     """Set up the hosts of a new cluster.

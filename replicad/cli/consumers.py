@@ -11,7 +11,7 @@ import click
 from replicad.admin.text import count_text, escape_text
 from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
 from replicad.cli.errors import service_failure
-from replicad.cli.options import Group, Session, common_options, epilog, offset, period, timeout_option
+from replicad.cli.options import CommandGroup, Session, common_options, epilog, offset, period, timeout_option
 from replicad.cli.output import Output
 from replicad.client import AsyncClient, Consumer
 from replicad.config.units import period_text
@@ -99,7 +99,7 @@ def _settings(function: Callable[..., None]) -> Callable[..., None]:
 
 @click.group(
     "consumers",
-    cls=Group,
+    cls=CommandGroup,
     invoke_without_command=True,
     epilog=epilog(
         """\

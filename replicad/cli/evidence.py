@@ -14,7 +14,7 @@ from replicad.cli.options import FilePath
 from replicad.cli.proofs import policy_option
 from replicad.config.model import Config
 from replicad.storage.evidence import Evidence
-from replicad.storage.verify import Report
+from replicad.storage.verify import VerificationReport
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -43,13 +43,13 @@ def evidence_of(config: Config | None, policy_file: Path | None, checkpoint_file
     return evidence
 
 
-def records_text(report: Report) -> str:
+def records_text(report: VerificationReport) -> str:
     """Return how many records a copy has, and where they begin."""
     kept = count_text(max(0, report.records - report.begin), "record")
     return f"{kept} from offset {report.begin} on" if report.begin else kept
 
 
-def proof_text(report: Report) -> str:
+def proof_text(report: VerificationReport) -> str:
     """Return what is proved of an undamaged copy, and what is not."""
     proof = report.proof
     if proof.cosigned is None:
@@ -66,7 +66,7 @@ def proof_text(report: Report) -> str:
     return "; ".join(parts)
 
 
-def proof_fields(report: Report) -> dict[str, object]:
+def proof_fields(report: VerificationReport) -> dict[str, object]:
     """Return :func:`proof_text` as JSON fields."""
     cosigned = report.proof.cosigned
     return {

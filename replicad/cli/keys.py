@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from replicad.cli import rotate
-from replicad.cli.options import FilePath, Group, Session, epilog, output_option
+from replicad.cli.options import CommandGroup, FilePath, Session, epilog, output_option
 from replicad.cli.output import Output
 from replicad.config.values import is_name
 from replicad.files import is_file
@@ -17,7 +17,7 @@ from replicad.security import fernet_keys, id_key, signing_key
 SUFFIX = ".key"
 
 
-@click.group("keys", cls=Group, no_args_is_help=False)
+@click.group("keys", cls=CommandGroup, no_args_is_help=False)
 @output_option
 def command() -> None:
     """Create, show and rotate keys.

@@ -154,7 +154,7 @@ def epilog(*paragraphs: str) -> str:
     return "\n\n".join("\b\n" + paragraph.replace("\n\n", "\n \n") for paragraph in paragraphs)
 
 
-class Group(click.Group):
+class CommandGroup(click.Group):
     """A group whose help has the whole first sentence of each command; click shortens it to about 45 characters."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import click
 
 from replicad.admin.renewal import renew_certificates
-from replicad.cli.options import FilePath, Group, Session, count, epilog, output_option
+from replicad.cli.options import CommandGroup, FilePath, Session, count, epilog, output_option
 from replicad.cli.output import Output
 from replicad.security import certificates, pki
 from replicad.security.pki import Authority, StoredCertificate
@@ -57,7 +57,7 @@ _hosts_option = click.option(
 )
 
 
-@click.group("pki", cls=Group, no_args_is_help=False)
+@click.group("pki", cls=CommandGroup, no_args_is_help=False)
 @output_option
 def command() -> None:
     """Create a CA and certificates for nodes and clients.
@@ -97,7 +97,7 @@ def init(session: Session, directory: Path, name: str, days: int) -> None:
     _show(Output(session), [ca], is_new=is_new)
 
 
-@command.group("issue", cls=Group, no_args_is_help=False)
+@command.group("issue", cls=CommandGroup, no_args_is_help=False)
 @output_option
 def issue() -> None:
     """Issue a certificate for a node, a gateway or a client."""

@@ -15,7 +15,7 @@ from replicad.cli.connect import find_encryption
 from replicad.cli.errors import Failure
 from replicad.cli.listing import KEY_FILE_HELP
 from replicad.cli.options import (
-    Group,
+    CommandGroup,
     Session,
     common_options,
     config_option,
@@ -37,7 +37,7 @@ COLUMNS = ("ENTRY", "STATE", "OFFSETS", "RECORDS", "EPOCH", "TIME", "REASON")
 _config_option = config_option("Config of the node on this host.")
 
 
-@click.group("quarantine", cls=Group, no_args_is_help=False)
+@click.group("quarantine", cls=CommandGroup, no_args_is_help=False)
 @output_option
 def command() -> None:
     """List, show and resubmit quarantined records.

@@ -18,7 +18,7 @@ from replicad.errors import DamagedError, ExitCode
 from replicad.node.missing_keys import missing_keys
 from replicad.storage.bootstrap import new_log_id
 from replicad.storage.restore import UNPROVED
-from replicad.storage.verify import Report
+from replicad.storage.verify import VerificationReport
 
 _WARNING = """\
 Restore only after the loss of all nodes. Every node of the cluster must be stopped, and must get the same file.
@@ -122,7 +122,7 @@ def command(
     output.show_completed(f"{text}\n{proof_text(report)}", _fields(report, config, log_id))
 
 
-def _require_restored(report: Report, config: Config, backup: Path) -> None:
+def _require_restored(report: VerificationReport, config: Config, backup: Path) -> None:
     """Raise Failure, with the remedy for its cause, if the backup has failed its verification."""
     fault = report.fault
     if fault is None:
@@ -141,7 +141,7 @@ def _require_restored(report: Report, config: Config, backup: Path) -> None:
     )
 
 
-def _fields(report: Report, config: Config, log_id: int) -> dict[str, object]:
+def _fields(report: VerificationReport, config: Config, log_id: int) -> dict[str, object]:
     return {
         "data_dir": str(Path(config.data_dir)),
         "cluster": report.cluster,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from replicad.cli.options import FilePath, Group, Session, config_option, epilog, output_option, timeout_option
+from replicad.cli.options import CommandGroup, FilePath, Session, config_option, epilog, output_option, timeout_option
 
 _FIELDS = """\
 JSON fields: node, state (steady, prepared, activated), key_file, key_id,
@@ -15,7 +15,7 @@ JSON fields: node, state (steady, prepared, activated), key_file, key_id,
   config lacks a key), unreachable, next."""
 
 
-@click.group("rotate", cls=Group, no_args_is_help=False)
+@click.group("rotate", cls=CommandGroup, no_args_is_help=False)
 @output_option
 def command() -> None:
     """Replace a node's signing key while the cluster runs.

@@ -12,7 +12,7 @@ import click
 
 from replicad.admin.text import count_text
 from replicad.admin.tokens import create_token, revoke_tokens
-from replicad.cli.options import FilePath, Group, Session, epilog, output_option, size
+from replicad.cli.options import CommandGroup, FilePath, Session, epilog, output_option, size
 from replicad.cli.output import Output
 from replicad.config.principals import RESERVED_NAMES, Principal, Roles, time_text
 from replicad.config.role import Role
@@ -46,7 +46,7 @@ file_option = click.option(
 )
 
 
-@click.group("tokens", cls=Group, no_args_is_help=False)
+@click.group("tokens", cls=CommandGroup, no_args_is_help=False)
 @output_option
 def command() -> None:
     """Create, list and revoke access tokens.

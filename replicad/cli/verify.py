@@ -10,7 +10,7 @@ import click
 
 from replicad.admin.proof_files import read_policy
 from replicad.admin.text import escape_text
-from replicad.admin.verify import CopyVerification, LogCopy, verify_copy
+from replicad.admin.verify import CopyToVerify, CopyVerification, verify_copy
 from replicad.cli.errors import Failure
 from replicad.cli.evidence import evidence_of, evidence_options, proof_fields, proof_text, records_text
 from replicad.cli.options import FilePath, Session, epilog, offset, output_option
@@ -20,10 +20,10 @@ from replicad.config.model import Config
 from replicad.errors import DamagedError, ExitCode, KeyFileError
 from replicad.files import is_file
 from replicad.log.checkpoint import cluster_of
-from replicad.log.keyring import Keyring, NodeKey, NoKeyring
+from replicad.log.keyring import Keyring, NoKeyring, TrustedKey
 from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
-from replicad.storage.verify import Report
+from replicad.storage.verify import VerificationReport
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log from the other nodes: replicad-cli rebuild"
@@ -149,10 +149,10 @@ def _chosen_copy(
     key_lines: tuple[str, ...],
     cluster: str | None,
     policy_file: Path | None,
-) -> LogCopy:
+) -> CopyToVerify:
     """Return what to verify, and with which keys. Raises click.UsageError if the options do not say that."""
     if config is not None:
-        return LogCopy(data_dir or Path(config.data_dir), config.cluster, keyring_of(config))
+        return CopyToVerify(data_dir or Path(config.data_dir), config.cluster, keyring_of(config))
     if data_dir is None:
         raise click.UsageError("Missing data directory: give DATA_DIR, or --config FILE.")
     if policy_file is not None:
@@ -160,17 +160,17 @@ def _chosen_copy(
             origin = read_policy(policy_file).policy.logs[0].name  # the log's name contains the cluster's
             cluster = cluster_of(origin)
         if cluster and not key_lines:
-            return LogCopy(data_dir, cluster, NoKeyring())
+            return CopyToVerify(data_dir, cluster, NoKeyring())
     if not key_lines or not cluster:
         raise click.UsageError(
             "Missing public keys: give --config FILE, or --cluster NAME and a --key for each node, or --policy FILE."
         )
-    return LogCopy(data_dir, cluster, _keyring(key_lines))
+    return CopyToVerify(data_dir, cluster, _keyring(key_lines))
 
 
 def _keyring(key_lines: tuple[str, ...]) -> Keyring:
     """Return the keys from the values of --key: VKEY, or VKEY@UNTIL for a key that is valid up to an offset."""
-    keys: dict[str, dict[str, NodeKey]] = {}  # by the node's name, then by VKEY
+    keys: dict[str, dict[str, TrustedKey]] = {}  # by the node's name, then by VKEY
     for number, key_line in enumerate(key_lines, start=1):
         vkey, at_sign, until_text = key_line.partition("@")  # neither a node's name nor base64 has one
         try:
@@ -179,7 +179,7 @@ def _keyring(key_lines: tuple[str, ...]) -> Keyring:
         except (KeyFileError, click.BadParameter) as exc:
             text = f"--key number {number}: {exc}; `replicad-cli keys show` prints a valid key"
             raise click.UsageError(text) from exc
-        key = NodeKey(verifier.key_id.hex(), verifier, until)
+        key = TrustedKey(verifier.key_id.hex(), verifier, until)
         node_keys = keys.setdefault(verifier.name, {})
         if verifier.line in node_keys and node_keys[verifier.line] != key:
             raise click.UsageError(
@@ -206,7 +206,7 @@ def _text(result: CopyVerification, seconds: float) -> str:
     return f"{headline}: {node}: verified only {verified}"
 
 
-def _signers_text(report: Report) -> str:
+def _signers_text(report: VerificationReport) -> str:
     """Return who has signed which epochs: "node-1 in epochs 1 to 3, node-2 in epoch 4"."""
     parts = []
     for signer, entries in groupby(report.signers, lambda entry: entry.signer):

@@ -21,7 +21,7 @@ class SignatureCheck(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class NodeKey:
+class TrustedKey:
     """A node's public key. It is valid for batches that end at or below the size ``until``; for all if that is None."""
 
     key_id: str
@@ -35,11 +35,11 @@ class NodeKey:
 class Keyring:
     """The public keys of all nodes. The result of a check depends only on the keys, never on earlier checks."""
 
-    def __init__(self, keys: Mapping[str, Sequence[NodeKey]]) -> None:
+    def __init__(self, keys: Mapping[str, Sequence[TrustedKey]]) -> None:
         """``keys`` are the keys of each node, newest first."""
         self._keys = {name: tuple(node_keys) for name, node_keys in keys.items()}
         # Each node's key that matched last. It is tried first, so that most batches need one verification.
-        self._matched: dict[str, NodeKey] = {}
+        self._matched: dict[str, TrustedKey] = {}
 
     def check(self, batch: Batch, statement: bytes) -> None:
         """Check that ``batch.signature`` over ``statement`` is by a key of the batch's signer that is valid there.
@@ -64,7 +64,7 @@ class Keyring:
         raise _refusal(batch, statement, keys)
 
 
-def _refusal(batch: Batch, statement: bytes, keys: Sequence[NodeKey]) -> PeerError:
+def _refusal(batch: Batch, statement: bytes, keys: Sequence[TrustedKey]) -> PeerError:
     """Return the error for a batch that no valid key has signed."""
     signer = batch.signer
     first = batch.first_offset

@@ -51,7 +51,7 @@ _handlers: WeakSet[AuditHandler] = WeakSet()
 
 
 @dataclass(frozen=True)
-class Limits:
+class HandlerLimits:
     """How long a handler waits, and how much it keeps in memory. These are no options of the public API."""
 
     close_timeout_s: float = 2.0  # how long close() waits; this can delay a program's exit
@@ -89,7 +89,7 @@ class AuditHandler(logging.Handler):
         >>> handler.close()
     """
 
-    _limits = Limits()
+    _limits = HandlerLimits()
 
     def __init__(
         self,

@@ -5,25 +5,25 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from replicad.config.model import Config, NodeEntry
-from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.policy import policy_text
 from replicad.log.public_key import Verifier, parse_vkey
 from replicad.log.voters import VoterList, commit_quorum
 
 
-def node_key(line: str, until: int | None = None) -> NodeKey:
+def node_key(line: str, until: int | None = None) -> TrustedKey:
     """Return the key of a public line, valid up to the offset ``until``. Raises KeyFileError."""
     verifier = parse_vkey(line)
-    return NodeKey(verifier.key_id.hex(), verifier, until)
+    return TrustedKey(verifier.key_id.hex(), verifier, until)
 
 
-def keys_of(node: NodeEntry) -> list[NodeKey]:
+def keys_of(node: NodeEntry) -> list[TrustedKey]:
     """Return all keys that a node has or had, newest first."""
     former = [node_key(former.public_key, former.until) for former in node.former_keys]
     return [node_key(node.public_key), *former]
 
 
-def keys_by_node(config: Config) -> dict[str, list[NodeKey]]:
+def keys_by_node(config: Config) -> dict[str, list[TrustedKey]]:
     """Return the keys of the nodes in a config, including former nodes."""
     keys = {}
     for former_node in config.former_nodes:

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from replicad.log.batch import Batch, signed_bytes
-from replicad.log.keyring import NodeKey
+from replicad.log.keyring import TrustedKey
 from replicad.storage.sqlite import database
 from replicad.storage.sqlite.signers import ends_of_epochs, signed_by
 
 
-def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[NodeKey]) -> dict[str, int]:
+def last_signed(data_dir: Path, *, cluster: str, node: str, keys: Sequence[TrustedKey]) -> dict[str, int]:
     """Return, by key id, the end of the last batch that ``node`` signed with each of its ``keys``.
 
     For a key without a kept batch, return the begin of the log: it may have signed dropped records.

@@ -55,7 +55,7 @@ class SignerRun(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class VerificationReport:
     """The result of a verification.
 
     ``records``, ``batches``, ``epochs``, ``last_epoch`` and ``root`` describe the valid prefix of the log. That is
@@ -86,7 +86,7 @@ def verify_directory(
     cluster: str,
     keyring: Keyring,
     evidence: Evidence = NO_EVIDENCE,
-) -> Report:
+) -> VerificationReport:
     """Verify all records, roots and signatures of a log, and its indexes and tiles. Compare it with checkpoints.
 
     Keeps only a few batches in memory.
@@ -113,7 +113,7 @@ def verify_directory(
         return _verify_file(path, cluster, keyring, evidence)
 
 
-def _verify_file(path: Path, cluster: str, keyring: Keyring, evidence: Evidence) -> Report:
+def _verify_file(path: Path, cluster: str, keyring: Keyring, evidence: Evidence) -> VerificationReport:
     """Run a verification, and turn its first error into the report's fault."""
     with inspecting(path, cluster=cluster) as stored:
         verification = _Verification(stored, cluster, keyring)
@@ -186,8 +186,8 @@ class _Verification:
             text = f"it begins at offset {begin}, and no checkpoint proves the retain record that allows this"
             raise VerificationError("begin", f"{text}: its older records were cut off, or you need a newer checkpoint")
 
-    def report(self, violation: Violation | None) -> Report:
-        return Report(
+    def report(self, violation: Violation | None) -> VerificationReport:
+        return VerificationReport(
             cluster=self._cluster,
             node=self._stored.node,
             records=self.size,

@@ -37,7 +37,7 @@ from replicad.transport.sockets import Callers
 from replicad.transport.tls import NodeTls
 from replicad.wire.errors import (
     STATUS_TRAILER,
-    Failure,
+    CallFailure,
     failure,
     interrupted_posts_failure,
     post_failure,
@@ -211,7 +211,7 @@ class Gate:
                 await _abort(call.context, ending)
         raise asyncio.CancelledError
 
-    def _failure(self, rpc: Rpc[Any, Any], error: Exception) -> Failure:
+    def _failure(self, rpc: Rpc[Any, Any], error: Exception) -> CallFailure:
         """Return the status with which a call ends after this error."""
         if not isinstance(error, ServiceError):  # a bug: its text is for the log, not for the caller
             self._logger.error("call_failed", f"{type(error).__name__} while handling a call", exc=error)
@@ -237,7 +237,7 @@ async def _send_all(responses: AsyncGenerator[bytes, None], stream: OpenStream) 
             del response  # free the memory: the next response may come much later
 
 
-async def _abort(context: Context, ending: Failure) -> None:
+async def _abort(context: Context, ending: CallFailure) -> None:
     context.set_trailing_metadata(((STATUS_TRAILER, ending.trailer),))
     await context.abort(ending.code, ending.text)
 

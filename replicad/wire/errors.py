@@ -35,7 +35,7 @@ _APPLIED_NUMBERS = {
 _APPLIED_BY_NUMBER = {number: applied for applied, number in _APPLIED_NUMBERS.items()}
 
 
-class Failure(NamedTuple):
+class CallFailure(NamedTuple):
     """The end of a failed call: its gRPC status, and the value of its STATUS_TRAILER."""
 
     code: StatusCode
@@ -101,12 +101,12 @@ def error_of_call(failed: AioRpcError) -> ServiceError | None:
     return None
 
 
-def failure(error: ServiceError) -> Failure:
+def failure(error: ServiceError) -> CallFailure:
     """Return how a call of an internal service ends with this error."""
     return _failure(StatusCode[error.grpc_status], error_to_detail(error))
 
 
-def post_failure(error: ServiceError) -> Failure:
+def post_failure(error: ServiceError) -> CallFailure:
     """Return how the public Post or PostStream ends with this error: its status alone says whether it was applied.
 
     gRPC libraries generate UNAVAILABLE and RESOURCE_EXHAUSTED themselves, also after a request has arrived
@@ -120,12 +120,12 @@ def post_failure(error: ServiceError) -> Failure:
     return _failure(code, error_to_detail(error))
 
 
-def interrupted_posts_failure(error: ServiceError) -> Failure:
+def interrupted_posts_failure(error: ServiceError) -> CallFailure:
     """Return how a public PostStream ends that the node interrupts: its unanswered requests may be applied."""
     return post_failure(OutcomeUnknown(f"the node ended the stream: {error.message}"))
 
 
-def query_failure(error: ServiceError) -> Failure:
+def query_failure(error: ServiceError) -> CallFailure:
     """Return how any other public method ends with this error."""
     detail = error_to_detail(error)
     detail.applied = pb.APPLIED_UNSPECIFIED
@@ -134,13 +134,13 @@ def query_failure(error: ServiceError) -> Failure:
     return _failure(code, detail)
 
 
-def _failure(code: StatusCode, detail: pb.ErrorDetail) -> Failure:
+def _failure(code: StatusCode, detail: pb.ErrorDetail) -> CallFailure:
     """Wrap the detail in a google.rpc.Status, gRPC's standard form for the details of an error."""
     packed = Any()
     packed.Pack(detail)
     number, _name = code.value
     status = raw_pb2.RpcStatus(code=number, message=detail.message, details=[packed])
-    return Failure(code, detail.message, status.SerializeToString())
+    return CallFailure(code, detail.message, status.SerializeToString())
 
 
 def _shortened(text: str) -> str:

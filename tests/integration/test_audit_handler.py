@@ -20,7 +20,7 @@ from replicad.client import Applied, Client, IdConflict, TooLarge, Unauthorized,
 from replicad.client.ids import PROCESS_IDS
 from replicad.dev import DevCluster
 from replicad.logging import AuditHandler, SpoolError
-from replicad.logging.handler import Limits
+from replicad.logging.handler import HandlerLimits
 from replicad.logging.spool import LogMessage, decode_entry, encode_entry
 from tests.support.host import Host, host_of
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -32,8 +32,8 @@ TOO_LARGE = "x" * (2 << 20)
 class Handler(AuditHandler):
     """Records the errors that handleError gets."""
 
-    def __init__(self, *arguments: Any, limits: Limits | None = None, **options: Any) -> None:
-        self._limits = limits or Limits()
+    def __init__(self, *arguments: Any, limits: HandlerLimits | None = None, **options: Any) -> None:
+        self._limits = limits or HandlerLimits()
         self.errors: list[tuple[type[BaseException] | None, str]] = []
         super().__init__(*arguments, **options)
         self.logger = logging.Logger("audit")
@@ -113,7 +113,7 @@ def test_a_full_spool_drops_and_reports_and_the_next_handler_sends_the_rest(
     kept = spooled(spool).count(b"\n")
     assert 0 < kept == 10 - handler.dropped < 10
     assert handler.errors == [(SpoolError, text) for text in texts[kept:]]
-    new_handler(limits=Limits(search_interval_s=0.05))
+    new_handler(limits=HandlerLimits(search_interval_s=0.05))
     handler.close()
     wait_until_sent(spool)
     assert [record.text for record in host.records()] == texts[:kept]
@@ -254,11 +254,11 @@ def test_a_hanging_disk_delays_one_call_and_each_record_is_posted_or_counted(
         thawed.wait()
 
     monkeypatch.setattr(os, "fdatasync", sync)
-    handler = new_handler(limits=Limits(max_waiting=3, disk_timeout_s=0.01))
+    handler = new_handler(limits=HandlerLimits(max_waiting=3, disk_timeout_s=0.01))
     try:
         handler.logger.info("0")
         assert hangs.wait(PATIENCE_S)
-        handler._limits = Limits(max_waiting=3, disk_timeout_s=3600)
+        handler._limits = HandlerLimits(max_waiting=3, disk_timeout_s=3600)
         for text in "12345":
             handler.logger.info(text)
     finally:
@@ -272,7 +272,7 @@ def test_records_in_memory_are_counted_and_reported_if_the_disk_hangs_at_exit(ho
         "import atexit, logging, os, time\n"
         "atexit.register(lambda: print(made.dropped))\n"
         "from replicad.logging import AuditHandler, handler\n"
-        "AuditHandler._limits = handler.Limits(disk_timeout_s=0.05, close_timeout_s=0.05)\n"
+        "AuditHandler._limits = handler.HandlerLimits(disk_timeout_s=0.05, close_timeout_s=0.05)\n"
         "os.fdatasync = lambda _: time.sleep(3600)\n"
         "logging.root.addHandler(made := AuditHandler(spool='spool'))\n"
         "logging.error('one'), logging.error('two')\n"
@@ -293,7 +293,7 @@ def test_a_handle_error_that_logs_causes_no_loop(new_handler: NewHandler) -> Non
 def test_a_strict_call_ends_although_the_clients_thread_is_blocked(
     new_handler: NewHandler, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    handler = new_handler(NOBODY, strict=True, spool=None, timeout_s=0.01, limits=Limits(strict_grace_s=0.1))
+    handler = new_handler(NOBODY, strict=True, spool=None, timeout_s=0.01, limits=HandlerLimits(strict_grace_s=0.1))
     watcher = logging.Handler()
     monkeypatch.setattr(watcher, "emit", lambda _: None)
     monkeypatch.setattr(logging.getLogger("replicad.client"), "handlers", [watcher])

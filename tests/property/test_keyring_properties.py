@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from replicad.errors import PeerError
 from replicad.log.batch import Batch
-from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.keyring import Keyring, TrustedKey
 
 OLDEST, OLD, NEW = "oldest", "old", "new"
 
@@ -25,8 +25,8 @@ class Scribe:
         return signature == self.name.encode() + statement
 
 
-def keys_of(untils: Mapping[str, int | None]) -> list[NodeKey]:
-    return [NodeKey(name, Scribe(name), until) for name, until in untils.items()]
+def keys_of(untils: Mapping[str, int | None]) -> list[TrustedKey]:
+    return [TrustedKey(name, Scribe(name), until) for name, until in untils.items()]
 
 
 untils = st.none() | st.integers(0, 30)

@@ -48,7 +48,7 @@ from replicad.log.base import Base
 from replicad.log.batch import Append, Batch
 from replicad.log.body import decode_records
 from replicad.log.check import check_records
-from replicad.log.keyring import Keyring, NodeKey, SignatureCheck
+from replicad.log.keyring import Keyring, SignatureCheck, TrustedKey
 from replicad.log.state import EpochRecord, StoreState
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import VoterList, lists_in_force, parse_lists
@@ -293,7 +293,7 @@ def a_worker_goes_on_with_the_keys_that_it_started_with() -> list[Replacement]:
 def only_the_newest_key_of_a_node_is_believed() -> list[Replacement]:
     original = Keyring.__init__
 
-    def init(self: Keyring, keys: Mapping[str, Sequence[NodeKey]]) -> None:
+    def init(self: Keyring, keys: Mapping[str, Sequence[TrustedKey]]) -> None:
         original(self, {name: each[:1] for name, each in keys.items()})
 
     return [(Keyring, "__init__", init)]
@@ -301,12 +301,12 @@ def only_the_newest_key_of_a_node_is_believed() -> list[Replacement]:
 
 @breakage(within_seeds=20, fault_mix="new-keys")
 def a_former_key_is_believed_for_one_record_less_than_it_signed() -> list[Replacement]:
-    original = NodeKey.__init__
+    original = TrustedKey.__init__
 
-    def init(self: NodeKey, key_id: str, verifier: SignatureCheck, until: int | None = None) -> None:
+    def init(self: TrustedKey, key_id: str, verifier: SignatureCheck, until: int | None = None) -> None:
         original(self, key_id, verifier, None if until is None else until - 1)
 
-    return [(NodeKey, "__init__", init)]
+    return [(TrustedKey, "__init__", init)]
 
 
 @breakage(within_seeds=200, seed=33)

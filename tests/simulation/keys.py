@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from replicad.log.batch import Batch, signed_bytes
-from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.keyring import Keyring, TrustedKey
 from replicad.security.signing_key import Signer
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ class Keys:
 
     def __init__(self, cluster: Cluster, names: list[str]) -> None:
         self._cluster, self._world = cluster, cluster.world
-        self.made = {name: [NodeKey("1", RememberingVerifier(name, 1))] for name in names}  # all there are, by node
+        self.made = {name: [TrustedKey("1", RememberingVerifier(name, 1))] for name in names}  # all there are, by node
         self._known = {name: dict.fromkeys(names, 1) for name in names}  # how many of them each node's config has
         self._used = dict.fromkeys(names, 1)  # the generation in each node's key file
 
@@ -66,7 +66,7 @@ class Keys:
         if self._used[name] != generation - 1 or any(known[name] != generation - 1 for known in self._known.values()):
             return  # the last time is not over
         world.log("operator", "REPLACES the key of", name)
-        self.made[name].append(NodeKey(str(generation), RememberingVerifier(name, generation)))
+        self.made[name].append(TrustedKey(str(generation), RememberingVerifier(name, generation)))
         for other in self.made:
             world.after(world.around(INTRODUCED_S), self._introduce, other, name)
         world.after(world.around(ACTIVATED_S), self._activate, name)
@@ -74,7 +74,7 @@ class Keys:
     def replace_at_once(self, name: str, *, unknown_to: str) -> None:
         """Replace a node's key, but leave one node's config outdated."""
         generation = len(self.made[name]) + 1
-        self.made[name].append(NodeKey(str(generation), RememberingVerifier(name, generation)))
+        self.made[name].append(TrustedKey(str(generation), RememberingVerifier(name, generation)))
         for other in self.made:
             if other != unknown_to:
                 self._introduce(other, name)
@@ -107,9 +107,9 @@ class Keys:
                 max((each.end for each in batches if each.signer == name and self._signed(key, each)), default=0)
                 for key in keys
             ]
-            former = [NodeKey(key.key_id, key.verifier, end) for key, end in zip(keys, ends, strict=True)][:-1]
+            former = [TrustedKey(key.key_id, key.verifier, end) for key, end in zip(keys, ends, strict=True)][:-1]
             rings[name] = [keys[-1], *reversed(former)]
         return Keyring(rings)
 
-    def _signed(self, key: NodeKey, batch: Batch) -> bool:
+    def _signed(self, key: TrustedKey, batch: Batch) -> bool:
         return key.verifier.verify(batch.signature, signed_bytes(batch, cluster=self._cluster.name))

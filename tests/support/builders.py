@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from replicad.core.settings import CoreSettings
 from replicad.log.batch import Append
-from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.record import Messages, encode_headers
 from replicad.log.seal import Part, Sealer
 from replicad.log.state import StoreState
@@ -36,12 +36,12 @@ def signer(node: str, generation: int = 1) -> Signer:
     return Signer(node, Ed25519PrivateKey.from_private_bytes(sha256(seed.encode()).digest()))
 
 
-def node_key(node: str, generation: int = 1, *, until: int | None = None) -> NodeKey:
+def node_key(node: str, generation: int = 1, *, until: int | None = None) -> TrustedKey:
     """Return the public line of that key."""
-    return NodeKey(signer(node, generation).key_id, signer(node, generation).verifier, until)
+    return TrustedKey(signer(node, generation).key_id, signer(node, generation).verifier, until)
 
 
-def keyring(nodes: Sequence[str] = NODES, **keys: Sequence[NodeKey]) -> Keyring:
+def keyring(nodes: Sequence[str] = NODES, **keys: Sequence[TrustedKey]) -> Keyring:
     """Return the public keys of these nodes; named nodes get the given keys."""
     return Keyring({node: [node_key(node)] for node in nodes} | keys)
 

@@ -36,7 +36,8 @@ def log(text: str) -> None:
 def add_handler(mode: str = "spool") -> Any:
     from replicad.logging import AuditHandler, handler
 
-    AuditHandler._limits = handler.Limits(close_timeout_s=PATIENCE_S, disk_timeout_s=PATIENCE_S)  # for a busy machine
+    # Long enough for a busy machine.
+    AuditHandler._limits = handler.HandlerLimits(close_timeout_s=PATIENCE_S, disk_timeout_s=PATIENCE_S)
     made = AuditHandler(spool="spool", strict=mode == "strict", timeout_s=PATIENCE_S)
     audit.addHandler(made)
     return made

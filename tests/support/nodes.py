@@ -18,7 +18,7 @@ import yaml
 from replicad.config.file import load_config
 from replicad.dev import DevCluster, DevNode, create
 from replicad.security.keyring import keyring_of
-from replicad.storage.verify import Report, verify_directory
+from replicad.storage.verify import VerificationReport, verify_directory
 from replicad.wire.records import Record
 from replicad.wire.v1 import log_pb2 as pb
 from tests.support.certificates import Shown
@@ -186,7 +186,7 @@ async def same_records(logs: Mapping[str, RawLog]) -> list[Record]:
     return first
 
 
-def verified(cluster: DevCluster, node: DevNode) -> Report:
+def verified(cluster: DevCluster, node: DevNode) -> VerificationReport:
     """Verify a stopped node's data directory, which must have no error, and return the report."""
     config = load_config(node.config_file, env={})
     keyring = keyring_of(config)

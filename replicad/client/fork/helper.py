@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, NoReturn
 
 from replicad.client.connection import Connection, read_response
-from replicad.client.fork.link import Link
+from replicad.client.fork.link import ProcessLink
 from replicad.client.tls import ClientTls
 from replicad.errors import InternalError, ServiceError
 from replicad.files import fill_standard_streams
@@ -24,7 +24,7 @@ class Requests:
     """
 
     def __init__(self) -> None:
-        self.link = Link(self._perform, _exit)
+        self.link = ProcessLink(self._perform, _exit)
         self._connections: dict[int, Connection] = {}
         self._calls: dict[int, Any] = {}  # streams, and the tasks of requests
 

@@ -11,7 +11,7 @@ from typing import Any, cast
 _LENGTH = struct.Struct(">I")
 
 
-class Link(asyncio.Protocol):
+class ProcessLink(asyncio.Protocol):
     """Sends and receives pickled tuples. The socket has no name, so only the two processes can write to it."""
 
     def __init__(self, received: Callable[..., None], lost: Callable[[], None]) -> None:

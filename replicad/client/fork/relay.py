@@ -27,7 +27,7 @@ from typing import Any, Self, cast
 import grpc.aio
 
 from replicad.client.connection import Connection, Connections, DuplexStream, closed_error
-from replicad.client.fork.link import Link
+from replicad.client.fork.link import ProcessLink
 from replicad.client.tls import ClientTls
 from replicad.errors import ServiceError, Unavailable
 from replicad.net import grpc_tuning, os_fork
@@ -67,7 +67,7 @@ class Helper:
         self.ended = ""
         self.has_answered = False  # its start is complete
         self._waiters: dict[int, asyncio.Future[Any]] = {}  # by the number of their request
-        self._link = Link(self._answered, self._lost)
+        self._link = ProcessLink(self._answered, self._lost)
         loop = asyncio.get_running_loop()
         self._opening = loop.create_task(loop.create_unix_connection(lambda: self._link, sock=ours))
         os_fork.never_free(self)

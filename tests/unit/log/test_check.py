@@ -12,7 +12,7 @@ from replicad.errors import PeerError
 from replicad.log.batch import Append, Batch, signed_bytes
 from replicad.log.body import decode_records, encode_records
 from replicad.log.check import check_batch, check_records
-from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.record import LEAF_HEAD, Messages, Records, encode_headers
 from replicad.log.tree import Tree, leaf_hashes
 from replicad.log.voters import EpochLists
@@ -141,7 +141,7 @@ def test_a_batch_with_the_name_of_another_node_does_not_verify() -> None:
 
 def test_a_batch_with_the_key_of_another_node_does_not_verify() -> None:
     assert (
-        refusal(lambda: check(GOLDEN_BATCH, keys=Keyring({"n1": [NodeKey("n2s", signer("n2").verifier)]})))
+        refusal(lambda: check(GOLDEN_BATCH, keys=Keyring({"n1": [TrustedKey("n2s", signer("n2").verifier)]})))
         == "signature"
     )
 

@@ -8,7 +8,7 @@ import pytest
 
 from replicad.errors import PeerError
 from replicad.log.batch import Batch
-from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.keyring import Keyring, TrustedKey
 
 
 @dataclass
@@ -29,9 +29,9 @@ class FakeKey:
 OLDEST, OLD, NEW = "oldest", "old", "new"
 
 
-def keys_with(**untils: int | None) -> dict[str, NodeKey]:
+def keys_with(**untils: int | None) -> dict[str, TrustedKey]:
     """Keys by name, newest first."""
-    return {name: NodeKey(name, FakeKey(name), until) for name, until in untils.items()}
+    return {name: TrustedKey(name, FakeKey(name), until) for name, until in untils.items()}
 
 
 def batch(signer: str = "n1", *, first: int = 0, count: int = 1, by: str) -> Batch:

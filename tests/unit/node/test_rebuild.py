@@ -16,7 +16,7 @@ from replicad.config.model import Config, parse
 from replicad.core.messages import InstallBase
 from replicad.errors import DamagedError, DiskFailedError, NotMaster, Unavailable
 from replicad.log.batch import Append, Batch
-from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.state import NEW_MEMBER, Membership
 from replicad.node.rebuild import Rebuilt, rebuild
 from replicad.storage.lock import ANOTHER_INSTANCE_NAME
@@ -51,7 +51,7 @@ class Old:
             assert database.execute("UPDATE batches SET count = 7 WHERE first_offset = ?", (offset,)).rowcount == 1
 
     async def rebuilt(self, others: Others) -> Rebuilt:
-        keyring = Keyring({name: [NodeKey(self.log.key.key_id, self.log.key)] for name in (NODE, OTHER)})
+        keyring = Keyring({name: [TrustedKey(self.log.key.key_id, self.log.key)] for name in (NODE, OTHER)})
         return await rebuild(
             config(self.data_dir), keyring=keyring, fetch=others.batches, end=others.end, base_of=others.base
         )

@@ -23,7 +23,7 @@ from replicad.storage.lock import DirectoryLock
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.sqlite.offline import OfflineLog
 from replicad.storage.sqlite.reader import LogReader
-from replicad.storage.verify import Report, verify_directory
+from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, LogBuilder, keyring
 
 COMMITTED = 40
@@ -81,11 +81,11 @@ def backup_of(node: Node, target: Path, *, cluster: str = CLUSTER, read_bytes: i
     return back_up(node.data_dir, target, cluster=cluster, keyring=keyring(), read_bytes=read_bytes)
 
 
-def verify_report(path: Path) -> Report:
+def verify_report(path: Path) -> VerificationReport:
     return verify_directory(path, cluster=CLUSTER, keyring=keyring())
 
 
-def restored(file: Path, data_dir: Path, *, node: str = "n3", cluster: str = CLUSTER) -> Report:
+def restored(file: Path, data_dir: Path, *, node: str = "n3", cluster: str = CLUSTER) -> VerificationReport:
     return restore.restore(
         file,
         data_dir,

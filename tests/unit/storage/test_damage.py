@@ -14,7 +14,7 @@ import pytest
 from replicad.errors import DamagedError, DataDirectoryError, InvariantError, PromiseLostError
 from replicad.log.batch import Append, Batch
 from replicad.log.check import check_batch
-from replicad.log.keyring import Keyring, NodeKey
+from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
 from replicad.storage.salvage import rebuilding
@@ -643,6 +643,6 @@ def test_records_of_a_later_epoch_raise_the_promise(data_dir: Path) -> None:
         state = store.load()
         assert (state.promised_epoch, state.promised_to, state.commit_size) == (4, "node-2", BAD)
         assert state.size == BATCHES * RECORDS + RECORDS
-    keyring = Keyring({"node-2": [NodeKey(other.key.key_id, other.key)]})
+    keyring = Keyring({"node-2": [TrustedKey(other.key.key_id, other.key)]})
     report = verify_directory(data_dir, cluster=CLUSTER, keyring=keyring)
     assert report.fault is None

@@ -15,7 +15,7 @@ import pytest
 from replicad.core.messages import AppendBatch
 from replicad.errors import DamagedError, DataDirectoryError, InvariantError, StorageError
 from replicad.log.batch import Batch
-from replicad.log.keyring import NodeKey
+from replicad.log.keyring import TrustedKey
 from replicad.storage.quarantine import (
     DIRECTORY_NAME,
     Manifest,
@@ -29,7 +29,7 @@ from replicad.storage.quarantine import (
 from replicad.wire.frames import decode_master_frame, encode_master_frame
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 
-KEYS = {NODE: [NodeKey("0c0ffee0", KeyPair())]}
+KEYS = {NODE: [TrustedKey("0c0ffee0", KeyPair())]}
 TIME_MS = 1_700_000_000_123
 
 
@@ -190,9 +190,12 @@ def test_a_modified_manifest_fails_verification(
 
 def test_a_manifest_signed_by_a_foreign_key_fails_verification(tmp_path: Path, batches: list[Batch]) -> None:
     put(tmp_path, batches)
-    (entry,) = entries(tmp_path, cluster=CLUSTER, keys={NODE: [NodeKey("0", KeyPair(2))], "n2": KEYS[NODE]})
+    (entry,) = entries(tmp_path, cluster=CLUSTER, keys={NODE: [TrustedKey("0", KeyPair(2))], "n2": KEYS[NODE]})
     assert entry.state == "damaged"
-    former = [NodeKey("0", KeyPair(2)), NodeKey("0c0ffee0", KeyPair(), until=1)]  # it signed this before it was retired
+    former = [
+        TrustedKey("0", KeyPair(2)),
+        TrustedKey("0c0ffee0", KeyPair(), until=1),  # it signed this before it was retired
+    ]
     assert [each.state for each in entries(tmp_path, cluster=CLUSTER, keys={NODE: former})] == ["proven"]
 
 

@@ -20,7 +20,7 @@ from replicad.log.body import decode_records, encode_records
 from replicad.log.record import Records, payload_digest
 from replicad.storage.evidence import Proof
 from replicad.storage.sqlite import SqliteStore
-from replicad.storage.verify import Report, SignerRun, Violation, verify_directory
+from replicad.storage.verify import SignerRun, VerificationReport, Violation, verify_directory
 from tests.storage_log import CLUSTER, NODE, KeyPair, LogMaker
 
 ROOT = Path(__file__).parents[3]
@@ -54,7 +54,7 @@ def directory(good: Path, tmp_path: Path) -> Path:
     return Path(shutil.copytree(good, tmp_path / "data"))
 
 
-def verify(data_dir: Path, *, cluster: str = CLUSTER, key: KeyPair | None = None) -> Report:
+def verify(data_dir: Path, *, cluster: str = CLUSTER, key: KeyPair | None = None) -> VerificationReport:
     return verify_directory(data_dir, cluster=cluster, keyring=(key or KeyPair()).keyring)
 
 
@@ -68,7 +68,7 @@ def change(data_dir: Path, statement: str, *values: object) -> None:
 def test_a_valid_log_verifies_and_is_counted(directory: Path) -> None:
     report = verify(directory)
     assert report.ok
-    assert report == Report(
+    assert report == VerificationReport(
         cluster=CLUSTER,
         node=NODE,
         records=570,

@@ -25,7 +25,7 @@ from replicad.storage.evidence import Evidence
 from replicad.storage.signatures import epoch_boundary_batches, last_signed
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Store
-from replicad.storage.verify import Report, verify_directory
+from replicad.storage.verify import VerificationReport, verify_directory
 from tests.support.builders import CLUSTER, WALL_MS, LogBuilder, keyring, messages, node_key
 from tests.support.memory_store import MemoryStore
 
@@ -79,7 +79,7 @@ def sweep(store: Store) -> None:
         after = store.sweep_ids(after)
 
 
-def verified(path: Path) -> Report:
+def verified(path: Path) -> VerificationReport:
     return verify_directory(path, cluster=CLUSTER, keyring=keyring())
 
 
