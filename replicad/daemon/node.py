@@ -326,11 +326,11 @@ class Node:
             deadline = time.monotonic()
 
         await self._services.audit.flush(deadline - time.monotonic())  # while records can still be appended
-        await _cancel(service_tasks)
         self._context.is_draining = True
         self._forwarder.is_stopping = True
         await self._runtime.drain(deadline - time.monotonic())
-        await server.stop()
+        # The services have run until here, so that audit events were saved and reloads applied during the wait.
+        await asyncio.gather(server.stop(), _cancel(service_tasks))
         for service in self._services.all:
             await service.close()
         await self._runtime.close()
