@@ -71,6 +71,20 @@ class Tuning:
     #: The delay of each commit: an owner needs only the role reader, and must not be able to fill the disk.
     consumer_pace_s: float = 0.1
 
+    # --- retention ---
+    #: How long a second of ``retention.keep`` lasts. With less, records expire within a test.
+    retention_ms_per_s: float = 1000
+    #: Between two looks at the clock and the log.
+    retention_check_s: float = 1.0
+    #: Between two marks, by the wall clock. A clock that gains more than this between two marks has jumped.
+    retention_mark_s: float = 3600.0
+    #: The least time between two retain records.
+    retention_propose_s: float = 600.0
+    #: A node allows no drop for this time after its clock has jumped, so that a wrong time can be corrected.
+    retention_settle_s: float = 600.0
+    #: An expired record that is still kept after this time is reported.
+    retention_overdue_s: float = 86_400.0
+
     # --- the metrics port ---
     #: For the TLS handshake, for the request, and for the response.
     http_timeout_s: float = 5.0

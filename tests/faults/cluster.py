@@ -41,11 +41,11 @@ SETTINGS: dict[str, dict[str, object]] = {
 }
 #: With retention, `keep: 1d` lasts 30 s: longer than a client repeats a post.
 RETENTION_TUNING = {
-    "services.retention.retainer.MS_PER_S": 30_000 / 86_400,
-    "services.retention.retainer.MARK_S": 2.0,
-    "services.retention.retainer.PROPOSE_S": 3.0,
-    "services.retention.retainer.SETTLE_S": 0.0,
-    "services.retention.retainer.OVERDUE_S": 10**9,
+    "retention_ms_per_s": 30_000 / 86_400,
+    "retention_mark_s": 2.0,
+    "retention_propose_s": 3.0,
+    "retention_settle_s": 0.0,
+    "retention_overdue_s": 10**9,
 }
 
 

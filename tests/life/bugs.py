@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from replicad.errors import ExitCode
+from replicad.services.retention.expiry import Consent
 
 #: By rule: what is replaced, and by what.
 BUGS: dict[str, dict[str, Any]] = {
     # Retention follows the position.
-    "A": {"replicad.services.retention.expiry._allowed_by": lambda state, *_: (state.position, "")},
+    "A": {"replicad.services.retention.expiry._allowed_by": lambda state, *_: Consent(state.position)},
     # True rows count in any folder, and any number of times.
     "B": {
         "replicad.archive.verify._unproved": lambda *_: [],

@@ -44,10 +44,10 @@ SETTINGS = {"retention": {"keep": "1d", "wait_for": ["archive"]}, "failover": "m
 NO_WAITS = {
     "archive.service.ArchiveService": partial(ArchiveService, retry_s=0.001),
     "client.proofs.ASK_AGAIN_S": 0.0,
-    "services.retention.retainer.PROPOSE_S": 0.0,
-    "services.retention.retainer.SETTLE_S": 0.0,
 }
-TUNING = Tuning(consumer_pace_s=0.0, cosign_every_s=0.005, checkpoint_fresh_s=0.0)
+TUNING = Tuning(
+    consumer_pace_s=0.0, cosign_every_s=0.005, checkpoint_fresh_s=0.0, retention_propose_s=0.0, retention_settle_s=0.0
+)
 
 _node_name: ContextVar[str] = ContextVar("node_name")
 
@@ -144,8 +144,8 @@ class Cluster:
             self.client.checkpoint()  # all voters have the commit size on disk then
             for name in self._running:
                 retainer = self._machine.retainers[name]
-                retainer._ask_at = 0.0
-                self._machine.submit(retainer._step()).result(PATIENCE_S)
+                retainer._proposer._ask_at = 0.0
+                self._machine.submit(retainer.step()).result(PATIENCE_S)
 
 
 def cli(*arguments: object) -> Ran:

@@ -16,7 +16,7 @@ from tests.support.waiting import PATIENCE_S, eventually_true
 
 LIBRARY = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 DAY_S = 86_400
-QUICK = {"services.retention.retainer.CHECK_S": 0.1, "services.retention.retainer.PROPOSE_S": 0.3}
+QUICK = {"retention_check_s": 0.1, "retention_propose_s": 0.3}
 
 
 def with_clock(file: Path) -> list[str]:
@@ -83,7 +83,7 @@ def running_with_clocks(
     directory: Path, settings: Mapping[str, object], *, nodes: int = 3, start: bool = True
 ) -> Iterator[Clocks]:
     """A cluster with these settings. Its nodes accept each jump of their clocks at once."""
-    quick = {"tuning": QUICK | {"services.retention.retainer.SETTLE_S": 0.0, "core.monitor.JUMP_S": 1e12}}
+    quick = {"tuning": QUICK | {"retention_settle_s": 0.0, "core.monitor.JUMP_S": 1e12}}
     command = with_clock(Path("clock"))
     with running_cluster(directory, nodes=nodes, settings=quick | dict(settings), start=(), command=command) as cluster:
         clocks = Clocks(cluster)

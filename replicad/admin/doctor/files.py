@@ -20,7 +20,7 @@ from replicad.files import exists, has_dev_cluster, our_user, unit_of
 from replicad.node.missing_keys import missing_keys
 from replicad.security import certificates, signing_key, tokens_file
 from replicad.security.certificates import Identity
-from replicad.services.retention.retainer import preview_text
+from replicad.services.retention.preview import preview_text
 from replicad.storage import lock
 from replicad.storage.data_dir import check_owner, log_files, reusable_bytes
 from replicad.storage.errors import check_inodes

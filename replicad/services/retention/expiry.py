@@ -1,5 +1,14 @@
 """What retention reads in a store: which records have expired, the retain records, and their bases.
 
+* A *size* counts records from offset 0, also dropped ones. The *begin* is the oldest offset that a node keeps.
+* A *mark* is a node's own time with its commit size at that time. Marks show the age of records without trust in the
+  master's clock.
+* A *retain record* is the master's proposal of a new begin. Its id contains that begin, so the index of ids finds it.
+* A *base* stands for the dropped records: the retain record, and the hashes from which the Merkle tree continues.
+* An archiver *releases* records when it has checked them in its archive. A *plain* consumer has no archiver, and its
+  position counts instead.
+* The *origin* names a history of the log. It changes when the log is restored or loses data.
+
 All calls block. They raise DamagedError, and OffsetExpired if the begin moves meanwhile.
 """
 
@@ -7,7 +16,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import accumulate
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,7 +28,7 @@ from replicad.log.position import REMOVE, Position
 from replicad.log.record import epoch_record_id
 from replicad.log.tree import edge_of
 from replicad.services.consumers.positions import Positions
-from replicad.storage.data_dir import open_log
+from replicad.services.retention.waits import Wait, WaitKind
 from replicad.storage.store import Readable, batch_at
 
 MARKS_NAME = "marks"
@@ -40,11 +48,19 @@ def with_mark(marks: Sequence[Mark], mark: Mark, *, begin: int) -> list[Mark]:
     While the log does not grow, its first and its latest mark stay. The latest one bounds the age of the next records
     if the clock then falls behind.
     """
-    kept = [each for each in marks if each.size >= begin]
-    if not mark.size or (kept and (kept[-1].size > mark.size or kept[-1] == mark) and kept[-1].time_ms <= mark.time_ms):
+    kept = [older for older in marks if older.size >= begin]
+    if mark.size == 0:
         return kept
-    is_idle = len(kept) > 1 and kept[-2].size == mark.size and kept[-2].time_ms <= kept[-1].time_ms <= mark.time_ms
-    return [*(kept[:-1] if is_idle else kept), mark]
+    if not kept:
+        return [mark]
+    last = kept[-1]
+    if last == mark or (last.size > mark.size and last.time_ms <= mark.time_ms):
+        return kept  # the last mark already shows that these records are so old
+    if len(kept) > 1:
+        before_last = kept[-2]
+        if before_last.size == mark.size and before_last.time_ms <= last.time_ms <= mark.time_ms:
+            kept.pop()  # the log is idle, so the new mark replaces the latest one
+    return [*kept, mark]
 
 
 def expired_size(store: Readable, marks: Sequence[Mark], *, now: Mark, keep_ms: int) -> int:
@@ -53,30 +69,49 @@ def expired_size(store: Readable, marks: Sequence[Mark], *, now: Mark, keep_ms: 
     ``now`` has this node's time and its commit size on disk. The node's marks decide. Only below the first mark, the
     master's times of the batches do. A time from the future is ignored, and none counts as older than an earlier one.
     """
-    begin, cut_ms = store.begin, now.time_ms - keep_ms
-    marks = [each for each in marks if begin <= each.size <= now.size]
-    sane = [each for each in marks if each.time_ms <= now.time_ms]
-    times = accumulate((each.time_ms for each in sane), max)
-    if old := [each.size for each, time_ms in zip(sane, times, strict=True) if time_ms <= cut_ms]:
-        return old[-1]
-    first_ms, stop = marks[0] if marks else (now.time_ms, max(begin, now.size))
+    begin = store.begin
+    cut_ms = now.time_ms - keep_ms  # records of this time or older have expired
+    marks = [mark for mark in marks if begin <= mark.size <= now.size]
+    last_expired = None
+    for mark in marks:
+        if mark.time_ms > now.time_ms:
+            continue
+        if mark.time_ms > cut_ms:
+            break
+        last_expired = mark
+    if last_expired is not None:
+        return last_expired.size
+    first_mark = marks[0] if marks else Mark(now.time_ms, max(begin, now.size))
+    latest_ms = min(first_mark.time_ms, now.time_ms)
+    return _expired_by_batches(store, begin=begin, stop=first_mark.size, cut_ms=cut_ms, latest_ms=latest_ms)
 
-    def first_offset(start: int, since_ms: int, until_ms: int = MAX_INT64) -> int:
-        found = store.read(start, max_bytes=1, until_offset=stop, since_ms=since_ms, until_ms=until_ms)
-        return found[0].first_offset if found else stop
 
-    stop = first_offset(begin, cut_ms + 1, min(first_ms, now.time_ms) + 1)
-    size = first_offset(begin, cut_ms + 1)
-    while (later := first_offset(size, 0, cut_ms + 1)) < stop:  # batches from the future, and an old one after them
-        size = first_offset(later, cut_ms + 1)
-    return size
+def _expired_by_batches(store: Readable, *, begin: int, stop: int, cut_ms: int, latest_ms: int) -> int:
+    """Return the size up to ``stop`` below which all records have expired by the times of their batches.
+
+    A batch is *old* up to ``cut_ms``, and *young* up to ``latest_ms``. A later time is wrong, because this node had the
+    batch by then. Such a batch expires with the next old one. Nothing expires from the first young batch on.
+    """
+
+    def first_batch(start: int, end: int, *, since_ms: int = 0, until_ms: int = MAX_INT64) -> int:
+        """Return the offset of the first batch from ``since_ms`` and before ``until_ms``; ``end`` if there is none."""
+        batches = store.read(start, max_bytes=1, until_offset=end, since_ms=since_ms, until_ms=until_ms)
+        return batches[0].first_offset if batches else end
+
+    first_young = first_batch(begin, stop, since_ms=cut_ms + 1, until_ms=latest_ms + 1)
+    next_old = begin
+    while True:
+        end_of_old = first_batch(next_old, first_young, since_ms=cut_ms + 1)
+        next_old = first_batch(end_of_old, first_young, until_ms=cut_ms + 1)
+        if next_old >= first_young:
+            return end_of_old
 
 
 class Consent(NamedTuple):
-    """Consumers let retention drop the records below ``size``. ``holder`` says, for people, which allows no more."""
+    """Consumers let retention drop the records below ``size``. ``wait`` names the one that allows no more."""
 
     size: int
-    holder: str = ""
+    wait: Wait | None = None
 
 
 def consent_of(
@@ -87,33 +122,42 @@ def consent_of(
     A position counts only if it was written in this ``origin``; with None, in any. With ``now_ms``, a release counts
     only if it is recent: the master needs that for a new retain record, but a node obeys an old one at any time.
     """
-    consents = [Consent(MAX_INT64)]
-    for name in names:
+    least = Consent(MAX_INT64)
+    for name in sorted(names):  # of several that allow equally little, the first by name is reported
         state = positions.newest(name, size)
         if state is None or state.action == REMOVE:
-            consents.append(Consent(0, f"the consumer {name}, which does not exist"))
+            consent = _consent(0, name, "which does not exist", WaitKind.MISSING_CONSUMER)
         else:
-            allowed, why = _allowed_by(state, origin, now_ms)
-            consents.append(Consent(max(allowed, state.given_up), f"the consumer {name}, {why}"))
-    return min(consents)
+            consent = _allowed_by(state, origin, now_ms)
+            # Records that were given up for this consumer need no release.
+            consent = Consent(max(consent.size, state.given_up), consent.wait)
+        if consent.size < least.size:
+            least = consent
+    return least
 
 
-def _allowed_by(state: Position, origin: str | None, now_ms: int | None) -> tuple[int, str]:
-    if origin not in (None, state.origin):
-        return 0, "which has not moved since the log was restored or lost data"
+def _allowed_by(state: Position, origin: str | None, now_ms: int | None) -> Consent:
+    """Return what one consumer allows. :func:`consent_of` explains the arguments."""
+    if origin is not None and origin != state.origin:
+        return _consent(0, state.name, "which has not moved since the log was restored or lost data")
     if state.plain:
-        return state.position, f"at position {state.position}"
+        return _consent(state.position, state.name, f"at position {state.position}")
     if state.released is None:
-        return 0, "which has no archiver and is not plain"
+        return _consent(0, state.name, "which has no archiver and is not plain", WaitKind.NO_ARCHIVER)
     is_recent = now_ms is None or abs(now_ms - state.released_ms) <= RELEASE_VALID_MS
-    return state.released if is_recent else 0, "whose archiver checks expired records before they are dropped"
+    size = state.released if is_recent else 0
+    return _consent(size, state.name, "whose archiver checks expired records before they are dropped")
+
+
+def _consent(size: int, name: str, why: str, kind: WaitKind = WaitKind.CONSUMER) -> Consent:
+    return Consent(size, Wait(kind, f"the consumer {name}, {why}", consumer=name))
 
 
 def last_retain(store: Readable, *, size: int, at_most: int = MAX_INT64 - 1) -> Retain | None:
     """Return the retain record with the greatest begin up to ``at_most``, among the first ``size`` records."""
-    if (found := store.last_id(RETAIN_PREFIX, retain_id(at_most + 1), size=size)) is None:
+    if (entry := store.last_id(RETAIN_PREFIX, retain_id(at_most + 1), size=size)) is None:
         return None
-    record_id, offset = found
+    record_id, offset = entry
     try:
         retain = parse_retain(_payload(store, record_id, offset))
     except ValueError as exc:
@@ -125,13 +169,19 @@ def last_retain(store: Readable, *, size: int, at_most: int = MAX_INT64 - 1) -> 
 
 def majority_size(sizes: Mapping[str, int], voters: Sequence[str]) -> int:
     """Return the greatest size that a majority of the voters allows to drop. A missing voter allows none."""
-    return sorted((sizes.get(name, 0) for name in voters), reverse=True)[len(voters) // 2]
+    descending = sorted((sizes.get(name, 0) for name in voters), reverse=True)
+    majority = len(voters) // 2 + 1
+    return descending[majority - 1]
 
 
 def base_to_drop(store: Readable, allowed: int, *, size: int) -> Base | None:
     """Return the base of the last committed retain record that this node agrees with; None if it has that already."""
-    retain = last_retain(store, size=size, at_most=allowed) if allowed > store.begin else None
-    return base_for(store, retain) if retain and retain.begin > store.begin else None
+    if allowed <= store.begin:
+        return None
+    retain = last_retain(store, size=size, at_most=allowed)
+    if retain is None or retain.begin <= store.begin:
+        return None
+    return base_for(store, retain)
 
 
 def next_retain(store: Readable, allowed: int, *, size: int) -> Retain | None:
@@ -140,10 +190,14 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> Retain | None:
     ``size`` is the commit size.
     """
     last = last_retain(store, size=MAX_INT64)
-    if min(allowed, size - 1) <= (known := max(store.begin, last.begin if last else 0)):
+    proposed_begin = max(store.begin, last.begin if last else 0)
+    first_kept = min(allowed, size - 1)  # the last committed batch always stays: its signed root proves the base
+    if first_kept <= proposed_begin:
         return None
-    if (batch := batch_at(store, min(allowed, size - 1))).first_offset <= known:
+    batch = batch_at(store, first_kept)  # only whole batches are dropped
+    if batch.first_offset <= proposed_begin:
         return None
+    # A retain record has a copy of the record that opened the epoch at its begin. The original may be dropped already.
     if last and last.epoch == batch.epoch:
         return last._replace(begin=batch.first_offset)
     record_id = epoch_record_id(batch.epoch)
@@ -154,7 +208,8 @@ def next_retain(store: Readable, allowed: int, *, size: int) -> Retain | None:
 
 def base_for(store: Readable, retain: Retain) -> Base:
     """Return the base for a retain record, after a check that the signed root of the batch at its begin covers it."""
-    begin, batch = retain.begin, batch_at(store, retain.begin)
+    begin = retain.begin
+    batch = batch_at(store, begin)
     if (batch.first_offset, batch.epoch) != (begin, retain.epoch):
         raise DamagedError(f"no batch of epoch {retain.epoch} begins at offset {begin}, as a retain record says")
     base = Base(retain, tuple(store.with_tree(begin, lambda hashes: edge_of(hashes, begin))))
@@ -174,7 +229,7 @@ def _payload(store: Readable, record_id: str, offset: int) -> bytes:
 
 
 def save_marks(data_dir: Path, store: Readable, marks: Sequence[Mark]) -> None:
-    """Replace the file of the marks, which must not be empty. Raises OSError."""
+    """Replace the file of the marks, which must not be empty. The root ties them to this log. Raises OSError."""
     content = json.dumps({"root": store.root_at(marks[-1].size).hex(), "marks": marks}, separators=(",", ":"))
     replace_atomically(data_dir / MARKS_NAME, content.encode(), mode=0o600)
 
@@ -186,28 +241,13 @@ def load_marks(data_dir: Path, store: Readable, *, size: int) -> list[Mark]:
     """
     try:
         saved = json.loads((data_dir / MARKS_NAME).read_bytes())
-        marks, root = [Mark(*map(int, each)) for each in saved["marks"]], bytes.fromhex(saved["root"])
+        marks = [Mark(int(time_ms), int(marked_size)) for time_ms, marked_size in saved["marks"]]
+        root = bytes.fromhex(saved["root"])
     except (OSError, ValueError, TypeError, KeyError, OverflowError, RecursionError):
         return []
-    sizes = [each.size for each in marks]
-    is_valid = marks and sizes == sorted(sizes) and store.begin <= sizes[-1] <= size
-    return marks if is_valid and store.root_at(sizes[-1]) == root else []
-
-
-class Preview(NamedTuple):
-    """What a setting of retention would do to a node's log. The sizes are at least ``begin``."""
-
-    begin: int
-    size: int  # committed
-    expired: int
-    allowed: int  # by the consumers, too
-    waits_for: str
-
-
-def preview(data_dir: Path, *, keep_ms: int, wait_for: Iterable[str], now_ms: int) -> Preview:
-    """Return what these settings allow now; the node may be running. Raises StorageError, OSError."""
-    with open_log(data_dir) as log:
-        size = log.commit_size()
-        expired = expired_size(log, load_marks(data_dir, log, size=size), now=Mark(now_ms, size), keep_ms=keep_ms)
-        consumed, why = consent_of(Positions(log), wait_for, origin=None, size=size)
-        return Preview(log.begin, size, expired, max(log.begin, min(expired, consumed)), why)
+    if not marks:
+        return []
+    sizes = [mark.size for mark in marks]
+    if sizes != sorted(sizes) or not store.begin <= sizes[-1] <= size:
+        return []
+    return marks if store.root_at(sizes[-1]) == root else []

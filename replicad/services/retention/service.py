@@ -5,8 +5,11 @@ from __future__ import annotations
 from replicad.log.parsing import parse_peer
 from replicad.process.metric import Metric, Values
 from replicad.services.context import NodeContext
+from replicad.services.retention.ages import keep_ms_of
 from replicad.services.retention.expiry import last_retain
-from replicad.services.retention.retainer import Retainer, Sweeper
+from replicad.services.retention.retainer import Retainer
+from replicad.services.retention.sweeper import Sweeper
+from replicad.services.retention.waits import Wait
 from replicad.services.service import Service, run_together
 from replicad.transport.peers.calls import call_node
 from replicad.wire import rpcs
@@ -30,28 +33,51 @@ class RetentionService(Service):
             node.live,
             node.runtime,
             written_ms=written_ms,
-            expired_on=self._expired_size_on,
+            ask_for_vote=self._ask_for_vote,
             append=lambda messages: node.append_committed(messages, f"node:{node.config.node}"),
             log=node.logger,
         )
 
     async def run(self) -> None:
-        await run_together(self._retainer.run(), Sweeper(self._node.runtime, log=self._node.logger).run())
+        sweeper = Sweeper(self._node.runtime, self._node.tuning, log=self._node.logger)
+        await run_together(self._retainer.run(), sweeper.run())
 
     def metrics(self) -> Values:
         return {
             "begin_offset": self._store.begin,
-            "overdue_records": self._retainer.state.overdue,
+            "overdue_records": self.overdue_records,
             "disk_reusable_bytes": self._store.reusable_bytes,
         }
 
     def add_status(self, status: StatusResponse) -> None:
-        status.MergeFrom(StatusResponse(begin=self._store.begin, **self._retainer.state._asdict()))
+        status.begin = self._store.begin
+        settings = self._node.config.retention
+        if settings is None:
+            return
+        status.keep_ms = keep_ms_of(settings.keep_s, self._node.tuning)
+        status.wait_for.extend(settings.consumers)
+        status.wait_for_unset = settings.wait_for is None
+        status.expired_size = self._retainer.allowed_size  # the master reads it as this node's vote
+        status.overdue = self.overdue_records
+        if wait := self.wait:
+            status.retention_waits = wait.text
+
+    @property
+    def wait(self) -> Wait | None:
+        """What retention waits for; None if it is off, or nothing holds it back."""
+        return self._retainer.wait
+
+    @property
+    def overdue_records(self) -> int:
+        """The number of records that this node keeps although they expired more than a day ago."""
+        if self._node.config.retention is None:
+            return 0
+        return max(0, self._retainer.ages.overdue_size - self._store.begin)
 
     @property
     def expired_size(self) -> int:
         """The size below which records have expired by this node's clock, whatever the consumers have read."""
-        return self._retainer.expired
+        return self._retainer.ages.expired_size
 
     def common_begin(self, commit_size: int) -> int:
         """Return the oldest offset that all nodes keep. This reads the disk.
@@ -61,7 +87,7 @@ class RetentionService(Service):
         retain = last_retain(self._store, size=commit_size)
         return max(self._store.begin, retain.begin if retain else 0)
 
-    async def _expired_size_on(self, name: str) -> int:
+    async def _ask_for_vote(self, name: str) -> int:
         """Return the size below which node ``name`` allows to drop records. Raises ServiceError or PeerError."""
         node = self._node
         response = await call_node(name, rpcs.PEER_STATUS, b"", config=node.config, tls=node.tls)

@@ -5,21 +5,19 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-import pytest
-
-from replicad.services.retention import retainer as retention
+from replicad.config.tuning import Tuning
+from replicad.services.retention.clock_watch import ClockWatch
 
 
 def test_the_wait_after_a_jump_outlasts_a_restart_until_it_has_ended(tmp_path: Path) -> None:
-    def is_trusted_at_start(*, stopped_s: float) -> bool:
-        watch = retention.ClockWatch(tmp_path, written_ms=int((time.time() - stopped_s) * 1000), is_only_voter=False)
+    def is_trusted_at_start(*, stopped_s: float, settle_s: float = 600.0) -> bool:
+        tuning = Tuning(retention_settle_s=settle_s)
+        watch = ClockWatch(tmp_path, tuning, written_ms=int((time.time() - stopped_s) * 1000), is_only_voter=False)
         watch.look()
         return watch.is_trusted
 
     assert is_trusted_at_start(stopped_s=5)
     assert not is_trusted_at_start(stopped_s=365 * 86_400)
     assert not is_trusted_at_start(stopped_s=5)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(retention, "SETTLE_S", 0.0)
-        assert is_trusted_at_start(stopped_s=5)
+    assert is_trusted_at_start(stopped_s=5, settle_s=0.0)
     assert is_trusted_at_start(stopped_s=5)

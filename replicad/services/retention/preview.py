@@ -1,0 +1,49 @@
+"""Show an operator what a setting of retention would drop. The node may be running or stopped."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from replicad.config.model import Config, Retention
+from replicad.config.units import period_text
+from replicad.errors import (
+    DataDirectoryError,
+    OffsetExpired,
+    StorageError,
+)
+from replicad.services.consumers.positions import Positions
+from replicad.services.retention import expiry
+from replicad.services.retention.expiry import Mark
+from replicad.storage.data_dir import open_log
+
+
+def preview_text(config: Config) -> str:
+    """Return how many records the config's retention lets this node drop now; "" without retention or a log."""
+    if config.retention is None:
+        return ""
+    try:
+        return _preview(Path(config.data_dir), config.retention)
+    except (StorageError, DataDirectoryError, OffsetExpired, OSError):
+        return ""
+
+
+def _preview(data_dir: Path, settings: Retention) -> str:
+    now_ms = time.time_ns() // 1_000_000
+    with open_log(data_dir) as log:
+        size = log.commit_size()
+        marks = expiry.load_marks(data_dir, log, size=size)
+        expired_size = expiry.expired_size(log, marks, now=Mark(now_ms, size), keep_ms=round(1000 * settings.keep_s))
+        consent = expiry.consent_of(Positions(log), settings.consumers, origin=None, size=size)
+        begin = log.begin
+    allowed_size = max(begin, min(expired_size, consent.size))
+
+    text = f"keep {period_text(settings.keep_s)} lets this node drop {allowed_size - begin}"
+    text += f" of its {size - begin} records now"
+    if consent.wait and allowed_size < expired_size:
+        text += f", and {expired_size - allowed_size} more wait for {consent.wait.text}"
+    elif consent.wait:
+        text += f"; it waits for {consent.wait.text}"
+    if settings.wait_for is None:
+        text += "; without wait_for, it does not wait for an archive"
+    return text
