@@ -15,6 +15,9 @@ from replicad.cli.options import Session, config_option, epilog, output_option, 
 from replicad.cli.output import Output
 from replicad.errors import ExitCode
 
+_RESULT_WIDTH = 8
+_CHECK_WIDTH = 12
+_MESSAGE_INDENT = " " * (_RESULT_WIDTH + 1 + _CHECK_WIDTH + 1)
 _COLORS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red", Result.SKIPPED: "blue"}
 
 
@@ -25,13 +28,13 @@ _COLORS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red", R
 Checks:
   config, key, certificate, tokens, data, disk, log: the node's files
   service: the same files with the rights of the systemd unit (as root)
-  node, listen: the node runs, and has its ports
   names: the host names in the config resolve
-  outbound, inbound: this host reaches each node, and each node reaches it
+  listen: the node has its ports, or can get them
+  node: it runs with this config and release, and reports no problem
+  outbound: this host reaches each node
+  peers: the problems that the other nodes report, such as a link that is down
   cluster: the verdict of replicad-cli status
-  nodes: all nodes have the same `nodes`
-  time-sync, clock: this host's clock is synchronized; its offset from others
-  versions: all nodes run the version that is installed here
+  time-sync: this host's clock is synchronized
 Exit code 0: no check failed, but there may be warnings; 13: a check failed.
 JSON fields, one object per line: check, result (ok, warning, failed or
   skipped), message, remedy.""",
@@ -70,17 +73,23 @@ def command(session: Session, *, config_file: Path, timeout_s: float) -> int:
         output.show(_text(finding, output), asdict(finding))
     if not output.json:
         output.write(f"\n{_summary(findings)}\n")
-    return ExitCode.CHECK_FAILED if any(each.result is Result.FAILED for each in findings) else ExitCode.OK
+    if any(finding.result is Result.FAILED for finding in findings):
+        return ExitCode.CHECK_FAILED
+    return ExitCode.OK
 
 
 def _text(finding: Finding, output: Output) -> str:
-    result = output.style(f"{finding.result:<8}", fg=_COLORS[finding.result])
-    remedy = f"\n{'':<22}{output.style('try:', bold=True)} {escape_text(finding.remedy)}" if finding.remedy else ""
-    return f"{result} {finding.check:<12} {escape_text(finding.message)}{remedy}"
+    """Return a line with the columns result, check and message. A remedy goes on a second line, below the message."""
+    result = output.style(finding.result.ljust(_RESULT_WIDTH), fg=_COLORS[finding.result])
+    text = f"{result} {finding.check.ljust(_CHECK_WIDTH)} {escape_text(finding.message)}"
+    if finding.remedy:
+        text += f"\n{_MESSAGE_INDENT}{output.style('try:', bold=True)} {escape_text(finding.remedy)}"
+    return text
 
 
 def _summary(findings: Sequence[Finding]) -> str:
-    counts = Counter(each.result for each in findings)
+    """Return the last line of the report, which counts the findings by result."""
+    counts = Counter(finding.result for finding in findings)
     warnings = count_text(counts[Result.WARNING], "warning")
     text = f"{counts[Result.OK]} ok, {warnings}, {counts[Result.FAILED]} failed, {counts[Result.SKIPPED]} skipped"
     return f"{text}; begin with the first failure, which may cause the others" if counts[Result.FAILED] > 1 else text

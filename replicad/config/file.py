@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -78,7 +78,7 @@ def load_config(
     return _with_absolute_paths(config, path.absolute().parent)
 
 
-def load_as_unit(path: Path, unit: str) -> Config:
+def load_as_unit(path: Path, unit: str, *, credential_stores: Sequence[str] = CREDENTIAL_STORES) -> Config:
     """Return the config as the daemon would see it in a systemd unit, for a tool that runs outside that unit.
 
     The key files are those that systemd would load as the unit's credentials. ``unit`` is "" if there is none. Raises
@@ -87,9 +87,9 @@ def load_as_unit(path: Path, unit: str) -> Config:
     if not unit:
         return load_config(path)
     config = _load_with_optional_keys(path)
-    if config.tls is not None and (tls_key_file := _credential(f"{unit}.tls.key")):
+    if config.tls is not None and (tls_key_file := _credential(f"{unit}.tls.key", credential_stores)):
         config = replace(config, tls=replace(config.tls, key_file=tls_key_file))
-    if key_file := _credential(f"{unit}.key"):
+    if key_file := _credential(f"{unit}.key", credential_stores):
         config = replace(config, key_file=key_file)
     return config
 
@@ -108,9 +108,9 @@ def _load_with_optional_keys(path: Path) -> Config:
     return load_config(path, signs=False, dials=False)
 
 
-def _credential(name: str) -> str:
+def _credential(name: str, stores: Sequence[str]) -> str:
     """Return the file that systemd loads for a credential; "" if this user sees none."""
-    for store in CREDENTIAL_STORES:
+    for store in stores:
         file = f"{store}/{name}"
         if os.path.exists(file):  # noqa: PTH110 - a store that this user may not read counts as empty
             return os.path.realpath(file)

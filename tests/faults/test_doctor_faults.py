@@ -47,8 +47,8 @@ def test_doctor_finds_a_one_way_firewall_a_full_disk_and_an_unknown_name(tmp_pat
         for name in cluster.names:
             cluster.start(name)
         allow = f"* allow TCP port {MUTUAL_PORT} from "
-        inbound = f"* inbound * one-way connection: * node-2 has no connection to this node at *:{MUTUAL_PORT}*"
-        expect(cluster, "node-1", "ok * disk *", "ok * names *", inbound, f"{allow}node-2 to this host *")
+        inbound = "failed * peers * node-2: no connection to node-1"
+        expect(cluster, "node-1", "ok * disk *", "ok * names *", inbound, "* check the firewalls, * doctor on node-2")
         outbound = f"failed * one-way connection: node-1 reaches this node, but * at *:{MUTUAL_PORT}: no answer"
         expect(cluster, "node-2", outbound, f"{allow}this host to node-1 *", timeout_s=3)
 
@@ -66,5 +66,5 @@ def test_a_node_that_still_runs_the_previous_release_is_checked_without_a_token(
         pytest.skip(why)
     with FaultCluster(tmp_path / "cluster", nodes=1, number=PREVIOUS, previous=tmp_path / "previous") as cluster:
         cluster.start("node-1")
-        old = "warning * versions * node-1 runs *; * is installed"
-        expect(cluster, "node-1", "ok * log *", "ok * cluster *", "ok * nodes *", old, "* 0 failed, *")
+        old = "warning * node * node-1 runs *; * is installed"
+        expect(cluster, "node-1", "ok * log *", old, "ok * cluster *", "* 0 failed, *")

@@ -91,9 +91,8 @@ async def test_a_healthy_cluster_passes_without_a_token_and_nothing_changes(clus
             "ok       certificate  *node-2.crt is valid until *",
             "ok       node         node-2 runs as a worker, and follows node-1",
             "ok       outbound     this host reaches node-3 at *",
-            "ok       inbound      node-3 reaches this node",
+            "ok       peers        node-3 reports no problem",
             "ok       cluster      all is well: node-1 is the master, *; failover: automatic, one more node may fail",
-            "ok       clock        this host's clock is within * ms of node-1, node-3",
             "* 0 failed, *",
         ]
     )
@@ -131,11 +130,17 @@ def test_a_new_node_reports_that_the_others_do_not_list_it_yet(tmp_path: Path) -
 
 
 @pytest.mark.skipif(shutil.which("faketime") is None, reason="faketime is not installed")
-def test_a_wrong_clock_is_measured_against_the_other_nodes(cluster: DevCluster) -> None:
+def test_the_clock_of_a_host_whose_node_is_silent_is_measured(cluster: DevCluster, tmp_path: Path) -> None:
+    first, *others = yaml.safe_load(cluster.master.config_file.read_text())["nodes"]
+    silent = first | {key: first[key].replace(".1:", ".2:") for key in ("address", "mutual_address")}
+    config_file = copy_of(cluster.master, tmp_path, nodes=[silent, *others])
     env = CommandLine({"FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0"}).env
-    command = ["faketime", "-f", "+1h", *PROGRAM, "doctor", "--config", str(cluster.master.config_file), *TIMEOUT]
+    command = ["faketime", "-f", "+1h", *PROGRAM, "doctor", "--config", str(config_file), *TIMEOUT]
     ran = subprocess.run(command, env=env, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
-    expected = ["warning  clock * is 3[56]??.? s ahead of node-2, 3[56]??.? s ahead of node-3", "* try: *timedatectl*"]
+    expected = [
+        "warning  node * clock is 3[56]??.? s ahead of node-2, 3[56]??.? s ahead of node-3",
+        "* try: *timedatectl*",
+    ]
     pytest.LineMatcher(ran.stdout.splitlines()).fnmatch_lines(expected, consecutive=True)
 
 
@@ -147,7 +152,7 @@ async def test_a_config_that_differs_from_the_running_nodes_is_reported(cluster:
         copy_of(node, tmp_path, nodes=[other_key, second, third], listen=node.address.replace(".1:", ".2:")),
         "failed log: the config lacks a public key of node-1* -> add under `former_keys` *",
         "failed listen: the node runs, but does not listen on 127.0.0.2:* (listen) -> restart it *",
-        "warning nodes: node-3 runs with other entries in `nodes` than this config has: node-1 -> *",
+        "warning node: node-2 runs with other entries in `nodes` than this config has: node-1 -> *",
     )
     swapped = [first | {"mutual_address": third["mutual_address"]}, second]
     await expect(copy_of(node, tmp_path, nodes=swapped), "failed outbound: no usable connection to node-1 at *")
@@ -157,15 +162,13 @@ async def test_without_a_usable_certificate_a_token_is_needed(cluster: DevCluste
     foreign = node_of(new_ca(tmp_path / "pki"), "node-2")
     config = copy_of(cluster.node("node-2"), tmp_path, tls={"certificate": str(foreign.certificate)})
     refused = refusals(cluster)
-    await expect(
-        config, "failed certificate: *", "skipped inbound: node-1 reports its status only with a token -> set *"
-    )
+    await expect(config, "failed certificate: *", "skipped peers: node-1 reports its status only with a token -> set *")
     assert refusals(cluster) == refused, "it does not call without credentials"
 
     arguments = ("doctor", "--config", str(config), "--output", "json", *TIMEOUT)
     ran = await asyncio.to_thread(CommandLine({"AUTH_TOKEN": TOKEN}).run, *arguments)
     assert (ran.code, ran.err) == (ExitCode.CHECK_FAILED, "")
-    assert {"check": "inbound", "result": "ok", "message": "node-1 reaches this node", "remedy": ""} in ran.objects
+    assert {"check": "peers", "result": "ok", "message": "node-1 reports no problem", "remedy": ""} in ran.objects
     assert TOKEN not in ran.out
     assert not any(line in ran.out for line in (cluster.layout.pki / "node-2.key").read_text().splitlines()[1:2])
 
@@ -174,7 +177,7 @@ async def test_without_tls_the_token_is_needed(clusters: SharedClusters, monkeyp
     config_file = (await asyncio.to_thread(clusters.take, settings=PATIENT)).master.config_file
     await expect(config_file, "skipped node: node-1 reports its status only with a token -> set AUTH_TOKEN *")
     monkeypatch.setenv("AUTH_TOKEN", "not-the-right-token")
-    await expect(config_file, "skipped inbound: node-2 refuses AUTH_TOKEN -> *")
+    await expect(config_file, "skipped peers: node-2 refuses AUTH_TOKEN -> *")
     monkeypatch.setenv("AUTH_TOKEN", TOKEN)
     await expect(config_file)
 
@@ -183,7 +186,7 @@ async def test_a_frozen_node_is_reported_and_does_not_delay_the_others(cluster: 
     cluster.send_signal("node-3", signal.SIGSTOP)
     try:
         frozen = "failed outbound: node-3 accepts connections at *, but does not answer -> *paused*"
-        await expect(cluster.master.config_file, frozen, "skipped inbound: node-3 cannot be asked*", timeout_s=2)
+        await expect(cluster.master.config_file, frozen, "skipped peers: node-3 cannot be asked*", timeout_s=2)
     finally:
         cluster.send_signal("node-3", signal.SIGCONT)
 

@@ -142,7 +142,7 @@ def test_doctor_finds_a_healthy_node_and_a_file_that_only_the_unit_cannot_read(t
 
     host = three.by_name[WITH_CREDENTIAL]
     as_root, as_daemon = findings(host), findings(host, "replicad")
-    assert {(check, "ok") for check in ("key", "certificate", "service", "outbound", "inbound")} <= as_root
+    assert {(check, "ok") for check in ("key", "certificate", "service", "outbound", "peers")} <= as_root
     assert ("key", "skipped") in as_daemon
     assert failed(as_root | as_daemon) == set()
     host.ssh("chgrp root /etc/replicad/tokens.yaml")

@@ -1,5 +1,10 @@
-"""The checks of ``replicad-cli doctor``.
+"""The checks of ``replicad-cli doctor``. :mod:`.diagnose` runs them in three steps:
 
-They run in three steps: :mod:`.files` reads the node's files, :mod:`.host` and :mod:`.probe` look at this host and ask
-all nodes at the same time, and :mod:`.cluster` evaluates the answers. :mod:`.diagnose` runs them.
+1. :mod:`.files` reads the files of the *local node*, which is the node whose config the command was given.
+2. :mod:`.host` looks at this host, and :mod:`.probe` connects to all nodes and asks for their status.
+3. :mod:`.local_node`, :mod:`.outbound` and :mod:`.cluster` evaluate the answers, without any I/O.
+
+Running nodes compare their links, clocks and settings themselves (:mod:`replicad.core.monitor`), and doctor only shows
+the problems that they report. Its own checks are for what no node can know: the state of this host and of its files,
+and whether new connections from here succeed.
 """

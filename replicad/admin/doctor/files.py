@@ -6,13 +6,14 @@ import codecs
 import os
 import shlex
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from replicad.admin.doctor.finding import Finding, Result, failed, from_error, ok, skipped, warning
-from replicad.config.file import load_as_unit
+from replicad.admin.text import count_text
+from replicad.config.file import CREDENTIAL_STORES, load_as_unit
 from replicad.config.model import Config, Tls
 from replicad.config.units import period_text
 from replicad.errors import ConfigError, DamagedError, DataDirectoryError, DiskFullError, KeyFileError, StorageError
@@ -30,6 +31,8 @@ from replicad.transport import tls
 SYSTEMD = Path("/run/systemd/system")  # exists if systemd runs: sd_booted(3)
 DISK_WARNING_RATIO = 0.8  # as docs/operate/disk-space.md advises for monitoring
 
+_MIB = 1024**2
+_GIB = 1024**3
 _AS_ROOT = "run this command as root"
 
 
@@ -40,17 +43,17 @@ class Site:
     config_file: Path
     unit: str = ""  # the systemd unit that runs the node, without ".service"
     is_dev: bool = False  # the node belongs to `replicad dev`
-    config: Config | None = None
-    ca_pem: bytes = b""
-    identity: Identity | None = None
+    config: Config | None = None  # None if the file has errors
+    ca_pem: bytes = b""  # empty without a usable `tls.ca`
+    identity: Identity | None = None  # the node's certificate and its key, if this user can use them
 
     def start_command(self, node: str) -> str:
         """Return the command that starts the node."""
         if self.is_dev:
             return f"replicad dev start {node} --dir {shlex.quote(str(self.config_file.parent.parent))}"
-        return (
-            f"systemctl start {self.unit}" if self.unit else f"replicad --config {shlex.quote(str(self.config_file))}"
-        )
+        if self.unit:
+            return f"systemctl start {self.unit}"
+        return f"replicad --config {shlex.quote(str(self.config_file))}"
 
     @property
     def read_log(self) -> str:
@@ -60,42 +63,61 @@ class Site:
         return f"read its log: journalctl -u {self.unit} -n 50" if self.unit else "read its log, on standard error"
 
 
-def check_files(site: Site) -> Iterator[Finding]:
-    """Check the config and the files that it names, and put their content into ``site``."""
+def check_files(site: Site, *, credential_stores: Sequence[str] = CREDENTIAL_STORES) -> Iterator[Finding]:
+    """Check the config and the files that it names, and put their content into ``site``.
+
+    ``credential_stores`` are the directories in which systemd looks for the keys that it passes to a unit.
+    """
     path = site.config_file
-    site.unit = unit_of(path) if exists(SYSTEMD) else ""
+    if not site.unit and exists(SYSTEMD):
+        site.unit = unit_of(path)
     with suppress(OSError):
         site.is_dev = has_dev_cluster(path.parent.parent)
     if _is_denied(path):
         yield failed("config", f"user {our_user()} may not read {path}", _AS_ROOT)
         return
     try:
-        config = site.config = load_as_unit(path, site.unit)
+        config = load_as_unit(path, site.unit, credential_stores=credential_stores)
     except ConfigError as exc:
         yield from (from_error("config", fault) for fault in exc.faults)
         return
+    site.config = config
     yield ok("config", f"{path}: node {config.node} of cluster {config.cluster}")
     data_dir = Path(config.data_dir)
-    is_daemon = _owns(data_dir)
+    has_daemon_rights = _has_daemon_rights(data_dir)
     # Under systemd the keys belong to root, and the daemon gets copies.
-    can_read_keys = os.geteuid() == 0 or (is_daemon and not site.unit)
+    can_read_keys = os.geteuid() == 0 or (has_daemon_rights and not site.unit)
     yield _skip_if_denied("key", config.key_file, must_read=can_read_keys) or _key(config)
     if config.tls is not None:
         yield from _certificate(site, config, config.tls, can_read_keys=can_read_keys)
-    codecs.lookup("ascii")  # imports a module, which the directory's owner may have no right to read
+    # Python imports a codec at its first use. Do that now: the directory's owner may have no right to read the module.
+    codecs.lookup("ascii")
     with lock.as_owner_of(data_dir):  # root gets the daemon's permissions, and SQLite's files keep their owner
-        if config.tokens_file:
-            denied = _skip_if_denied("tokens", config.tokens_file, must_read=is_daemon)
-            yield from [denied] if denied else _tokens(config)
-        data = _data(config) if is_daemon else skipped("data", f"{data_dir} belongs to another user", _AS_ROOT)
-        yield data
-        yield _disk(config)
-        yield from _log(config) if data.result is Result.OK else [skipped("log", "needs the data directory")]
-        if config.retention and data.result is Result.OK:
-            yield _retention(config, config.retention.keep_s)
+        yield from _daemon_files(config, has_daemon_rights=has_daemon_rights)
 
 
-def _owns(data_dir: Path) -> bool:
+def _daemon_files(config: Config, *, has_daemon_rights: bool) -> Iterator[Finding]:
+    """Check what the daemon opens as its own user, also under systemd: the tokens file and the data directory."""
+    if config.tokens_file:
+        if denied := _skip_if_denied("tokens", config.tokens_file, must_read=has_daemon_rights):
+            yield denied
+        else:
+            yield from _tokens(config)
+    if has_daemon_rights:
+        data_finding = _data(config)
+    else:
+        data_finding = skipped("data", f"{Path(config.data_dir)} belongs to another user", _AS_ROOT)
+    yield data_finding
+    yield _disk(config)
+    if data_finding.result is not Result.OK:
+        yield skipped("log", "needs the data directory")
+        return
+    yield from _log(config)
+    if config.retention:
+        yield _retention(config, config.retention.keep_s)
+
+
+def _has_daemon_rights(data_dir: Path) -> bool:
     """Return whether this process is root or has the daemon's user, as far as the data directory shows it."""
     try:
         return os.geteuid() in (0, data_dir.stat().st_uid)
@@ -104,6 +126,7 @@ def _owns(data_dir: Path) -> bool:
 
 
 def _is_denied(path: str | Path) -> bool:
+    """Return whether this user lacks the permission to read a file. Other errors are left to the check of that file."""
     try:
         os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
     except OSError as exc:
@@ -112,8 +135,12 @@ def _is_denied(path: str | Path) -> bool:
 
 
 def _skip_if_denied(check: str, path: str, *, must_read: bool) -> Finding | None:
-    """Return why the check is skipped if only the daemon can read the file. ``must_read``: we have its rights."""
-    if path == os.devnull:
+    """Return that a check is skipped if only the daemon can get at the file; None if the check can be made.
+
+    ``must_read`` means that this process has the rights with which the file is read at a start. Then a denial is a
+    real fault, which the check must report.
+    """
+    if path == os.devnull:  # stands for a key that the config file does not name
         return skipped(check, "the key is not in the config; systemd must pass it as a credential")
     if not must_read and _is_denied(path):
         return skipped(check, f"user {our_user()} may not read {path}", _AS_ROOT)
@@ -130,17 +157,20 @@ def _key(config: Config) -> Finding:
 
 
 def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: bool) -> Iterator[Finding]:
+    """Check the files for TLS. Keep the CA in ``site`` even if the others fail: with it, a token can still be used."""
     now_s = time.time()
     with suppress(ConfigError):  # reported below
         site.ca_pem, _, _ = certificates.load_client(section.ca, "", "", now_s=now_s)
     try:
-        identity = site.identity = tls.load(config, now_s=now_s)
+        identity = tls.load(config, now_s=now_s)
     except ConfigError as exc:
         files = {"tls.certificate": section.certificate, "tls.key": section.key_file, "tls.ca": section.ca}
         for fault in exc.faults:
-            file = files[fault.partition(":")[0]]
+            config_key, _, _ = fault.partition(":")  # each fault begins with the key that it is about
+            file = files[config_key]
             yield _skip_if_denied("certificate", file, must_read=can_read_keys) or from_error("certificate", fault)
         return
+    site.identity = identity
     if identity is not None:
         until = f"{os.path.normpath(section.certificate)} is valid until {certificates.day(identity.expires_s)}"
         if tls.expiry_notice(identity.expires_s - now_s, section):
@@ -150,19 +180,21 @@ def _certificate(site: Site, config: Config, section: Tls, *, can_read_keys: boo
 
 
 def _tokens(config: Config) -> list[Finding]:
+    """Check the tokens file, and warn of principals whose tokens have all expired."""
     try:
         principals = tokens_file.with_principals(config).principals
     except ConfigError as exc:
         return [from_error("tokens", fault) for fault in exc.faults]
     now_s = time.time()
-    valid = {each.name for each in principals if not each.expired(now_s)}
-    if expired := sorted({each.name for each in principals} - valid):
+    valid = {principal.name for principal in principals if not principal.expired(now_s)}
+    if expired := sorted({principal.name for principal in principals} - valid):
         remedy = "create a new token: replicad-cli tokens create NAME, or remove the entry: tokens revoke NAME"
         return [warning("tokens", f"{config.tokens_file}: expired: {', '.join(expired)}", remedy)]
-    return [ok("tokens", f"{config.tokens_file} has {len(valid)} principal{'' if len(valid) == 1 else 's'}")]
+    return [ok("tokens", f"{config.tokens_file} has {count_text(len(valid), 'principal')}")]
 
 
 def _data(config: Config) -> Finding:
+    """Check that the node would accept its data directory, and can write to the files in it."""
     data_dir = Path(config.data_dir)
     try:
         lock.check_directory(data_dir)
@@ -179,30 +211,38 @@ def _data(config: Config) -> Finding:
 
 
 def _disk(config: Config) -> Finding:
-    data_dir, reserve = Path(config.data_dir), config.limits.disk_reserve
+    """Check the free space and the free inodes of the file system that has the data directory."""
+    data_dir = Path(config.data_dir)
+    reserve = config.limits.disk_reserve
     try:
         check_inodes(data_dir)
-        found = os.statvfs(data_dir if exists(data_dir) else data_dir.parent)
+        usage = os.statvfs(data_dir if exists(data_dir) else data_dir.parent)
     except DiskFullError as exc:
         return from_error("disk", str(exc))
     except OSError as exc:
         return skipped("disk", f"{data_dir}: {exc.strerror}")
-    used, free = (found.f_blocks - found.f_bfree) * found.f_frsize, found.f_bavail * found.f_frsize
-    reusable = reusable_bytes(data_dir)  # within the log's file
-    used, free = used - reusable, free + reusable
+    reusable = reusable_bytes(data_dir)  # free space within the log's file, which the file system counts as used
+    used = (usage.f_blocks - usage.f_bfree) * usage.f_frsize - reusable
+    free = usage.f_bavail * usage.f_frsize + reusable
     share = used / max(1, used + free)  # as df(1): without the blocks that only root may use
     text = f"{_size_text(free)} free, {share:.0%} used"
     remedy = f"enlarge the file system, or delete other files from it: df -h {data_dir}"
-    if free < max(1, reserve):
+    if free < max(1, reserve):  # a full disk fails also without a reserve
         why = f"the node stores no records with less than limits.disk_reserve ({_size_text(reserve)})"
         return failed("disk", f"{text}: {why}", remedy)
-    if found.f_files and (inodes := 1 - found.f_favail / found.f_files) >= DISK_WARNING_RATIO:
-        return warning("disk", f"{text}; {inodes:.0%} of the inodes used", f"delete other files: df -i {data_dir}")
+    if usage.f_files:  # 0 if the file system has no fixed number of inodes
+        inode_share = 1 - usage.f_favail / usage.f_files
+        if inode_share >= DISK_WARNING_RATIO:
+            return warning(
+                "disk", f"{text}; {inode_share:.0%} of the inodes used", f"delete other files: df -i {data_dir}"
+            )
     return warning("disk", text, remedy) if share >= DISK_WARNING_RATIO else ok("disk", text)
 
 
 def _size_text(size_bytes: int) -> str:
-    return f"{size_bytes / (1 << 30):.1f} GiB" if size_bytes >> 30 else f"{size_bytes >> 20} MiB"
+    if size_bytes >= _GIB:
+        return f"{size_bytes / _GIB:.1f} GiB"
+    return f"{size_bytes // _MIB} MiB"
 
 
 def _log(config: Config) -> list[Finding]:
@@ -218,13 +258,18 @@ def _log(config: Config) -> list[Finding]:
         return [failed("log", str(exc), "stop the node, and fetch the log from the others: replicad-cli rebuild")]
     except StorageError as exc:
         return [failed("log", str(exc), "check the free space, and look for disk errors: journalctl -k")]
-    missing = [failed("log", each.fault, each.remedy) for each in missing_keys(config)]
+    missing = [failed("log", key.fault, key.remedy) for key in missing_keys(config)]
     return missing or [ok("log", f"{path.name} belongs to this node, and the config has the keys that signed it")]
 
 
 def _retention(config: Config, keep_s: float) -> Finding:
-    text, backup_s = preview_text(config) or "nothing to drop", last_backup_s(Path(config.data_dir))
-    if backup_s is not None and 2 * (age_s := time.time() - backup_s) > keep_s:
+    """Say what retention would drop, and warn if backups are made, but too rarely for ``keep_s``."""
+    text = preview_text(config) or "nothing to drop"
+    backup_s = last_backup_s(Path(config.data_dir))
+    if backup_s is None:
+        return ok("retention", text)
+    age_s = time.time() - backup_s
+    if age_s > keep_s / 2:
         why = f"the last backup is {period_text(age_s)} old, so records can be dropped before a backup has them"
         return warning("retention", f"{text}; {why}", "replicad-cli backup, and run it more often")
     return ok("retention", text)

@@ -7,6 +7,8 @@ from enum import StrEnum
 
 
 class Result(StrEnum):
+    """How a check has ended. Only FAILED changes the exit code."""
+
     OK = "ok"
     WARNING = "warning"  # the node works, but needs attention
     FAILED = "failed"
@@ -17,7 +19,7 @@ class Result(StrEnum):
 class Finding:
     """A line of the report. Warnings and failures have a remedy."""
 
-    check: str
+    check: str  # its name, such as "disk"; one check can have several findings
     result: Result
     message: str
     remedy: str = ""
@@ -43,7 +45,8 @@ def skipped(check: str, why: str, remedy: str = "") -> Finding:
     return Finding(check, Result.SKIPPED, why, remedy)
 
 
-def from_error(check: str, text: str, result: Result = Result.FAILED) -> Finding:
-    """Return the finding for an error in the form ``what happened; what to do``, or ``what happened: what to do``."""
-    message, _, remedy = text.partition("; " if "; " in text else ": ")
-    return Finding(check, result, message, remedy)
+def from_error(check: str, text: str) -> Finding:
+    """Return the failure for an error in the form ``what happened; what to do``, or ``what happened: what to do``."""
+    separator = "; " if "; " in text else ": "
+    message, _, remedy = text.partition(separator)
+    return failed(check, message, remedy)

@@ -26,18 +26,27 @@ SERVICE_TIMEOUT_S = 30.0  # the minimum: two programs start, one after the other
 SLOW_NAMES_S = 4.0  # the resolver waits 5 s for a dead nameserver
 UNSYNCHRONIZED_US = 16_000_000  # the kernel's maximum error without synchronization; timedatectl(1) uses it too
 
+_BOUND = 0  # in place of an errno: the bind has succeeded
 _TIMEX = struct.Struct("@Illl")  # the first fields of struct timex: modes, offset, freq, maxerror
 _TIMEX_BYTES = 256  # more than the whole struct
 
 
 async def check_names(config: Config) -> tuple[Targets, list[Finding]]:
     """Resolve all addresses in the config. Return them, and a failure for each host name that does not resolve."""
-    of_nodes = [address for node in config.nodes for address in (node.address, node.mutual_address) if address]
+    addresses = list(listen_addresses(config).values())
+    for node in config.nodes:
+        addresses.append(node.address)
+        if node.mutual_address:
+            addresses.append(node.mutual_address)
     began = time.monotonic()
-    targets = await resolve_each([*listen_addresses(config).values(), *of_nodes])
-    if errors := dict.fromkeys(str(each) for each in targets.values() if isinstance(each, ConnectionError)):
-        return targets, [from_error("names", error) for error in errors]
-    if (took_s := time.monotonic() - began) >= SLOW_NAMES_S:
+    targets = await resolve_each(addresses)
+    took_s = time.monotonic() - began
+
+    errors = [str(result) for result in targets.values() if isinstance(result, ConnectionError)]
+    if errors:
+        distinct_errors = dict.fromkeys(errors)  # the two addresses of a node usually have the same host name
+        return targets, [from_error("names", error) for error in distinct_errors]
+    if took_s >= SLOW_NAMES_S:
         remedy = "check that the first nameserver in /etc/resolv.conf answers"
         return targets, [warning("names", f"the addresses in the config take {took_s:.0f} s to resolve", remedy)]
     return targets, [ok("names", "all addresses in the config resolve")]
@@ -48,21 +57,24 @@ def check_ports(config: Config, targets: Targets) -> tuple[bool | None, list[Fin
     addresses = listen_addresses(config)
     errors = {key: _bind_errors(targets[address]) for key, address in addresses.items()}
     # The lock is tried only if a port is taken. Otherwise it could refuse a daemon that is just starting.
-    runs = _is_locked(Path(config.data_dir)) if any(errno.EADDRINUSE in each for each in errors.values()) else False
+    is_any_port_taken = any(errno.EADDRINUSE in port_errors for port_errors in errors.values())
+    runs = _is_locked(Path(config.data_dir)) if is_any_port_taken else False
     findings = {key: _port(key, address, errors[key], runs=runs) for key, address in addresses.items()}
     for port in loopback_ports(config, targets):
-        findings[port.key] = (failed if port.is_error else warning)("listen", port.problem, port.remedy)
+        report = failed if port.is_error else warning
+        findings[port.key] = report("listen", port.problem, port.remedy)
     return runs, list(findings.values())
 
 
 def _bind_errors(targets: list[str] | ConnectionError) -> set[int]:
-    """Return the errno of a bind to each target, 0 for success."""
+    """Try to bind each IP address of a name. Return each errno or ``_BOUND``; nothing if the name did not resolve."""
     if isinstance(targets, ConnectionError):
         return set()
     return {bind_error(*host_and_port(target)) for target in targets}
 
 
 def _is_locked(data_dir: Path) -> bool | None:
+    """Return whether a process holds the lock of the data directory; None if the lock cannot be tried."""
     try:
         with closing(DirectoryLock(data_dir, shared=True)):
             return False
@@ -73,15 +85,18 @@ def _is_locked(data_dir: Path) -> bool | None:
 
 
 def _port(key: str, address: str, errors: set[int], *, runs: bool | None) -> Finding:
-    what, port = f"{address} ({key})", host_and_port(address)[1]
+    """Return the finding for the address under a config key, from the result of :func:`_bind_errors`."""
+    what = f"{address} ({key})"
+    _, port = host_and_port(address)
     if not errors or errno.EACCES in errors:
-        return skipped("listen", f"{what}: {'only root may use the port' if errors else 'the name does not resolve'}")
+        why = "only root may use the port" if errors else "the name does not resolve"
+        return skipped("listen", f"{what}: {why}")
     if errno.EADDRINUSE in errors:
         if runs is False:
             remedy = f"find it: ss -atnp 'sport = :{port}'; stop it, or change `{key}`"
             return failed("listen", f"another program uses {what}", remedy)
         return ok("listen", f"{what} is in use{' while the node runs' if runs else ''}")
-    if 0 not in errors:
+    if _BOUND not in errors:
         return failed("listen", f"this host does not have the address {what}", f"set `{key}` to 0.0.0.0:{port}")
     if runs:
         return failed("listen", f"the node runs, but does not listen on {what}", f"restart it to apply `{key}`")
@@ -93,7 +108,8 @@ def check_time_sync() -> Finding:
     timex = ctypes.create_string_buffer(_TIMEX_BYTES)
     if ctypes.CDLL(None).adjtimex(timex) < 0:
         return skipped("time-sync", "this process may not read the state of the clock", "timedatectl")
-    return time_sync_finding(max_error_us=_TIMEX.unpack_from(timex)[3])
+    _modes, _offset, _frequency, max_error_us = _TIMEX.unpack_from(timex)
+    return time_sync_finding(max_error_us=max_error_us)
 
 
 def time_sync_finding(*, max_error_us: int) -> Finding:
@@ -106,8 +122,15 @@ def time_sync_finding(*, max_error_us: int) -> Finding:
 async def check_service(site: Site, *, timeout_s: float) -> list[Finding]:
     """Run ``replicad --check-config``, which reads the files with the unit's user, credentials and sandbox."""
     arguments = ("--check-config", "--config", str(site.config_file))
+    command = f"replicad {' '.join(arguments)}"
+    # Both options keep the current directory out of sys.path. The child is as isolated as this process.
+    isolation = "-I" if sys.flags.isolated else "-P"
     child = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-I" if sys.flags.isolated else "-P", "-m", "replicad", *arguments),
+        sys.executable,
+        isolation,
+        "-m",
+        "replicad",
+        *arguments,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
@@ -115,17 +138,16 @@ async def check_service(site: Site, *, timeout_s: float) -> list[Finding]:
     try:
         _, errors = await asyncio.wait_for(child.communicate(), max(SERVICE_TIMEOUT_S, timeout_s))
     except TimeoutError:
-        return [
-            skipped("service", f"the check with the rights of {site.unit} hangs", f"replicad {' '.join(arguments)}")
-        ]
+        return [skipped("service", f"the check with the rights of {site.unit} hangs", command)]
     finally:
         with suppress(ProcessLookupError):
             child.kill()
     if child.returncode == 0:
         return [ok("service", f"the unit {site.unit} can use the config and its files")]
-    return list(_service_errors(errors.decode(errors="replace"), f"replicad {' '.join(arguments)}"))
+    return list(_service_errors(errors.decode(errors="replace"), command))
 
 
 def _service_errors(text: str, command: str) -> Iterator[Finding]:
+    """Yield a failure for each line of error output. If a line has no remedy, advise to run the command by hand."""
     for line in text.splitlines() or ["the check with the rights of the unit failed"]:
         yield from_error("service", line) if "; " in line else failed("service", line, command)

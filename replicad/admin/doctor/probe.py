@@ -1,6 +1,9 @@
 """Connect to a node's ports and ask for its status, with the credentials of this host's node.
 
-A node gets at most one failed login for each kind of credential, far fewer than trigger its delay of logins.
+With TLS a node has two ports: other nodes show their certificate at its *mutual address*, and clients show a token at
+its ``address``. Without TLS, one port serves both.
+
+A node delays logins after many have failed. A probe stays far below that: it tries each kind of credential once.
 """
 
 from __future__ import annotations
@@ -27,8 +30,6 @@ from replicad.transport.listeners import Targets
 from replicad.transport.peers.calls import token_metadata
 from replicad.wire import rpcs
 
-NODE_STATUS = "/replicad.wire.v1.Replication/Status"
-
 
 @dataclass(slots=True)
 class Probe:
@@ -39,7 +40,7 @@ class Probe:
     """
 
     node: NodeEntry
-    unresolved: list[str] = field(default_factory=list)
+    unresolved: list[str] = field(default_factory=list)  # addresses whose host name does not resolve
     closed: dict[str, str] = field(default_factory=dict)  # by address: why there is no TCP connection
     rejected: dict[str, str] = field(default_factory=dict)  # by address: why TLS or gRPC then failed; "": no answer
     status: Status | None = None
@@ -56,24 +57,33 @@ class Probe:
     @property
     def addresses(self) -> list[str]:
         """All addresses of the node, the one for other nodes first."""
-        return list(dict.fromkeys((self.node_address, self.node.address)))
+        if self.node_address == self.node.address:
+            return [self.node_address]
+        return [self.node_address, self.node.address]
+
+    @property
+    def failed_addresses(self) -> list[str]:
+        """The addresses to which a connection has failed, at whichever step."""
+        return [*self.unresolved, *self.closed, *self.rejected]
 
 
 def _node_dial(node: NodeEntry, identity: Identity) -> Dial:
+    """Return a connection attempt to the mutual address that shows this host's node certificate."""
     credentials = grpc.ssl_channel_credentials(identity.ca_pem, identity.key_pem, identity.certificate_pem)
     return Dial(node.mutual_address, name=node.name, credentials=credentials, shows_certificate=True)
 
 
 async def ask_as_node(address: str, *, config: Config, identity: Identity, timeout_s: float) -> Status:
     """Return the status of the node at a mutual address, asked with this host's certificate. Raises ServiceError."""
-    node = next((each for each in config.nodes if address == each.mutual_address), None)
+    nodes_by_address = {node.mutual_address: node for node in config.nodes}
+    node = nodes_by_address.get(address)
     if node is None:
         raise Unavailable(f"{address} is not in the config of this host")
     dial = _node_dial(node, identity)
     try:
         await resolve_patiently(node.mutual_address)
         async with asyncio.timeout(timeout_s), await dial.connect() as channel:
-            call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(NODE_STATUS)
+            call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.PEER_STATUS.path)
             return status_of(await call(b""))
     except (ConnectionError, TimeoutError) as exc:
         raise Unavailable(str(exc) or dial.obstacle or f"{node.mutual_address}: no answer") from exc
@@ -88,27 +98,32 @@ class Prober:
     """Probes nodes. Each connection attempt and each call takes at most ``timeout_s``."""
 
     def __init__(self, site: Site, config: Config, targets: Targets, *, timeout_s: float) -> None:
-        self._site, self._config, self._targets, self._timeout_s = site, config, targets, timeout_s
+        self._site = site
+        self._config = config
+        self._targets = targets
+        self._timeout_s = timeout_s
 
     async def probe(self, node: NodeEntry) -> Probe:
         """Connect to all ports of the node, and ask for its status."""
-        probe, config = Probe(node), self._config
+        probe = Probe(node)
+        has_tls = self._config.tls is not None
+        may_accept_anyone = not has_tls and not self._config.tokens_file
+        can_log_in = bool(self._config.auth_token) or may_accept_anyone  # without a certificate
         async with AsyncExitStack() as stack:
-            channels = await asyncio.gather(*(self._connect(probe, each, stack) for each in probe.addresses))
-            # Without TLS and without a tokens file, a node may accept all callers.
-            may_call = bool(config.auth_token) or not (config.tls or config.tokens_file)
-            for_nodes, for_clients = channels[0], channels[-1]
-            if for_nodes is not None and (config.tls or may_call):
-                await self._ask(probe, for_nodes, NODE_STATUS, with_token=not config.tls)
-                probe.refuses_certificate = bool(config.tls) and isinstance(probe.error, Unauthorized)
-            # Forbidden: the token is not a node's.
+            channels = await asyncio.gather(*(self._connect(probe, address, stack) for address in probe.addresses))
+            node_channel = channels[0]
+            client_channel = channels[-1]  # the same one if the node has one port
+            if node_channel is not None and (has_tls or can_log_in):
+                await self._ask(probe, node_channel, rpcs.PEER_STATUS.path, with_token=not has_tls)
+                probe.refuses_certificate = has_tls and isinstance(probe.error, Unauthorized)
+            # Ask as a client if it was not possible to ask as a node, or if the credential is not that of a node.
             may_fall_back = probe.error is None or probe.refuses_certificate or isinstance(probe.error, Forbidden)
-            if probe.status is None and for_clients is not None and may_call and may_fall_back:
-                await self._ask(probe, for_clients, rpcs.FULL_STATUS.path, with_token=True)
+            if probe.status is None and client_channel is not None and can_log_in and may_fall_back:
+                await self._ask(probe, client_channel, rpcs.FULL_STATUS.path, with_token=True)
         return probe
 
     async def _connect(self, probe: Probe, address: str, stack: AsyncExitStack) -> aio.Channel | None:
-        """Return a channel; None if that fails, or if this host lacks the files for TLS."""
+        """Return a channel that ``stack`` closes; None if files for TLS are missing, or after noting a failure."""
         targets = self._targets[address]
         if isinstance(targets, ConnectionError):
             probe.unresolved.append(address)
@@ -128,8 +143,9 @@ class Prober:
             return None
 
     def _dial(self, node: NodeEntry, address: str) -> Dial | None:
-        """Return the connection attempt of a node for a mutual address, and that of a client for another."""
-        identity, ca_pem = self._site.identity, self._site.ca_pem
+        """Return how to connect: as a node to a mutual address, else as a client. None without the files for that."""
+        identity = self._site.identity
+        ca_pem = self._site.ca_pem
         if self._config.tls is None:
             return Dial(address)
         if address == node.address:
@@ -137,14 +153,18 @@ class Prober:
         return _node_dial(node, identity) if identity else None
 
     async def _ask(self, probe: Probe, channel: aio.Channel, method: str, *, with_token: bool) -> None:
+        """Call a method that returns the status, and put the result or the error into ``probe``."""
         call: aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(method)
-        metadata, sent_s = token_metadata(self._config) if with_token else (), time.time()
+        metadata = token_metadata(self._config) if with_token else ()
+        sent_s = time.time()
         try:
-            probe.status, probe.error = status_of(await call(b"", timeout=self._timeout_s, metadata=metadata)), None
+            probe.status = status_of(await call(b"", timeout=self._timeout_s, metadata=metadata))
         except aio.AioRpcError as exc:
             probe.error = service_error(exc, probe.node.name)
         except PeerError as exc:
             probe.error = Unavailable(f"{probe.node.name}: {exc}")
         else:
+            probe.error = None
+            # Assume that the node has read its clock in the middle of the round trip.
             probe.margin_s = (time.time() - sent_s) / 2
             probe.ahead_s = probe.status.time_ms / 1000 - (sent_s + probe.margin_s)

@@ -19,9 +19,9 @@ import pytest
 import yaml
 
 from replicad import __version__
-from replicad.admin.doctor import files, host
-from replicad.admin.doctor.cluster import Cluster
-from replicad.admin.doctor.diagnose import diagnose
+from replicad.admin.doctor import host
+from replicad.admin.doctor.answers import Answers
+from replicad.admin.doctor.diagnose import check_answers, diagnose
 from replicad.admin.doctor.files import Site, check_files
 from replicad.admin.doctor.finding import Finding, Result
 from replicad.admin.doctor.probe import Probe, Prober
@@ -30,6 +30,7 @@ from replicad.config.file import load_config
 from replicad.config.model import NodeEntry
 from replicad.config.principals import Principal
 from replicad.config.role import Role
+from replicad.core.health import Problem
 from replicad.dev import DevNode, layout
 from replicad.files import unit_of
 from replicad.security import signing_key, tokens_file
@@ -137,40 +138,36 @@ def test_root_sees_the_data_directory_as_its_owner_does(node: DevNode) -> None:
     assert os.geteuid() == 0
 
 
-@pytest.fixture
-def store(node: DevNode, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Pretend that the unit replicad runs the node. Returns its directory of credentials."""
-    directory = node.directory.with_name("credstore")
-    directory.mkdir(mode=0o700)
-    monkeypatch.setattr(files, "SYSTEMD", directory)
-    monkeypatch.setattr("replicad.config.file.CREDENTIAL_STORES", (str(directory),))
-    monkeypatch.setattr(files, "unit_of", lambda _: "replicad")
-    return directory
-
-
 @root_only
-def test_a_root_only_key_is_an_error_only_without_systemd(node: DevNode, request: pytest.FixtureRequest) -> None:
+def test_a_root_only_key_is_an_error_only_without_systemd(node: DevNode) -> None:
     give_to_nobody(node)
     os.chown(node.directory / "key", 0, 0)
 
-    def as_daemon() -> list[str]:
+    def as_daemon(unit: str = "") -> list[str]:
         with as_owner_of(node.data_dir):
-            return lines(check_files(Site(node.config_file)))
+            return lines(check_files(Site(node.config_file, unit), credential_stores=()))
 
     pytest.LineMatcher(as_daemon()).fnmatch_lines(["failed key: *cannot be read by user nobody -> chown nobody *"])
-    request.getfixturevalue("store")
-    assert as_daemon() == [f"skipped key: user nobody may not read {node.directory}/key -> run this command as root"]
+    assert as_daemon("replicad") == [
+        f"skipped key: user nobody may not read {node.directory}/key -> run this command as root"
+    ]
 
 
-def test_keys_that_are_credentials_are_found_where_systemd_finds_them(node: DevNode, store: Path) -> None:
+def test_keys_that_are_credentials_are_found_where_systemd_finds_them(node: DevNode) -> None:
+    store = node.directory.with_name("credstore")
+    store.mkdir(mode=0o700)
+
+    def in_unit() -> list[str]:
+        return lines(check_files(Site(node.config_file, unit="replicad"), credential_stores=[str(store)]))
+
     config = yaml.safe_load(node.config_file.read_text())
     keys = {"replicad.key": config.pop("key"), "replicad.tls.key": config["tls"].pop("key")}
     node.config_file.write_text(yaml.safe_dump(config))
     why = "the key is not in the config; systemd must pass it as a credential -> "
-    assert lines(check_files(Site(node.config_file))) == [f"skipped key: {why}", f"skipped certificate: {why}"]
+    assert in_unit() == [f"skipped key: {why}", f"skipped certificate: {why}"]
     for name, path in keys.items():
         (node.directory / path).rename(store / name)
-    assert lines(check_files(Site(node.config_file))) == []
+    assert in_unit() == []
 
 
 def test_only_packaged_config_files_have_a_unit() -> None:
@@ -189,7 +186,7 @@ async def test_a_busy_port_and_a_foreign_address_of_a_stopped_node_are_reported(
             "failed listen: this host does not have the address 203.0.113.77:50152 * -> set `tls.mutual_listen` to *",
             "failed node: node-1 is not running* -> start it: replicad dev start node-1 --dir *",
             "failed outbound: this host cannot reach node-2 at *: connection refused -> start node-2; *",
-            "skipped inbound: *",
+            "skipped peers: *",
             "skipped cluster: no node reports its status*",
         ]
     )
@@ -227,7 +224,7 @@ def with_keys(entry: NodeStatus, node: NodeEntry) -> NodeStatus:
     return entry._replace(keys=tuple(NodeKey(key.key_id, key.until) for key in keys_of(node)))
 
 
-def problems_with(node: DevNode, changes: dict[str, dict[str, Any]], *checks: str) -> list[str]:
+def problems_with(node: DevNode, changes: dict[str, dict[str, Any]], *, runs: bool = True) -> list[str]:
     """Return node-1's problems if the nodes report a healthy status, except for these fields."""
     config = load_config(node.config_file, env={})
     probes = []
@@ -243,19 +240,36 @@ def problems_with(node: DevNode, changes: dict[str, dict[str, Any]], *checks: st
         status = Status("", each.name, "", role, state, 1, 1, 1, b"", "node-1", "", 0, 0, entries, 2, "")
         status = status._replace(nodes=tuple(map(with_keys, entries, config.nodes)))
         probes.append(Probe(each, status=status._replace(failover="automatic", spare=1, log_id="a")._replace(**fields)))
-    return lines(Cluster(Site(node.config_file, unit="replicad"), config, probes, runs=True).findings(), *checks)
+    if not runs:
+        probes[0] = Probe(config.this_node)
+    return lines(check_answers(Site(node.config_file, unit="replicad"), Answers(config, probes, runs=runs)))
 
 
+def test_the_host_of_a_stopped_node_is_compared_with_the_other_nodes(node: DevNode) -> None:
+    pytest.LineMatcher(problems_with(node, {"node-3": {"version": "9.0", "nodes": ()}}, runs=False)).fnmatch_lines(
+        [
+            "failed node: node-1 is not running*",
+            "warning node: * is installed here; node-3 runs 9.0 -> upgrade *",
+            "warning node: node-3 runs with other entries in `nodes` than this config has: node-1, *",
+        ]
+    )
+
+
+LINK = Problem("link_down", "no connection", "open it")
+SETTINGS = Problem("settings_differ", "other settings", "copy them")
+CLOCK = Problem("clock_differs", "wrong clock", "set it")
 ANSWERS: dict[str, dict[str, dict[str, Any]]] = {
-    "warning versions: node-1 runs 0.3.9; * is installed -> systemctl restart replicad": {
-        "node-1": {"version": "0.3.9"}
-    },
-    "warning versions: *the other nodes run * on node-2; 9.0 on node-3 -> upgrade *": {"node-3": {"version": "9.0"}},
-    "failed nodes: *different logs, with the ids a on node-1, node-2; b on node-3 -> *": {"node-3": {"log_id": "b"}},
+    "warning node: node-1 runs 0.3.9; * is installed -> systemctl restart replicad": {"node-1": {"version": "0.3.9"}},
+    "warning cluster: the nodes run the versions *, 9.0: * -> upgrade *": {"node-3": {"version": "9.0"}},
+    "failed cluster: *different logs, with the ids a on node-1, node-2; b on node-3 -> *": {"node-3": {"log_id": "b"}},
     "failed outbound: * is not node-3, but node-3 of cluster other -> *": {"node-3": {"cluster": "other"}},
     "failed outbound: *but the running node has no connection to it -> *journalctl*": {"node-1": {"down": ["node-2"]}},
-    "failed inbound: one-way connection: *": {"node-2": {"down": ["node-1"]}},
-    "warning inbound: * -> a node has just started*": {"node-2": {"down": ["node-1"], "uptime_ms": 900}},
+    "warning outbound: * -> a node has just started*": {"node-1": {"down": ["node-2"], "uptime_ms": 900}},
+    "failed peers: node-2: no connection -> open it": {"node-2": {"down": ["node-1"], "problems": (LINK,)}},
+    "warning peers: node-2: no connection -> open it": {"node-2": {"down": ["node-3"], "problems": (LINK,)}},
+    "warning cluster: *node-2: no connection to node-1 -> *": {"node-2": {"down": ["node-1"]}},
+    "warning peers: node-3: wrong clock -> set it": {"node-3": {"problems": (SETTINGS, CLOCK)}},
+    "warning node: *: wrong clock -> set it": {"node-1": {"problems": (SETTINGS, CLOCK)}},
     "failed node: *offset 7 is damaged -> *replicad-cli rebuild": {"node-1": {"damage": "offset 7 is damaged"}},
     "warning node: *replicad-cli quarantine list -> *": {"node-1": {"quarantined": 2}},
     "failed cluster: the master has no majority: * -> *": {"node-1": {"obstacle": "no_majority"}},
