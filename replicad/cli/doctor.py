@@ -32,7 +32,7 @@ Checks:
   listen: the node has its ports, or can get them
   node: it runs with this config and release, and reports no problem
   outbound: this host reaches each node
-  peers: the problems that the other nodes report, such as a link that is down
+  peers: the problems that the other nodes report, such as a lost link
   cluster: the verdict of replicad-cli status
   time-sync: this host's clock is synchronized
 Exit code 0: no check failed, but there may be warnings; 13: a check failed.
