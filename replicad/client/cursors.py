@@ -41,15 +41,19 @@ class Range:
     newest_first: bool = False  # from ``end`` down to ``from_offset``
     scan: bool = False  # without the search index
     from_begin: bool = False  # the caller gave no offset: begin later if ``from_offset`` was dropped
+    knows_log_size: bool = False  # within() has fixed its end
 
     def within(self, log_size: int) -> Range:
         """Return the part of the range that a log of this size has.
 
         A read of that part ends even if posts are faster than it. If it continues on a node that is behind, that node
-        waits for the records, instead of ending the read early.
+        waits for the records, instead of ending the read early. It waits for the whole log, not only for the range: a
+        later record with an exact id decides whether earlier ones match that id. The first size counts.
         """
-        end = min(self.end, log_size)
-        return replace(self, end=end, min_offset=end - 1 if end else None, follow=False)
+        if self.knows_log_size:
+            return self
+        last_offset = log_size - 1 if log_size else None
+        return replace(self, end=min(self.end, log_size), min_offset=last_offset, follow=False, knows_log_size=True)
 
 
 class Cursor(ABC):

@@ -39,7 +39,7 @@ async def list_or_tail(
     progress: OnProgress = lambda _: None,
     dropped: OnDropped = lambda _: None,
 ) -> RecordBatches:
-    """Yield the records, from ``wanted.from_offset`` or from the ``last`` ones on. Raises ServiceError, PeerError."""
+    """Yield the records, from the range's start or from the ``last`` ones on. Raises ServiceError, PeerError."""
     read = partial(_read, nodes, waits=waits, progress=progress, dropped=dropped)
     if last is not None:
         size = await _log_size(nodes, read_range)

@@ -11,6 +11,7 @@ import pytest
 
 from replicad.client import AsyncClient, Record
 from replicad.client.connection import Connections, read_response
+from replicad.client.cursors import Range
 from replicad.client.nodes import Nodes
 from replicad.errors import BadRequest, NotMaster, OffsetExpired, PeerError, RateLimited, ServiceError, Unavailable
 from replicad.log.limits import MAX_INT64
@@ -522,3 +523,9 @@ async def test_a_list_ends_at_its_limit_although_the_node_sends_more(a: Scripted
     a.scripts.append(endless)
     async with asyncio.timeout(5):  # less than the client's timeout
         assert await offsets(client.list(limit=2)) == [0, 1]
+
+
+def test_later_pages_of_a_search_wait_for_the_whole_log_of_the_first_page() -> None:
+    first = Range(0, end=10, min_offset=50).within(100)
+    assert (first.end, first.min_offset) == (10, 99)
+    assert first.within(200) == first
