@@ -585,7 +585,7 @@ async def test_unauthenticated_calls_are_limited_in_number_and_time(one_node: Ma
 
         both: aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream("/grpc.health.v1.Health/Check")
         half = both()
-        async with asyncio.timeout(CALL_S):  # REQUEST_S, for callers with a token, is longer
+        async with asyncio.timeout(CALL_S):  # request_s, for callers with a token, is longer
             assert await half.code() is grpc.StatusCode.INVALID_ARGUMENT
         watching[0].cancel()
         await eventually(lambda: _watches(watch), what="a place is free again")

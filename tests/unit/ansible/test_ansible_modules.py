@@ -6,8 +6,11 @@ import datetime
 import json
 import os
 import pwd
+import shutil
+import subprocess
 from pathlib import Path
 from subprocess import CompletedProcess
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -220,3 +223,18 @@ def test_a_test_message_that_retention_has_just_dropped_is_posted_again(tmp_path
         Dropping(tmp_path), text="hello", addresses=["n1:1"], token="t", nodes={"n1": "n1:1"}, timeout=1
     )
     assert result == {"changed": True, "summary": "the message at offset 9 is on n1"}
+
+
+@pytest.mark.skipif(not shutil.which("dpkg"), reason="dpkg compares the versions")
+def test_an_upgrade_must_not_skip_a_release() -> None:
+    module = plugin("modules.installed")
+    host = SimpleNamespace(run=lambda *command: subprocess.run(command, check=False))
+    module._check_upgradable(host, ["0.4.0", "0.10.0"])
+    with pytest.raises(module.ModuleError, match=r"this host has replicad 0\.3\.9\. Upgrade to 0\.4"):
+        module._check_upgradable(host, ["0.3.9", "0.4.0"])
+
+
+def test_a_status_without_a_verdict_asks_for_an_upgrade() -> None:
+    module = plugin("module_utils.cluster")
+    with pytest.raises(module.ModuleError, match=r"Upgrade to 0\.4 first"):
+        module.Status([{"node": "log-1", "reachable": True}])

@@ -3,9 +3,9 @@
 import asyncio
 import os
 import signal
-import sys
 import threading
 from collections.abc import Coroutine, Iterator
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Self
 
@@ -15,8 +15,6 @@ import pytest
 from replicad.cli import lines as lines_module
 from replicad.cli.errors import Interrupted
 from replicad.cli.main import main
-from replicad.cli.options import Session
-from replicad.client.lines.ids import LineIds
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.wire.posts import PostFrame
 from tests.support.scripted_server import PostCall, ScriptedServer
@@ -139,18 +137,9 @@ def test_piped_lines_wait_for_the_cluster_with_one_notice_on_stderr(
     monkeypatch.setattr("replicad.cli.output.Output.note", note)
     piped.write(b"one\ntwo\n")
     piped.close()
-    lines_module.post_lines(
-        Session(addresses=[server.server.address]),
-        sys.stdin.fileno(),
-        ids=LineIds(None),
-        line_max=None,
-        headers={},
-        write_concern=None,
-        timeout_s=None,
-        encryption=None,
-        file_timeout_s=0.001,
-        delay_note_s=0.01,
-    )
+    impatient = partial(lines_module.post_lines, file_timeout_s=0.001, delay_note_s=0.01)
+    monkeypatch.setattr("replicad.cli.post.post_lines", impatient)
+    assert main(["--address", server.server.address, "post", "--lines"]) == 0
     assert posted == [b"one", b"two"]
     assert [each.partition(",")[0] for each in notes] == ["waiting for the cluster", "the cluster accepts lines again"]
 
