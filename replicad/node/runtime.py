@@ -1,26 +1,29 @@
 """The runtime of a node: pass each event to the state machine, and perform its effects in their order.
 
-The runtime owns the clocks, the timer and the sizes that readers may see; it decides nothing about the log. When the
-node changes its role, the new machine starts from the state on disk. Peers are :class:`Link` objects, and posts come
-with a callback, so this module does not depend on gRPC.
+The state machine in core/, a Master or a Worker, does no I/O. It takes an *event*, such as a frame from a peer or a
+finished write, and returns *effects*, such as "store this batch". The runtime performs them, and feeds their results
+back as further events. It decides nothing about the log. Each event first passes the Monitor, which watches the health
+of the node and outlives the machines.
+
+A machine changes the node's role by ending with the effect Lead or Follow. The runtime then waits for the queued
+writes, creates the next machine from the state on disk, and gives it the events that were held back meanwhile.
+
+Peers are :class:`Link` objects, and posts come with a callback, so this package does not depend on gRPC.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Protocol, TypeVar, cast
+from typing import TypeVar, cast
 
 from replicad.core.admission import Posts
 from replicad.core.effects import (
     Answer,
-    BaseStored,
-    BatchesRead,
     Confirm,
     Confirmed,
     DiskProbed,
@@ -36,18 +39,13 @@ from replicad.core.effects import (
     Lead,
     Note,
     PeerDown,
-    PeerRead,
     PeerUp,
     ProbeDisk,
-    PromiseStored,
     Promote,
-    Read,
     ReadBase,
     ReadBatches,
     ReadContent,
-    ReadFailed,
     ReadRoot,
-    RootRead,
     Send,
     State,
     StateChanged,
@@ -60,8 +58,6 @@ from replicad.core.effects import (
     Submit,
     Switchover,
     SwitchoverEnded,
-    TailDropped,
-    Tick,
     Unfit,
     Withdraw,
 )
@@ -71,29 +67,32 @@ from replicad.core.messages import MasterFrame, WorkerFrame
 from replicad.core.monitor import Monitor
 from replicad.core.ownlog import OwnLog
 from replicad.core.worker import Worker
-from replicad.errors import DamagedError, DiskFullError, ExcludedError, OutcomeUnknown, Unavailable
+from replicad.errors import DamagedError, DiskFullError, ExcludedError, Unavailable
 from replicad.log.checkpoint import origin_of
 from replicad.log.record import Messages
 from replicad.log.results import FrameResult
 from replicad.log.state import StoreState
-from replicad.net.event_loop import TICK_S
 from replicad.node.disk import Disk
+from replicad.node.elections import MasterChanges
 from replicad.node.fork import ForkMark
-from replicad.node.rate_limit import Bucket
-from replicad.node.reads import perform_read
+from replicad.node.host import Link, Machine
+from replicad.node.machine_reads import MachineReads
+from replicad.node.machine_writes import MachineWrites
+from replicad.node.pending import PendingAnswers
+from replicad.node.problems import LocalProblems
+from replicad.node.sizes import DurableCommit, SizeWatch
+from replicad.node.timer import TickTimer
 from replicad.process.logger import Logger
 from replicad.storage.store import Store
 
-COMMIT_WAIT_S = 1.0  # longest wait of a reader for the newest commit size, if the disk hangs
-CATCH_UP_BURST_S = 0.25  # a larger read is allowed, and the following ones wait longer
-DAMAGE_WAIT_S = 5.0  # longest wait of a post that must be compared with a damaged record; a repair takes less
+__all__ = ["Link", "Machine", "RoleChange", "Runtime", "origin_at", "role_of", "waits_for_next_machine"]
+
 RETRY_S = 1.0  # until a promise or a truncation is tried again on a full disk, or a damaged record is read again
-FREQUENT_CHANGES, FREQUENT_S = 3, 600.0  # this many new masters in this time suggest a wrong timeout or a bad link
+ROLE_CHANGE_RETRY_S = 0.02  # a client that is refused during a role change is told to wait this long
 HELD_EVENTS = 10_000  # kept while a role change waits for a hung disk; older ones belong to ended streams
 
 T = TypeVar("T")
 
-Machine = Master | Worker
 RoleChange = Lead | Follow
 
 
@@ -103,25 +102,40 @@ def role_of(machine: Machine) -> str:
 
 
 def origin_at(machine: Machine) -> str:
-    """Return the origin of this node's log; "" while it has no history."""
+    """Return the origin of this node's log, which is its name in checkpoints; "" while it has no history."""
     log = machine.log
-    return log.history and origin_of(machine.settings.cluster, log.membership.log_id, log.history)
+    if not log.history:
+        return ""
+    return origin_of(machine.settings.cluster, log.membership.log_id, log.history)
 
 
 def waits_for_next_machine(event: Event, former: Machine) -> bool:
     """Return whether an event during a role change is for the next machine, not an answer to the former one."""
     if isinstance(event, PeerUp | PeerDown | FrameArrived):
+        # A stream that this node opened has the plain name of a node. One that it accepted has a name like "n1#2".
         return event.peer not in former.settings.workers
     return isinstance(event, Promote | Switchover)
 
 
-class Link(Protocol):
-    """A stream to another node."""
+class _Handover:
+    """What the next machine must be told, because it is not on disk."""
 
-    def send(self, frame: MasterFrame | WorkerFrame) -> None: ...
+    def __init__(self) -> None:
+        self.unfit = Unfit("")
+        self.expired: Expired | None = None  # None until retention has reported
+        self.held: deque[Event] = deque(maxlen=HELD_EVENTS)  # what arrived during the role change
 
-    def hang_up(self, reason: str) -> None:
-        """End the stream once all frames are sent. The machine then gets PeerDown."""
+    def standing_events(self) -> list[Event]:
+        """Return the events that former machines got, and that still apply."""
+        if self.expired is None:
+            return [self.unfit]
+        return [self.unfit, self.expired]
+
+    def take_held(self) -> list[Event]:
+        """Return the held events, and forget them."""
+        events = list(self.held)
+        self.held.clear()
+        return events
 
 
 class Runtime:
@@ -146,65 +160,81 @@ class Runtime:
         log: Logger,
         state_changed: Callable[[State, str], None],
         fatal: Callable[[BaseException], None],
+        retry_s: float = RETRY_S,
     ) -> None:
-        """``next_machine`` creates the next machine, and ``role_changed`` is called before that machine starts.
-        ``damaged`` receives the damage that reads find. ``probe_disk`` returns the error of a small synced write, or
-        "".
+        """Start the threads of the disk. The machine waits for :meth:`start`.
+
+        Args:
+            machine: The first state machine.
+            store: The log on disk.
+            quarantine: Saves the records from an offset on, with a reason, before they are truncated.
+            probe_disk: Makes a small synced write, and returns its error or "".
+            fork: Remembers whether this node has other committed records than the cluster.
+            damaged: Receives the damage that reads find.
+            next_machine: Creates the machine for a new role.
+            role_changed: Is called before that machine starts.
+            log: The log of the process.
+            state_changed: Receives each new state of the machine, and its description.
+            fatal: Receives an error after which the node must stop.
+            retry_s: The time until a failed read or write is tried again.
         """
-        self.machine, self.store = machine, store
-        self._next_machine, self._role_changed = next_machine, role_changed
-        self._held: deque[Event] | None = None  # external events during a role change
-        self._probe_disk, self._fork = probe_disk, fork
-        self._promise: StorePromise | None = None  # the latest that was requested
-        self.master_changes = 0  # epochs that began while this process ran
-        self.campaigns = 0  # of this process
-        self._last_epoch = machine.log.last_epoch
-        self._changed_at: deque[float] = deque(maxlen=FREQUENT_CHANGES)
-        self._quarantine, self._damaged, self._log = quarantine, damaged, log
-        self._catch_up: Bucket | None = None
-        self._damaged_since: dict[int, float] = {}  # by ticket: when its records were first found damaged
-        self._unfit = Unfit("")
-        self._expired: tuple[Expired, ...] = ()  # the latest, once it is known
-        self.no_space = ""  # why the disk accepts no records, from the latest check
-        self._no_files: Problem | None = None
-        self._state_changed, self._fatal = state_changed, fatal
+        self._probe_disk = probe_disk
+        self._damaged = damaged
+        self._next_machine = next_machine
+        self._role_changed = role_changed
+        self._log = log
+        self._state_changed = state_changed
+        self._fatal = fatal
         self._loop = asyncio.get_running_loop()
+        self._stopped = False
+
+        self.machine = machine
+        self.store = store
         self.monitor = Monitor(machine.settings, now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000)
         self.disk = Disk(
-            store, loop=self._loop, stored=self._disk_stored, failed=self._disk_failed, fatal=self._stop_with_error
+            store, loop=self._loop, stored=self._disk_stored, failed=self._disk_failed, fatal=self.stop_with_error
         )
         self.links: dict[str, Link] = {}
         self.sizes = SizeWatch()
         self.turns = self.disk.turns
-        self._commit_on_disk = self._commit_asked = machine.log.commit_size
-        self._commit_write: asyncio.Future[bool] | None = None
-        self._tickets = itertools.count(1)
-        self._answers: dict[int, Callable[[FrameResult], None]] = {}
-        self._requests: dict[int, asyncio.Future[str]] = {}
-        self._drained: asyncio.Event | None = None
-        self._queue_changed = asyncio.Event()
+        self.no_space = ""  # why the disk accepts no records, from the latest check
+        self.campaigns = 0  # how often this process has tried to become the master
+        self.is_changing_role = False  # ``machine`` has ended, and the next one waits for the disk
+
+        self._handover = _Handover()
+        self._master_changes = MasterChanges(machine.log.last_epoch)
+        self._problems = LocalProblems(fork, self.disk, log=log)
+        self._pending = PendingAnswers()
+        self._commit = DurableCommit(self)
+        self._timer = TickTimer(self, self._wake_at, log=log)
+        self._reads = MachineReads(self, damaged=damaged, retry_s=retry_s)
+        self._writes = MachineWrites(self, self._commit, quarantine=quarantine, retry_s=retry_s, log=log)
+        self._queue_changed = asyncio.Event()  # cleared only by a caller that waits in wait_for_posts()
         self._queue_changed.set()
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_due = float("inf")
-        self._stopped = False
-        self._reads: set[asyncio.Task[None]] = set()  # kept, so that they are not garbage-collected
-        self._perform_by_type: dict[type, Callable[..., None]] = {
-            StoreBatch: lambda e: self.disk.append(e.append, commit_size=e.commit_size),
+        self._perform_by_type = self._performers()
+
+    def _performers(self) -> dict[type, Callable[..., None]]:
+        """Return the function that performs each type of effect."""
+        return {
+            StoreBatch: lambda effect: self.disk.append(effect.append, commit_size=effect.commit_size),
+            StorePromise: self._writes.store_promise,
+            DropTail: self._writes.drop_tail,
+            StoreBase: self._writes.store_base,
+            ProbeDisk: self._start_probe,
+            ReadBatches: self._reads.read_batches,
+            ReadRoot: self._reads.read,
+            ReadBase: self._reads.read,
+            FindIds: self._reads.read,
+            ReadContent: self._reads.read,
             Send: self._send,
-            Answer: self._answer,
-            Note: self._note,
-            StorePromise: self._store_promise,
-            DropTail: self._drop_tail,
-            StoreBase: self._store_base,
-            ProbeDisk: lambda _: self.disk.probe(self._probe_disk, lambda error: self.feed(DiskProbed(error))),
-            Forked: self._forked,
             Hangup: self._hang_up,
-            ReadBatches: self._read_batches,
-            **dict.fromkeys((ReadRoot, ReadBase, FindIds, ReadContent), self._read),
-            Confirmed: self._answer_request,
-            SwitchoverEnded: self._answer_request,
+            Answer: self._pending.answer_post,
+            Confirmed: self._pending.answer_request,
+            SwitchoverEnded: self._pending.answer_request,
+            Note: self._note,
+            Forked: self._problems.begin_fork,
             StateChanged: self._change_state,
-            Stop: lambda e: self._stop_with_error(ExcludedError(e.event, e.text)),
+            Stop: lambda effect: self.stop_with_error(ExcludedError(effect.event, effect.text)),
             Lead: self._change_role,
             Follow: self._change_role,
         }
@@ -215,6 +245,7 @@ class Runtime:
         return self.machine.log
 
     def start(self) -> None:
+        """Start the current machine, and perform its first effects."""
         self._perform(self.machine.start(now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000))
 
     def feed(self, event: Event) -> None:
@@ -222,53 +253,94 @@ class Runtime:
         if self._stopped:
             return
         try:
-            machine, wall_ms = self.machine, time.time_ns() // 1_000_000
+            machine = self.machine
+            wall_ms = time.time_ns() // 1_000_000
             effects, events = self.monitor.step(
                 event, machine.settings, machine.log, now=self._loop.time(), wall_ms=wall_ms
             )
-            if effects or not events or self._held is not None:
+            # _perform() also sets the timer, so it is skipped only if the machine's step below will call it anyway.
+            if effects or not events or self.is_changing_role:
                 self._perform(effects)
-            for each in events:
-                self._step(each)
+            for machine_event in events:
+                self._step(machine_event)
         except Exception as exc:  # a broken invariant, damage or another bug: never continue after it
-            self._stop_with_error(exc)
+            self.stop_with_error(exc)
 
     def _step(self, event: Event) -> None:
+        """Give an event to the machine. During a role change, refuse it, hold it for the next machine, or drop it."""
         if self._stopped:
             return
-        if self._held is None:
+        if not self.is_changing_role:
             self._perform(self.machine.step(event, now=self._loop.time(), wall_ms=time.time_ns() // 1_000_000))
-        elif isinstance(event, Submit | Confirm):  # the next machine may be waiting for a hung disk
-            error = Unavailable(f"{self.machine.settings.node} is changing its role", retry_after_s=0.02)
+        elif isinstance(event, Submit | Confirm):  # not held: the next machine may be waiting for a hung disk
+            error = Unavailable(f"{self.machine.settings.node} is changing its role", retry_after_s=ROLE_CHANGE_RETRY_S)
             if isinstance(event, Submit):
-                self._answer(Answer(event.ticket, FrameResult(error=error)))
+                self._pending.answer_post(Answer(event.ticket, FrameResult(error=error)))
             else:
-                self._answer_request(Confirmed(event.ticket, error))
+                self._pending.answer_request(Confirmed(event.ticket, error))
         elif waits_for_next_machine(event, self.machine):
-            self._held.append(event)
+            self._handover.held.append(event)
 
     def _perform(self, effects: Sequence[Effect]) -> None:
         for effect in effects:
             self._perform_by_type[type(effect)](effect)
         self._publish()
-        self._set_timer()
+        self._timer.schedule()
 
-    def _stop_with_error(self, exc: BaseException) -> None:
+    def _publish(self) -> None:
+        """Update everything outside the machine that follows its state, and wake the callers that wait for it."""
+        machine = self.machine
+        log = machine.log
+        self.sizes.publish(log.stored_size, log.commit_size, machine.state)
+        if self._problems.fork.problem is not None and self.is_in_sync:
+            self._problems.end_fork()
+        # Only the current epoch counts, not the old ones that a worker passes while it catches up.
+        if log.last_epoch > self._master_changes.last_epoch and log.last_epoch == machine.epoch:
+            self._master_changes.add(machine.epoch, self._loop.time())
+        if not self._queue_changed.is_set() and isinstance(machine, Master):
+            self._queue_changed.set()
+
+    def _wake_at(self) -> float:
+        """Return when the monitor or the machine needs the next Tick."""
+        due = self.monitor.wake_at()
+        return due if self.is_changing_role else min(due, self.machine.wake_at())
+
+    def retry(self, machine: Machine, effect: Effect) -> None:
+        """Perform an effect again, if the machine that asked for it is still current."""
+        if self.is_current(machine):
+            self._perform_by_type[type(effect)](effect)
+
+    def stop_with_error(self, exc: BaseException) -> None:
+        """Ignore all further events, and report the error as fatal."""
         self._stopped = True
+        self._timer.stop()
         self._fatal(exc)
+
+    async def close(self) -> None:
+        """Finish the writes under way, then stop."""
+        self._stopped = True
+        self._timer.stop()
+        await self._loop.run_in_executor(None, self.disk.close)
 
     # --- role changes ---------------------------------------------------------------------------------------------
 
     @property
-    def is_changing_role(self) -> bool:
-        """Whether ``machine`` has ended, and the next one waits for the disk."""
-        return self._held is not None
+    def master_changes(self) -> int:
+        """How many epochs began while this process ran."""
+        return self._master_changes.count
+
+    def is_current(self, machine: Machine) -> bool:
+        """Return whether this is the current machine, and is not being replaced."""
+        return self.machine is machine and not self.is_changing_role
 
     def _change_role(self, effect: RoleChange) -> None:
         """Replace the machine, once the disk has finished the writes of the current one."""
-        self._held = deque(maxlen=HELD_EVENTS)
-        self.campaigns += isinstance(effect, Lead)
-        if isinstance(self.machine, Master):  # a late Promise or Ack names no epoch, and would count for the next one
+        self.is_changing_role = True
+        self._handover.held.clear()
+        if isinstance(effect, Lead):
+            self.campaigns += 1
+        if isinstance(self.machine, Master):
+            # A Promise or an Ack names no epoch. On a stream that stayed open, a late one would count for the next.
             for worker in self.machine.workers:
                 if (link := self.links.pop(worker, None)) is not None:
                     link.hang_up("this node takes another role")
@@ -281,90 +353,70 @@ class Runtime:
                     state = self.store.load()
             return state
 
+        # Queued as a write, so that it runs after all earlier writes. It never ends with DiskFullError.
         self.disk.write(load, lambda state: self._start_next_machine(effect, cast(StoreState, state)))
 
     def _start_next_machine(self, effect: RoleChange, state: StoreState) -> None:
+        """End a role change: create the machine from the state on disk, and tell it what it has missed."""
         if self._stopped:
             return
         try:
             # A reader may have had a larger commit size written after the state was loaded.
-            state = replace(state, commit_size=max(state.commit_size, self._commit_asked))
+            state = replace(state, commit_size=max(state.commit_size, self._commit.requested_size))
             self.machine = self._next_machine(effect, state)
-            held, self._held = self._held or (), None
-            self._damaged_since.clear()
+            self.is_changing_role = False
+            held_events = self._handover.take_held()
+            self._reads.forget_posts()
             self._role_changed()
             self.start()
-            for event in (self._unfit, *self._expired, self.monitor.observed, *map(PeerUp, self.links), *held):
+            events = self._handover.standing_events()
+            events.append(self.monitor.observed)
+            events.extend(PeerUp(peer) for peer in self.links)
+            events.extend(held_events)
+            for event in events:
                 self._step(event)
         except Exception as exc:  # as in feed(): without a machine the node would only seem to run
-            self._stop_with_error(exc)
+            self.stop_with_error(exc)
 
     def set_unfit(self, reason: str) -> None:
         """Set the reason why this node must not become the master; "" if it may."""
-        if (event := Unfit(reason, no_space=bool(self.no_space))) != self._unfit:
-            self._unfit = event
+        event = Unfit(reason, no_space=bool(self.no_space))
+        if event != self._handover.unfit:
+            self._handover.unfit = event
             self.feed(event)
 
     def set_expired(self, size: int) -> None:
         """Set the size below which all records have expired by this node's config and clock."""
-        self._expired = (Expired(size),)
-        self.feed(*self._expired)
+        self._handover.expired = Expired(size)
+        self.feed(self._handover.expired)
 
     async def switchover(self, to: str, timeout_s: float) -> str:
         """Make the node ``to`` the master and return its name; "" lets the master choose.
 
         Raises ServiceError if this node stays the master.
         """
-        return await self._ask(lambda ticket: Switchover(ticket, to, self._loop.time() + timeout_s))
-
-    async def _ask(self, request: Callable[[int], Event]) -> str:
-        """Feed the machine a request with a new ticket. Return its answer, or raise its error."""
-        ticket = next(self._tickets)
-        future: asyncio.Future[str] = self._loop.create_future()
-        self._requests[ticket] = future
-        self.feed(request(ticket))
-        try:
-            return await future
-        finally:
-            del self._requests[ticket]
-
-    def _answer_request(self, effect: Confirmed | SwitchoverEnded) -> None:
-        future = self._requests.get(effect.ticket)
-        if future is None or future.done():
-            return
-        if effect.error is None:
-            future.set_result(effect.to if isinstance(effect, SwitchoverEnded) else "")
-        else:
-            future.set_exception(effect.error)
-
-    async def close(self) -> None:
-        """Finish the writes under way, then stop."""
-        self._stopped = True
-        if self._timer:
-            self._timer.cancel()
-        await self._loop.run_in_executor(None, self.disk.close)
+        deadline = self._loop.time() + timeout_s
+        return await self._pending.ask(lambda ticket: self.feed(Switchover(ticket, to, deadline)))
 
     # --- health ---------------------------------------------------------------------------------------------------
 
     @property
     def problems(self) -> list[Problem]:
         """The problems that this node has found, causes first."""
-        remedy = f"free disk space on {self.machine.settings.node}; delete nothing in its data directory"
-        full = Problem(Reason.DISK_FULL.value, self.no_space, remedy) if self.no_space else None
-        return [
-            *filter(None, [self._fork.problem, full, self._no_files]),
-            *self.monitor.problems.values(),
-        ]
+        problems = []
+        if self._problems.fork.problem is not None:
+            problems.append(self._problems.fork.problem)
+        if self.no_space:
+            remedy = f"free disk space on {self.machine.settings.node}; delete nothing in its data directory"
+            problems.append(Problem(Reason.DISK_FULL.value, self.no_space, remedy))
+        if self._problems.no_files is not None:
+            problems.append(self._problems.no_files)
+        problems.extend(self.monitor.problems.values())
+        return problems
 
     def set_no_files(self, error: str) -> None:
         """Set why the process has no free file descriptor; "" if it has. Clients can cause that, so a master stays."""
-        remedy = "raise LimitNOFILE= in the unit, or limit connections in a firewall"
-        found = Problem(Reason.NO_FILE_DESCRIPTORS.value, f"new connections have to wait: {error}", remedy)
-        if error and self._no_files is None:
-            self._log.warning(Reason.NO_FILE_DESCRIPTORS.value, f"{found.text}; {remedy}")
-        elif self._no_files is not None and not error:
-            self._log.info("problem_ended", f"no longer: {self._no_files.text}", reason=found.reason)
-        self._no_files = found if error else None
+        self._problems.set_no_files(error)
 
     @property
     def is_in_sync(self) -> bool:
@@ -374,25 +426,15 @@ class Runtime:
             return False
         if isinstance(machine, Master):
             return machine.has_majority
-        return machine.is_in_sync(self._loop.time()) and not self.monitor.is_behind(
-            machine.master, machine.log.stored_size
-        )
+        if not machine.is_in_sync(self._loop.time()):
+            return False
+        return not self.monitor.is_behind(machine.master, machine.log.stored_size)
 
     def check_readable(self, level: str) -> None:
         """Raise Unavailable if this node's records must not be read as committed: the cluster has another history."""
-        if (fork := self._fork.problem) is not None and level != "local":
+        fork = self._problems.fork.problem
+        if fork is not None and level != "local":
             raise Unavailable(f"{self.machine.settings.node} refuses reads: {fork.text}; {fork.remedy}")
-
-    def _forked(self, effect: Forked) -> None:
-        if self._fork.problem is None:
-            fork = self._fork.set(effect.master)
-            self._log.error(Reason.FORK.value, f"{fork.text}; {fork.remedy}", peer=effect.master)
-            self.disk.write(self._fork.save, lambda _: None)
-
-    def _end_fork(self) -> None:
-        self._log.info("problem_ended", "this node has the log of the cluster again", reason=Reason.FORK.value)
-        self._fork.problem = None
-        self.disk.write(self._fork.save, lambda _: None)
 
     # --- posts ----------------------------------------------------------------------------------------------------
 
@@ -407,57 +449,37 @@ class Runtime:
         expected_size: int | None = None,
         more_until: float = 0.0,
     ) -> int:
-        """Give a frame to the master and return its ticket; ``answered`` is called once with the result."""
-        ticket = next(self._tickets)
-        self._answers[ticket] = answered
+        """Give a frame of messages to the master, and return a ticket with which it can be withdrawn.
+
+        ``answered`` is called once with the result. The other arguments are the fields of :class:`Submit`.
+        """
+        ticket = self._pending.add_post(answered)
         self.feed(Submit(ticket, messages, author, nodes, deadline, expected_size, more_until))
         return ticket
 
     def withdraw(self, tickets: Sequence[int]) -> None:
         """Forget these frames, whose caller has left. Their messages may still be stored."""
-        for ticket in tickets:
-            self._answers.pop(ticket, None)
-        self._check_drained()
+        self._pending.forget_posts(tickets)
         if isinstance(self.machine, Master):
             self.feed(Withdraw(tickets))
 
     async def wait_for_posts(self, is_ready: Callable[[Posts], bool]) -> None:
-        """Wait until the master's pending posts are as wanted, or until it refuses further frames at once."""
-        while isinstance(master := self.machine, Master) and not self.is_changing_role:
-            if master.state is State.READ_ONLY or is_ready(master.posts):
+        """Wait until ``is_ready`` accepts the master's pending posts, or until it refuses further frames at once."""
+        while isinstance(self.machine, Master) and not self.is_changing_role:
+            if self.machine.state is State.READ_ONLY or is_ready(self.machine.posts):
                 return
             self._queue_changed.clear()
             await self._queue_changed.wait()
 
-    def _answer(self, effect: Answer) -> None:
-        answered = self._answers.pop(effect.ticket, None)
-        if answered is not None:  # else it was answered when the node began to stop
-            answered(effect.result)
-        self._check_drained()
-
-    def _check_drained(self) -> None:
-        if not self._answers and self._drained is not None:
-            self._drained.set()
-
     async def drain(self, timeout_s: float) -> None:
         """Return when every frame is answered. After ``timeout_s``, answer the others with OutcomeUnknown."""
-        if not self._answers:
-            return
-        self._drained = asyncio.Event()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await self._drained.wait()
-        error = OutcomeUnknown(
-            "the node stopped before the answer was known; ask for the outcome of the id, or post it again"
-        )
-        for ticket in list(self._answers):
-            self._answer(Answer(ticket, FrameResult(error=error)))
+        await self._pending.drain(timeout_s)
 
     async def confirm_master(self, timeout_s: float) -> None:
         """Return when a majority has confirmed that this node is still the master. Raises Unavailable."""
         try:
             async with asyncio.timeout(timeout_s):
-                await self._ask(Confirm)
+                await self._pending.ask(lambda ticket: self.feed(Confirm(ticket)))
         except TimeoutError:
             raise Unavailable(f"no majority confirmed within {timeout_s:g} s that this node is the master") from None
 
@@ -479,49 +501,26 @@ class Runtime:
         """Return how many records are readable at this level: all on disk for ``local``, else the committed ones."""
         if level == "local":
             return self.machine.log.stored_size
-        await self.commit_to_disk()
-        return self._commit_on_disk
+        await self._commit.flush()
+        return self._commit.size
 
     @property
     def commit_on_disk(self) -> int:
         """The commit size that readers see without a write; it may be a batch behind."""
-        return self._commit_on_disk
+        return self._commit.size
 
     async def commit_to_disk(self) -> None:
         """Return when the current commit size is on disk; readers see it only then.
 
         If the disk is full or slow, return early: readers then see the former commit size.
         """
-        wanted = self.machine.log.commit_size
-        if self._commit_on_disk >= wanted or self.disk.stalled_s() >= COMMIT_WAIT_S:
-            return
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(COMMIT_WAIT_S):
-                while self._commit_on_disk < wanted:
-                    if self._commit_write is None or self._commit_write.done():
-                        self._commit_write = self._write_commit()
-                    if not await asyncio.shield(self._commit_write):
-                        return
-
-    def _write_commit(self) -> asyncio.Future[bool]:
-        """Start to write the current commit size. The result is False if the disk is full."""
-        size = self._commit_asked = self.machine.log.commit_size
-        written: asyncio.Future[bool] = self._loop.create_future()
-
-        def done(result: object) -> None:
-            full = isinstance(result, DiskFullError)
-            if not full:
-                self._commit_on_disk = max(self._commit_on_disk, size)
-            written.set_result(not full)
-
-        self.disk.write(lambda: self.store.set_commit_size(size), done)
-        return written
+        await self._commit.flush()
 
     def _change_state(self, effect: StateChanged) -> None:
         self._state_changed(effect.state, effect.detail)
-        if effect.state is State.OPEN and self._commit_on_disk < self.machine.log.commit_size:
+        if effect.state is State.OPEN and self._commit.size < self.machine.log.commit_size:
             # Do not wait for a reader: until this is on disk, the next start needs votes of the former voters.
-            self._write_commit()
+            self._commit.start_write()
 
     async def wait_for_size(self, level: str, size: int, timeout_s: float) -> bool:
         """Wait until a reader at this level can read ``size`` records. Return whether it was within ``timeout_s``."""
@@ -532,54 +531,15 @@ class Runtime:
 
         return await self.sizes.wait_until(reached, timeout_s)
 
-    def _publish(self) -> None:
-        machine = self.machine
-        self.sizes.publish(machine.log.stored_size, machine.log.commit_size, machine.state)
-        if self._fork.problem is not None and self.is_in_sync:
-            self._end_fork()
-        if self._last_epoch < machine.log.last_epoch == machine.epoch:
-            self._last_epoch = machine.epoch
-            self.master_changes += 1
-            self._changed_at.append(self._loop.time())
-        if not self._queue_changed.is_set() and isinstance(machine, Master):
-            self._queue_changed.set()
-
-    # --- time -----------------------------------------------------------------------------------------------------
-
-    def _wake_at(self) -> float:
-        due = self.monitor.wake_at()
-        return due if self.is_changing_role else min(due, self.machine.wake_at())
-
-    def _set_timer(self) -> None:
-        """Set the timer for the machine's next tick. An earlier timer can stay: it then finds nothing to do."""
-        due = self._wake_at()
-        if self._timer_due <= due or self._stopped:
-            return
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer_due = max(due, self._loop.time())  # kept here because not every event loop's handle has it
-        self._timer = self._loop.call_at(max(due, self._loop.time() + TICK_S), self._tick)
-
-    def _tick(self) -> None:
-        if (late_s := self._loop.time() - self._timer_due) >= self.machine.settings.failover_s / 2:
-            text = f"this process did not run for {late_s:.1f} s; check the host for overload, swapping or a paused VM"
-            self._log.warning("process_paused", text)
-        self._timer, self._timer_due = None, float("inf")
-        try:
-            if self._wake_at() > self._loop.time():
-                self._set_timer()
-                return
-        except Exception as exc:  # as in feed()
-            self._stop_with_error(exc)
-        self.feed(Tick())
-
     # --- peers ----------------------------------------------------------------------------------------------------
 
     def peer_up(self, peer: str, link: Link) -> None:
+        """Report a new stream, which replaces any former one to this peer."""
         self.links[peer] = link
         self.feed(PeerUp(peer))
 
     def peer_down(self, peer: str, link: Link, reason: str) -> None:
+        """Report the end of a stream, unless it has been replaced already."""
         if self.links.get(peer) is link:
             del self.links[peer]
             self.feed(PeerDown(peer, reason))
@@ -604,8 +564,9 @@ class Runtime:
             link.hang_up(effect.reason)
 
     def _note(self, effect: Note) -> None:
-        text, recent = effect.text, sum(at > self._loop.time() - FREQUENT_S for at in self._changed_at)
-        if effect.event == "campaign_started" and recent == FREQUENT_CHANGES:
+        """Write a line of the machine to the log of the process."""
+        text = effect.text
+        if effect.event == "campaign_started" and self._master_changes.are_frequent(self._loop.time()):
             text += "; the master changes often: raise timeouts.failover, or check the network between the nodes"
         getattr(self._log, effect.level)(effect.event, text, **effect.fields)
         self.sizes.wake()  # a promotion can fail without a change of state
@@ -613,164 +574,15 @@ class Runtime:
     # --- disk -----------------------------------------------------------------------------------------------------
 
     def _disk_stored(self, size: int, commit_size: int) -> None:
-        self._commit_on_disk = max(self._commit_on_disk, commit_size)
+        self._commit.size = max(self._commit.size, commit_size)
         self.feed(Stored(size))
 
     def _disk_failed(self, reason: str, text: str, state: StoreState) -> None:
         self.feed(StoreFailed(reason, text, state.size, state.last_epoch, state.epoch_record, state.tree))
 
-    def _store_promise(self, effect: StorePromise) -> None:
-        machine, self._promise = self.machine, effect
-
-        def done(result: object) -> None:
-            if not isinstance(result, DiskFullError):
-                self.feed(PromiseStored(effect.epoch, effect.membership))
-            elif self._is_current(machine):  # the master gets no answer until then
-                self._loop.call_later(RETRY_S, retry)
-
-        def retry() -> None:
-            if effect is self._promise:
-                self._retry(machine, effect)
-
-        self.disk.write(lambda: self.store.set_promise(effect.epoch, effect.master, effect.membership), done)
-
-    def _drop_tail(self, effect: DropTail) -> None:
-        machine = self.machine
-
-        def truncate() -> StoreState:
-            self._quarantine(effect.size, effect.reason)
-            self.store.truncate(effect.size)
-            return self.store.load()
-
-        def done(result: StoreState | DiskFullError) -> None:
-            if isinstance(result, DiskFullError):  # the master waits, or reconnects
-                self._log.warning("disk_full", f"cannot move records to quarantine: {result}")
-                self._loop.call_later(RETRY_S, self._retry, machine, effect)
-            else:
-                self.feed(TailDropped(result.tree, result.last_epoch, result.epoch_record))
-
-        self.disk.write(truncate, done)
-
-    def _store_base(self, effect: StoreBase) -> None:
-        machine = self.machine
-
-        def install() -> StoreState:
-            self.store.install(effect.base, effect.append)
-            return self.store.load()
-
-        def done(result: StoreState | DiskFullError) -> None:
-            if isinstance(result, DiskFullError):
-                self._log.warning("disk_full", f"cannot store the base of the log: {result}")
-                self._loop.call_later(RETRY_S, self._retry, machine, effect)
-            else:
-                self._commit_on_disk = result.commit_size
-                self.feed(BaseStored(result))
-
-        self.disk.write(install, done)
-
-    def _retry(self, machine: Machine, effect: Effect) -> None:
-        if self._is_current(machine):
-            self._perform_by_type[type(effect)](effect)
-
-    def _is_current(self, machine: Machine) -> bool:
-        """Return whether this is the current machine, and is not being replaced."""
-        return self.machine is machine and self._held is None
-
-    def _read(self, effect: Read) -> None:
-        """Read in a thread, and feed the result to the machine. An error other than damage is a bug: the node stops."""
-
-        machine = self.machine
-
-        async def run(reading: Awaitable[Event]) -> None:
-            try:
-                event = await reading
-                if isinstance(effect, FindIds | ReadContent):
-                    self._damaged_since.pop(effect.ticket, None)
-                if self._catch_up is not None and isinstance(event, BatchesRead):
-                    self._catch_up.take(sum(len(batch.body) for batch in event.batches))
-                if author:  # the comparison of a frame with the log takes a step for each message
-                    await self.turns.of(author).wait()
-                if self._is_current(machine):
-                    with self.turns.of(author) if author else contextlib.nullcontext():
-                        self.feed(event)
-            except DamagedError as exc:
-                self._damaged(exc)
-                self._read_again(machine, effect, exc)
-            except Exception as exc:
-                if self._is_current(machine):
-                    self._stop_with_error(exc)
-
-        author = ""
-        if isinstance(effect, FindIds | ReadContent) and isinstance(machine, Master):
-            author = machine.posts.author_of(effect.ticket)
-        task = self._loop.create_task(run(self.disk.read(lambda: perform_read(self.store, effect), author)))
-        self._reads.add(task)
-        task.add_done_callback(self._reads.discard)
-
-    def _read_again(self, machine: Machine, effect: Read, fault: DamagedError) -> None:
-        """Retry a read of damaged records: for a stream while it exists, for a post up to DAMAGE_WAIT_S."""
-        now = self._loop.time()
-        if isinstance(effect, PeerRead):
-            link = self.links.get(effect.peer)
-            if link is not None and isinstance(machine, Worker):  # a new master can fetch from another node
-                link.hang_up(str(fault))
-            self._read_later(RETRY_S, effect)
-            return
-        since = self._damaged_since.setdefault(effect.ticket, now)
-        if now < since + DAMAGE_WAIT_S:
-            self._loop.call_later(RETRY_S, self._retry, machine, effect)
-            return
-        del self._damaged_since[effect.ticket]
-        if self._is_current(machine):
-            self.feed(ReadFailed(effect.ticket, f"{fault}; ask another node for the outcome of the id"))
+    def _start_probe(self, _: ProbeDisk) -> None:
+        self.disk.probe(self._probe_disk, lambda error: self.feed(DiskProbed(error)))
 
     def set_catch_up_rate(self, rate: int) -> None:
         """Limit the bytes per second that are read for workers that catch up; 0 is no limit."""
-        self._catch_up = Bucket(rate, CATCH_UP_BURST_S, self._loop.time()) if rate else None
-
-    def _read_batches(self, effect: ReadBatches) -> None:
-        bucket = self._catch_up if isinstance(self.machine, Master) else None
-        if bucket is not None and (wait_s := bucket.wait_s(1, self._loop.time())):
-            self._read_later(min(wait_s, RETRY_S), effect)  # a reload may raise the rate meanwhile
-        else:
-            self._read(effect)
-
-    def _read_later(self, wait_s: float, effect: PeerRead) -> None:
-        """Perform a read for a stream after ``wait_s``, if the stream still exists."""
-        machine, link = self.machine, self.links.get(effect.peer)
-
-        def retry() -> None:
-            if link is not None and self.links.get(effect.peer) is link:
-                self._retry(machine, effect)
-            elif isinstance(effect, ReadRoot) and self._is_current(machine):  # the machine counts its pending reads
-                self.feed(RootRead(effect.peer, effect.session, effect.size, b""))
-
-        self._loop.call_later(wait_s, retry)
-
-
-class SizeWatch:
-    """Wakes callers that wait until the log grows or the state changes."""
-
-    def __init__(self) -> None:
-        self._sizes: tuple[int, int, State | None] = (-1, -1, None)
-        self._changed = asyncio.Event()
-
-    def publish(self, stored_size: int, commit_size: int, state: State) -> None:
-        if (stored_size, commit_size, state) != self._sizes:
-            self._sizes = (stored_size, commit_size, state)
-            self.wake()
-
-    def wake(self) -> None:
-        self._changed.set()  # all current waiters continue, although the event is cleared again
-        self._changed.clear()
-
-    async def wait_until(self, reached: Callable[[], bool], timeout_s: float) -> bool:
-        """Wait until ``reached()`` is true, and return whether it was within ``timeout_s``.
-
-        It is called after each change of the machine, its state or its log.
-        """
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                while not reached():
-                    await self._changed.wait()
-        return reached()
+        self._reads.set_catch_up_rate(rate)

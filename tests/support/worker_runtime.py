@@ -10,7 +10,7 @@ from replicad.core.worker import Worker
 from replicad.errors import DamagedError
 from replicad.log.state import StoreState
 from replicad.node.fork import ForkMark
-from replicad.node.runtime import RoleChange, Runtime
+from replicad.node.runtime import RETRY_S, RoleChange, Runtime
 from replicad.process.logger import get_logger
 from tests.support.builders import keyring, sealer, settings
 from tests.support.memory_store import MemoryStore
@@ -21,6 +21,7 @@ def worker_runtime(
     *,
     fatal: Callable[[BaseException], None],
     damaged: Callable[[DamagedError], None] = lambda _: None,
+    retry_s: float = RETRY_S,
 ) -> Runtime:
     """Return the runtime of worker node n2."""
 
@@ -40,4 +41,5 @@ def worker_runtime(
         log=get_logger("test"),
         state_changed=lambda state, detail: None,
         fatal=fatal,
+        retry_s=retry_s,
     )

@@ -13,7 +13,6 @@ from replicad.core.effects import Event, FrameArrived, PeerDown, PeerUp, Promote
 from replicad.core.messages import Fetch, MasterFrame, Prepare, PreVoteReply, RootQuery, Truncate, WorkerFrame
 from replicad.errors import DamagedError, DiskFullError, Unavailable
 from replicad.log.body import decode_records
-from replicad.node import runtime
 from tests.support.builders import CLUSTER, LogBuilder
 from tests.support.memory_store import MemoryStore
 from tests.support.script import promise, stored
@@ -21,11 +20,6 @@ from tests.support.waiting import eventually
 from tests.support.worker_runtime import worker_runtime
 
 RETRY_S = 0.05
-
-
-@pytest.fixture(autouse=True)
-def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runtime, "RETRY_S", RETRY_S)
 
 
 class Link:
@@ -47,7 +41,7 @@ class Node:
 
     def __init__(self, store: MemoryStore) -> None:
         self.faults: list[BaseException] = []
-        self.runtime = worker_runtime(store, fatal=self.faults.append)
+        self.runtime = worker_runtime(store, fatal=self.faults.append, retry_s=RETRY_S)
 
     def calls(self, peer: str, frame: MasterFrame) -> Link:
         """Deliver a master's first frame on a new stream."""
@@ -187,10 +181,10 @@ async def test_the_timer_calls_the_machine_only_when_something_is_due(monkeypatc
         due = [asyncio.get_running_loop().time() + 60]
         monkeypatch.setattr(machine, "step", noting)
         monkeypatch.setattr(machine, "wake_at", lambda: due[0])
-        node.runtime._tick()
+        node.runtime._timer.fire()
         assert events == []
         due[0] = 0.0
-        node.runtime._tick()
+        node.runtime._timer.fire()
         assert events == [Tick()]
 
 
@@ -203,6 +197,6 @@ async def test_a_bug_in_the_timer_stops_the_node(monkeypatch: pytest.MonkeyPatch
             raise bug
 
         monkeypatch.setattr(node.runtime.machine, "wake_at", wake_at)
-        node.runtime._tick()
+        node.runtime._timer.fire()
         assert node.faults == [bug]
         node.faults.clear()

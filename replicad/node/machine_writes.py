@@ -1,0 +1,94 @@
+"""Perform the writes of a state machine other than appends.
+
+The machine waits for the event that reports such a write, and has no event for its failure. So a write that finds the
+disk full is tried again until it succeeds, or until the machine is replaced.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from replicad.core.effects import (
+    BaseStored,
+    DropTail,
+    PromiseStored,
+    StoreBase,
+    StorePromise,
+    TailDropped,
+)
+from replicad.errors import DiskFullError
+from replicad.log.state import StoreState
+from replicad.node.host import Host
+from replicad.node.sizes import DurableCommit
+from replicad.process.logger import Logger
+
+
+class MachineWrites:
+    """Stores promises and bases, and drops the tail of the log."""
+
+    def __init__(
+        self, host: Host, commit: DurableCommit, *, quarantine: Callable[[int, str], None], retry_s: float, log: Logger
+    ) -> None:
+        self._host = host
+        self._commit = commit
+        self._quarantine = quarantine
+        self._retry_s = retry_s
+        self._log = log
+        self._loop = asyncio.get_running_loop()
+        self._latest_promise: StorePromise | None = None
+
+    def store_promise(self, effect: StorePromise) -> None:
+        """Store the promise to accept no master of a lower epoch, then feed PromiseStored."""
+        machine = self._host.machine
+        self._latest_promise = effect
+
+        def on_result(result: object) -> None:
+            if not isinstance(result, DiskFullError):
+                self._host.feed(PromiseStored(effect.epoch, effect.membership))
+            elif self._host.is_current(machine):  # the master gets no answer until the promise is stored
+                self._loop.call_later(self._retry_s, retry)
+
+        def retry() -> None:
+            if effect is self._latest_promise:  # an older promise must not replace a newer one
+                self._host.retry(machine, effect)
+
+        self._host.disk.write(
+            lambda: self._host.store.set_promise(effect.epoch, effect.master, effect.membership), on_result
+        )
+
+    def drop_tail(self, effect: DropTail) -> None:
+        """Move the records from ``effect.size`` on out of the log into quarantine, then feed TailDropped."""
+        machine = self._host.machine
+
+        def truncate() -> StoreState:
+            self._quarantine(effect.size, effect.reason)
+            self._host.store.truncate(effect.size)
+            return self._host.store.load()
+
+        def on_result(result: StoreState | DiskFullError) -> None:
+            if isinstance(result, DiskFullError):  # the master waits, or reconnects
+                self._log.warning("disk_full", f"cannot move records to quarantine: {result}")
+                self._loop.call_later(self._retry_s, self._host.retry, machine, effect)
+            else:
+                self._host.feed(TailDropped(result.tree, result.last_epoch, result.epoch_record))
+
+        self._host.disk.write(truncate, on_result)
+
+    def store_base(self, effect: StoreBase) -> None:
+        """Begin the log at a base, which stands for the records that retention has dropped. Then feed BaseStored."""
+        machine = self._host.machine
+
+        def install() -> StoreState:
+            self._host.store.install(effect.base, effect.append)
+            return self._host.store.load()
+
+        def on_result(result: StoreState | DiskFullError) -> None:
+            if isinstance(result, DiskFullError):
+                self._log.warning("disk_full", f"cannot store the base of the log: {result}")
+                self._loop.call_later(self._retry_s, self._host.retry, machine, effect)
+            else:
+                self._commit.size = result.commit_size
+                self._host.feed(BaseStored(result))
+
+        self._host.disk.write(install, on_result)
