@@ -18,6 +18,14 @@ class Tuning:
     ready_s: float = 3.0
     #: For the switchover and the open calls of a stop. A node stops within 10 s, and closing the store takes some time.
     stop_s: float = 8.0
+    #: A longer write counts as hung: the node then asks systemd for no more time to start or stop.
+    hung_write_s: float = 30.0
+
+    # --- warnings ---
+    #: Lines with the same event, peer and reason that are logged before repeats are limited.
+    log_burst: int = 10
+    #: A change of the wall clock by this much is reported. NTP does not step the clock of a running host this far.
+    clock_jump_s: float = 60.0
 
     # --- connections and calls ---
     #: For a new connection, including TLS: some round trips on a bad link.
@@ -40,6 +48,8 @@ class Tuning:
     auth_failures: int = 10
     #: Delayed answers to one address at a time. With the longest delay, that allows 13 guesses a second.
     auth_waiting: int = 64
+    #: The delay of the first delayed answer. It doubles with each further failure.
+    auth_first_delay_s: float = 0.1
     #: The longest delay of an answer.
     auth_delay_s: float = 5.0
 

@@ -52,7 +52,6 @@ SILENT_CHECKS = 1.5  # a link is not down before it has been silent for this lon
 REPORT_CHECKS = 3  # a report is valid for this long
 SETTLE_CHECKS = 2  # nodes notice a restart or a reload at different moments: shorter differences are no problem
 KEPT_SIZES = 16  # of another node's log; it reports two at each check, so these cover more than behind_s
-JUMP_S = 60.0  # NTP does not step the clock of a running host this far
 JUMP_CHECKS = 600  # a node without another clock to compare with reports a jump for this long
 
 
@@ -69,17 +68,17 @@ class _ClockWatch:
         offset_s = wall_ms / 1000 - now
         jump_s = offset_s - self._offset_s
         self._offset_s = offset_s
-        if abs(jump_s) >= JUMP_S:
+        if abs(jump_s) >= settings.clock_jump_s:
             self._jumped_at = now
             return [Note("warning", "clock_jumped", _jump_text(jump_s))]
         if now >= self._jumped_at + JUMP_CHECKS * settings.check_s:
             self._accepted_offset_s = offset_s
         return []
 
-    def recent_jump(self) -> str:
+    def recent_jump(self, settings: CoreSettings) -> str:
         """Describe a recent jump; "" if there was none, or if the clock was set back to where it was."""
         jump_s = self._offset_s - self._accepted_offset_s
-        return _jump_text(jump_s) if abs(jump_s) >= JUMP_S else ""
+        return _jump_text(jump_s) if abs(jump_s) >= settings.clock_jump_s else ""
 
 
 class _ReportedSize(NamedTuple):
@@ -416,7 +415,7 @@ class Monitor:
         """Describe how this node's clock differs from most others; "" if it does not."""
         ahead_s = {name: peer.ahead_s for name, peer in self._peers.items() if peer.ahead_s is not None}
         if not ahead_s:  # without another clock, a jump is the only sign of a wrong time
-            return self._clock.recent_jump()
+            return self._clock.recent_jump(self._settings)
         differing = [name for name in ahead_s if abs(ahead_s[name]) > MAX_SKEW_S]
         if not _is_outvoted(differing, among=ahead_s):
             return ""

@@ -47,6 +47,7 @@ class CoreSettings:
     unstored_batches: int = 2  # one being written and one waiting; more would only make batches smaller
     retry_store_s: float = 1.0  # after a full disk
     check_s: float = 1.0  # between two checks of the disk and the links; the limits of health are multiples of it
+    clock_jump_s: float = 60.0  # a change of the wall clock by this much is reported as a jump
     give_way_s: float = 60.0  # a master gives way at most once in this time
     digests: tuple[str, ...] = ()  # NAME=DIGEST for each group of settings that must be equal on all nodes
 

@@ -104,7 +104,12 @@ class Node:
             fatal=self._fatal,
         )
         self._runtime.set_catch_up_rate(setup.config.limits.catch_up_rate)
-        self._supervision = Supervision(notifier, describe=self._status_line, stalled_s=self._runtime.disk.stalled_s)
+        self._supervision = Supervision(
+            notifier,
+            describe=self._status_line,
+            stalled_s=self._runtime.disk.stalled_s,
+            hung_write_s=tuning.hung_write_s,
+        )
 
         self._tls = tls.NodeTls(self._live, setup.identity, log=_log) if setup.identity else None
         if self._tls is not None:
@@ -207,7 +212,7 @@ class Node:
     async def _apply_config(self, config: Config, signer: signing_key.Signer) -> None:
         """Put a reloaded config and signing key into use."""
         had_tokens = not self._gate.access.principals.is_open
-        set_up_logging(config.log.level, config.log.format)
+        set_up_logging(config.log.level, config.log.format, burst=self._live.tuning.log_burst)
         self._services.keys.use(signer)
         self._runtime.set_catch_up_rate(config.limits.catch_up_rate)
         self._store.set_reserve(config.limits.disk_reserve)
@@ -235,7 +240,9 @@ class Node:
     def _settings(self) -> CoreSettings:
         """Return the core's settings from the current config. What identifies this process stays."""
         former = self._runtime.machine.settings
-        return machine_settings(self._live.config, start_id=former.start_id, started_at=former.started_at)
+        return machine_settings(
+            self._live.config, self._live.tuning, start_id=former.start_id, started_at=former.started_at
+        )
 
     def _sealer(self) -> Sealer:
         """Return what a master makes and signs its batches with."""
@@ -350,7 +357,7 @@ class Node:
         return True
 
 
-def machine_settings(config: Config, *, start_id: int, started_at: float) -> CoreSettings:
+def machine_settings(config: Config, tuning: Tuning, *, start_id: int, started_at: float) -> CoreSettings:
     """Return the part of the config that the core needs."""
     timeouts = config.timeouts
     return CoreSettings(
@@ -370,6 +377,7 @@ def machine_settings(config: Config, *, start_id: int, started_at: float) -> Cor
         started_at=started_at,
         automatic_failover=config.failover == "automatic",
         check_s=CHECK_S,
+        clock_jump_s=tuning.clock_jump_s,
         digests=digests_of(config),
     )
 

@@ -57,7 +57,7 @@ async def run_node(setup: NodeSetup, config_file: str, hangup: EarlySighup, tuni
         state = await _repaired_state(setup, store, notifier)
         await wait_for_ports(config, notifier=notifier, journal=_log)
         start_id = 1 + secrets.randbits(62)  # tells two processes of one node apart; 0 would mean none
-        settings = machine_settings(config, start_id=start_id, started_at=asyncio.get_running_loop().time())
+        settings = machine_settings(config, tuning, start_id=start_id, started_at=asyncio.get_running_loop().time())
         machine = Worker(settings, state, keyring=keyring_of(config))  # even the former master must be elected again
     except BaseException:
         store.close()

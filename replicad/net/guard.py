@@ -29,8 +29,8 @@ from replicad.security.roles import LoginRefused
 AUTH_FAILURES = Tuning().auth_failures
 AUTH_WAITING = Tuning().auth_waiting
 AUTH_DELAY_S = Tuning().auth_delay_s
+FIRST_DELAY_S = Tuning().auth_first_delay_s
 FORGET_S = 60.0  # after this time without a failure an address starts from zero
-FIRST_DELAY_S = 0.1  # doubles with each further failure
 WAITING = 1024  # delayed answers at a time, of all addresses: about 30 KiB of memory each
 ADDRESSES = 4096  # addresses whose failures are remembered
 TRUSTED = 4096  # connections that have presented a valid token and are not limited
@@ -54,7 +54,14 @@ class Guard:
     """
 
     def __init__(
-        self, *, free: int, waiting: int, longest_s: float, log: Logger, clock: Callable[[], float] = time.monotonic
+        self,
+        *,
+        free: int,
+        waiting: int,
+        longest_s: float,
+        log: Logger,
+        first_s: float = FIRST_DELAY_S,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """Start without any failures.
 
@@ -63,10 +70,12 @@ class Guard:
             waiting: The number of delayed answers to an address at which it is locked out.
             longest_s: The longest delay.
             log: Gets a warning for each failure.
+            first_s: The first delay. It doubles with each further failure.
             clock: Returns the time in seconds.
         """
         self._free = free
         self._waiting_max = waiting
+        self._first_s = first_s
         self._longest_s = longest_s
         self._log = log
         self._clock = clock
@@ -136,7 +145,7 @@ class Guard:
         if beyond_free <= 0:
             return 0.0
         doublings = min(beyond_free - 1, _MAX_DOUBLINGS)
-        return min(self._longest_s, FIRST_DELAY_S * 2.0**doublings)
+        return min(self._longest_s, self._first_s * 2.0**doublings)
 
 
 @lru_cache(maxsize=ADDRESSES)

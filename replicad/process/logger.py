@@ -78,16 +78,23 @@ def get_logger(name: str) -> Logger:
 
 
 def set_up_logging(
-    level: str = "info", format: str = "text", *, stream: TextIO | None = None, program: str = "replicad"
+    level: str = "info",
+    format: str = "text",
+    *,
+    stream: TextIO | None = None,
+    program: str = "replicad",
+    burst: int = BURST,
 ) -> None:
     """Send all log messages of this process to ``stream``, or to standard error. ``program`` is for the journal.
 
     A second call replaces the settings of the first. Libraries log warnings and errors only; at level debug also info.
+    ``burst`` is the number of lines with one cause that are logged before :class:`RepeatLimit` drops any.
     """
     stream = stream if stream is not None else sys.stderr
     send = native_send() if is_journal(stream) else None
     handler = _LineHandler(stream, send, program)
     handler.setFormatter(_Formatter(_FORMATS[format], for_journal=send is not None))
+    _REPEATS.burst = burst
     handler.addFilter(_REPEATS)
     root = logging.getLogger()
     root.handlers = [old for old in root.handlers if not isinstance(old, _LineHandler)]
@@ -100,7 +107,7 @@ def set_up_logging(
 
 @dataclass(slots=True)
 class _Bucket:
-    """How many lines one cause may still log. It gains one every REFILL_S, up to BURST."""
+    """How many lines one cause may still log. It gains one every REFILL_S, up to the burst."""
 
     lines: float  # that may be logged now
     refilled_at: float
@@ -116,6 +123,7 @@ class RepeatLimit(logging.Filter):
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         super().__init__()
+        self.burst = BURST
         self._clock = clock
         self._buckets: dict[tuple[object, ...], _Bucket] = {}
 
@@ -131,8 +139,8 @@ class RepeatLimit(logging.Filter):
         if key not in self._buckets and len(self._buckets) >= CAUSES:
             oldest = next(iter(self._buckets))
             del self._buckets[oldest]
-        bucket = self._buckets.setdefault(key, _Bucket(BURST, now))
-        bucket.lines = min(BURST, bucket.lines + (now - bucket.refilled_at) / REFILL_S)
+        bucket = self._buckets.setdefault(key, _Bucket(self.burst, now))
+        bucket.lines = min(self.burst, bucket.lines + (now - bucket.refilled_at) / REFILL_S)
         bucket.refilled_at = now
         if bucket.lines < 1:
             bucket.left_out += 1

@@ -19,7 +19,6 @@ SEND_TIMEOUT_S = 1.0  # systemd reads at once; if it hangs, losing a message is 
 STATUS_CHARS = 512  # fits a line of `systemctl status`
 STATUS_S = 1.0  # how often the status line is updated
 EXTEND_S = 15.0  # after the unit's timeout, a start or stop that is silent for this long counts as hung
-STALLED_S = 30.0  # a longer write counts as hung, and no more time is requested
 
 T = TypeVar("T")
 
@@ -90,8 +89,14 @@ class Supervision:
     3. More time is requested during a start and a stop, unless a write hangs.
     """
 
-    def __init__(self, notifier: Notifier, *, describe: Callable[[], str], stalled_s: Callable[[], float]) -> None:
-        """``describe`` returns the status line; ``stalled_s`` returns the duration of the current write so far."""
+    def __init__(
+        self, notifier: Notifier, *, describe: Callable[[], str], stalled_s: Callable[[], float], hung_write_s: float
+    ) -> None:
+        """``describe`` returns the status line; ``stalled_s`` returns the duration of the current write so far.
+
+        Once that reaches ``hung_write_s``, no more time is requested.
+        """
+        self._hung_write_s = hung_write_s
         self._notifier = notifier
         self._describe = describe
         self._stalled_s = stalled_s
@@ -108,7 +113,7 @@ class Supervision:
             stalled_s = self._stalled_s()
             if watchdog_s is not None and stalled_s < watchdog_s:
                 self._notifier.watchdog()
-            if (self._stopping or not self.is_ready) and stalled_s < STALLED_S:
+            if (self._stopping or not self.is_ready) and stalled_s < self._hung_write_s:
                 self._notifier.extend_timeout(EXTEND_S)
             await asyncio.sleep(min(STATUS_S, watchdog_s or STATUS_S))
 

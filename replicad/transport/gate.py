@@ -69,7 +69,11 @@ class Gate:
         self._read_quota = Quota(PRINCIPAL_READ_BYTES)
         tuning = live.tuning
         self._guard = Guard(
-            free=tuning.auth_failures, waiting=tuning.auth_waiting, longest_s=tuning.auth_delay_s, log=logger
+            free=tuning.auth_failures,
+            waiting=tuning.auth_waiting,
+            first_s=tuning.auth_first_delay_s,
+            longest_s=tuning.auth_delay_s,
+            log=logger,
         )
         self.open_streams = OpenStreams(self.access.recheck, stalled_s=tuning.stalled_client_s)
         #: Called in the task of a unary post before its request is read, so that a batch can wait for the message.

@@ -161,7 +161,7 @@ async def test_certificates_and_then_the_ca_are_replaced_under_load_and_no_post_
 async def test_the_old_certificate_stays_in_use_while_the_new_files_are_incomplete(
     tmp_path: Path,
 ) -> None:
-    every_line = {"tuning": {"process.logger.BURST": 10_000}}  # each poll repeats the error
+    every_line = {"tuning": {"log_burst": 10_000}}  # each poll repeats the error
     with running_cluster(tmp_path / "cluster", tls=True, settings={**POLL, **PATIENT, **every_line}) as cluster:
         ca, node = Authority.open(cluster.layout.pki), cluster.master
         client, files = client_of(ca, "loader"), files_of(ca, node.name)

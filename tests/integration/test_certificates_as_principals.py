@@ -92,12 +92,11 @@ async def test_a_token_without_a_certificate_admits_clients_but_not_nodes() -> N
         assert await ask(address, ca, None, REPLICATE, NODE_TOKEN) == "UNAUTHENTICATED"
 
 
-async def test_a_node_is_admitted_despite_failed_logins_from_its_address(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_is_admitted_despite_failed_logins_from_its_address() -> None:
     """Otherwise a caller at the master's address could lock the master out of its workers."""
     long_s = 3600.0  # every failed call waits until the end of the test
-    monkeypatch.setattr(guard, "FIRST_DELAY_S", long_s)
     ca = TestCa()
-    tuning = Tuning(auth_failures=1, auth_delay_s=long_s)
+    tuning = Tuning(auth_failures=1, auth_first_delay_s=long_s, auth_delay_s=long_s)
     client, node = ca.issue([x509.DNSName("client.example")]), ca.issue([x509.DNSName("node-1")])
     async with gated_server(CONFIG, ca, mutual=True, tuning=tuning) as address:
         credentials = grpc.ssl_channel_credentials(ca.pem, client.key, client.certificate)

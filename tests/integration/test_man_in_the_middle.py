@@ -34,7 +34,7 @@ class Scene:
 @pytest.fixture(scope="module")
 def diverted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[DevCluster, str]]:
     """Three nodes; the master takes the address given beside them for VICTIM's."""
-    settings = {"failover": "manual", "tuning": {"process.logger.BURST": 10_000}}  # each test needs a new log line
+    settings = {"failover": "manual", "tuning": {"log_burst": 10_000}}  # each test needs a new log line
     with running_cluster(tmp_path_factory.mktemp("cluster"), start=(), settings=settings) as cluster:
         address = f"127.0.0.1:{free_ports(1)[0]}"
         divert(cluster, address)

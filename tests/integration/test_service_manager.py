@@ -28,7 +28,6 @@ from replicad.daemon.startup import NodeSetup
 from replicad.dev import DevCluster, DevNode, create
 from replicad.errors import Applied, ExitCode, OutcomeUnknown, Unavailable
 from replicad.log.batch import Append
-from replicad.process import systemd
 from replicad.process.systemd import EXTEND_S, STATUS_S, Notifier, run_extending_timeout
 from replicad.security import signing_key
 from replicad.security.keyring import keyring_of
@@ -311,7 +310,9 @@ class HangingStore(SqliteStore):
 
 
 @asynccontextmanager
-async def node_with_hanging_disk(directory: Path, *, hangs: bool = False) -> AsyncIterator[tuple[str, threading.Event]]:
+async def node_with_hanging_disk(
+    directory: Path, *, hangs: bool = False, hung_write_s: float = 30.0
+) -> AsyncIterator[tuple[str, threading.Event]]:
     """A cluster of one, in this process: its address, and the event that is set while its disk works."""
     made = DevCluster(create(directory, ports=free_ports(1), token=""))
     config = load_config(made.master.config_file, env={})
@@ -320,7 +321,8 @@ async def node_with_hanging_disk(directory: Path, *, hangs: bool = False) -> Asy
     store.disk_goes_on = threading.Event()
     if not hangs:
         store.disk_goes_on.set()
-    settings = machine_settings(config, start_id=1, started_at=asyncio.get_running_loop().time())
+    tuning = Tuning(ready_s=3600.0, hung_write_s=hung_write_s)
+    settings = machine_settings(config, tuning, start_id=1, started_at=asyncio.get_running_loop().time())
     machine = Worker(settings, store.load(), keyring=keyring_of(config))
     setup, config_file = NodeSetup(config, signer, None), str(made.master.config_file)
     node = Node(
@@ -328,7 +330,7 @@ async def node_with_hanging_disk(directory: Path, *, hangs: bool = False) -> Asy
         machine,
         store,
         Notifier(),
-        tuning=Tuning(ready_s=3600.0),
+        tuning=tuning,
         config_file=config_file,
         reload_requested=asyncio.Event(),
     )
@@ -393,11 +395,8 @@ async def test_watchdog_notifications_stop_while_the_disk_hangs_and_then_resume(
         assert await notified(b"WATCHDOG=1", within_s=PATIENCE_S)
 
 
-async def test_the_start_timeout_is_not_extended_while_the_disk_hangs(
-    tmp_path: Path, manager: Manager, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(systemd, "STALLED_S", WATCHDOG_S)
-    async with node_with_hanging_disk(tmp_path / "node", hangs=True) as (_, disk_goes_on):
+async def test_the_start_timeout_is_not_extended_while_the_disk_hangs(tmp_path: Path, manager: Manager) -> None:
+    async with node_with_hanging_disk(tmp_path / "node", hangs=True, hung_write_s=WATCHDOG_S) as (_, disk_goes_on):
         began = time.monotonic()
         while await manager.notified(b"EXTEND_TIMEOUT_USEC=", within_s=WATCHDOG_S):
             assert time.monotonic() - began < PATIENCE_S, "it goes on asking"

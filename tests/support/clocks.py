@@ -83,7 +83,7 @@ def running_with_clocks(
     directory: Path, settings: Mapping[str, object], *, nodes: int = 3, start: bool = True
 ) -> Iterator[Clocks]:
     """A cluster with these settings. Its nodes accept each jump of their clocks at once."""
-    quick = {"tuning": QUICK | {"retention_settle_s": 0.0, "core.monitor.JUMP_S": 1e12}}
+    quick = {"tuning": QUICK | {"retention_settle_s": 0.0, "clock_jump_s": 1e12}}
     command = with_clock(Path("clock"))
     with running_cluster(directory, nodes=nodes, settings=quick | dict(settings), start=(), command=command) as cluster:
         clocks = Clocks(cluster)
