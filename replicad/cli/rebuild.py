@@ -71,14 +71,14 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
     if result.begin:
         records += f" from offset {result.begin}"
     output.show_completed(
-        f"{config.data_dir}: node {result.node} has {records}: {result.own} kept, "
+        f"{config.data_dir}: node {result.node} has {records}: {result.kept} kept, "
         f"{result.fetched} fetched from other nodes; root {result.root.hex()}",
         {
             "data_dir": str(config.data_dir),
             "node": result.node,
             "begin": result.begin,
             "size": result.size,
-            "own": result.own,
+            "own": result.kept,
             "fetched": result.fetched,
             "root": result.root.hex(),
         },

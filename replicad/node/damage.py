@@ -1,4 +1,7 @@
-"""The known damage on this node's disk."""
+"""The known damage on this node's disk.
+
+Readers and the scrub report it here. The scrub repairs it, and then clears it.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,7 @@ from replicad.errors import DamagedError, TreeDamagedError
 from replicad.process.logger import Logger
 
 _NO_OFFSET = -1  # damage outside of any record
+_SCRUBS_FOR_TREE = 2  # one scrub repairs a damaged tree; the next one finds no fault, and clears the damage
 
 
 class Damage:
@@ -17,35 +21,40 @@ class Damage:
 
     def __init__(self, *, log: Logger, changed: Callable[[], None]) -> None:
         """``changed`` is called when ``text`` changes."""
-        self._log, self._changed = log, changed
-        self._found: dict[int, str] = {}
+        self._log = log
+        self._changed = changed
+        self._faults: dict[int, str] = {}  # the description of each fault, by offset
         self.noticed = asyncio.Event()
-        self.scrubs_needed = 0  # at once, for a damaged tree: one repairs it, and the next one clears the damage
+        self.scrubs_needed = 0  # how many scrubs must run now, without waiting for their interval
 
     @property
     def offsets(self) -> list[int]:
         """Return the offsets of the damaged records, as far as they are known."""
-        return sorted(offset for offset in self._found if offset != _NO_OFFSET)
+        return sorted(offset for offset in self._faults if offset != _NO_OFFSET)
 
     @property
     def text(self) -> str:
         """Return a description for operators; "" if there is no damage."""
-        if not self._found:
+        if not self._faults:
             return ""
-        first = min(self._found)
-        others = f", and {len(self._found) - 1} more" if len(self._found) > 1 else ""
-        at = f" at offset {first}" if first != _NO_OFFSET else ""
-        return f"damaged on disk{at}: {self._found[first]}{others}"
+        first_offset = min(self._faults)
+        text = "damaged on disk"
+        if first_offset != _NO_OFFSET:
+            text += f" at offset {first_offset}"
+        text += f": {self._faults[first_offset]}"
+        if len(self._faults) > 1:
+            text += f", and {len(self._faults) - 1} more"
+        return text
 
     def found(self, fault: DamagedError) -> None:
         """Record damage that a read has found. Known damage is ignored."""
         offset = _NO_OFFSET if fault.offset is None else fault.offset
-        if offset in self._found:
+        if offset in self._faults:
             return
-        self._found[offset] = str(fault)
+        self._faults[offset] = str(fault)
         remedy = "the node replaces it with another node's copy if there is one"
         if isinstance(fault, TreeDamagedError):
-            self.scrubs_needed = 2
+            self.scrubs_needed = _SCRUBS_FOR_TREE
         if fault.offset is None:
             remedy = "if the scrub cannot repair it, stop the node and run `replicad-cli rebuild`"
         text = f"{fault}; the node does not serve these records; {remedy}"
@@ -55,7 +64,7 @@ class Damage:
 
     def clear(self, start: int = _NO_OFFSET, end: float = inf) -> None:
         """Clear the damage at offsets ``start`` to ``end - 1``, or all of it, after a repair or a clean scrub."""
-        left = {offset: text for offset, text in self._found.items() if not start <= offset < end}
-        if left != self._found:
-            self._found = left
+        remaining = {offset: text for offset, text in self._faults.items() if not start <= offset < end}
+        if remaining != self._faults:
+            self._faults = remaining
             self._changed()

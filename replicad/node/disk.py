@@ -1,6 +1,11 @@
 """Disk access off the event loop: one thread writes, a few threads read.
 
-All methods are called on the event loop, and callbacks run on it.
+All public methods are called on the event loop, and callbacks run on it.
+
+The caller queues appends without waiting for the earlier ones. If one fails, those behind it no longer continue the
+log, and the caller may queue even more before it hears of the failure. So each append carries a *generation*. After a
+failure, the writing thread drops the rest of that generation. The event loop begins the next generation at the moment
+when it tells the caller.
 """
 
 from __future__ import annotations
@@ -37,13 +42,39 @@ class _Append:
 
 @dataclass(frozen=True, slots=True)
 class _Call:
-    """A write other than an append; ``done`` receives its result."""
+    """A write other than an append; ``on_result`` receives its result."""
 
     function: Callable[[], object]
-    done: Callable[[Any], None]
+    on_result: Callable[[Any], None]
 
 
 _END = _Call(lambda: None, lambda _: None)  # ends the writing thread
+
+
+class _StallWatch:
+    """Measures how long a write has made no progress. The writing thread sets the public attributes."""
+
+    def __init__(self) -> None:
+        self.busy_since: float | None = None  # when the current write began; None between writes
+        self.cpu_clock: int | None = None  # the id of the thread's CPU clock, during a write that may be long
+        self._cpu_s = 0.0  # the last reading of that clock
+        self._progress_at = 0.0  # when that reading was last seen to grow
+
+    def stalled_s(self) -> float:
+        # Each attribute is read only once, because the writing thread may change it at any time.
+        since = self.busy_since
+        cpu_clock = self.cpu_clock
+        now = time.monotonic()
+        if since is None:
+            return 0.0
+        if cpu_clock is not None:
+            with suppress(OSError):  # the thread has ended just now
+                cpu_s = time.clock_gettime(cpu_clock)
+                if cpu_s > self._cpu_s:
+                    self._cpu_s = cpu_s
+                    self._progress_at = now
+            since = max(since, self._progress_at)
+        return now - since
 
 
 class Disk:
@@ -63,45 +94,56 @@ class Disk:
         failed: Callable[[str, str, StoreState], None],
         fatal: Callable[[BaseException], None],
     ) -> None:
-        """``stored(size, commit_size)`` reports appends that are on disk. ``failed(reason, text, state)`` reports that
-        an append failed, and all appends queued behind it were dropped: the reason is full or duplicate, and the log on
-        disk is ``state``. ``fatal`` gets an error after which the node must stop.
+        """Start the writing thread.
+
+        Args:
+            store: The log on disk. :meth:`close` closes it.
+            loop: Runs the callbacks.
+            stored: Receives the size of the log and the commit size, once appends are on disk.
+            failed: Is called when an append has failed, and all behind it were dropped. It receives the reason ("full"
+                or "duplicate"), the text of the error, and the state of the log on disk.
+            fatal: Receives an error after which the node must stop.
         """
-        self._store, self._loop = store, loop
-        self._stored, self._failed, self._fatal = stored, failed, fatal
+        self._store = store
+        self._loop = loop
+        self._stored = stored
+        self._failed = failed
+        self._fatal = fatal
         self._queue: SimpleQueue[_Append | _Call] = SimpleQueue()
         self._generation = 0  # of appends that are queued now
         self._dropped_generation = -1  # appends up to this generation are dropped; used by the writing thread only
-        self._busy_since: float | None = None
-        self._clock: int | None = None  # the writing thread's CPU clock, during a write that may be long
-        self._used_s, self._progress_at = 0.0, 0.0  # the last reading of that clock, and when it last changed
-        self._dead = False
-        self.syncs, self.written_bytes = Histogram(), 0  # of appends; only the writing thread changes them
+        self._stall = _StallWatch()
+        self._dead = False  # nothing more is written: there was a fatal error, or the loop is closed
+        # Metrics of appends. Only the writing thread changes them.
+        self.syncs = Histogram()
+        self.written_bytes = 0
+
         self._readers = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="replicad-read")
         self._fair_readers = FairThreads(self._readers)
-        self.turns = Turns()  # of the principals
+        self.turns = Turns()  # shares the node's time fairly between principals
         self._writer = threading.Thread(target=self._run, name="replicad-write", daemon=True)
         self._writer.start()
 
     def append(self, append: Append, *, commit_size: int) -> None:
+        """Queue a batch, and a commit size to store with it. The result goes to ``stored`` or ``failed``."""
         self._queue.put(_Append(self._generation, append, commit_size))
 
-    def write(self, function: Callable[[], T], done: Callable[[T | DiskFullError], None]) -> None:
-        """Queue ``function`` for the writing thread. ``done`` is then called on the loop with its result, or with the
-        DiskFullError that it raised: nothing was written.
+    def write(self, function: Callable[[], T], on_result: Callable[[T | DiskFullError], None]) -> None:
+        """Queue ``function`` for the writing thread. ``on_result`` is then called on the loop with its result, or with
+        the DiskFullError that it raised: nothing was written.
         """
-        self._queue.put(_Call(function, done))
+        self._queue.put(_Call(function, on_result))
 
     async def written(self, function: Callable[[], T]) -> T:
         """Queue ``function`` for the writing thread, and return its result. Raises DiskFullError."""
-        done: asyncio.Future[T | DiskFullError] = self._loop.create_future()
+        future: asyncio.Future[T | DiskFullError] = self._loop.create_future()
 
         def set_result(result: T | DiskFullError) -> None:
-            if not done.cancelled():  # the node stops
-                done.set_result(result)
+            if not future.cancelled():  # the node stops
+                future.set_result(result)
 
         self.write(function, set_result)
-        result = await done
+        result = await future
         if isinstance(result, DiskFullError):
             raise result
         return result
@@ -112,13 +154,15 @@ class Disk:
             return self._fair_readers.run(principal, partial(self.turns.of(principal).in_thread, function))
         return self._loop.run_in_executor(self._readers, function)
 
-    def probe(self, function: Callable[[], T], done: Callable[[T], None]) -> None:
+    def probe(self, function: Callable[[], T], on_result: Callable[[T], None]) -> None:
         """Run ``function`` in a thread of its own, so that its time is that of the disk and not of a queue."""
-        thread = threading.Thread(target=lambda: self._notify(done, function()), name="replicad-probe", daemon=True)
+        thread = threading.Thread(
+            target=lambda: self._notify(on_result, function()), name="replicad-probe", daemon=True
+        )
         try:
             thread.start()
         except RuntimeError:  # the system allows no more threads
-            self.write(function, cast(Callable[[object], None], done))
+            self.write(function, cast(Callable[[object], None], on_result))
 
     def stalled_s(self) -> float:
         """Return for how many seconds the current write has made no progress, for the watchdog; 0.0 if there is none.
@@ -126,15 +170,7 @@ class Disk:
         An append counts from its start. Other writes may copy gigabytes to quarantine, so they count from when the
         thread last used CPU time. A thread that waits for a hung disk uses none.
         """
-        since, clock, now = self._busy_since, self._clock, time.monotonic()
-        if since is None:
-            return 0.0
-        if clock is not None:
-            with suppress(OSError):  # the thread has ended just now
-                if (used_s := time.clock_gettime(clock)) > self._used_s:
-                    self._used_s, self._progress_at = used_s, now
-            since = max(since, self._progress_at)
-        return now - since
+        return self._stall.stalled_s()
 
     def close(self) -> None:
         """Finish the queued writes, stop the threads and close the store."""
@@ -146,29 +182,34 @@ class Disk:
     # --- the writing thread ---------------------------------------------------------------------------------------
 
     def _run(self) -> None:
-        clock = time.pthread_getcpuclockid(threading.get_ident())
-        ahead: _Call | None = None
-        while (write := ahead or self._queue.get()) is not _END:
-            ahead = None
+        """Perform the queued writes until close() is called."""
+        cpu_clock = time.pthread_getcpuclockid(threading.get_ident())
+        next_call: _Call | None = None  # taken from the queue already, while a group of appends was collected
+        while True:
+            write = next_call or self._queue.get()
+            next_call = None
+            if write is _END:
+                return
             if self._dead:
                 continue
-            self._clock = clock if isinstance(write, _Call) else None
-            self._busy_since = time.monotonic()
+            self._stall.cpu_clock = cpu_clock if isinstance(write, _Call) else None
+            self._stall.busy_since = time.monotonic()
             try:
                 if isinstance(write, _Call):
                     self._perform(write)
                 else:
-                    group, ahead = self._group(write)
+                    group, next_call = self._group(write)
                     self._append(group)
             except BaseException as exc:  # after any unexpected error nothing more may be written
                 self._dead = True
                 self._notify(self._fatal, exc)
             finally:
-                self._busy_since = None
+                self._stall.busy_since = None
 
     def _group(self, first: _Append) -> tuple[list[_Append], _Call | None]:
         """Return ``first`` and the appends queued behind it, and the other write that ended the group."""
-        group, size = [first], len(first.append.batch.body)
+        group = [first]
+        size = len(first.append.batch.body)
         while size < GROUP_BYTES:
             try:
                 write = self._queue.get_nowait()
@@ -181,6 +222,7 @@ class Disk:
         return group, None
 
     def _append(self, group: list[_Append]) -> None:
+        """Write these appends in one transaction, except those of a failed generation, and report the result."""
         live = [write for write in group if write.generation > self._dropped_generation]
         if not live:
             return
@@ -203,9 +245,10 @@ class Disk:
             result = write.function()
         except DiskFullError as exc:
             result = exc
-        self._notify(write.done, result)
+        self._notify(write.on_result, result)
 
     def _notify(self, callback: Callable[..., None], *args: object) -> None:
+        """Have the event loop call ``callback``."""
         try:
             self._loop.call_soon_threadsafe(callback, *args)
         except RuntimeError:  # the loop is closed
@@ -214,5 +257,6 @@ class Disk:
     # --- on the loop ----------------------------------------------------------------------------------------------
 
     def _handle_failure(self, reason: str, text: str, state: StoreState) -> None:
+        """Report a failed append. Appends that are queued from now on take the failure into account."""
         self._generation += 1
         self._failed(reason, text, state)

@@ -1,4 +1,8 @@
-"""Remember that a master has found a fork, so that this node refuses reads also after a restart."""
+"""Remember that a master has found a fork, so that this node refuses reads also after a restart.
+
+A *fork* means that two nodes have different committed records at the same offset. The mark is an empty file in the
+data directory.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +27,10 @@ class ForkMark:
 
     def set(self, master: str) -> Problem:
         """Mark the node, in memory. ``master`` has the other history; "" if it is not known."""
+        other = f"the master {master}" if master else "the master"
         self.problem = Problem(
             Reason.FORK.value,
-            f"fork: it has other committed records than the master{master and f' {master}'}",
+            f"fork: it has other committed records than {other}",
             "delete nothing; look at both logs with `replicad-cli list --level local`, and choose one: "
             "replicad-cli reset --help",
         )

@@ -21,7 +21,7 @@ from replicad.security.keyring import keyring_of, public_lines
 from replicad.storage.signatures import epoch_boundary_batches
 
 FILE_NAME = "known-keys"
-_UNKNOWN = "PUBLIC-LINE"
+_UNKNOWN = "PUBLIC-LINE"  # the placeholder in a remedy for a key that is not in that file either
 
 
 class Missing(NamedTuple):
@@ -37,7 +37,8 @@ class Missing(NamedTuple):
 def record_and_check_keys(config: Config) -> list[Missing]:
     """Add the config's public keys to the file ``known-keys``, and return :func:`missing_keys`."""
     path = Path(config.data_dir) / FILE_NAME
-    known = dict.fromkeys(each.line for each in _read_known_keys(path))
+    # The dicts serve as sets that keep their order.
+    known = dict.fromkeys(key.line for key in _read_known_keys(path))
     lines = known | dict.fromkeys(public_lines(config))
     if lines != known:
         with suppress(OSError):  # a full disk must not stop the node; the next start tries again
@@ -50,7 +51,8 @@ def missing_keys(config: Config, data_dir: Path | None = None) -> list[Missing]:
 
     ``data_dir`` selects another log or a backup. A log that cannot be read is ignored here; other checks report it.
     """
-    keyring, missing = keyring_of(config), dict[str, dict[str, int]]()
+    keyring = keyring_of(config)
+    untils_by_signer: dict[str, dict[str, int]] = {}  # see _describe_missing()
     remembered = _read_known_keys(Path(config.data_dir) / FILE_NAME)
     with suppress(ReplicadError):
         for batch, end in epoch_boundary_batches(data_dir or Path(config.data_dir), cluster=config.cluster):
@@ -58,49 +60,58 @@ def missing_keys(config: Config, data_dir: Path | None = None) -> list[Missing]:
             try:
                 keyring.check(batch, statement)
             except PeerError as exc:
-                if exc.reason != "revoked":  # the config has that key and revokes it
-                    missing.setdefault(batch.signer, {})[_signed_by(batch, statement, remembered)] = end
-    return [_missing(config, signer, untils) for signer, untils in missing.items()]
+                if exc.reason == "revoked":  # the key is not missing: the config has it, and revokes it
+                    continue
+                public_line = _signed_by(batch, statement, remembered)
+                untils = untils_by_signer.setdefault(batch.signer, {})
+                untils[public_line] = end
+    return [_describe_missing(config, signer, untils) for signer, untils in untils_by_signer.items()]
 
 
 def require_keys(config: Config, file: str | Path) -> None:
     """Raise ConfigError, with the lines to add, if the config in ``file`` lacks a key that signed the node's log."""
     if missing := missing_keys(config):
-        raise ConfigError([f"{file}: {each}" for each in missing])
+        raise ConfigError([f"{file}: {key}" for key in missing])
 
 
 def _read_known_keys(path: Path) -> list[Verifier]:
     """Return the valid keys of the file; none if it cannot be read."""
-    found = []
+    keys = []
     with suppress(OSError, UnicodeDecodeError):
         for line in path.read_text(encoding="ascii").splitlines():
             with suppress(KeyFileError):
-                found.append(parse_vkey(line))
-    return found
+                keys.append(parse_vkey(line))
+    return keys
 
 
 def _signed_by(batch: Batch, statement: bytes, keys: Sequence[Verifier]) -> str:
     """Return the public line of the key that signed the batch; "" if it is not in ``keys``."""
-    signed = (key.line for key in keys if key.name == batch.signer and key.verify(batch.signature, statement))
-    return next(signed, "")
+    for key in keys:
+        if key.name == batch.signer and key.verify(batch.signature, statement):
+            return key.line
+    return ""
 
 
-def _missing(config: Config, signer: str, untils: Mapping[str, int]) -> Missing:
-    """``untils`` maps the public line of each missing key to the offset below which it signed."""
-    newest_first = sorted(untils.items(), key=lambda each: -each[1])
-    keys = [f"{{public_key: {line or _UNKNOWN}, until: {until}}}" for line, until in newest_first]
+def _describe_missing(config: Config, signer: str, untils: Mapping[str, int]) -> Missing:
+    """Return the fault and the YAML lines that mend it, for one node.
+
+    ``untils`` maps the public line of each missing key, or "" if that is unknown, to the offset below which it signed.
+    """
+    newest_first = sorted(untils, key=lambda line: untils[line], reverse=True)
+    entries = [f"{{public_key: {line or _UNKNOWN}, until: {untils[line]}}}" for line in newest_first]
     if signer in {node.name for node in config.nodes}:
-        place, entries = f"`former_keys` of {signer}", keys
+        place = f"`former_keys` of {signer}"
     elif signer in {node.name for node in config.former_nodes}:
-        place, entries = f"`keys` of {signer} in `former_nodes`", keys
-    else:
-        place, entries = "`former_nodes`", [f"{{name: {signer}, keys: [{', '.join(keys)}]}}"]
+        place = f"`keys` of {signer} in `former_nodes`"
+    else:  # the config does not name the node at all, so it needs an entry of its own
+        place = "`former_nodes`"
+        entries = [f"{{name: {signer}, keys: [{', '.join(entries)}]}}"]
     lines = " and ".join(f"- {entry}" for entry in entries)
-    source = (
-        f" ({_UNKNOWN}: the former public_key of {signer}, from an older copy of any node's config; if there never was"
-        " such a key, the log was tampered with: compare it with the other nodes')"
-    )
-    return Missing(
-        f"the config lacks a public key of {signer}, which signed records below offset {newest_first[0][1]}",
-        f"add under {place} in every node's config, and reload the nodes: {lines}{'' if all(untils) else source}",
-    )
+    remedy = f"add under {place} in every node's config, and reload the nodes: {lines}"
+    if "" in untils:
+        remedy += (
+            f" ({_UNKNOWN}: the former public_key of {signer}, from an older copy of any node's config; if there never"
+            " was such a key, the log was tampered with: compare it with the other nodes')"
+        )
+    fault = f"the config lacks a public key of {signer}, which signed records below offset {max(untils.values())}"
+    return Missing(fault, remedy)

@@ -30,12 +30,13 @@ def perform_read(store: Store, effect: Read) -> Event:
     try:
         return _read(store, effect)
     except OffsetExpired as exc:
+        # Retention has dropped the records. The machine still needs an answer, so it gets an empty or failed one.
         if isinstance(effect, ReadBatches):
             return BatchesRead(effect.peer, effect.session, [])
         if isinstance(effect, ReadRoot):
             return RootRead(effect.peer, effect.session, effect.size, b"")
         if isinstance(effect, ReadBase):
-            return perform_read(store, effect)  # the newer base
+            return perform_read(store, effect)  # the base was replaced during the read, so read the newer one
         return ReadFailed(effect.ticket, f"{exc}; a message with this id is new from now on")
 
 

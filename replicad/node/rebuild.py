@@ -1,4 +1,12 @@
-"""Rebuild a node's log from the intact parts of a damaged file and from other nodes."""
+"""Rebuild a node's log from the intact parts of a damaged file and from other nodes.
+
+The node is stopped. A new log is written batch by batch, and each batch is verified, wherever it comes from. The new
+log must reach the size of the old one, because this node may have acknowledged all those records. Only then does it
+replace the old file.
+
+If retention has dropped the oldest records, a log begins at a *base*: the state of the Merkle tree at its first
+remaining record. A base is accepted only together with the batch that follows it, whose signed root proves it.
+"""
 
 from __future__ import annotations
 
@@ -19,23 +27,24 @@ from replicad.storage.copying import LogCopy
 from replicad.storage.salvage import Salvaged, rebuilding
 from replicad.storage.store import Store
 
-#: Return the log size of the named node, which must be the master: no node has acknowledged a record beyond it.
-#: Raises ServiceError, PeerError.
+# Calls to another node. Each takes the node's name first and the log id last: a log that was restored from a backup
+# begins like this one, so its later records would pass every other check. They raise ServiceError or PeerError.
+
+#: Return the log size of the node, which must be the master: no node has acknowledged a record beyond it.
 End = Callable[[str, int], Awaitable[int]]
-#: Return the named node's committed batches between two offsets. Both callables take the log id as their last argument:
-#: a restored log begins like this one, so its later records would pass every other check.
+#: Return the node's committed batches between two offsets.
 FetchOfLog = Callable[[str, int, int, int], Awaitable[Sequence[Batch]]]
-#: Return the base of the named node.
+#: Return the node's base, and the batch that follows it.
 BaseOf = Callable[[str, int], Awaitable[InstallBase]]
 
 
 @dataclass(frozen=True, slots=True)
 class Rebuilt:
-    """The result of a rebuild. ``own`` and ``fetched`` count the records from the old file and from other nodes."""
+    """The result of a rebuild. ``kept`` and ``fetched`` count the records from the old file and from other nodes."""
 
     node: str
     size: int
-    own: int
+    kept: int
     fetched: int
     root: bytes
     begin: int = 0
@@ -52,10 +61,7 @@ async def rebuild(
     Raises DamagedError if records are damaged here and no reachable node has them committed, and the errors of
     :func:`replicad.storage.salvage.rebuilding`. Then nothing has changed.
     """
-    with rebuilding(Path(config.data_dir), cluster=config.cluster, node=config.node) as (
-        old,
-        store,
-    ):
+    with rebuilding(Path(config.data_dir), cluster=config.cluster, node=config.node) as (old, store):
         work = _Rebuild(config, keyring, old, store, fetch=fetch, base_of=base_of)
         size = await _master_size(config, end, old) if old.size is None else old.size
         await work.begin()
@@ -63,7 +69,7 @@ async def rebuild(
             await work.step(size, drop_older=drop_older)
         work.take_rest()
         work.copy.flush()
-        return Rebuilt(old.node, work.tree.size, work.own, work.fetched, work.tree.root(), store.begin)
+        return Rebuilt(old.node, work.tree.size, work.kept, work.fetched, work.tree.root(), store.begin)
 
 
 async def _master_size(config: Config, end: End, old: Salvaged) -> int:
@@ -72,7 +78,7 @@ async def _master_size(config: Config, end: End, old: Salvaged) -> int:
     This node is stopped, so no majority can hold a record of it that the master lacks.
     """
     reasons = []
-    for name in _others(config):
+    for name in _other_nodes(config):
         try:
             return max(await end(name, old.membership.log_id), old.commit_size)
         except (ServiceError, PeerError) as exc:
@@ -83,7 +89,7 @@ async def _master_size(config: Config, end: End, old: Salvaged) -> int:
     )
 
 
-def _others(config: Config) -> list[str]:
+def _other_nodes(config: Config) -> list[str]:
     return [node.name for node in config.nodes if node.name != config.node]
 
 
@@ -97,9 +103,11 @@ class _Rebuild:
         self._fetch = fetch
         self._base_of = base_of
         self._old = old
-        self._begins: dict[str, int] = {}  # of the nodes that have dropped the records that are needed next
+        # The nodes that have dropped the records that are needed next, and the offset at which their logs begin.
+        self._begins: dict[str, int] = {}
         self.copy = LogCopy(store, cluster=config.cluster, keyring=keyring)
-        self.own = self.fetched = 0
+        self.kept = 0  # records from the old file
+        self.fetched = 0  # records from other nodes
         self._peers_exhausted = False  # no other node has more committed records
 
     @property
@@ -108,13 +116,13 @@ class _Rebuild:
         return self.copy.tree
 
     async def begin(self) -> None:
-        """Take the own base, if it is intact. Its first batch may come from another node."""
+        """Take the base of the old file, if it is intact. Its first batch may come from another node."""
         if (base := self._old.base()) is None:
             return
         if self._take_base(base, self._old.batch_at(base.begin)):
-            self.own += self.tree.size - base.begin
+            self.kept += self.tree.size - base.begin
             return
-        for name in _others(self._config):
+        for name in _other_nodes(self._config):
             with suppress(ServiceError, PeerError):
                 batches = await self._fetch(name, base.begin, self._old.next_after(base.begin), self._log_id)
                 if batches and self._take_base(base, batches[0]):
@@ -127,26 +135,29 @@ class _Rebuild:
 
     def _take_base(self, base: Base, first: Batch | None) -> bool:
         """Begin the new log with this base, if the batch proves it."""
+        if first is None or base.begin < self.tree.size:
+            return False
         try:
-            if first is None or base.begin < self.tree.size:
-                return False
             self.copy.begin_at(base, first)
         except PeerError:
             return False
-        self.own = self.fetched = 0
+        # The new log no longer has the records that were copied before.
+        self.kept = 0
+        self.fetched = 0
         return True
 
     async def _take_other_base(self, reasons: list[str], *, drop_older: bool) -> bool:
         """Take the oldest base among the nodes that have dropped the next records, or add a remedy to ``reasons``."""
-        for name in sorted(self._begins, key=self._begins.__getitem__):
+        for name in sorted(self._begins, key=lambda node: self._begins[node]):
             with suppress(ServiceError, PeerError):
-                found = await self._base_of(name, self._log_id)
-                begin = found.base.begin
-                if not drop_older and (self.own or self._old.next_after(self.tree.size) < begin):
+                offered = await self._base_of(name, self._log_id)
+                begin = offered.base.begin
+                # Intact records below that base were copied already, or lie between the damage and the base.
+                if not drop_older and (self.kept > 0 or self._old.next_after(self.tree.size) < begin):
                     reasons.append(f"to give up this node's intact records below offset {begin}, pass --drop-older")
                     return False
-                if self._take_base(found.base, found.batch):
-                    self.fetched += found.batch.count
+                if self._take_base(offered.base, offered.batch):
+                    self.fetched += offered.batch.count
                     return True
         return False
 
@@ -156,19 +167,22 @@ class _Rebuild:
         Below this node's commit size, local batches are preferred. Beyond it, committed batches of other nodes come
         first: the local ones may be an old tail that the cluster has replaced.
         """
-        start, commit_size = self.tree.size, self._old.commit_size
+        start = self.tree.size
+        commit_size = self._old.commit_size
         is_committed = start < commit_size
-        if is_committed and self._take_own():
+        if is_committed and self._take_local():
             return
         reasons: list[str] = []
         if not self._peers_exhausted:
             end = self._old.next_after(start)
-            await self._take_from_peers(start, end if is_committed and end <= commit_size else MAX_INT64, reasons)
+            if not is_committed or end > commit_size:
+                end = MAX_INT64  # no committed local batch follows, so take all that the other node has
+            await self._take_from_peers(start, end, reasons)
             if self.tree.size > start or await self._take_other_base(reasons, drop_older=drop_older):
                 return  # the next step continues from there
         if not is_committed:
             self._peers_exhausted = True  # no node has committed the following records
-            if self._take_own():
+            if self._take_local():
                 return
         why = "; ".join(reasons) or "no node has them committed"
         raise DamagedError(
@@ -178,7 +192,7 @@ class _Rebuild:
     async def _take_from_peers(self, start: int, end: int, reasons: list[str]) -> None:
         """Take batches from the first node that has any; add the other nodes' reasons to ``reasons``."""
         self._begins.clear()
-        for name in _others(self._config):
+        for name in _other_nodes(self._config):
             try:
                 for batch in await self._fetch(name, start, end, self._log_id):
                     self.copy.add(batch)
@@ -192,10 +206,11 @@ class _Rebuild:
 
     def take_rest(self) -> None:
         """Take the remaining batches of the old file: this node may be the only one that has them."""
-        while self._take_own():
+        while self._take_local():
             pass
 
-    def _take_own(self) -> bool:
+    def _take_local(self) -> bool:
+        """Copy the next batch from the old file. Return False if it is missing, damaged or does not fit."""
         batch = self._old.batch_at(self.tree.size)
         if batch is None:
             return False
@@ -203,5 +218,5 @@ class _Rebuild:
             self.copy.add(batch)
         except PeerError:  # intact by its checksum, but not the continuation of the log
             return False
-        self.own += batch.count
+        self.kept += batch.count
         return True

@@ -1,7 +1,7 @@
 """Replace damaged records with another node's copy, and repair the end of the log before a start.
 
 A copy is accepted if its batches are signed by their master, continue the local log where the damage begins, and end
-where the damage ends.
+where the damage ends. That range of offsets, between two intact batches, is called the *gap*.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def _verified(
 
 def with_remedy(error: DamagedError) -> DamagedError:
     """Add the remedy to the error of a log that cannot be opened."""
-    if isinstance(error, PromiseLostError):
+    if isinstance(error, PromiseLostError):  # its text has its own remedy
         return error
     return DamagedError(
         f"{error}; run `replicad-cli rebuild`: it rebuilds the log from its intact records and from other nodes"
@@ -92,11 +92,12 @@ async def repair_and_load(
         try:
             return await load()
         except DamagedError as exc:
-            if exc.offset is None:
+            if exc.offset is None:  # not in a record, so no copy of records can mend it
                 raise with_remedy(exc) from exc
             if exc.offset in repaired:  # the copy is damaged, too
                 raise
-            fault, offset = exc, exc.offset
+            fault = exc
+            offset = exc.offset
         repaired.add(offset)
         journal.error(
             "damaged", f"{fault}; the start needs these records, so the node asks other nodes for them", offset=offset

@@ -112,7 +112,7 @@ def origin_at(machine: Machine) -> str:
 def waits_for_next_machine(event: Event, former: Machine) -> bool:
     """Return whether an event during a role change is for the next machine, not an answer to the former one."""
     if isinstance(event, PeerUp | PeerDown | FrameArrived):
-        # A stream that this node opened has the plain name of a node. One that it accepted has a name like "n1#2".
+        # A stream that this node opened has the plain name of a node. One that it accepted is named "stream #2".
         return event.peer not in former.settings.workers
     return isinstance(event, Promote | Switchover)
 

@@ -1,26 +1,30 @@
-"""The scrub: verify the whole log slowly and regularly, and replace damaged records with another node's copy."""
+"""The scrub: verify the whole log slowly and regularly, and replace damaged records with another node's copy.
+
+A disk can damage records that nobody reads for years. The scrub finds them while other nodes still have a copy. It
+rebuilds the Merkle tree from the records in small steps, at no more than ``limits.scrub_rate`` bytes per second. A rate
+of 0 turns it off. The same task repairs the damage that readers report, also while the scrub is off or under way.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
-from collections.abc import Coroutine, Sequence
+from collections.abc import Coroutine
 from contextlib import suppress
 
 from replicad.config.live import LiveConfig
-from replicad.errors import DamagedError, DiskFullError, OffsetExpired, PeerError, ReplicadError
+from replicad.errors import DamagedError, OffsetExpired
 from replicad.log.base import tree_of
-from replicad.log.batch import Append
-from replicad.log.body import decode_records
-from replicad.log.tree import Tree, leaf_hashes
+from replicad.log.tree import Tree
 from replicad.node.damage import Damage
-from replicad.node.repair import Fetch, fetch_copy
+from replicad.node.repair import Fetch
+from replicad.node.repairer import Repairer
 from replicad.node.runtime import Runtime
 from replicad.process.logger import Logger
-from replicad.security.keyring import keyring_of
-from replicad.storage.store import Corruption, Gap, RepairableStore, ScrubStep
+from replicad.storage.store import Corruption, RepairableStore, ScrubStep
 
-FIRST_DELAY_S = 60.0  # delay after a start
+FIRST_DELAY_S = 60.0  # from the start of the node to its first scrub
 STEP_BYTES = 64 << 10  # verified at a time, in a few milliseconds of a reading thread
 RETRY_S = 5.0  # until a failed repair is tried again
 SCRUB_TO_REPAIR_RATIO = 9  # after failed repairs, scrub for nine times as long as they took before retrying
@@ -41,10 +45,18 @@ class Scrubber:
         *,
         fetch: Fetch,
         log: Logger,
+        first_delay_s: float = FIRST_DELAY_S,
+        retry_s: float = RETRY_S,
     ) -> None:
-        self._live, self._runtime, self._store, self._damage = live, runtime, store, damage
+        self._live = live
+        self._runtime = runtime
+        self._store = store
+        self._damage = damage
+        self._log = log
+        self._first_delay_s = first_delay_s
+        self._retry_s = retry_s
         self._read = runtime.disk.read
-        self._fetch, self._log = fetch, log
+        self._repairer = Repairer(live, runtime, store, damage, fetch=fetch, log=log)
         self._retry_at = 0.0  # when failed repairs are tried again
         live.on_replaced(damage.noticed.set)  # the next scrub may be due now
         self.scrubbed_ms = 0  # when the last complete scrub ended; 0 if none since the start
@@ -52,25 +64,34 @@ class Scrubber:
     async def run(self) -> None:
         """Scrub and repair until cancelled."""
         loop = asyncio.get_running_loop()
-        since, wait_s = loop.time(), FIRST_DELAY_S
+        idle_since = loop.time()
+        first_due = idle_since + self._first_delay_s
+
+        def due_at() -> float:
+            # Computed each time, because a reload may change the interval.
+            return min(first_due, idle_since + self._live.config.timeouts.scrub_interval_s)
+
         while True:
-            await self._sleep_until(since + min(wait_s, self._live.config.timeouts.scrub_interval_s))
+            await self._sleep_until(due_at())
             await self._repair_all()
-            interval_s = self._live.config.timeouts.scrub_interval_s
-            is_due = self._damage.scrubs_needed or loop.time() >= since + min(wait_s, interval_s)
+            is_due = self._damage.scrubs_needed > 0 or loop.time() >= due_at()
             if self._live.config.limits.scrub_rate and is_due:
                 self._damage.scrubs_needed = max(0, self._damage.scrubs_needed - 1)
                 await self._recording_damage(self._scrub())
-                since, wait_s = loop.time(), float("inf")
+                idle_since = loop.time()
+                first_due = math.inf  # from now on only the interval counts
 
     async def _repair_all(self) -> None:
         """Try to repair all known damage."""
         self._damage.noticed.clear()
         began = time.monotonic()
         for offset in self._damage.offsets:
-            await self._recording_damage(self._repair(offset))
+            await self._recording_damage(self._repairer.repair(offset))
         now = time.monotonic()
-        self._retry_at = now + max(RETRY_S, SCRUB_TO_REPAIR_RATIO * (now - began)) if self._damage.offsets else 0.0
+        if self._damage.offsets:
+            self._retry_at = now + max(self._retry_s, SCRUB_TO_REPAIR_RATIO * (now - began))
+        else:
+            self._retry_at = 0.0  # new damage is repaired at once
 
     async def _recording_damage(self, work: Coroutine[object, object, object]) -> None:
         """Await ``work``, and record damage to the structure of the file, which can hide the end of a damaged range."""
@@ -78,15 +99,19 @@ class Scrubber:
             await work
         except DamagedError as exc:
             self._damage.found(exc)
-        except OffsetExpired:  # retention has overtaken it, so it begins again
+        except OffsetExpired:  # retention has dropped the records that were being read, so the scrub begins again
             self._damage.scrubs_needed = max(1, self._damage.scrubs_needed)
 
     async def _sleep_until(self, due: float) -> None:
         """Sleep until ``due``, new damage, a change of the config, or the next retry of failed repairs."""
-        left_s = 0.0 if self._damage.scrubs_needed else due - asyncio.get_running_loop().time()
-        wait_s = max(0.0, left_s) if self._live.config.limits.scrub_rate else None
-        if self._damage.offsets:
-            wait_s = min(RETRY_S, RETRY_S if wait_s is None else wait_s)
+        if not self._live.config.limits.scrub_rate:
+            wait_s = None  # the scrub is off, so it is never due
+        elif self._damage.scrubs_needed:
+            wait_s = 0.0
+        else:
+            wait_s = max(0.0, due - asyncio.get_running_loop().time())
+        if self._damage.offsets and (wait_s is None or wait_s > self._retry_s):
+            wait_s = self._retry_s
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 await self._damage.noticed.wait()
@@ -96,28 +121,36 @@ class Scrubber:
     async def _scrub(self) -> None:
         """Verify all records that are committed now."""
         tree = await self._read(lambda: tree_of(self._store.base()))
-        first, until, began = tree.size, await self._runtime.visible_size("committed"), time.monotonic()
-        known, faults, met = set(self._damage.offsets), 0, (-1, "")
+        first = tree.size
+        until = await self._runtime.visible_size("committed")
+        began = time.monotonic()
+        damaged_before = set(self._damage.offsets)
+        faults = 0
+        last_fault: Corruption | None = None
         while tree.size < until:
             # A scrub may take days, and readers wait for the damaged records.
             if self._damage.offsets and time.monotonic() >= self._retry_at:
                 await self._repair_all()
             step = await self._scrub_step(tree, until)
             tree = step.tree
-            if step.fault is not None:
-                fault = (step.fault.offset, step.fault.reason)
-                again, met = met == fault, fault
-                passed = None if again else await self._repair_found(tree, step.fault)
-                if passed is None:
-                    self._log.warning("scrub_aborted", f"the scrub ended at offset {tree.size}: {met[1]}")
+            if (fault := step.fault) is not None:
+                if last_fault is not None and fault.offset == last_fault.offset and fault.reason == last_fault.reason:
+                    next_tree = None  # the repair did not help, and would be repeated forever
+                else:
+                    next_tree = await self._repairer.repair_corruption(tree, fault)
+                if next_tree is None:
+                    self._log.warning("scrub_aborted", f"the scrub ended at offset {tree.size}: {fault.reason}")
                     return
-                faults, tree = faults + 1, passed
+                last_fault = fault
+                faults += 1
+                tree = next_tree
             rate = self._live.config.limits.scrub_rate
-            if not rate:
+            if not rate:  # a reload has turned the scrub off
                 return
             await asyncio.sleep(step.bodies / rate)
         self.scrubbed_ms = time.time_ns() // 1_000_000
-        if not faults and known.issuperset(self._damage.offsets):  # else new damage may be in a verified part
+        # A clean scrub disproves older damage. Damage that was reported meanwhile may be in a part that it had passed.
+        if not faults and damaged_before.issuperset(self._damage.offsets):
             self._damage.clear()
         self._log.info(
             "scrubbed", f"{until - first} records verified", faults=faults, took_s=round(time.monotonic() - began, 1)
@@ -125,85 +158,3 @@ class Scrubber:
 
     async def _scrub_step(self, tree: Tree, until: int) -> ScrubStep:
         return await self._read(lambda: self._store.scrub_step(tree, until=until, max_bytes=STEP_BYTES))
-
-    async def _repair_found(self, tree: Tree, fault: Corruption) -> Tree | None:
-        """Repair damage that the scrub has found. ``tree`` covers the intact records before it.
-
-        Return the tree to continue from; None if the scrub cannot continue.
-        """
-        self._damage.found(DamagedError(fault.reason, offset=fault.offset))
-        if fault.append is not None:
-            batch = fault.append.batch
-            gap = Gap(batch.first_offset, batch.end, batch.epoch, None)
-            if not await self._replace(gap, [fault.append], f"the node's own records: {fault.reason}"):
-                return None
-            self._damage.clear(fault.offset, fault.offset + 1)
-            return tree
-        gap = await self._read(lambda: self._store.gap_at(fault.offset))
-        if await self._repair(fault.offset, before=tree if gap.start == tree.size else None):
-            return tree
-        with suppress(DamagedError):
-            return await self._read(lambda: self._store.tree_at(gap.end))
-        return None
-
-    # --- repair ---------------------------------------------------------------------------------------------------
-
-    async def _repair(self, offset: int, *, before: Tree | None = None) -> bool:
-        """Replace the damaged records around ``offset``; return whether that was done.
-
-        ``before`` is the tree over the intact records before them, if known.
-        """
-        gap = await self._read(lambda: self._store.gap_at(offset))
-        if gap.start >= gap.end:  # the record was dropped, or truncated
-            self._damage.clear(offset, offset + 1)
-            return True
-        try:
-            if gap.end > await self._runtime.visible_size("committed"):
-                raise PeerError("gap", f"offsets {gap.start} to {gap.end - 1} are not committed yet")
-            tree = before if before is not None else await self._read(lambda: self._store.tree_at(gap.start))
-        except (DamagedError, PeerError) as exc:
-            return self._not_repaired(gap, str(exc))
-        try:
-            source, appends = await fetch_copy(
-                gap,
-                tree,
-                config=self._live.config,
-                keyring=keyring_of(self._live.config),
-                fetch=self._fetch,
-                accept=lambda after: self._fits_next_batch(after, gap),
-            )
-        except PeerError as exc:
-            return self._not_repaired(gap, str(exc))
-        return await self._replace(gap, appends, source)
-
-    def _not_repaired(self, gap: Gap, why: str) -> bool:
-        text = f"offsets {gap.start} to {gap.end - 1} are damaged and not repaired yet: {why}"
-        self._log.warning("not_repaired", text, offset=gap.start)
-        return False
-
-    def _fits_next_batch(self, tree: Tree, gap: Gap) -> bool:
-        """Return whether the intact records after the gap, on disk or in memory, continue this tree."""
-        if gap.after is None:
-            return self._runtime.machine.log.known_root(gap.end) == tree.root()
-        after = tree.copy()
-        after.append(leaf_hashes(decode_records(gap.after.body).leaves))
-        return after.root() == gap.after.root
-
-    async def _replace(self, gap: Gap, appends: Sequence[Append], source: str) -> bool:
-        def replace() -> DamagedError | None:
-            try:
-                self._store.replace(gap, appends)
-            except DamagedError as exc:  # the structure of the file is damaged
-                return exc
-            return None
-
-        try:
-            fault: ReplicadError | None = await self._runtime.disk.written(replace)
-        except DiskFullError as exc:
-            fault = exc
-        if fault is not None:
-            return self._not_repaired(gap, str(fault))
-        self._damage.clear(gap.start, gap.end)
-        text = f"offsets {gap.start} to {gap.end - 1} are repaired from {source}"
-        self._log.warning("repaired", text, offset=gap.start, records=gap.end - gap.start)
-        return True

@@ -63,7 +63,7 @@ class RateLimits:
         principal = self._access.principals.names.get(author, ANONYMOUS)
         wait_s, limit = self._rates.admit(
             author,
-            own=Rate(principal.rate or limits.principal_rate, principal.rate_bytes or limits.principal_bytes),
+            individual=Rate(principal.rate or limits.principal_rate, principal.rate_bytes or limits.principal_bytes),
             total=Rate(limits.total_rate, limits.total_bytes),
             burst_s=self._live.tuning.burst_s,
             messages=message_count,

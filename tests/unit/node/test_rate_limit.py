@@ -21,7 +21,7 @@ class Limited:
     def admit(self, name: str, *, messages: int, size_bytes: int, now: float) -> tuple[float, str]:
         return self.rates.admit(
             name,
-            own=self.own,
+            individual=self.own,
             total=self.total,
             burst_s=self.burst_s,
             messages=messages,
@@ -71,7 +71,7 @@ def test_a_frame_refused_by_one_bucket_is_charged_to_none() -> None:
     made = rates(Rate(messages=10), Rate(messages=15))
     assert admit(made, 8, 0.0, "a") == 0
     assert made.admit("a", messages=5, size_bytes=0, now=0.0) == (0.3, "messages per second of a")
-    assert made.rates._buckets["", "messages"][2].wait_s(7, 0.0) == 0
+    assert made.rates._buckets["", "messages"].wait_s(7, 0.0) == 0
 
 
 def test_a_writer_that_uses_up_the_total_rate_leaves_another_its_part() -> None:
@@ -79,7 +79,7 @@ def test_a_writer_that_uses_up_the_total_rate_leaves_another_its_part() -> None:
 
     def wait_s(name: str, messages: int, now: float) -> float:
         return rates.admit(
-            name, own=Rate(), total=total, burst_s=1, messages=messages, size_bytes=0, now=now, writers=2
+            name, individual=Rate(), total=total, burst_s=1, messages=messages, size_bytes=0, now=now, writers=2
         )[0]
 
     assert wait_s("flood", 8000, 0.0) == 0

@@ -107,7 +107,7 @@ async def test_a_divergent_tail_is_left_out(old: Old) -> None:
     """This holds even if the tail is intact. The other nodes may have different batch boundaries."""
     theirs = diverged_log(old, 7, 100, 3)
     made = await old.rebuilt(Others(theirs))
-    assert (made.size, made.own, made.fetched, made.root) == (COMMON + 110, COMMON, 110, theirs[-1].batch.root)
+    assert (made.size, made.kept, made.fetched, made.root) == (COMMON + 110, COMMON, 110, theirs[-1].batch.root)
     with closing(old.open()) as store:
         state = store.load()
     assert (state.promised_epoch, state.promised_to) == (2, OTHER), "it follows whoever is the master of that epoch"
@@ -116,7 +116,7 @@ async def test_a_divergent_tail_is_left_out(old: Old) -> None:
 @pytest.mark.parametrize("others", [Others(None), Others([])], ids=["not reached", "have nothing"])
 async def test_an_unreplicated_tail_is_kept(old: Old, others: Others) -> None:
     made = await old.rebuilt(others)
-    assert (made.size, made.own, made.fetched) == (COMMON + TAIL, COMMON + TAIL, 0)
+    assert (made.size, made.kept, made.fetched) == (COMMON + TAIL, COMMON + TAIL, 0)
     assert made.root == old.tail[-1].batch.root
     with closing(old.open()) as store:
         assert (store.load().promised_epoch, store.load().promised_to) == (1, NODE)
@@ -146,7 +146,7 @@ async def test_the_master_is_asked_if_the_end_of_the_log_is_unknown(old: Old) ->
     with pytest.raises(DamagedError, match=r"the end of the log cannot be read here .* promote one of them"):
         await old.rebuilt(Others(theirs, leads=False))
     made = await old.rebuilt(Others(theirs))
-    assert (made.size, made.own, made.fetched) == (COMMON + 30, 0, COMMON + 30)
+    assert (made.size, made.kept, made.fetched) == (COMMON + 30, 0, COMMON + 30)
 
 
 async def test_a_rebuild_fails_if_the_others_have_less_than_the_local_commit_size(old: Old) -> None:

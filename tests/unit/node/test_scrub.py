@@ -7,13 +7,10 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import cast
 
-import pytest
-
 from replicad.config.live import LiveConfig
 from replicad.config.model import Config
 from replicad.errors import DamagedError
 from replicad.log.tree import Tree
-from replicad.node import scrub
 from replicad.node.damage import Damage
 from replicad.node.repair import Fetch
 from replicad.node.runtime import Runtime
@@ -56,15 +53,11 @@ class Disk:
 
 def scrubbing_of(
     damage: Damage,
-    monkeypatch: pytest.MonkeyPatch,
     *,
     records: int,
     store: Store | None = None,
     interval_s: float = 0.2,
 ) -> Scrubber:
-    monkeypatch.setattr(scrub, "FIRST_DELAY_S", 0.2)
-    monkeypatch.setattr(scrub, "RETRY_S", 0.05)
-
     async def size(_: str) -> int:
         return records
 
@@ -76,15 +69,15 @@ def scrubbing_of(
         cast(SqliteStore, store or Store()),
         damage,
         fetch=cast(Fetch, None),
+        first_delay_s=0.2,
+        retry_s=0.05,
         log=get_logger("test"),
     )
 
 
-async def test_damage_found_by_a_reader_is_repaired_during_a_long_scrub(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+async def test_damage_found_by_a_reader_is_repaired_during_a_long_scrub() -> None:
     damage = Damage(log=get_logger("test"), changed=lambda: None)
-    scrub = scrubbing_of(damage, monkeypatch, records=1 << 40)
+    scrub = scrubbing_of(damage, records=1 << 40)
     task = asyncio.get_running_loop().create_task(scrub.run())
     await asyncio.sleep(0.5)
     damage.found(DamagedError("damaged", offset=GONE))
@@ -100,12 +93,10 @@ async def test_damage_found_by_a_reader_is_repaired_during_a_long_scrub(
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_finishing_a_scrub_does_not_clear_damage_found_meanwhile(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+async def test_finishing_a_scrub_does_not_clear_damage_found_meanwhile() -> None:
     damage = Damage(log=get_logger("test"), changed=lambda: None)
     store = Store(lambda: damage.found(DamagedError("damaged", offset=STRUCTURE)))
-    scrub = scrubbing_of(damage, monkeypatch, records=3, store=store, interval_s=60.0)
+    scrub = scrubbing_of(damage, records=3, store=store, interval_s=60.0)
     task = asyncio.get_running_loop().create_task(scrub.run())
 
     async def scrubbed() -> bool:
@@ -119,9 +110,9 @@ async def test_finishing_a_scrub_does_not_clear_damage_found_meanwhile(
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_a_damaged_structure_does_not_block_other_scrub_work(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_damaged_structure_does_not_block_other_scrub_work() -> None:
     damage = Damage(log=get_logger("test"), changed=lambda: None)
-    scrub = scrubbing_of(damage, monkeypatch, records=0)
+    scrub = scrubbing_of(damage, records=0)
     task = asyncio.get_running_loop().create_task(scrub.run())
     damage.found(DamagedError("damaged", offset=STRUCTURE))
     damage.found(DamagedError("damaged", offset=GONE))
