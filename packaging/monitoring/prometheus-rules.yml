@@ -86,10 +86,11 @@ groups:
           summary: "{{ $labels.name }} of {{ $labels.job }} runs, but the master does not replicate to it."
           description: Run `replicad-cli status` for the reason. Check the addresses, the firewall and the certificates of both nodes.
 
-      # The range covers a problem that comes and goes.
+      # The range covers a problem that comes and goes. The excluded problems have alerts of their own.
       - alert: ReplicadNodeProblem
         expr: |
-          max_over_time(replicad_problem{reason!="disk_full"}[1m]) == 1
+          max_over_time(replicad_problem{reason!~"disk_full|damaged|quarantined|certificate_expiry"}[1m]) == 1
+          unless (replicad_problem{reason="retention_waits"} and on (job, instance) replicad_overdue_records > 0)
           unless (
             max_over_time(replicad_problem{reason="not_callable"}[1m])
             and on (job, instance) ALERTS{alertname="ReplicadWorkerUnreachable"}

@@ -18,9 +18,11 @@ from replicad.admin.status import (
     Row,
     Verdict,
     failover_text,
+    node_fields,
     open_master,
     retention_text,
     rows_of,
+    statuses_of,
     survey,
     verdict_of,
 )
@@ -29,13 +31,12 @@ from replicad.cli.connect import make_client, node_addresses, run, status_by, us
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session, common_options, epilog, timeout_option
 from replicad.cli.output import Output, columns_text
-from replicad.client import Status
 from replicad.client.settings import CERTIFICATE_VARIABLE, TOKEN_VARIABLE
 from replicad.config.units import period_text
 from replicad.errors import ExitCode
 
 MIB = 1 << 20
-UNINDEXED_RECORDS = 100_000  # take a search about a second
+UNINDEXED_RECORDS = 100_000  # a search needs about a second for so many records without an index
 SHORT_ROOT = 12  # hex digits: enough to see that two roots differ
 
 
@@ -88,7 +89,8 @@ def command(session: Session, timeout_s: float) -> None:
 
     On the host of a node, root needs no token: the command asks with the node's certificate.
     """
-    output, as_node = Output(session), _as_node(session, timeout_s)
+    output = Output(session)
+    as_node = _as_node(session, timeout_s)
 
     async def show() -> Verdict:
         async with make_client(session, timeout_s=timeout_s) as client:
@@ -97,10 +99,7 @@ def command(session: Session, timeout_s: float) -> None:
                 show_json(rows, await maintenance_of(as_node or client.status, rows), output)
             else:
                 show_table(rows, output)
-                output.write(_index_text(rows) + _consumers_text(rows))
-                output.write(f"retention: {escape_text(text)}\n" if (text := retention_text(rows)) else "")
-                output.write(_verdict_text(verdict_of(rows), output))
-                output.write(f"failover: {escape_text(failover_text(rows))}\n")
+                _show_cluster(rows, output)
         return verdict_of(rows)
 
     verdict = run(show())
@@ -120,7 +119,8 @@ def _as_node(session: Session, timeout_s: float) -> Ask | None:
     from replicad.admin.doctor.probe import ask_as_node  # noqa: PLC0415 - slow to import
     from replicad.transport import tls  # noqa: PLC0415
 
-    mutual = {node.address: node.mutual_address for node in config.nodes}  # the nodes name these to a certificate
+    # A caller with a certificate uses the mutual ports, and the nodes report those addresses to it.
+    mutual = {node.address: node.mutual_address for node in config.nodes}
     session.addresses = [mutual.get(address, address) for address in node_addresses(session)]
     identity = tls.load(config, now_s=time.time())
     return partial(ask_as_node, config=config, identity=identity, timeout_s=timeout_s) if identity else None
@@ -128,20 +128,40 @@ def _as_node(session: Session, timeout_s: float) -> Ask | None:
 
 #: The JSON field of each column.
 _COLUMNS = {
-    **{"NODE": "node", "ADDRESS": "address", "ROLE": "role", "STATE": "state", "EPOCH": "epoch", "SIZE": "size"},
-    **{"COMMITTED": "commit_size", "LAG": "lag", "ROOT": "root", "RSS": "rss_bytes", "HEALTH": "health"},
+    "NODE": "node",
+    "ADDRESS": "address",
+    "ROLE": "role",
+    "STATE": "state",
+    "EPOCH": "epoch",
+    "SIZE": "size",
+    "COMMITTED": "commit_size",
+    "LAG": "lag",
+    "ROOT": "root",
+    "RSS": "rss_bytes",
+    "HEALTH": "health",
     "NOTE": "note",
 }
 
 #: Columns that a narrow terminal omits, in this order.
 _OPTIONAL = ("RSS", "ROOT", "ADDRESS", "COMMITTED", "EPOCH", "HEALTH", "ROLE")
 
+#: The color of each state, health and condition.
 _COLORS = {
-    **dict.fromkeys(("open", "following", "HEALTHY", Condition.OK), "green"),
-    **dict.fromkeys(
-        ("opening", "waiting", "read-only", "stopping", "DEGRADED", "SUSPECTED", Condition.WARNING), "yellow"
-    ),
-    **dict.fromkeys(("deposed", "unreachable", "UNHEALTHY", Condition.CRITICAL), "red"),
+    "open": "green",
+    "following": "green",
+    "HEALTHY": "green",
+    Condition.OK: "green",
+    "opening": "yellow",
+    "waiting": "yellow",
+    "read-only": "yellow",
+    "stopping": "yellow",
+    "DEGRADED": "yellow",
+    "SUSPECTED": "yellow",
+    Condition.WARNING: "yellow",
+    "deposed": "red",
+    "unreachable": "red",
+    "UNHEALTHY": "red",
+    Condition.CRITICAL: "red",
 }
 
 
@@ -155,7 +175,7 @@ def show_json(rows: Sequence[Row], maintenance: Maintenance, output: Output) -> 
             "can_remove": maintenance.can_remove(row.name),
             "verdict": verdict,
         }
-        output.show("", _fields(row) | judged)
+        output.show("", node_fields(row) | judged)
 
 
 def show_table(rows: Sequence[Row], output: Output) -> None:
@@ -163,28 +183,43 @@ def show_table(rows: Sequence[Row], output: Output) -> None:
     if output.terminal:
         output.write(_terminal_text(rows, output, width=shutil.get_terminal_size().columns))
     else:
-        output.write(columns_text([tuple(_COLUMNS), *map(_cells, rows)]))
+        output.write(columns_text(_table(rows, list(_COLUMNS))))
+
+
+def _show_cluster(rows: Sequence[Row], output: Output) -> None:
+    """Print the lines below the table."""
+    output.write(_index_text(rows))
+    output.write(_consumers_text(rows))
+    if retention := retention_text(rows):
+        output.write(f"retention: {escape_text(retention)}\n")
+    output.write(_verdict_text(verdict_of(rows), output))
+    output.write(f"failover: {escape_text(failover_text(rows))}\n")
 
 
 def _index_text(rows: Sequence[Row]) -> str:
     """Return a line about the search indexes that lack so many records that searches are slow; else ""."""
-    behind = [
-        f"{escape_text(own.node)} {100 * own.indexed // own.commit_size} %"
-        for own in (row.own for row in rows)
-        if own and own.indexed is not None and own.commit_size - own.indexed > UNINDEXED_RECORDS
-    ]
+    behind = []
+    for status in statuses_of(rows):
+        if status.indexed is not None and status.commit_size - status.indexed > UNINDEXED_RECORDS:
+            percent = 100 * status.indexed // status.commit_size
+            behind.append(f"{escape_text(status.node)} {percent} %")
     return f"search index: {', '.join(behind)}; searches are complete, but slower\n" if behind else ""
 
 
 def _consumers_text(rows: Sequence[Row]) -> str:
-    """Return a line for each consumer."""
+    """Return a line for each consumer. Only the master reports them."""
     master = open_master(rows)
-    return "".join(
-        f"consumer {escape_text(each.name)}: position {each.position}, lag {each.lag}"
-        + (f", waiting for {period_text(each.lag_ms / 1000)}\n" if each.lag else "\n")
-        + (f"  its archive is broken: {escape_text(each.fault)}\n" if each.fault else "")
-        for each in (master.own.consumers if master and master.own else ())
-    )
+    if master is None or master.own is None:
+        return ""
+    text = ""
+    for consumer in master.own.consumers:
+        text += f"consumer {escape_text(consumer.name)}: position {consumer.position}, lag {consumer.lag}"
+        if consumer.lag:
+            text += f", waiting for {period_text(consumer.lag_ms / 1000)}"
+        text += "\n"
+        if consumer.fault:
+            text += f"  its archive is broken: {escape_text(consumer.fault)}\n"
+    return text
 
 
 def _verdict_text(verdict: Verdict, output: Output) -> str:
@@ -196,74 +231,52 @@ def _verdict_text(verdict: Verdict, output: Output) -> str:
 
 def _terminal_text(rows: Sequence[Row], output: Output, *, width: int) -> str:
     """Return a summary, a table that fits the terminal, and the notes, which may be longer than its lines."""
-    own = [row.own for row in rows if row.own is not None]
-    leader = open_master(rows) if verdict_of(rows).accepts_posts else None
-    master = f"master {leader.name}" if leader else "no master accepts posts"
-    lines = [
-        f"cluster {own[0].cluster}: {master}, {len(own)} of {count_text(len(rows), 'node')} reachable, "
-        f"commit quorum {own[0].commit_quorum}\n"
-    ]
-    table = [dict(zip(_COLUMNS, cells, strict=True)) for cells in (tuple(_COLUMNS), *map(_cells, rows))]
-    shown, omitted = list(_COLUMNS)[:-1], list[str]()
-    for title in _OPTIONAL:
-        if len(columns_text([[cells[each] for each in shown] for cells in table]).partition("\n")[0]) <= width:
-            break
-        shown.remove(title)
-        omitted.append(title)
-    lines.append(
-        columns_text(
-            [[cells[title] for title in shown] for cells in table],
-            lambda cell, padded: output.style(padded, fg=_COLORS.get(cell)),
-        )
-    )
+    titles = _fitting_columns(rows, width)
+    text = _headline(rows)
+    text += columns_text(_table(rows, titles), lambda cell, padded: output.style(padded, fg=_COLORS.get(cell)))
     for row in rows:
         if row.note:
-            lines.append(output.style(f"{row.name}: {escape_text(row.note)}", fg="yellow" if row.own else "red") + "\n")
+            color = "yellow" if row.own else "red"
+            text += output.style(f"{row.name}: {escape_text(row.note)}", fg=color) + "\n"
+    omitted = [title for title in _OPTIONAL if title not in titles]
     if omitted:
-        lines.append(output.style(f"(a wider terminal also shows {', '.join(omitted)})", dim=True) + "\n")
-    return "".join(lines)
+        text += output.style(f"(a wider terminal also shows {', '.join(omitted)})", dim=True) + "\n"
+    return text
 
 
-def _cells(row: Row) -> tuple[str, ...]:
-    fields = _fields(row) | {"note": escape_text(row.note)}
+def _headline(rows: Sequence[Row]) -> str:
+    statuses = statuses_of(rows)
+    first = statuses[0]
+    master = open_master(rows) if verdict_of(rows).accepts_posts else None
+    leadership = f"master {master.name}" if master else "no master accepts posts"
+    reachable = f"{len(statuses)} of {count_text(len(rows), 'node')} reachable"
+    return f"cluster {first.cluster}: {leadership}, {reachable}, commit quorum {first.commit_quorum}\n"
+
+
+def _fitting_columns(rows: Sequence[Row], width: int) -> list[str]:
+    """Return the titles of the columns that fit into ``width`` characters. The notes go below the table."""
+    titles = [title for title in _COLUMNS if title != "NOTE"]
+    for optional in _OPTIONAL:
+        header = columns_text(_table(rows, titles)).splitlines()[0]
+        if len(header) <= width:
+            break
+        titles.remove(optional)
+    return titles
+
+
+def _table(rows: Sequence[Row], titles: list[str]) -> list[list[str]]:
+    """Return the cells of these columns, line by line, with the titles first."""
+    return [titles] + [_cells(row, titles) for row in rows]
+
+
+def _cells(row: Row, titles: Sequence[str]) -> list[str]:
+    """Return a node's cells: its JSON fields, some in a form for people."""
+    fields = node_fields(row)
+    fields["note"] = escape_text(row.note)
     if row.own is None:
         fields["state"] = "unreachable"
     else:
-        fields |= {"root": row.own.root.hex()[:SHORT_ROOT], "rss_bytes": f"{row.own.rss_bytes / MIB:.0f}MiB"}
-    return tuple("" if fields[name] is None else str(fields[name]) for name in _COLUMNS.values())
-
-
-#: JSON fields that a node reports itself, null if it does not answer.
-_OWN_FIELDS = (
-    *("cluster", "state", "epoch", "size", "commit_size", "rss_bytes", "version", "uptime_ms", "master"),
-    *("commit_quorum", "damage", "missing_keys", "quarantined", "detail", "spare", "changes", "heard_ms"),
-    *("failover", "successor", "indexed", "begin", "keep_ms", "expired_size", "overdue", "retention_waits"),
-)
-
-
-def _fields(row: Row) -> dict[str, object]:
-    own, seen = row.own, row.seen
-    own_fields = own._asdict() if own else dict.fromkeys(Status._fields)
-    return {
-        "node": row.name,
-        "address": row.address,
-        "reachable": own is not None,
-        "error": row.error,
-        "role": own.role if own else seen.role if seen else None,
-        **{name: own_fields[name] for name in _OWN_FIELDS},
-        "root": own.root.hex() if own else None,
-        "certificate_expires_ms": own_fields["certificate_expires_ms"] or None,
-        "scrubbed_ms": own_fields["scrubbed_ms"] or None,
-        "log_id": own_fields["log_id"] or None,
-        "origin": own_fields["origin"] or None,
-        "lag": row.lag,
-        "health": row.health,
-        "voter": seen.voter if seen else None,
-        "priority": row.priority,
-        "partial": row.partial,
-        "links_down": row.links_down if own else None,
-        "problems": [problem.reason for problem in own.problems] if own else None,
-        "consumers": [each._asdict() for each in own.consumers] if own and own.role == "master" else None,
-        "note": row.note,
-        "condition": row.condition,
-    }
+        fields["root"] = row.own.root.hex()[:SHORT_ROOT]
+        fields["rss_bytes"] = f"{row.own.rss_bytes / MIB:.0f}MiB"
+    values = [fields[_COLUMNS[title]] for title in titles]
+    return ["" if value is None else str(value) for value in values]

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from replicad.client.types import NodeKey, NodeStatus, Problem, Status
+from replicad.client.types import NodeKey, NodeStatus, Status
 from replicad.log.parsing import parse_peer
 from replicad.wire.consumers import consumer_of
+from replicad.wire.problems import problem_of
 from replicad.wire.v1 import log_pb2
 
 
@@ -16,15 +17,17 @@ def status_of(response: bytes) -> Status:
 
 
 def status_from_message(message: log_pb2.StatusResponse) -> Status:
-    """Return a node's status as the library's type."""
-    same: dict[str, Any] = {name: getattr(message, name) for name in Status._fields}
-    same |= {name: None for name in ("spare", "heard_ms", "obstacle", "indexed") if not message.HasField(name)}
-    same["nodes"] = tuple(map(_node_status, message.nodes))
-    same["not_upgraded"], same["wait_for"] = tuple(message.not_upgraded), tuple(message.wait_for)
-    same["public_keys"] = tuple(message.public_keys)
-    same["problems"] = tuple(Problem(each.reason, each.text, each.remedy) for each in message.problems)
-    same["consumers"] = tuple(map(consumer_of, message.consumers))
-    return Status(**same)
+    """Return a node's status as the library's type, whose fields have the same names as those of the message."""
+    fields: dict[str, Any] = {name: getattr(message, name) for name in Status._fields}
+    for optional in ("spare", "heard_ms", "obstacle", "indexed"):
+        if not message.HasField(optional):  # protobuf returns 0 or "", which has another meaning here
+            fields[optional] = None
+    fields["wait_for"] = tuple(message.wait_for)
+    fields["public_keys"] = tuple(message.public_keys)
+    fields["nodes"] = tuple(map(_node_status, message.nodes))
+    fields["problems"] = tuple(map(problem_of, message.problems))
+    fields["consumers"] = tuple(map(consumer_of, message.consumers))
+    return Status(**fields)
 
 
 def _node_status(node: log_pb2.NodeStatus) -> NodeStatus:

@@ -169,12 +169,11 @@ class Status(NamedTuple):
     log_id: str = ""  # in hex; nodes with different ids have different logs
     time_ms: int = 0  # its clock, in ms since 1970 UTC
     refusal: str = ""  # ``obstacle`` as text
-    obstacle: str | None = None  # only from a master of 0.4 or later: why a default post cannot commit; "" if it can
-    successor: str = ""  # only from a master of 0.4 or later: the worker that it would choose in a switchover
+    obstacle: str | None = None  # only from the master: why a default post cannot commit; "" if it can
+    successor: str = ""  # only from the master: the worker that it would choose in a switchover
     problems: tuple[Problem, ...] = ()  # that the node has found by itself, causes first
-    origin: str = ""  # the name of its log in checkpoints; "" until all nodes have run release 0.4
-    not_upgraded: tuple[str, ...] = ()  # only from a master without an origin: the nodes that it waits for
-    indexed: int | None = None  # records in its search index; None from release 0.3
+    origin: str = ""  # the name of its log in checkpoints; "" until a master has begun the log
+    indexed: int | None = None  # records in its search index; None if unknown
     consumers: tuple[Consumer, ...] = ()  # only from the master
     begin: int = 0  # the oldest offset that it keeps
     keep_ms: int = 0  # its retention.keep; 0 if it drops nothing

@@ -46,23 +46,58 @@ class Reason(StrEnum):
     CERTIFICATE_REFUSED = "certificate_refused"
     SETTINGS_DIFFER = "settings_differ"
     CLOCK_DIFFERS = "clock_differs"
+    # From here on, the problems are chores: see is_chore().
+    DAMAGED = "damaged"
+    MISSING_KEY = "missing_key"
+    QUARANTINED = "quarantined"
+    NOT_LISTED = "not_listed"
+    CHECKPOINT_BLOCKED = "checkpoint_blocked"
+    CERTIFICATE_EXPIRY = "certificate_expiry"
+    NEEDS_RESTART = "needs_restart"
+    RETENTION_WAITS = "retention_waits"
+
+
+_RANKS = {reason.value: rank for rank, reason in enumerate(Reason)}
+
+
+def rank_of(reason: str) -> int:
+    """Return the key that sorts reasons as :class:`Reason` does. Those of a later release come last."""
+    return _RANKS.get(reason, len(_RANKS))
+
+
+def is_chore(reason: str) -> bool:
+    """Return whether a problem can last for days while replication works.
+
+    The verdict does not offer such a problem as the cause of a node that lags, or of a cluster that accepts no posts.
+    """
+    return rank_of(reason) >= rank_of(Reason.DAMAGED)
 
 
 class Problem(NamedTuple):
     """A problem that a node has found by itself."""
 
     reason: str  # a stable name, such as disk_slow; later releases may add more
-    text: str
+    text: str  # every reader can see it, so it must not quote a file or a secret
     remedy: str
+    values: tuple[tuple[str, str], ...] = ()  # for programs: pairs of a name and a value
+    private_text: str = ""  # details for `systemctl status`; the node never sends them to a caller
+
+    def with_values(self, **values: str | int) -> Problem:
+        """Return this problem with these values."""
+        return self._replace(values=tuple((name, str(values[name])) for name in sorted(values)))
+
+    def value(self, name: str) -> str:
+        """Return one of the values; "" if the problem does not have it."""
+        return dict(self.values).get(name, "")
 
 
-def refused_files(reason: Reason, text: str, *, node: str) -> Problem:
+def refused_files(reason: Reason, text: str, *, node: str, errors: str) -> Problem:
     """Return the problem of a node that does not use the files that the operator has given it.
 
-    The errors stay in the node's log: they can quote the files, and every reader can see a problem.
+    The ``errors`` stay on the node's host: they can quote the files, and every reader can see a problem.
     """
     remedy = f"on {node}, correct the errors that its log has as {reason}; then run: systemctl reload replicad"
-    return Problem(reason.value, text, remedy)
+    return Problem(reason.value, text, remedy, private_text=errors)
 
 
 class Report(NamedTuple):

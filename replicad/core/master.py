@@ -601,10 +601,6 @@ class Master:
             return []
         return self._step_down("the new voters are in sync", Lead(self.epoch, self._next_voters))
 
-    @property
-    def not_upgraded(self) -> list[str]:
-        return []
-
     def _resign(self, text: str, *, gave_up: bool) -> list[Effect]:
         """Become a worker, though no other node has a higher epoch yet. With ``gave_up``, rank last in the election."""
         return self._step_down(text, Follow(self.epoch, self.settings.node, text, gave_up))

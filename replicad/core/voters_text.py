@@ -16,8 +16,6 @@ from replicad.log.voters import MAX_PRIOR, VoterList, commit_quorum, has_majorit
 Need = Literal["answer", "promise", "store"]  # what the voters must do next
 _VERBS = {"answer": "answer", "promise": "promise the new epoch", "store": "store the epoch's first record"}
 
-NOT_LISTED = "not list this node yet"
-
 
 def no_log(silent: Collection[str]) -> str:
     """Return the text for a node that reaches only empty nodes. The voters in ``silent`` may have a log."""
@@ -31,7 +29,7 @@ def no_log(silent: Collection[str]) -> str:
 
 def not_listed(nodes: Collection[str]) -> str:
     """Return the text for nodes that refuse this one because it is missing in their configs."""
-    return f"{', '.join(sorted(nodes))} {'does' if len(nodes) == 1 else 'do'} {NOT_LISTED}"
+    return f"{', '.join(sorted(nodes))} {'does' if len(nodes) == 1 else 'do'} not list this node yet"
 
 
 def waived(lists: Collection[VoterList], *, size: int, commit_size: int) -> str:

@@ -284,11 +284,8 @@ class Node:
         """Return the line that `systemctl status` shows."""
         machine = self._runtime.machine
         parts = [_summary_of(machine), machine.detail]
-        parts += [problem.text for problem in self._services.status.all_problems()]
-        parts += [self._damage.text, self._services.disk.wal_warning, self._services.keys.missing_keys]
-        if self._tls is not None:
-            parts.append(self._tls.status_note)
-        parts.append(self._reloader.status_note)
+        for problem in self._services.status.all_problems():
+            parts += [problem.text, problem.private_text]
         return "; ".join(part for part in parts if part)
 
     # --- stop ---------------------------------------------------------------------------------------------------------

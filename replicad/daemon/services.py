@@ -59,7 +59,6 @@ class Services:
         retention = RetentionService(node, written_ms=store.written_ms)
         self.keys = KeyService(node, signer)
         self.audit = AuditService(node, gate, self.keys)
-        self.disk = DiskService(node, space_changed=space_changed)
         self.monitoring = Monitoring(node, gate, health)
         features = [
             health,
@@ -69,7 +68,7 @@ class Services:
             reloader,
             self.keys,
             self.audit,
-            self.disk,
+            DiskService(node, space_changed=space_changed),
             self.monitoring,
             CallerService(node, gate, forwarder),
             ConsumerService(node, gate.access, post.rate_limits, retention),

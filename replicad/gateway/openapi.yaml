@@ -660,7 +660,7 @@ components:
           description: How many more voters may fail; negative if too many have; null if no master reports it.
         cluster: {type: string}
         log_id: {type: string, description: It changes when the log is restored from a backup.}
-        origin: {type: string, description: The name of the log in checkpoints. Empty until all nodes have run release 0.4.}
+        origin: {type: string, description: The name of the log in checkpoints. Empty until a master has begun the log.}
         node: {type: string}
         version: {type: string}
         role: {$ref: "#/components/schemas/Role"}
@@ -679,6 +679,11 @@ components:
         address: {type: string}
         role: {type: string, nullable: true, enum: [master, worker, null]}
         voter: {type: boolean}
+        problems:
+          type: array
+          nullable: true
+          items: {type: string}
+          description: The reasons of the problems that the node has found by itself, such as disk_slow. More may be added.
         condition:
           type: string
           enum: [ok, warning, critical]

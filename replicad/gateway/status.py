@@ -11,6 +11,7 @@ from replicad.admin.status import (
     Row,
     Verdict,
     failover_text,
+    node_fields,
     open_master,
     retention_text,
     rows_of,
@@ -20,22 +21,53 @@ from replicad.client.types import Status
 from replicad.errors import Unavailable
 from replicad.gateway.ids import IdKeyFile
 
+#: The top-level fields that come from the status of the first node that answers.
+_FIRST_NODE_FIELDS = (
+    "cluster",
+    "log_id",
+    "origin",
+    "node",
+    "version",
+    "role",
+    "begin",
+    "size",
+    "commit_size",
+    "master",
+)
+
+#: The fields of each node that are the same as in `replicad-cli status`.
+_NODE_FIELDS = (
+    "address",
+    "role",
+    "condition",
+    "health",
+    "lag",
+    "epoch",
+    "begin",
+    "size",
+    "commit_size",
+    "version",
+    "uptime_ms",
+    "problems",
+    "note",
+)
+
 
 def status_fields(answers: Mapping[str, Answer], id_key: IdKeyFile) -> dict[str, object]:
     """Return the schema Status of openapi.yaml, from the answers by address. At least one must be a Status."""
     first = next(answer for answer in answers.values() if isinstance(answer, Status))
     rows = rows_of(answers)
-    master, verdict = open_master(rows), _verdict(rows, id_key)
-    names = ("cluster", "log_id", "origin", "node", "version", "role", "begin", "size", "commit_size", "master")
+    master = open_master(rows)
+    verdict = _verdict(rows, id_key)
     return {
         **asdict(verdict),
         "accepts_posts": verdict.accepts_posts,
         "failover": failover_text(rows),
         "retention": retention_text(rows),
         "spare": master.own.spare if master and master.own else None,
-        **{name: getattr(first, name) for name in names},
+        **{name: getattr(first, name) for name in _FIRST_NODE_FIELDS},
         "detail": f"{first.state}: {first.detail}",
-        "nodes": [_node_fields(row) for row in rows],
+        "nodes": [_node_object(row) for row in rows],
     }
 
 
@@ -52,18 +84,12 @@ def _verdict(rows: Sequence[Row], id_key: IdKeyFile) -> Verdict:
     return verdict
 
 
-def _node_fields(row: Row) -> dict[str, object]:
-    own = row.own
-    names = ("epoch", "begin", "size", "commit_size", "version", "uptime_ms")
+def _node_object(row: Row) -> dict[str, object]:
+    """Return the schema Node of openapi.yaml, in which ``voter`` and ``state`` are never null."""
+    fields = node_fields(row)
     return {
         "name": row.name,
-        "address": row.address,
-        "role": own.role if own else row.seen.role if row.seen else None,
         "voter": row.voter,
-        "condition": row.condition,
-        "state": own.state if own else "unreachable",
-        "health": row.health,
-        "lag": row.lag,
-        **{name: getattr(own, name) if own else None for name in names},
-        "note": row.note,
+        "state": fields["state"] or "unreachable",
+        **{name: fields[name] for name in _NODE_FIELDS},
     }

@@ -102,6 +102,12 @@ EVENTS: dict[str, EventKind] = {
         "f6fc22dd0b634893a3d1aa65fc37d889",
         "This host's clock has jumped by a minute or more. A master gives its time to new records.",
     ),
+    "not_listed": EventKind(
+        "4b5703eff83c4503bd5f5f58b9e8a262", "This node is new, and the configs of other nodes do not list it yet."
+    ),
+    "retention_waits": EventKind(
+        "f720d3535ded48c398b359cbd39af6f3", "Retention is late, or waits for a consumer that does not exist."
+    ),
     "problem_ended": EventKind(
         "089c1b4827c9443d929c620cfba9430c",
         "The problem that the node has logged as the event REASON has ended.",

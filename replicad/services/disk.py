@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from replicad.core.effects import State
+from replicad.core.health import Problem, Reason
 from replicad.errors import (
     DiskFullError,
 )
@@ -16,6 +17,7 @@ from replicad.services.context import NodeContext
 from replicad.services.service import Service, run_together
 from replicad.storage.last_backup import last_backup_s
 from replicad.storage.quarantine import quarantined_records
+from replicad.wire import problems
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 CHECK_S = 1.0  # between two checks; other programs use the disk too
@@ -46,7 +48,7 @@ class DiskService(Service):
         self._runtime = node.runtime
         self._data_dir = Path(node.config.data_dir)
         self._space_changed = space_changed
-        self.wal_warning = ""  # why the write-ahead log cannot shrink
+        self._wal_warning = ""  # why the write-ahead log cannot shrink
         self._quarantined = 0  # records
         self._measured: Values = {}  # the metrics that need the disk, from the last check
 
@@ -55,6 +57,15 @@ class DiskService(Service):
             await self._watch()
         else:  # a loop of its own, because the other one waits behind a write that hangs
             await run_together(self._watch(), self._measure())
+
+    def problems(self) -> Iterator[Problem]:
+        name = self._node.config.node
+        if self._quarantined:
+            yield problems.quarantined(self._quarantined, node=name)
+        if self._wal_warning:
+            text = "its write-ahead log cannot shrink while another process reads the database"
+            remedy = f"on {name}, stop the process that its log names in the event checkpoint_blocked"
+            yield Problem(Reason.CHECKPOINT_BLOCKED.value, text, remedy, private_text=self._wal_warning)
 
     def metrics(self) -> Values:
         runtime = self._runtime
@@ -80,9 +91,9 @@ class DiskService(Service):
 
     async def _shrink_wal(self) -> None:
         warning = await self._runtime.disk.written(self._runtime.store.shrink_wal)
-        if warning and not self.wal_warning:
+        if warning and not self._wal_warning:
             self._node.logger.warning("checkpoint_blocked", warning)
-        self.wal_warning = warning
+        self._wal_warning = warning
 
     async def _check_space(self) -> None:
         runtime = self._runtime

@@ -15,6 +15,7 @@ from replicad.security.signing_key import Signer
 from replicad.services.context import NodeContext
 from replicad.services.service import Service, run_together
 from replicad.transport.tls import NodeTls
+from replicad.wire import problems
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 CERTIFICATE_CHECK_S = 1.0  # between two checks whether the certificate has expired
@@ -34,7 +35,7 @@ class KeyService(Service):
         self.signer = signer
         self._former_signer = signer
         self._former_signed_size = 0  # the size of the log when the former key was replaced
-        self.missing_keys = ""  # public keys that the config lacks, and what to add
+        self._missing_keys = ""  # public keys that the config lacks, and what to add
         self._reloaded = asyncio.Event()
         node.live.on_replaced(self._reloaded.set)
 
@@ -53,9 +54,10 @@ class KeyService(Service):
             await run_together(self._watch_public_keys(), tls.run(), self._watch_expiry(tls))
 
     def problems(self) -> Iterator[Problem]:
-        tls = self._node.tls
-        if tls is not None and tls.problem is not None:
-            yield tls.problem
+        if self._missing_keys:
+            yield problems.missing_key(self._missing_keys)
+        if self._node.tls is not None:
+            yield from self._node.tls.problems()
 
     def metrics(self) -> Values:
         tls = self._node.tls
@@ -69,7 +71,7 @@ class KeyService(Service):
         status.key_id = self.signer.key_id if is_rotation_complete else self._former_signer.key_id
         status.public_keys.extend(public_lines(node.config))
         status.id_key_fingerprint = node.config.id_key_fingerprint
-        status.missing_keys = self.missing_keys
+        status.missing_keys = self._missing_keys
         if node.tls is not None:
             status.certificate_expires_ms = node.tls.identity.expires_ms
 
@@ -78,7 +80,7 @@ class KeyService(Service):
         while True:
             self._reloaded.clear()
             missing = await asyncio.to_thread(missing_keys.record_and_check_keys, self._node.config)
-            self.missing_keys = "; ".join(map(str, missing))
+            self._missing_keys = "; ".join(map(str, missing))
             for key in missing:
                 self._node.logger.warning("missing_key", str(key))
             await self._reloaded.wait()

@@ -7,12 +7,13 @@ trust the other one. :mod:`replicad.node.scrub` and :mod:`replicad.node.repair` 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Iterator, Sequence
 from functools import partial
 
 from grpc import aio
 
 from replicad.config.model import Config
+from replicad.core.health import Problem
 from replicad.core.messages import InstallBase, Supply
 from replicad.core.settings import READ_BYTES
 from replicad.errors import (
@@ -37,7 +38,7 @@ from replicad.storage.store import RepairableStore
 from replicad.transport.call import Call, Methods
 from replicad.transport.peers.calls import PEER_TIMEOUT_S, call_node, calling, token_metadata
 from replicad.transport.tls import NodeTls
-from replicad.wire import rpcs
+from replicad.wire import problems, rpcs
 from replicad.wire.frames import decode_master_frame, decode_worker_frame, encode_master_frame, encode_worker_frame
 from replicad.wire.v1 import replication_pb2 as pb
 from replicad.wire.v1.log_pb2 import StatusResponse
@@ -70,6 +71,10 @@ class RepairService(Service):
 
     async def run(self) -> None:
         await self._scrubber.run()
+
+    def problems(self) -> Iterator[Problem]:
+        if self._damage.text:
+            yield problems.damaged(self._damage.text)
 
     def metrics(self) -> Values:
         config = self._node.config

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterator
 
+from replicad.core.effects import State
 from replicad.core.health import Problem
 from replicad.core.master import Master
 from replicad.core.progress import Health, Phase
@@ -15,7 +16,7 @@ from replicad.services.service import Service
 from replicad.transport.call import Methods
 from replicad.transport.peers.acceptor import Acceptor
 from replicad.transport.peers.dialer import Peers
-from replicad.wire import rpcs
+from replicad.wire import problems, rpcs
 
 
 class ReplicationService(Service):
@@ -60,8 +61,17 @@ class ReplicationService(Service):
     def methods(self) -> Methods:
         return {rpcs.REPLICATE: self._acceptor.replicate}
 
-    def problems(self) -> Iterable[Problem]:
-        return self._node.runtime.problems
+    def problems(self) -> Iterator[Problem]:
+        yield from self._node.runtime.problems
+        if self._waits_to_be_listed():
+            yield problems.not_listed(self._node.config.node)
+
+    def _waits_to_be_listed(self) -> bool:
+        """Return whether this node is new, and others do not know it. One with records may have been removed."""
+        machine = self._node.runtime.machine
+        if not isinstance(machine, Worker) or machine.state is not State.WAITING or machine.log.stored_size:
+            return False
+        return any(machine.election.poll.is_unknown_to(node.name) for node in self._node.config.nodes)
 
     def metrics(self) -> Values:
         runtime = self._node.runtime

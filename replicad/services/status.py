@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from replicad import __version__
-from replicad.core.health import Problem, Reason
+from replicad.core.health import Problem, Reason, rank_of
 from replicad.core.master import Master
 from replicad.core.progress import Lag
 from replicad.core.worker import Worker
@@ -23,10 +23,36 @@ from replicad.services.service import Service
 from replicad.transport.addresses import address_for_caller, address_of
 from replicad.transport.call import Call, Methods
 from replicad.wire import rpcs
+from replicad.wire.problems import problem_message
 from replicad.wire.public import encode_status
 from replicad.wire.v1 import log_pb2 as pb
 
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+LOG_CHECK_S = 1.0  # between two looks for problems that have begun or ended
+
+#: The code that finds these problems logs them, with its own level and details. This service logs all others.
+_LOGGED_AT_SOURCE = {
+    Reason.FORK,
+    Reason.DISK_STALLED,
+    Reason.DISK_FULL,
+    Reason.DISK_SLOW,
+    Reason.CERTIFICATE_EXPIRED,
+    Reason.NO_FILE_DESCRIPTORS,
+    Reason.NOT_CALLABLE,
+    Reason.CLIENT_PORT_CLOSED,
+    Reason.LINK_DOWN,
+    Reason.RELOAD_REFUSED,
+    Reason.KEY_REFUSED,
+    Reason.CERTIFICATE_REFUSED,
+    Reason.SETTINGS_DIFFER,
+    Reason.CLOCK_DIFFERS,
+    Reason.DAMAGED,
+    Reason.MISSING_KEY,
+    Reason.QUARANTINED,
+    Reason.CHECKPOINT_BLOCKED,
+    Reason.CERTIFICATE_EXPIRY,
+    Reason.NEEDS_RESTART,
+}
 
 
 class StatusService(Service):
@@ -41,7 +67,9 @@ class StatusService(Service):
     def __init__(self, node: NodeContext, services: Sequence[Service]) -> None:
         self._runtime = node.runtime
         self._live = node.live
+        self._log = node.logger
         self._services = services
+        self._logged: dict[str, Problem] = {}  # by reason: the current problems that this service has logged
         self._started = time.monotonic()
 
     def methods(self) -> Methods:
@@ -50,6 +78,24 @@ class StatusService(Service):
             rpcs.FULL_STATUS: self._full_status,
             rpcs.PEER_STATUS: self._full_status,
         }
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(LOG_CHECK_S)
+            self.log_changes()
+
+    def log_changes(self) -> None:
+        """Log the problems that have begun or ended since the last call."""
+        current = {
+            problem.reason: problem for problem in self.all_problems() if problem.reason not in _LOGGED_AT_SOURCE
+        }
+        for reason, problem in self._logged.items():
+            if reason not in current:
+                self._log.info("problem_ended", f"no longer: {problem.text}", reason=reason)
+        for reason, problem in current.items():
+            if reason not in self._logged:
+                self._log.warning(reason, f"{problem.text}; {problem.remedy}")
+        self._logged = current
 
     def metrics(self) -> Values:
         current = {problem.reason for problem in self.all_problems()}
@@ -62,23 +108,27 @@ class StatusService(Service):
     def all_problems(self) -> list[Problem]:
         """Return the problems of the node, causes first."""
         problems = [problem for service in self._services for problem in service.problems()]
-        order = [reason.value for reason in Reason]
-        return sorted(problems, key=lambda problem: order.index(problem.reason))
+        return sorted(problems, key=lambda problem: rank_of(problem.reason))
 
     async def _public_status(self, call: Call) -> bytes:
+        """Handle Status of the public API, which has only a part of the fields."""
         parse_request(rpcs.STATUS.request, call.request)
         return encode_status(await self.report())
 
     async def _full_status(self, call: Call) -> bytes:
+        """Handle Status for the library, the gateway and the other nodes."""
         parse_request(pb.StatusRequest, call.request)
         return (await self.report()).SerializeToString()
 
     async def report(self) -> pb.StatusResponse:
         """Return the state of this node. Nothing is read from the disk: a node must be able to report that it hangs."""
         commit_size = await self._runtime.visible_size("committed")
-        runtime, config, machine = self._runtime, self._live.config, self._runtime.machine
+        runtime = self._runtime
+        config = self._live.config
+        machine = runtime.machine
         log = machine.log
-        master, heard_ms = config.node, None
+        master = config.node
+        heard_ms = None
         if isinstance(machine, Worker):
             now = asyncio.get_running_loop().time()
             master = machine.known_master(now)
@@ -105,48 +155,72 @@ class StatusService(Service):
             heard_ms=heard_ms,
             log_id=f"{log.membership.log_id:016x}",
             time_ms=int(time.time() * 1000),
-            problems=[pb.Problem(**problem._asdict()) for problem in self.all_problems()],
+            problems=[problem_message(problem) for problem in self.all_problems()],
             origin=origin_at(machine),
         )
         if isinstance(machine, Master):
-            response.spare, response.successor = machine.spare, machine.switchover_target
-            response.obstacle, response.refusal = machine.obstacle or "", why_no_posts(runtime)
-            response.not_upgraded.extend(machine.not_upgraded)
+            response.spare = machine.spare
+            response.successor = machine.switchover_target
+            response.obstacle = machine.obstacle or ""
+            response.refusal = why_no_posts(runtime)
         for service in self._services:
             service.add_status(response)
         return response
 
     def _nodes(self, machine: Master | Worker, master: str) -> list[pb.NodeStatus]:
-        config, monitor = self._live.config, self._runtime.monitor
+        """Return what this node knows of each node in its config. ``master`` is "" if it hears none."""
+        config = self._live.config
+        monitor = self._runtime.monitor
         linked = monitor.observed.reached_by(config.node, self._runtime.links)
-        nodes = []
+        entries = []
         for node in config.nodes:
-            keys = [pb.NodeKey(key_id=key.key_id, until=key.until) for key in keys_of(node)]
-            address = address_for_caller(node)
-            seen = pb.NodeStatus(name=node.name, address=address, role="worker", health="unknown", keys=keys)
-            seen.no_vote, seen.priority = not node.voter, node.priority
-            seen.link_down = node.name != config.node and node.name not in linked
-            seen.calls = monitor.is_called_by(node.name)
+            entry = pb.NodeStatus(
+                name=node.name,
+                address=address_for_caller(node),
+                role="worker",
+                health="unknown",
+                keys=[pb.NodeKey(key_id=key.key_id, until=key.until) for key in keys_of(node)],
+                no_vote=not node.voter,
+                priority=node.priority,
+                link_down=node.name != config.node and node.name not in linked,
+                calls=monitor.is_called_by(node.name),
+            )
             if node.name == config.node:
-                seen.role, seen.health, seen.size = role_of(machine), "self", machine.log.stored_size
-                seen.partial, seen.ready = machine.log.membership.partial, isinstance(machine, Master)
+                _describe_self(entry, machine)
             elif isinstance(machine, Master):
-                worker = machine.workers[node.name]
-                seen.health, seen.size = worker.shown_health.value, worker.acked_size
-                seen.detail = worker.fault or worker.detail
-                if not seen.detail and worker.lag is not Lag.IN_TIME:
-                    seen.detail = f"it is {machine.lag_s(worker):.0f} s behind"
-                seen.lag = max(0, machine.log.stored_size - worker.acked_size)
-                seen.partial, seen.ready = worker.partial, worker.is_ready
+                _describe_worker(entry, machine)
             elif node.name == master:
-                seen.role = "master"
-            nodes.append(seen)
-        return nodes
+                entry.role = "master"
+            entries.append(entry)
+        return entries
+
+
+def _describe_self(entry: pb.NodeStatus, machine: Master | Worker) -> None:
+    """Fill in this node's entry for itself."""
+    entry.role = role_of(machine)
+    entry.health = "self"
+    entry.size = machine.log.stored_size
+    entry.partial = machine.log.membership.partial
+    entry.ready = isinstance(machine, Master)  # whether a worker is ready is the master's decision
+
+
+def _describe_worker(entry: pb.NodeStatus, master: Master) -> None:
+    """Fill in what only the master knows of a worker."""
+    worker = master.workers[entry.name]
+    entry.health = worker.shown_health.value
+    entry.size = worker.acked_size
+    entry.lag = max(0, master.log.stored_size - worker.acked_size)
+    entry.partial = worker.partial
+    entry.ready = worker.is_ready
+    entry.detail = worker.fault or worker.detail
+    if not entry.detail and worker.lag is not Lag.IN_TIME:
+        entry.detail = f"it is {master.lag_s(worker):.0f} s behind"
 
 
 def rss_bytes() -> int:
     """Return this process's resident memory: proc_pid_statm(5). 0 if no file descriptor is free to read it."""
     try:
-        return int(Path("/proc/self/statm").read_text().split()[1]) * _PAGE_BYTES
+        resident_pages = Path("/proc/self/statm").read_text().split()[1]
     except OSError:
         return 0
+    return int(resident_pages) * _PAGE_BYTES

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple, cast
@@ -26,6 +26,7 @@ from replicad.security import certificates
 from replicad.security.certificates import Files, Identity
 from replicad.transport.access import Context, peer_pem
 from replicad.transport.addresses import by_mutual_port
+from replicad.wire.problems import certificate_expiry
 
 KNOWN_PEERS = 256  # certificates verified since the last rotation; each takes 2 KiB, with a padded chain 100 KiB
 
@@ -152,7 +153,12 @@ class NodeTls:
                     for fault in exc.faults:
                         self._log.error("certificate_refused", f"{fault}; the node keeps its former certificate")
                     text = "its new TLS files were refused, so the former certificate and CAs still apply"
-                    self.problem = refused_files(Reason.CERTIFICATE_REFUSED, text, node=self._live.config.node)
+                    self.problem = refused_files(
+                        Reason.CERTIFICATE_REFUSED,
+                        text,
+                        node=self._live.config.node,
+                        errors=f"certificate refused: {exc.faults[0]}",
+                    )
                 self._faults = exc.faults
                 return
             self._faults = []
@@ -160,13 +166,12 @@ class NodeTls:
             if identity != self.identity:
                 self._use(identity)
 
-    @property
-    def status_note(self) -> str:
-        """Return a problem with the certificate for the status line; "" if there is none."""
-        if self._faults:
-            return f"certificate refused: {self._faults[0]}"
-        notice = expiry_notice(self.identity.expires_s - self._clock(), self._config)
-        return "" if notice is None else f"certificate {self._expiry_text()}"
+    def problems(self) -> Iterator[Problem]:
+        """Yield a problem for refused files, and one for a certificate that expires within tls.notice_days."""
+        if self.problem is not None:
+            yield self.problem
+        if expiry_notice(self.identity.expires_s - self._clock(), self._config) is not None:
+            yield certificate_expiry(f"certificate {self._expiry_text()}", expires_ms=self.identity.expires_ms)
 
     def _read(self) -> Identity:
         return certificates.load(_files(self._config), name=self._live.config.node, now_s=self._clock())

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from replicad.admin.maintenance import Maintenance
-from replicad.admin.status import Answer, Row, certificate_note, failover_text, rows_of, verdict_of
+from replicad.admin.status import Answer, Row, failover_text, rows_of, verdict_of
+from replicad.admin.status.release_0_4 import certificate_note
 from replicad.cli.options import Session
 from replicad.cli.output import Output
 from replicad.cli.status import show_json, show_table
@@ -212,7 +213,8 @@ def test_health_and_lag_are_unknown_without_a_master() -> None:
     ],
 )
 def test_a_master_that_refuses_posts_is_unhealthy_with_a_reason(state: str, detail: str, why: str, remedy: str) -> None:
-    master = node_status("n1", role="master")._replace(state=state, detail=detail)
+    obstacle = "disk_full" if state == "read-only" else "not_open"
+    master = node_status("n1", role="master")._replace(state=state, detail=detail, obstacle=obstacle)
     rows = rows_of(whole(n1=master, n3=Unavailable("gone")))
     assert [row.health for row in rows] == ["UNHEALTHY", "HEALTHY", "HEALTHY"]
     assert "no master accepts posts, 2 of 3 nodes reachable" in table_of(rows)
@@ -344,18 +346,20 @@ def with_nodes(status: Status, **changes: Any) -> Status:
         (whole(n9=Unavailable("gone")), "warning: ok ok ok critical", "127.0.0.1:59 is unreachable"),
         (whole(n2=node_status("n2")._replace(quarantined=1)), "warning: ok warning ok", "n2 needs attention"),
         (
-            whole(n1=with_nodes(node_status("n1", role="master"), health="UNHEALTHY")),
+            whole(n1=with_nodes(node_status("n1", role="master"), health="UNHEALTHY")._replace(obstacle="no_majority")),
             "critical: ok critical critical",
             "The master has no majority: n1 cannot commit posts",
         ),
         (
-            whole(n1=with_nodes(node_status("n1", role="master"), health="SUSPECTED")),
+            whole(n1=with_nodes(node_status("n1", role="master"), health="SUSPECTED")._replace(obstacle="no_majority")),
             "critical: ok warning warning",
             "The master has no majority",
         ),
         (whole(n1=node_status("n1", role="master")._replace(spare=0)), "warning: ok ok ok", "There is no failover"),
         (
-            whole(n1=node_status("n1", role="master")._replace(refusal="the master's disk is full")),
+            whole(
+                n1=node_status("n1", role="master")._replace(obstacle="disk_full", refusal="the master's disk is full")
+            ),
             "critical: warning ok ok",
             "The cluster accepts no posts: n1 refuses them: the master's disk is full",
         ),
@@ -397,13 +401,10 @@ EMPTY = {each: node_status(each, epoch=0, size=0)._replace(master="") for each i
         ({"n3": Unavailable("gone")}, "warning node_unreachable"),
         ({"n1": N1._replace(spare=0)}, "warning no_failover"),
         ({"n3": N3._replace(version="1.2.4")}, "warning mixed_versions"),
-        # A master of release 0.3 reports no obstacle.
-        ({"n1": N1._replace(state="opening")}, "critical not_open"),
-        ({"n1": N1._replace(state="read-only")}, "critical disk_full"),
-        ({"n1": N1._replace(refusal="the master's disk is full")}, "critical disk_full"),
-        ({"n1": N1._replace(refusal="the master reaches fewer voters than min_nodes")}, "critical min_nodes"),
-        ({"n1": with_nodes(N1, health="UNHEALTHY")}, "critical no_majority"),
-        ({"n2": seeing(N2, "n2", partial=True), "n3": seeing(N3, "n3", partial=True)}, "critical no_majority"),
+        ({"n1": N1._replace(obstacle="not_open")}, "critical not_open"),
+        ({"n1": N1._replace(obstacle="disk_full")}, "critical disk_full"),
+        ({"n1": N1._replace(obstacle="min_nodes")}, "critical min_nodes"),
+        ({"n1": N1._replace(obstacle="no_majority")}, "critical no_majority"),
     ],
 )
 def test_each_problem_has_a_machine_readable_reason_and_a_remedy(changes: dict[str, Answer], expected: str) -> None:

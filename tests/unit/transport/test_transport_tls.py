@@ -125,7 +125,8 @@ def test_expiry_warnings_respect_their_interval(stage: Stage) -> None:
         stage.tls._log_expiry()
         stage.now_s += 3600
         assert stage.log.count("info certificate_expiry") == hour // 24 + 1
-    assert "expires in 17.0 days, on " in stage.tls.status_note
+    [problem] = stage.tls.problems()
+    assert "expires in 17.0 days, on " in problem.text
     stage.now_s += 20 * DAY_S
     stage.tls._log_expiry()
     assert stage.log.events[-1][0] == "error certificate_expiry"
@@ -158,13 +159,13 @@ async def test_mismatched_files_are_logged_only_if_they_persist_and_are_not_load
         stage.shown.key.write_bytes(b"half a k")
         await stage.told("error certificate_refused")
         assert stage.tls.identity.key_pem == before
-        assert stage.tls.status_note.startswith("certificate refused: tls.key: ")
         assert stage.tls.problem is not None
+        assert stage.tls.problem.private_text.startswith("certificate refused: tls.key: ")
         assert stage.tls.problem.reason == "certificate_refused"
         stage.shown.key.write_bytes(key)
 
         async def well() -> bool:
-            return stage.tls.status_note == "" and stage.tls.problem is None
+            return not list(stage.tls.problems())
 
         await eventually(well, within_s=10, what="the remark goes")
     assert stage.tls.identity.key_pem == key

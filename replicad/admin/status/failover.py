@@ -1,0 +1,111 @@
+"""Predict what happens at the next failure of a node.
+
+The master reports which workers are *ready* (in sync, and storing new records in time), and the number of *spare*
+voters: how many more may fail before posts stop. This module adds whether the ready workers could elect one of
+themselves, which depends on their own configs and links.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from replicad.admin.status.rows import Row, open_master, statuses_of
+from replicad.client.types import Status
+from replicad.core.effects import Obstacle
+from replicad.core.health import Reason
+
+MIN_VOTERS = 3  # with fewer, the voters that remain after a failure are no majority
+
+
+class Failover(NamedTuple):
+    """Whether the cluster survives the next failure."""
+
+    text: str
+    is_lost: bool = False  # failover is configured to be automatic, but would not work now
+
+
+def failover_text(rows: Sequence[Row]) -> str:
+    """Return whether another node takes over if the master fails, and how many more nodes may fail."""
+    return failover_of(rows).text
+
+
+def failover_of(rows: Sequence[Row]) -> Failover:
+    """Return what happens at the next failure."""
+    voters = [row for row in rows if row.voter]
+    if len(voters) < MIN_VOTERS:
+        consequence = "posts stop if one fails, no node can take over"
+        if len(voters) == 2:
+            return Failover(f"manual, 2 voters: {consequence}; add a third voter")
+        return Failover(f"manual, 1 voter: {consequence}; add two voters")
+
+    master_row = open_master(rows)
+    master = master_row.own if master_row else None
+    if not any(status.failover == "automatic" for status in statuses_of(voters)):
+        if master is not None and master.spare is not None and master.spare < 1:
+            return Failover("manual: posts stop if one more node fails")
+        return Failover("manual: if the master fails, run replicad-cli promote NODE")
+    if master is None:
+        return Failover("NONE, no master accepts posts", is_lost=True)
+    return _automatic_failover(master, [row for row in voters if row is not master_row])
+
+
+def _automatic_failover(master: Status, workers: Sequence[Row]) -> Failover:
+    """Judge a cluster that elects its master. ``workers`` are the other voters."""
+    spare = master.spare or 0
+    ready = [row for row in workers if row.seen and row.seen.ready]
+    ready_are_majority = len(ready) >= master.commit_quorum
+    posts_commit = spare >= 0 and not master.obstacle
+    objections = [_why_not_electable(row, ready, master.commit_quorum) for row in ready]
+    if posts_commit and ready_are_majority and all(objections):
+        return Failover(f"NONE, no node can take over: {'; '.join(objections)}", is_lost=True)
+    if spare <= 0:
+        causes = "".join(f", {row.name} is {_why_not_ready(row)}" for row in workers if row not in ready)
+        if ready_are_majority:
+            causes += ", write_concern.default or min_nodes needs more than a majority"
+        if spare == 0:
+            consequence = "posts stop if one more node fails"
+        elif master.obstacle == Obstacle.NO_MAJORITY:
+            consequence = "there is no majority"
+        else:
+            consequence = "posts have stopped"
+        return Failover(f"NONE{causes}: {consequence}", is_lost=True)
+    if master.obstacle:
+        return Failover("NONE, no master accepts posts", is_lost=True)
+    nodes = "one more node" if spare == 1 else f"{spare} more nodes"
+    return Failover(f"automatic, {nodes} may fail")
+
+
+#: The problems with which a worker is not ready, in words that follow "the node is".
+_UNFIT = {
+    Reason.DAMAGED: "damaged",
+    Reason.DISK_FULL: "out of disk space",
+    Reason.CERTIFICATE_EXPIRED: "without a valid certificate",
+}
+
+
+def _why_not_ready(row: Row) -> str:
+    """Return why the master does not report a worker as ready."""
+    if row.own is None:
+        return "unreachable"
+    if row.partial:
+        return "partial"
+    for reason, words in _UNFIT.items():
+        if row.has_problem(reason):
+            return words
+    if row.health == "DEGRADED":
+        return "slow" if row.has_slow_disk else "behind"
+    is_connected = row.own.state == "following" and row.health == "HEALTHY"
+    return "out of disk space, starting or stopping" if is_connected else "not following the master"
+
+
+def _why_not_electable(row: Row, ready: Sequence[Row], quorum: int) -> str:
+    """Return why the ``ready`` workers cannot elect this one of them; "" if they can."""
+    if row.priority == 0:
+        return f"{row.name} has priority 0"
+    if row.own and row.own.failover == "manual":
+        return f"{row.name} has failover: manual"
+    cut_off = [voter.name for voter in ready if voter.name in row.links_down]
+    if len(ready) - len(cut_off) < quorum:
+        return f"{row.name} has no connection to {', '.join(cut_off)}"
+    return ""

@@ -1,0 +1,66 @@
+"""A node as a JSON object. `replicad-cli status` prints all fields, and the gateway a part of them."""
+
+from __future__ import annotations
+
+from replicad.admin.status.rows import Row
+
+#: Fields of Status that are copied as they are.
+_COPIED = (
+    "cluster",
+    "state",
+    "epoch",
+    "size",
+    "commit_size",
+    "rss_bytes",
+    "version",
+    "uptime_ms",
+    "master",
+    "commit_quorum",
+    "damage",
+    "missing_keys",
+    "quarantined",
+    "detail",
+    "spare",
+    "changes",
+    "heard_ms",
+    "failover",
+    "successor",
+    "indexed",
+    "begin",
+    "keep_ms",
+    "expired_size",
+    "overdue",
+    "retention_waits",
+)
+
+#: Fields of Status in which 0 or "" means that there is no value.
+_NULL_IF_EMPTY = ("certificate_expires_ms", "scrubbed_ms", "log_id", "origin")
+
+
+def node_fields(row: Row) -> dict[str, object]:
+    """Return the fields of a node. All keys are always present; an unknown value is None."""
+    status = row.own
+    reported = status._asdict() if status else {}
+    consumers = None
+    if status is not None and status.role == "master":
+        consumers = [consumer._asdict() for consumer in status.consumers]
+    return {
+        "node": row.name,
+        "address": row.address,
+        "reachable": status is not None,
+        "error": row.error,
+        "role": row.role,
+        **{name: reported.get(name) for name in _COPIED},
+        "root": status.root.hex() if status else None,
+        **{name: reported.get(name) or None for name in _NULL_IF_EMPTY},
+        "lag": row.lag,
+        "health": row.health,
+        "voter": row.seen.voter if row.seen else None,
+        "priority": row.priority,
+        "partial": row.partial,
+        "links_down": row.links_down if status else None,
+        "problems": [problem.reason for problem in row.problems] if status else None,
+        "consumers": consumers,
+        "note": row.note,
+        "condition": row.condition,
+    }
