@@ -56,17 +56,17 @@ async def maintenance_of(ask: Ask, rows: Sequence[Row]) -> Maintenance:
         rows: What a survey of the cluster has found out about each node.
     """
     master = open_master(rows)
-    size = master.own.size if master and master.own else 0
+    size = master.status.size if master and master.status else 0
 
     async def is_in_sync(row: Row) -> bool:
-        if row.own is None or row.health != "HEALTHY" or row.partial:
+        if row.status is None or row.health != "HEALTHY" or row.partial:
             return False
-        return row.own.size >= size or await reaches_size(ask, row.address, size, within_s=CATCH_UP_S)
+        return row.status.size >= size or await reaches_size(ask, row.address, size, within_s=CATCH_UP_S)
 
     are_in_sync = await asyncio.gather(*map(is_in_sync, rows))
     return Maintenance(
         voters=frozenset(row.name for row in rows if row.voter),
         master=master.name if master else "",
         in_sync=frozenset(row.name for row, in_sync in zip(rows, are_in_sync, strict=True) if in_sync),
-        unreachable=frozenset(row.name for row in rows if row.own is None),
+        unreachable=frozenset(row.name for row in rows if row.status is None),
     )

@@ -209,10 +209,10 @@ def _index_text(rows: Sequence[Row]) -> str:
 def _consumers_text(rows: Sequence[Row]) -> str:
     """Return a line for each consumer. Only the master reports them."""
     master = open_master(rows)
-    if master is None or master.own is None:
+    if master is None or master.status is None:
         return ""
     text = ""
-    for consumer in master.own.consumers:
+    for consumer in master.status.consumers:
         text += f"consumer {escape_text(consumer.name)}: position {consumer.position}, lag {consumer.lag}"
         if consumer.lag:
             text += f", waiting for {period_text(consumer.lag_ms / 1000)}"
@@ -236,7 +236,7 @@ def _terminal_text(rows: Sequence[Row], output: Output, *, width: int) -> str:
     text += columns_text(_table(rows, titles), lambda cell, padded: output.style(padded, fg=_COLORS.get(cell)))
     for row in rows:
         if row.note:
-            color = "yellow" if row.own else "red"
+            color = "yellow" if row.status else "red"
             text += output.style(f"{row.name}: {escape_text(row.note)}", fg=color) + "\n"
     omitted = [title for title in _OPTIONAL if title not in titles]
     if omitted:
@@ -273,10 +273,10 @@ def _cells(row: Row, titles: Sequence[str]) -> list[str]:
     """Return a node's cells: its JSON fields, some in a form for people."""
     fields = node_fields(row)
     fields["note"] = escape_text(row.note)
-    if row.own is None:
+    if row.status is None:
         fields["state"] = "unreachable"
     else:
-        fields["root"] = row.own.root.hex()[:SHORT_ROOT]
-        fields["rss_bytes"] = f"{row.own.rss_bytes / MIB:.0f}MiB"
+        fields["root"] = row.status.root.hex()[:SHORT_ROOT]
+        fields["rss_bytes"] = f"{row.status.rss_bytes / MIB:.0f}MiB"
     values = [fields[_COLUMNS[title]] for title in titles]
     return ["" if value is None else str(value) for value in values]

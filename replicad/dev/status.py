@@ -58,6 +58,6 @@ def why_not_open(cluster: Layout, nodes: list[DevNode], *, whole: bool) -> str:
     if not whole:
         return ""
     # A worker counts when the master sees it healthy, and no longer partial: it has got the log since its first start.
-    workers = [row for row in rows if row.own and row.own.role != "master"]
-    late = [row.name for row in workers if row.health != "HEALTHY" or (row.seen and row.seen.partial)]
+    workers = [row for row in rows if row.status and row.status.role != "master"]
+    late = [row.name for row in workers if row.health != "HEALTHY" or (row.entry and row.entry.partial)]
     return f"not in sync: {', '.join(late)}" if late else ""

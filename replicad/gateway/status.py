@@ -64,7 +64,7 @@ def status_fields(answers: Mapping[str, Answer], id_key: IdKeyFile) -> dict[str,
         "accepts_posts": verdict.accepts_posts,
         "failover": failover_text(rows),
         "retention": retention_text(rows),
-        "spare": master.own.spare if master and master.own else None,
+        "spare": master.status.spare if master and master.status else None,
         **{name: getattr(first, name) for name in _FIRST_NODE_FIELDS},
         "detail": f"{first.state}: {first.detail}",
         "nodes": [_node_object(row) for row in rows],
@@ -75,9 +75,9 @@ def _verdict(rows: Sequence[Row], id_key: IdKeyFile) -> Verdict:
     """Return the cluster's verdict. If that is OK, add what only this gateway knows."""
     verdict = verdict_of(rows)
     master = open_master(rows)
-    if verdict.condition is Condition.OK and master and master.own:
+    if verdict.condition is Condition.OK and master and master.status:
         try:
-            id_key.check(master.own.id_key_fingerprint)
+            id_key.check(master.status.id_key_fingerprint)
         except Unavailable as error:
             summary = "This gateway refuses events from sources: its id key is not that of the nodes"
             return Verdict(Condition.WARNING, "id_key_differs", summary, error.message)

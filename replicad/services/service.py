@@ -31,7 +31,7 @@ class Service:
         """Do the work in the background, until it is cancelled at the stop. An exception stops the node."""
 
     def problems(self) -> Iterable[Problem]:
-        """Return what is wrong now. Each problem appears in the status, the verdict, a metric and an alert."""
+        """Return what is wrong now. It appears in the log, the status, the verdict, a metric and an alert."""
         return ()
 
     def metrics(self) -> Values:

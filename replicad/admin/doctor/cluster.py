@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from replicad.admin.doctor.answers import Answers
 from replicad.admin.doctor.finding import Finding, failed, ok, skipped, warning
 from replicad.admin.status import Condition, failover_text, open_master, rows_of, verdict_of
+from replicad.admin.status.release_0_4 import problems_of
 from replicad.client import Status
 from replicad.core.health import Reason
 
@@ -20,10 +21,11 @@ def check_peers(answers: Answers) -> Iterator[Finding]:
         if status is None:
             yield answers.skip_without_status("peers", probe)
             continue
-        if not status.problems:
+        problems = problems_of(status)
+        if not problems:
             yield ok("peers", f"{name} reports no problem")
         cannot_call_us = answers.is_link_up(caller=name, callee=answers.config.node) is False
-        for problem in status.problems:
+        for problem in problems:
             if problem.reason == Reason.LINK_DOWN and cannot_call_us:  # the cause may be this host's firewall
                 yield failed("peers", f"{name}: {problem.text}", problem.remedy)
             else:

@@ -24,9 +24,9 @@ from replicad.security.keyring import keys_of
 SEE_DOCS = "see /usr/share/doc/replicad/docs/operate/troubleshooting.md"
 
 #: With these problems a node cannot do its work. All others are warnings.
-_FAILURES = (Reason.FORK, Reason.DISK_STALLED, Reason.DISK_FULL, Reason.NOT_CALLABLE)
+_FAILURES = (Reason.FORK, Reason.DISK_STALLED, Reason.DISK_FULL, Reason.NOT_CALLABLE, Reason.DAMAGED)
 #: Other checks report these in more detail.
-_CHECKED_ELSEWHERE = (Reason.LINK_DOWN,)
+_CHECKED_ELSEWHERE = (Reason.LINK_DOWN, Reason.MISSING_KEY, Reason.CERTIFICATE_EXPIRY, Reason.NOT_LISTED)
 
 
 def check_local_node(site: Site, answers: Answers) -> Iterator[Finding]:
@@ -55,18 +55,15 @@ def _reported_state(site: Site, status: Status, row: Row) -> list[Finding]:
     role = "the master" if status.role == "master" else "a worker"
     runs_as = f"{status.node} runs as {role}"
     findings = []
-    for problem in status.problems:
+    for problem in row.problems:
         if problem.reason in _FAILURES:
             findings.append(failed("node", f"{runs_as}: {problem.text}", problem.remedy))
         elif problem.reason not in _CHECKED_ELSEWHERE:
             findings.append(warning("node", f"{runs_as}: {problem.text}", problem.remedy))
 
-    # The note leaves out what has a finding of its own.
-    note = replace(row, own=status._replace(problems=(), certificate_expires_ms=0, missing_keys=""), links_down=()).note
-    if status.damage:
-        remedy = "wait for the automatic repair; if it fails: replicad-cli rebuild"
-        return [failed("node", f"{runs_as}: {note}", remedy), *findings]
-    if status.state not in NORMAL_STATES or row.partial or status.quarantined:
+    if status.state not in NORMAL_STATES or row.partial:
+        remarks = replace(row, links_down=()).symptoms()  # links have a check of their own
+        note = "; ".join(remarks)
         report = failed if status.state in ("waiting", "read-only") else warning
         findings.append(report("node", f"{runs_as}, state {status.state}: {note}", f"{site.read_log}; {SEE_DOCS}"))
 

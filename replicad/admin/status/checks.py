@@ -73,7 +73,7 @@ def _two_masters(master: Status, rows: Sequence[Row]) -> Verdict | None:
     """Report a second open master."""
     if master.state != "open":
         return None
-    for rival in statuses_of(row for row in rows if row.is_open and row.own is not master):
+    for rival in statuses_of(row for row in rows if row.is_open and row.status is not master):
         if rival.obstacle:  # it was replaced, and has not heard of that
             remedy = f"stop {rival.node}, or repair its network; it becomes a worker when it reaches the other nodes"
         elif rival.log_id != master.log_id or _votes(rival) != _votes(master):
@@ -245,4 +245,4 @@ def _remedy(rows: Sequence[Row], *, otherwise: str = "") -> str:
 
 def _unreachable(rows: Iterable[Row]) -> list[str]:
     """Return the names of the nodes that do not answer; the address, if no node knows it."""
-    return [row.name if row.seen else row.address for row in rows if row.is_unreachable]
+    return [row.name if row.entry else row.address for row in rows if row.is_unreachable]

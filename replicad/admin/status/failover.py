@@ -40,7 +40,7 @@ def failover_of(rows: Sequence[Row]) -> Failover:
         return Failover(f"manual, 1 voter: {consequence}; add two voters")
 
     master_row = open_master(rows)
-    master = master_row.own if master_row else None
+    master = master_row.status if master_row else None
     if not any(status.failover == "automatic" for status in statuses_of(voters)):
         if master is not None and master.spare is not None and master.spare < 1:
             return Failover("manual: posts stop if one more node fails")
@@ -53,7 +53,7 @@ def failover_of(rows: Sequence[Row]) -> Failover:
 def _automatic_failover(master: Status, workers: Sequence[Row]) -> Failover:
     """Judge a cluster that elects its master. ``workers`` are the other voters."""
     spare = master.spare or 0
-    ready = [row for row in workers if row.seen and row.seen.ready]
+    ready = [row for row in workers if row.entry and row.entry.ready]
     ready_are_majority = len(ready) >= master.commit_quorum
     posts_commit = spare >= 0 and not master.obstacle
     objections = [_why_not_electable(row, ready, master.commit_quorum) for row in ready]
@@ -86,7 +86,7 @@ _UNFIT = {
 
 def _why_not_ready(row: Row) -> str:
     """Return why the master does not report a worker as ready."""
-    if row.own is None:
+    if row.status is None:
         return "unreachable"
     if row.partial:
         return "partial"
@@ -95,7 +95,7 @@ def _why_not_ready(row: Row) -> str:
             return words
     if row.health == "DEGRADED":
         return "slow" if row.has_slow_disk else "behind"
-    is_connected = row.own.state == "following" and row.health == "HEALTHY"
+    is_connected = row.status.state == "following" and row.health == "HEALTHY"
     return "out of disk space, starting or stopping" if is_connected else "not following the master"
 
 
@@ -103,7 +103,7 @@ def _why_not_electable(row: Row, ready: Sequence[Row], quorum: int) -> str:
     """Return why the ``ready`` workers cannot elect this one of them; "" if they can."""
     if row.priority == 0:
         return f"{row.name} has priority 0"
-    if row.own and row.own.failover == "manual":
+    if row.status and row.status.failover == "manual":
         return f"{row.name} has failover: manual"
     cut_off = [voter.name for voter in ready if voter.name in row.links_down]
     if len(ready) - len(cut_off) < quorum:

@@ -39,7 +39,7 @@ _NULL_IF_EMPTY = ("certificate_expires_ms", "scrubbed_ms", "log_id", "origin")
 
 def node_fields(row: Row) -> dict[str, object]:
     """Return the fields of a node. All keys are always present; an unknown value is None."""
-    status = row.own
+    status = row.status
     reported = status._asdict() if status else {}
     consumers = None
     if status is not None and status.role == "master":
@@ -55,7 +55,7 @@ def node_fields(row: Row) -> dict[str, object]:
         **{name: reported.get(name) or None for name in _NULL_IF_EMPTY},
         "lag": row.lag,
         "health": row.health,
-        "voter": row.seen.voter if row.seen else None,
+        "voter": row.entry.voter if row.entry else None,
         "priority": row.priority,
         "partial": row.partial,
         "links_down": row.links_down if status else None,

@@ -29,7 +29,7 @@ def archive_broken(master: Status, _: Sequence[Row]) -> Verdict | None:
 def archive_not_awaited(master: Status, rows: Sequence[Row]) -> Verdict | None:
     """Warn if there is an archiver, and a node's config does not say whether retention waits for it."""
     archives = ", ".join(consumer.name for consumer in master.consumers if consumer.released is not None)
-    nodes = ", ".join(row.name for row in rows if row.own and row.own.wait_for_unset)
+    nodes = ", ".join(row.name for row in rows if row.status and row.status.wait_for_unset)
     if not (archives and nodes):
         return None
     summary = f"Retention does not wait for the archive: {nodes} can drop records that are not archived"
@@ -64,12 +64,12 @@ def consumer_expired(master: Status, rows: Sequence[Row]) -> Verdict | None:
 def retention_waits(master: Status, rows: Sequence[Row]) -> Verdict | None:
     """Warn if retention can drop nothing because of a consumer; else if it is late for any reason."""
     # The master comes first, because the workers wait for it.
-    ordered = [row for row in rows if row.own is master] + [row for row in rows if row.own is not master]
+    ordered = [row for row in rows if row.status is master] + [row for row in rows if row.status is not master]
     problems = [problem for row in ordered for problem in row.problems if problem.reason == Reason.RETENTION_WAITS]
-    existing = {consumer.name for consumer in master.consumers}
     for problem in problems:
         name = problem.value("missing_consumer")
-        if name and name not in existing:  # it may have been added since the last check of retention
+        was_just_added = any(consumer.name == name for consumer in master.consumers)  # since retention last looked
+        if name and not was_just_added:
             return _warning_of(problem)
     for consumer in master.consumers:
         if consumer.name in master.wait_for and consumer.released is None and not consumer.plain:

@@ -41,9 +41,9 @@ class Row:
 
     name: str
     address: str
-    own: Status | None  # what the node reports itself; None if it does not answer
+    status: Status | None  # what the node reports itself; None if it does not answer
     error: str  # why it does not answer
-    seen: NodeStatus | None  # its entry in the master's status; without a master, in another node's
+    entry: NodeStatus | None  # its entry in the master's status; without a master, in another node's
     seen_by_master: bool  # whether that entry is the master's
     lag: int | None  # records; None if unknown
     links_down: tuple[str, ...] = ()  # nodes that answer, and to which this node has no connection
@@ -54,14 +54,14 @@ class Row:
     @property
     def voter(self) -> bool:
         """Whether the node counts for majorities."""
-        return self.seen is not None and self.seen.voter and self.is_listed
+        return self.entry is not None and self.entry.voter and self.is_listed
 
     @property
     def role(self) -> str | None:
         """Either "master" or "worker"; None if unknown."""
-        if self.own is not None:
-            return self.own.role
-        return self.seen.role if self.seen else None
+        if self.status is not None:
+            return self.status.role
+        return self.entry.role if self.entry else None
 
     @property
     def priority(self) -> int | None:
@@ -71,23 +71,23 @@ class Row:
     @property
     def partial(self) -> bool | None:
         """Whether the node started with an empty disk and does not count yet; None if unknown."""
-        if self.own is None and not self.seen_by_master:  # other workers do not know it
+        if self.status is None and not self.seen_by_master:  # other workers do not know it
             return None
         return self._best_entry.partial if self._best_entry else None
 
     @property
     def _best_entry(self) -> NodeStatus | None:
         """The node's entry for itself; if it does not answer, that of another node."""
-        if self.own is not None:
-            for entry in self.own.nodes:
+        if self.status is not None:
+            for entry in self.status.nodes:
                 if entry.name == self.name:
                     return entry
-        return self.seen
+        return self.entry
 
     @property
     def problems(self) -> tuple[Problem, ...]:
         """The problems that the node has found by itself."""
-        return problems_of(self.own) if self.own else ()
+        return problems_of(self.status) if self.status else ()
 
     def has_problem(self, *reasons: Reason) -> bool:
         """Return whether the node has a problem with one of these reasons."""
@@ -100,20 +100,20 @@ class Row:
     @property
     def is_unreachable(self) -> bool:
         """Whether the node does not answer, and a proxy does not explain that."""
-        return self.own is None and not self.is_out_of_reach
+        return self.status is None and not self.is_out_of_reach
 
     @property
     def is_open(self) -> bool:
         """Whether the node is a master in the state ``open``."""
-        return self.own is not None and self.own.role == "master" and self.own.state == "open"
+        return self.status is not None and self.status.role == "master" and self.status.state == "open"
 
     @property
     def health(self) -> str:
         """HEALTHY, DEGRADED, SUSPECTED or UNHEALTHY, as the master reports it; else "unknown"."""
-        if not self.seen_by_master or self.seen is None:
+        if not self.seen_by_master or self.entry is None:
             return "unknown"
-        if self.seen.health != "self":
-            return self.seen.health
+        if self.entry.health != "self":
+            return self.entry.health
         # This is the master, which does not rate itself.
         if not self.is_open:
             return "UNHEALTHY"
@@ -123,7 +123,7 @@ class Row:
     def condition(self) -> Condition:
         if self.is_unreachable or self.health == "UNHEALTHY":
             return Condition.CRITICAL
-        if self.health != "HEALTHY" or self._faults() or self._symptoms():
+        if self.health != "HEALTHY" or self._faults() or self.symptoms():
             return Condition.WARNING
         return Condition.OK
 
@@ -131,17 +131,15 @@ class Row:
     def note(self) -> str:
         """What the operator should know or do; "" for a healthy voter. It is only for display."""
         remarks = self._faults()
-        if self.seen is not None and not self.seen.voter:
+        if self.entry is not None and not self.entry.voter:
             remarks.append("not a voter")
-        return "; ".join(remarks + self._symptoms())
+        return "; ".join(remarks + self.symptoms())
 
     def _faults(self) -> list[str]:
         """Describe what is wrong with the node itself."""
         remarks = []
         if self.error:
             remarks.append(self.error)
-        if not self.is_listed:
-            remarks.append("the master's config does not list it")
         for problem in self.problems:
             if problem.reason not in _SHOWN_ELSEWHERE:
                 remarks.append(problem.text)
@@ -149,21 +147,23 @@ class Row:
                 remarks.append(problem.remedy)
         return remarks
 
-    def _symptoms(self) -> list[str]:
+    def symptoms(self) -> list[str]:
         """Describe why the node does not take its full part in replication."""
         remarks = []
+        if not self.is_listed:
+            remarks.append("the master's config does not list it")
         if self.partial:
             remarks.append("partial: does not count until it is in sync")
         if self.links_down:
             remarks.append(f"no connection to {', '.join(self.links_down)}")
         explanation = ""
-        if self.own is not None:
-            explanation = self.own.refusal if self.own.state in NORMAL_STATES else self.own.detail
+        if self.status is not None:
+            explanation = self.status.refusal if self.status.state in NORMAL_STATES else self.status.detail
         if explanation:
             remarks.append(explanation)
-        if self.seen_by_master and self.seen is not None:
+        if self.seen_by_master and self.entry is not None:
             # Say nothing twice: the master repeats a node's reason for a refusal, and may get this host's error.
-            detail = self.seen.detail
+            detail = self.entry.detail
             if detail and detail not in explanation and detail not in self.error:
                 remarks.append(f"the master reports: {detail}")
         return remarks
@@ -192,9 +192,9 @@ def rows_of(answers: Mapping[str, Answer]) -> list[Row]:
         row = Row(
             name=name,
             address=entry.address,
-            own=status,
+            status=status,
             error=answer.message if status is None and isinstance(answer, ServiceError) else "",
-            seen=entry,
+            entry=entry,
             seen_by_master=seen_by_master,
             lag=_lag_of(entry, status) if seen_by_master else None,
             links_down=_links_down(status, statuses) if status else (),
@@ -208,7 +208,9 @@ def rows_of(answers: Mapping[str, Answer]) -> list[Row]:
     for address, answer in answers.items():
         if isinstance(answer, ServiceError) and address not in configured:
             rows.append(
-                Row(UNKNOWN_NAME, address, own=None, error=answer.message, seen=None, seen_by_master=False, lag=None)
+                Row(
+                    UNKNOWN_NAME, address, status=None, error=answer.message, entry=None, seen_by_master=False, lag=None
+                )
             )
     return rows
 
@@ -226,7 +228,7 @@ def _lag_of(entry: NodeStatus, status: Status | None) -> int | None:
 
 def statuses_of(rows: Iterable[Row]) -> list[Status]:
     """Return the statuses of the nodes that answer."""
-    return [row.own for row in rows if row.own is not None]
+    return [row.status for row in rows if row.status is not None]
 
 
 def newest_master(statuses: Iterable[Status]) -> Status | None:
@@ -240,4 +242,4 @@ def open_master(rows: Sequence[Row]) -> Row | None:
     master = newest_master(status for status in statuses_of(rows) if status.state in ("open", "read-only"))
     if master is None:
         return None
-    return next(row for row in rows if row.own is master)
+    return next(row for row in rows if row.status is master)

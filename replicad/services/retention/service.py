@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from replicad.core.health import Problem
 from replicad.log.parsing import parse_peer
 from replicad.process.metric import Metric, Values
 from replicad.services.context import NodeContext
@@ -9,10 +12,10 @@ from replicad.services.retention.ages import keep_ms_of
 from replicad.services.retention.expiry import last_retain
 from replicad.services.retention.retainer import Retainer
 from replicad.services.retention.sweeper import Sweeper
-from replicad.services.retention.waits import Wait
+from replicad.services.retention.waits import Wait, WaitKind
 from replicad.services.service import Service, run_together
 from replicad.transport.peers.calls import call_node
-from replicad.wire import rpcs
+from replicad.wire import problems, rpcs
 from replicad.wire.v1.log_pb2 import StatusResponse
 
 
@@ -41,6 +44,14 @@ class RetentionService(Service):
     async def run(self) -> None:
         sweeper = Sweeper(self._node.runtime, self._node.tuning, log=self._node.logger)
         await run_together(self._retainer.run(), sweeper.run())
+
+    def problems(self) -> Iterator[Problem]:
+        wait = self.wait
+        # Only the master reports a missing consumer: a worker may not have the record that adds it yet.
+        if wait and wait.kind is WaitKind.MISSING_CONSUMER and self._node.acting_master is not None:
+            yield problems.retention_lacks_consumer(wait.consumer)
+        elif overdue := self.overdue_records:
+            yield problems.retention_late(overdue, node=self._node.config.node, waits_for=wait.text if wait else "")
 
     def metrics(self) -> Values:
         return {

@@ -271,10 +271,12 @@ ANSWERS: dict[str, dict[str, dict[str, Any]]] = {
     "warning peers: node-3: wrong clock -> set it": {"node-3": {"problems": (SETTINGS, CLOCK)}},
     "warning node: *: wrong clock -> set it": {"node-1": {"problems": (SETTINGS, CLOCK)}},
     "failed node: *offset 7 is damaged -> *replicad-cli rebuild": {"node-1": {"damage": "offset 7 is damaged"}},
-    "warning node: *replicad-cli quarantine list -> *": {"node-1": {"quarantined": 2}},
+    "warning node: *2 records in quarantine -> *replicad-cli quarantine list": {"node-1": {"quarantined": 2}},
     "failed cluster: the master has no majority: * -> *": {"node-1": {"obstacle": "no_majority"}},
     "warning cluster: node-2 needs attention: *; node-2: 1 record in quarantine*": {"node-2": {"quarantined": 1}},
-    "failed cluster: *the master node-1 is read-only* -> free disk space*": {"node-1": {"state": "read-only"}},
+    "failed cluster: *the master node-1 is read-only* -> free disk space*": {
+        "node-1": {"state": "read-only", "obstacle": "disk_full"}
+    },
 }
 
 

@@ -60,6 +60,17 @@ tests:
           - {labels: '{alertname="ReplicadAcceptsNoPosts"}', value: 1}
           - {labels: '{alertname="ReplicadNodeProblem"}', value: 1}
 
+  - name: problems with alerts of their own are not reported twice
+    interval: 1m
+    input_series:
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="damaged"}', values: 1x10}
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="quarantined"}', values: 1x10}
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="certificate_expiry"}', values: 1x10}
+      - {series: 'replicad_problem{job="replicad",instance="a",reason="retention_waits"}', values: 1x10}
+      - {series: 'replicad_overdue_records{job="replicad",instance="a"}', values: 1x10}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *fired}
+
   - name: two nodes are masters, and one scrape has seen the same during a switchover
     interval: 1m
     input_series:

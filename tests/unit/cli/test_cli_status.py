@@ -295,7 +295,7 @@ def test_an_unknown_address_is_shown_if_it_does_not_answer() -> None:
 
 def test_an_answer_from_an_unconfigured_address_counts() -> None:
     answers = {"localhost:51" if key == address("n1") else key: answer for key, answer in whole().items()}
-    assert [row.own is not None for row in rows_of(answers)] == [True] * 3
+    assert [row.status is not None for row in rows_of(answers)] == [True] * 3
 
 
 def test_a_narrow_terminal_drops_columns_and_keeps_numbers_intact() -> None:
