@@ -198,6 +198,6 @@ def test_the_master_decides_on_a_named_worker_even_if_it_is_unhealthy() -> None:
 
 
 def test_an_address_of_no_known_node_is_ignored() -> None:
-    stray = replace(row("?", reachable=False), seen=None)
+    stray = replace(row("?", reachable=False), entry=None)
     assert plan_switchover([*cluster_of(), stray], "").node == "n2"
     assert plan_promotion([*without_master(), stray], "n2").address == "n2:1"
