@@ -68,7 +68,11 @@ def plan(running: Config, in_file: Config) -> ReloadPlan:
 
 
 def _principal_changes(running: Config, in_file: Config) -> Iterator[Change]:
-    """Report changes in the tokens file by name, so that the log confirms a revoked token."""
+    """Report changes in the tokens file by name, so that the log confirms a revoked token.
+
+    A principal is a caller with a name and roles. Here ``runs_with`` lists only the removed entries, and ``in_file``
+    only the added ones. A changed entry is in both.
+    """
     removed = set(running.principals) - set(in_file.principals)
     added = set(in_file.principals) - set(running.principals)
     if removed or added:

@@ -1,4 +1,8 @@
-"""Digests of the settings that must be equal on all nodes. Nodes compare them with each other."""
+"""Digests of the settings that must be equal on all nodes. Nodes compare them with each other.
+
+They travel in the nodes' pings. A node that differs from most others reports the group's name, for example when an
+operator has revoked a token on only two of three nodes.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,8 @@
 The rules work on a *draft*: the config as nested dicts, in which each value has been checked by itself. An invalid
 value is absent from the draft. A rule that needs it is skipped, because that error is reported already. Each rule
 yields a fault for each violation, with the *path* of the key to correct, such as ``("nodes", 1, "address")``.
+
+Besides the keys of the config, there are the nodes' public signing keys. Each is a *line* of the form NAME+ID+KEY.
 """
 
 from __future__ import annotations

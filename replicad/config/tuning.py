@@ -2,6 +2,10 @@
 
 No operator has a reason to set these. A test passes its own values to :func:`replicad.__main__.main`, so that it need
 not wait for minutes or send megabytes. A value that no such test changes is a constant beside the code that uses it.
+
+A *frame* is the messages of one request. A *checkpoint* is a signed statement of the log's size and hash, which the
+voters *cosign*. Retention notes the log's size from time to time as a *mark*, to know the age of records; a *retain
+record* in the log allows the nodes to drop old ones.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ An author may post more while it is within two limits:
    each post, because these take processor time however small they are.
 2. The *pace*: about the bytes that the cluster has committed in the last PACE_S. With slow disks or links, the fixed
    limit alone would make the others wait for long.
+
+A post counts from ``take`` on. It stops counting at ``committed``, after ``appended``, or at ``give`` if it gets into
+no batch.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Two logs with the same root at a size have the same records below it, so log2(n) comparisons are enough. Raft searches
 backwards one entry (or one term) at a time; here the number of queries does not depend on how many records differ.
+
+A *size* is a number of records, and the *root* at a size is the hash of the Merkle tree over that many. A master
+searches before it sends or fetches records, because a failed master can leave different last records on different
+nodes. The peer's Promise, its first answer to a master, has the size and root of its whole log.
 """
 
 from __future__ import annotations

@@ -8,6 +8,10 @@ Three fields recur. A ``ticket`` is the runtime's number for a client's request,
 names a stream: it is the other node's name if this node has opened the stream, and else a name of its own. A
 ``session`` numbers the streams to one worker, so that the master can ignore what the disk has read for an earlier one.
 The glossary in docs/understand/architecture.md has the other terms.
+
+A *size* is a number of records, and a *root* is the hash of the Merkle tree over that many. A node that *promises* an
+epoch, the term of one master, refuses all lower ones. Retention drops the records below the log's *begin*, and keeps a
+*base* in their place. A record's *leaf* has its metadata and a salted hash of its content.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Rules that master and worker share: which callers a node accepts, and what it reports about itself."""
+"""Rules that master and worker share: which callers a node accepts, and what it reports about itself.
+
+A caller sends PreVote to ask for a node's state, or Prepare to become its master. A node that accepts a Prepare
+*promises* that epoch (the master's term), and refuses lower ones from then on. The *log id* is random for each new or
+restored log. A log's *tip* is its size with the records that are not on disk yet.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +44,8 @@ def caller_refusal(settings: CoreSettings, log: OwnLog, frame: PreVote | Prepare
     """Return the refusal of a node of another cluster or log, or of an unknown one; None to accept it.
 
     A node without records belongs to no log yet.
+
+    These refusals have nothing to do with epochs, so they name none: ``promised_epoch`` is 0.
     """
     if isinstance(frame, PreVote):
         caller = frame.node
@@ -63,7 +70,11 @@ def caller_refusal(settings: CoreSettings, log: OwnLog, frame: PreVote | Prepare
 
 
 def epoch_refusal(prepare: Prepare, *, epoch: int, promised_to: str) -> str:
-    """Return why a node that has promised ``epoch`` refuses this Prepare; "" to accept it."""
+    """Return why a node that has promised ``epoch`` refuses this Prepare; "" to accept it.
+
+    An epoch has at most one master. So the promised epoch is accepted again only from the same node, which has
+    reconnected.
+    """
     promised = f"promised to {promised_to}" if promised_to else "promised"
     if prepare.epoch < epoch:
         return f"epoch {prepare.epoch} is outdated: epoch {epoch} is already {promised}"

@@ -8,6 +8,10 @@ This is step 4 of :mod:`replicad.core.opening`:
 
 Each step waits until the one before it is on disk. If anything fails, the source is dropped, and the opening chooses
 one again.
+
+A worker's *promise* is its vote for this master, and describes its log. A log's *begin* is its oldest offset that
+retention has kept, and its *tip* is its size with the records that are not on disk yet. Two logs with the same *root*
+hash at a size have the same records below it.
 """
 
 from __future__ import annotations

@@ -23,6 +23,9 @@ The epoch ends, and this machine with it, in one of these ways:
 
 A worker is *partial* from the creation of its data directory until it is in sync, and counts in no majority. Then it is
 *whole*. The log's *tip* is its size with the records that are not on disk yet.
+
+Times are seconds on a monotonic clock; NEVER is a deadline that is not set. An *epoch* is the term of one master, and a
+node that has *promised* one refuses all lower ones. A *size* is a number of records.
 """
 
 from __future__ import annotations

@@ -76,7 +76,10 @@ class _ClockWatch:
         return []
 
     def recent_jump(self, settings: CoreSettings) -> str:
-        """Describe a recent jump; "" if there was none, or if the clock was set back to where it was."""
+        """Describe a recent jump; "" if there was none, or if the clock was set back to where it was.
+
+        A node needs this only if it has no other node's clock to compare with.
+        """
         jump_s = self._offset_s - self._accepted_offset_s
         return _jump_text(jump_s) if abs(jump_s) >= settings.clock_jump_s else ""
 
@@ -278,10 +281,12 @@ class Monitor:
         )
 
     def _own_report(self) -> Report:
+        """Return the part of this node's health by which the nodes choose a master."""
         disk = DiskState.FULL if self._is_disk_full else self._disk.state
         return Report(disk.value, self._links_down(), self._has_expired)
 
     def _links_down(self) -> tuple[str, ...]:
+        """Return the nodes that this one cannot call: they are silent, or accept no new connection."""
         return tuple(name for name, peer in self._peers.items() if peer.is_down or peer.is_closed)
 
     def _ping_arrived(self, stream: str, ping: Ping) -> list[Effect]:

@@ -23,6 +23,9 @@ A voter with a new data directory is *partial*, because it may have forgotten re
 Partial voters count in no step. There are two exceptions: a new cluster, and --accept-data-loss. If all configured
 voters have promised in these cases, no other records can exist, so partial voters become whole with the first record.
 --accept-data-loss also ignores ("waives") other lists without a majority.
+
+A *base* stands for records that retention has dropped. A node's *membership* is what it stores beside its promise:
+which log it belongs to, whether it is partial, and whether it may begin a new log.
 """
 
 from __future__ import annotations

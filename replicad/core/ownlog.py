@@ -158,7 +158,11 @@ class OwnLog:
         self._root_before_recent = tree.root()
 
     def lists_in_force(self, configured: VoterList) -> tuple[VoterList, ...]:
-        """Return the lists of voters in which a new master with this log needs a quorum."""
+        """Return the lists of voters in which a new master with this log needs a quorum.
+
+        After a change of the voters, the former ones may have committed records that the new ones lack. So they count
+        until an epoch record with the new list is committed.
+        """
         return lists_in_force(self.lists, committed=self.epoch_offset < self.commit_size, configured=configured)
 
     def known_root(self, size: int) -> bytes | None:

@@ -26,6 +26,10 @@ class PendingWrites:
         self.retry_at = NEVER  # when to repeat the failed writes
 
     def add(self, append: Append, now: float) -> None:
+        """Note a batch that goes to the disk.
+
+        If it queues behind a write that hangs, that write's time keeps counting.
+        """
         if not self.batches:
             self.progress_at = now
         self.batches.append(append)

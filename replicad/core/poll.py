@@ -68,6 +68,7 @@ class Poll:
         self._replies[reply.node] = _KeptReply(reply, valid_until)
 
     def forget_replies(self) -> None:
+        """Drop all replies: a promotion or switchover must be decided by what the nodes say after its request."""
         self._replies.clear()
 
     def fresh_replies(self, now: float) -> Replies:
@@ -81,6 +82,7 @@ class Poll:
     # --- refusals ----------------------------------------------------------------------------------
 
     def refused(self, peer: str, refusal: Refused) -> None:
+        """Stop asking a node that has refused this one, and keep its reason for the status."""
         self.down(peer)
         self._refusals[peer] = refusal
 

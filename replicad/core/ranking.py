@@ -3,6 +3,10 @@
 When a master fails, all workers notice it at about the same time. Each ranks itself against the others by their replies
 to its PreVotes. The best one waits for a part of a heartbeat, and the others RANK_DELAY_HEARTBEATS longer: by then they
 normally hear the new master. If two campaign all the same, that costs only time (docs/understand/adr/0029).
+
+To *campaign*, a node takes a new epoch (a term as master), promises it to itself, and asks the others to promise it
+too. In a reply, ``granted`` means that the node hears no master, and ``gave_up`` that it has a fault or has just failed
+as master.
 """
 
 from __future__ import annotations
@@ -51,6 +55,7 @@ def _best(candidates: list[PreVoteReply], replies: Replies) -> PreVoteReply:
 
     def sort_key(reply: PreVoteReply) -> tuple[bool, bool, int, int, int, str]:
         lags = reply.size < longest_size - MAX_LAG_RECORDS
+        # The smallest key wins: no fault, little lag, high priority, the most recent log, and last the name.
         return reply.gave_up, lags, -reply.priority, -reply.last_epoch, -reply.size, reply.node
 
     return min(candidates, key=sort_key)

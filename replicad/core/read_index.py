@@ -3,6 +3,9 @@
 A read must not return old data from a master that was replaced without noticing. So the master sends its workers a
 numbered probe in a heartbeat. A worker that echoes the probe had not promised a higher epoch when the read was
 requested. When a majority has echoed it, the read may proceed.
+
+A read is *linearizable* if it sees every record that was acknowledged before it began. A *ticket* is the number by
+which the runtime finds the waiting call.
 """
 
 from __future__ import annotations

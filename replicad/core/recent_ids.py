@@ -1,4 +1,8 @@
-"""Duplicate detection in memory, so that almost no post needs a read from disk."""
+"""Duplicate detection in memory, so that almost no post needs a read from disk.
+
+The master must know whether a posted id is in the log already. A *ticket* is the number of a post. ``stored_size`` is
+the number of records on disk, which are all that the index there knows.
+"""
 
 from __future__ import annotations
 
@@ -70,13 +74,19 @@ class RecentIds:
         self._offsets = {message_id: offset for message_id, offset in self._offsets.items() if offset >= begin}
 
     def hold(self, ticket: int, *, stored_size: int) -> None:
-        """Keep the ids from offset ``stored_size`` on: the answer from disk for this ticket may not include them."""
+        """Keep the ids from offset ``stored_size`` on: the answer from disk for this ticket may not include them.
+
+        Suppose that a look-up of id X begins with 100 records on disk, and another post then stores X at offset 100.
+        The disk may answer "not found". If memory had forgotten X by then, X would be stored twice.
+        """
         self._held[ticket] = stored_size
 
     def is_held(self, ticket: int) -> bool:
+        """Return whether the post is still in its duplicate check, and so has no offsets yet."""
         return ticket in self._held
 
     def release(self, ticket: int) -> None:
+        """End a :meth:`hold`, because the post's duplicate check is over."""
         self._held.pop(ticket, None)
 
     def trim(self, *, stored_size: int) -> None:

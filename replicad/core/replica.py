@@ -16,6 +16,9 @@ The worker checks each request against these rules, because a frame may be late,
    quarantine, and the others must have expired by its own clock.
 
 A method that refuses a request raises PeerError and leaves the log unchanged. The worker then ends the session.
+
+The log's *tip* is its size with the records that are not on disk yet, and its *begin* is its oldest kept offset. The
+*quarantine* keeps a copy of truncated records for the operator.
 """
 
 from __future__ import annotations
@@ -223,6 +226,7 @@ class Replica:
         return []
 
     def expired(self, event: Expired) -> list[Effect]:
+        """Note how many records this node's own retention allows it to give up for a base (rule 4)."""
         self._expired_size = event.size
         return []
 

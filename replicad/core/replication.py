@@ -7,6 +7,8 @@ knows of. It gets the log, and counts in no majority until the master tells it t
 A *session* is the time of one stream to a worker; :mod:`replicad.core.progress` has its phases. A *probe* is a rising
 number that heartbeats carry and each Ack repeats. An Ack with that number proves that the worker still followed this
 master after the probe was sent.
+
+Prepare asks a worker to *promise* the epoch, this master's term: it then refuses the masters of all lower ones.
 """
 
 from __future__ import annotations
@@ -50,6 +52,8 @@ class Replication:
         """Return a list whose item ``n - 1`` is the size that at least n voters have on disk.
 
         This node must always be one of them, so no size is above its own.
+
+        With 10 records here, and 12 and 7 on the workers, the result is [10, 10, 7].
         """
         stored_size = self.log.stored_size
         worker_sizes = [min(stored_size, worker.counted_size) for worker in self.voting]

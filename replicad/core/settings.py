@@ -94,6 +94,9 @@ class CoreSettings:
         return int((now - self.started_at) * 1000)
 
     def with_voters(self, voters: VoterList) -> CoreSettings:
-        """Return these settings with other voters, which must be among the nodes."""
+        """Return these settings with other voters, which must be among the nodes.
+
+        A master needs this while newly configured voters still catch up: its epoch then keeps the former ones.
+        """
         non_voters = frozenset((self.node, *self.workers)).difference(voters)
         return replace(self, non_voters=non_voters, min_nodes=min(self.min_nodes, len(voters)))

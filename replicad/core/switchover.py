@@ -6,6 +6,9 @@ accepts posts again.
 
 The functions here choose the target among ``voting``, the workers with a vote. A worker is *ready* if it is in sync and
 healthy. One with priority 0 in the config takes over only if an operator names it.
+
+An *epoch* is the term of one master. A *session* is the time of one stream from the master to a worker, so a new
+session number shows that the worker has reconnected.
 """
 
 from __future__ import annotations

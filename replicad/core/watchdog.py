@@ -8,6 +8,9 @@
 
 Progress moves these deadlines with almost every event. So they are computed again only when the earliest known one has
 come (``check_at``).
+
+A new master *opens* its epoch (its term) by collecting the votes of a majority and the records that it lacks. Only then
+does it accept posts.
 """
 
 from __future__ import annotations
@@ -73,6 +76,7 @@ class Watchdog:
         return MissedDeadline("leadership_abandoned", text, gave_up=True)
 
     def _deadlines(self, opening: Opening | None) -> dict[_Cause, float]:
+        """Return, for each cause that applies now, when the master must step down unless it makes progress."""
         settings = self._replication.settings
         deadlines = {_Cause.OPENING: opening.progress_at + settings.unhealthy_s if opening else NEVER}
         # An opening that needs all voters may have only new ones, and these never count as heard.

@@ -12,6 +12,9 @@ A node with a new data directory is *partial*: it may have forgotten records and
 until a master has sent it the log and declares it *whole*.
 
 After each event, the worker asks its :class:`Election` whether this node must become the master.
+
+The log's *tip* is its size with the records that are not on disk yet. A *base* stands for the records that retention
+has dropped. A node is *unfit* while it must not become the master, for example with a full disk.
 """
 
 from __future__ import annotations
@@ -414,6 +417,7 @@ class Worker:
             return effects + self._end_session(exc.reason, str(exc))
 
     def _base_stored(self, event: BaseStored) -> list[Effect]:
+        """Adopt the new log. A session that has begun during the write has waited for it with its Promise."""
         return self._replica.base_stored(event) + self._send_promise()
 
     # --- becoming the master -----------------------------------------------------------------------

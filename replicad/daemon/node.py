@@ -195,6 +195,7 @@ class Node:
             self._fatal(exc)
 
     def _warn_without_tokens(self) -> None:
+        """Warn if no tokens are configured. Without TLS the node then accepts every client, and with TLS none."""
         if not self._gate.access.principals.is_open:
             return
         if self._tls is None:
@@ -250,9 +251,11 @@ class Node:
         return Sealer(config.cluster, config.node, self._services.keys.signer.sign, os.urandom)
 
     def _role_changed(self) -> None:
+        """Skip the waits between connection attempts: a node that campaigns needs the others' answers now."""
         self._peers.reconnect_all()
 
     def _state_changed(self, state: State, _detail: str) -> None:
+        """Tell the audit of the new state, and systemd that the node is ready once it leads or follows."""
         self._services.audit.auditor.state_changed(self._runtime.machine)
         if state in (State.OPEN, State.FOLLOWING) and not self._ending.done():
             self._supervision.ready()

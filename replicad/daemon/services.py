@@ -88,7 +88,11 @@ class Services:
 
 
 def same_log_fetcher(config: Config, tls: NodeTls | None, store: SqliteStore) -> Fetch:
-    """Return a function that fetches batches only from nodes with this node's log id."""
+    """Return a function that fetches batches only from nodes with this node's log id.
+
+    The repair of damaged records uses it. The log id is random for each new or restored log, and a node with another
+    one may have other records at the same offsets.
+    """
     client = RepairClient(config, tls=tls)
     return lambda name, start, end: client.batches(name, start, end, store.log_id)
 

@@ -1,6 +1,9 @@
 """The id key: the secret with which all gateways of a cluster hash events into ids (docs/understand/adr/0050).
 
 Its file has 64 hex digits. Nodes never get the key; their config has its fingerprint.
+
+A log shipper may send an event again, also to another gateway. With the same key, the event gets the same id there, and
+is stored only once. So each gateway compares its key with the fingerprint.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ Every step can be repeated after a failure, and the node's own key file is compl
 | FILE            | the key that the node uses from its next start or reload      |
 | FILE.next       | the next key, after :meth:`KeyFiles.prepare`                  |
 | FILE.old-KEYID  | an earlier key, after :meth:`KeyFiles.activate`               |
+
+These are the keys with which a node signs records. Between ``prepare`` and ``activate``, the operator adds the next
+public key to the configs of all nodes, which would otherwise refuse what it signs.
 """
 
 from __future__ import annotations

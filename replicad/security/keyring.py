@@ -1,4 +1,9 @@
-"""Create the keyring that verifies batches, and the policy that verifies checkpoints, from the keys in a config."""
+"""Create the keyring that verifies batches, and the policy that verifies checkpoints, from the keys in a config.
+
+The master signs each *batch* of records, and the *keyring* has every key that may have done so, also retired ones. A
+*checkpoint* is a signed statement of the log's size and hash; a *policy* tells an outside verifier whose signatures it
+needs. The config has each public key as a *public line*, NAME+ID+KEY.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,11 @@ from replicad.log.voters import VoterList, commit_quorum
 
 
 def node_key(line: str, until: int | None = None) -> TrustedKey:
-    """Return the key of a public line, valid up to the offset ``until``. Raises KeyFileError."""
+    """Return the key of a public line, valid up to the offset ``until``. Raises KeyFileError.
+
+    A retired key must still verify its old records, but must be useless for new ones. ``until`` is None for a key that
+    is not retired.
+    """
     verifier = parse_vkey(line)
     return TrustedKey(verifier.key_id.hex(), verifier, until)
 

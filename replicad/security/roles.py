@@ -1,6 +1,8 @@
 """Authorization: tokens, principals and their roles. :mod:`replicad.wire.rpcs` has the roles that each method needs.
 
 docs/understand/adr/0019 has the reasons for tokens and roles.
+
+A *principal* is a caller with a name and roles. It proves who it is by a token or a client certificate.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The node's callers: what they can ask about themselves and the API, and what the transport counts of them."""
+"""The node's callers: what they can ask about themselves and the API, and what the transport counts of them.
+
+A *principal* is a caller's name with its roles. *Reflection* describes the API to tools such as grpcurl.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +70,11 @@ class CallerService(Service):
         }
 
     async def _principal(self, call: Call) -> bytes:
-        """Handle Principal: tell the caller its name and its roles."""
+        """Handle Principal: tell the caller its name and its roles.
+
+        The fingerprint is for gateways. They derive the ids of events with a shared secret, the id key, and check by
+        the fingerprint that they have the right one.
+        """
         parse_request(log_pb2.PrincipalRequest, call.request)
         return log_pb2.PrincipalResponse(
             name=call.principal.name,

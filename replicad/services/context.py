@@ -1,4 +1,18 @@
-"""What every service knows about the node that it runs in."""
+"""What every service knows about the node that it runs in.
+
+A node runs one state *machine* at a time, a Worker or a Master. A candidate is a Master already: it is in the state
+OPENING until a majority has accepted its epoch (its term). A master that has stepped down is DEPOSED until a Worker
+replaces it. So "is this node the master?" has several answers, from the weakest to the strongest:
+
+| ask                | succeeds if the machine is               | use it to                               |
+|--------------------|------------------------------------------|-----------------------------------------|
+| master()           | a Master, in any state                   | send a worker's callers to the master   |
+| acting_master      | a Master, neither OPENING nor DEPOSED    | report metrics; it never raises         |
+| master_for_posts() | the same, and the node is not draining   | append records                          |
+| confirm_master()   | a Master that a majority still follows   | rule out newer records on another node  |
+
+Only the last one asks other nodes. A master that is cut off, and was replaced without noticing, passes the others.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +36,12 @@ from replicad.process.logger import Logger
 from replicad.transport.addresses import redirect
 from replicad.transport.forwarding import RETRY_S
 from replicad.transport.tls import NodeTls
+
+# The least time that a refused client waits before it tries again. The values are rough: what matters is how much must
+# happen before another attempt can succeed.
+_RETRY_DEPOSED_S = 0.02  # this node must only become a worker, which then redirects or forwards the post
+_RETRY_OPENING_S = 0.2  # the candidate needs several round trips and synced writes
+_RETRY_STOPPING_S = 0.5  # another node must take over, or this one must restart
 
 
 @dataclass(slots=True)
@@ -74,11 +94,15 @@ class NodeContext:
         """Return this node's state machine if it takes new records. Raises NotMaster or Unavailable."""
         master = self.master()
         if self.is_draining:
-            raise Unavailable(f"{self.config.node} is stopping", retry_after_s=0.5)
+            raise Unavailable(f"{self.config.node} is stopping", retry_after_s=_RETRY_STOPPING_S)
         if master.state is State.DEPOSED:
-            raise Unavailable(f"{self.config.node} is no longer the master: {master.detail}", retry_after_s=0.02)
+            raise Unavailable(
+                f"{self.config.node} is no longer the master: {master.detail}", retry_after_s=_RETRY_DEPOSED_S
+            )
         if master.state is State.OPENING:
-            raise Unavailable(f"the master is opening epoch {master.epoch}: {master.detail}", retry_after_s=0.2)
+            raise Unavailable(
+                f"the master is opening epoch {master.epoch}: {master.detail}", retry_after_s=_RETRY_OPENING_S
+            )
         return master
 
     async def confirm_master(self, what: str, wait_s: float) -> None:
@@ -92,7 +116,9 @@ class NodeContext:
     async def append_committed(self, messages: Messages, author: str) -> None:
         """Append replicad's own records on the master, and return when a majority has them. Raises ServiceError.
 
-        IdConflict is raised only if all other messages are committed.
+        IdConflict (an id is in the log with other content) is raised only if all other messages are committed. The
+        audit service ignores it, because no retry can succeed, and takes all its events for done. If the conflict of
+        one message hid the timeout of another, that event would never be sent again, and could be lost.
         """
         answers = asyncio.Queue[FrameResult]()  # unlike a future, it takes the answer even if this task is cancelled
         self.runtime.submit(

@@ -1,6 +1,9 @@
 """Promote and Switchover: an operator chooses the master (docs/understand/adr/0029).
 
 A promotion goes to a worker, because the master has failed. A switchover goes to the master, which hands over.
+
+In both cases the chosen node *campaigns*: it asks the voters to accept it for a new epoch, its term as master. Its
+state *machine* is a Master from the start of the campaign, and is *open* once it accepts posts.
 """
 
 from __future__ import annotations
@@ -82,6 +85,10 @@ class ControlService(Service):
             )
 
     def _has_campaign_ended(self) -> bool:
+        """Return whether this node leads, or has given up.
+
+        During a change of role, its machine is still the former one.
+        """
         if self._runtime.is_changing_role:
             return False
         machine = self._runtime.machine
@@ -109,7 +116,11 @@ class ControlService(Service):
 
 
 def _leads(machine: Machine) -> bool:
-    """Return whether this node is a master that a promotion could not improve."""
+    """Return whether this node is a master that a promotion could not improve.
+
+    An open master whose other voters have mostly lost their disks is none: it can commit again only after a promotion
+    with --accept-data-loss.
+    """
     return isinstance(machine, Master) and machine.state is State.OPEN and machine.has_whole_majority
 
 

@@ -1,4 +1,8 @@
-"""Watch the node's disk: its free space, the write-ahead log, the quarantine, and the age of the last backup."""
+"""Watch the node's disk: its free space, the write-ahead log, the quarantine, and the age of the last backup.
+
+The write-ahead log (WAL) is SQLite's file of recent writes, not the replicated log. The *quarantine* keeps copies of
+records that were truncated after a change of the master.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ CHECK_S = 1.0  # between two checks; other programs use the disk too
 
 
 class DiskService(Service):
-    """It also checks while nothing is written: a node without free space must not become the master."""
+    """Checks the disk each second, even if nothing is written: a node without space must not become the master."""
 
     METRICS = (
         Metric("sync_duration_seconds", "Time to write batches to disk and sync them.", "histogram"),
@@ -90,12 +94,14 @@ class DiskService(Service):
             await asyncio.sleep(CHECK_S)
 
     async def _shrink_wal(self) -> None:
+        """Free the space of the write-ahead log. If something prevents that, such as a long read, warn once."""
         warning = await self._runtime.disk.written(self._runtime.store.shrink_wal)
         if warning and not self._wal_warning:
             self._node.logger.warning("checkpoint_blocked", warning)
         self._wal_warning = warning
 
     async def _check_space(self) -> None:
+        """Tell the node when the disk becomes full, and when it has space again."""
         runtime = self._runtime
         try:
             await runtime.disk.read(runtime.store.check_disk_space)

@@ -1,6 +1,9 @@
 """Liveness and readiness of this node, and the standard gRPC health service (grpc/doc/health-checking.md) for them.
 
 It needs no authentication, because health checks have no token.
+
+A check names a *service*. POSTS asks whether a post to this node can commit, also by forwarding. MASTER asks the same,
+but fails on a worker. SYNC asks whether this node has the log and keeps up, so that another one may restart.
 """
 
 from __future__ import annotations

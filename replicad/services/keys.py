@@ -1,4 +1,8 @@
-"""The node's keys: the one that it signs with, the public ones that verify its log, and its certificate."""
+"""The node's keys: the one that it signs with, the public ones that verify its log, and its certificate.
+
+In a *rotation*, an operator replaces the signing key, and limits the former one to the records that it has signed. The
+*id key* is a secret of the gateways; a node only reports its fingerprint.
+"""
 
 from __future__ import annotations
 

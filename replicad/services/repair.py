@@ -2,6 +2,9 @@
 
 :class:`RepairService` answers, and :class:`RepairClient` asks. The node that asks verifies each batch, so it need not
 trust the other one. :mod:`replicad.node.scrub` and :mod:`replicad.node.repair` decide what is fetched.
+
+The *scrub* is the regular check of all stored records. The *log id* is random for each new or restored log. A *base*
+stands for the records that retention has dropped. A *checkpoint* is the log's size and hash, signed by the voters.
 """
 
 from __future__ import annotations

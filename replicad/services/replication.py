@@ -1,4 +1,8 @@
-"""Accept the replication streams of other nodes, and report the state of replication. The core decides."""
+"""Accept the replication streams of other nodes, and report the state of replication.
+
+The protocol itself is in :mod:`replicad.core`. An *epoch* is the term of one master. A worker's *window* is the limit
+for the bytes that it was sent and has not acknowledged.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,11 @@ from replicad.wire import problems, rpcs
 
 
 class ReplicationService(Service):
-    """The daemon runs the outgoing streams itself, because they must outlast all services at a stop."""
+    """Passes the streams that other nodes open to this node's state machine, and reports its metrics and problems.
+
+    The streams that this node opens belong to ``peers``. The daemon runs those, because they must outlast all services
+    at a stop.
+    """
 
     METRICS = (
         Metric("is_master", "1 if this node is the master, and has opened its epoch."),
@@ -54,8 +62,10 @@ class ReplicationService(Service):
 
     def __init__(self, node: NodeContext, peers: Peers) -> None:
         self._node = node
+        # A node that calls this one is running again. So connect back to it now, instead of waiting out a delay that
+        # has grown to seconds while it was down.
         self._acceptor = Acceptor(
-            node.runtime, has_tls=node.tls is not None, on_peer=peers.called_by, logger=node.logger
+            node.runtime, has_tls=node.tls is not None, on_peer=peers.connect_back, logger=node.logger
         )
 
     def methods(self) -> Methods:
@@ -96,6 +106,7 @@ class ReplicationService(Service):
 
 
 def _worker_metrics(master: Master) -> Values:
+    """Return the metrics that only a master knows: how well each worker keeps up, and how many voters may fail."""
     is_up = {}
     lag_records = {}
     for name, worker in master.workers.items():

@@ -1,4 +1,8 @@
-"""Authenticate callers by their bearer token or client certificate, as gRPC presents them."""
+"""Authenticate callers by their bearer token or client certificate, as gRPC presents them.
+
+A *principal* is a caller with a name and roles. The principals are *open* on a node without any tokens, which accepts
+every caller unless it has TLS. ``roles == NODES`` marks a method that only other nodes may call.
+"""
 
 from __future__ import annotations
 
@@ -69,7 +73,7 @@ class Access:
         return Caller(principal, secure, certificate)
 
     def _by_token(self, context: Context) -> Principal | None:
-        """Return the principal of the call's token; None if the call or this node has no tokens. Raises Refused."""
+        """Return the principal of the call's token; None if the call or this node has none. Raises LoginRefused."""
         metadata = context.invocation_metadata() or ()
         headers = [value for key, value in metadata if key == "authorization"]
         if not headers or self.principals.is_open:
@@ -80,7 +84,7 @@ class Access:
         return principal
 
     def _by_certificate(self, certificate: bytes) -> Principal | None:
-        """Return the principal of the certificate; None if there is no name in it. Raises Refused."""
+        """Return the principal of the certificate; None if there is no name in it. Raises LoginRefused."""
         names = names_in(certificate)  # gRPC's own list mixes all kinds of names
         if not names:
             return None
@@ -90,7 +94,7 @@ class Access:
         return principal
 
     def _node_by_certificate(self, certificate: bytes) -> Principal:
-        """Return the node of the certificate. Raises Refused, also for one that is only valid for clients."""
+        """Return the node of the certificate. Raises LoginRefused, also for one that is only valid for clients."""
         principal = self.principals.by_certificate(names_in(certificate, of_server=True))
         if principal is None:
             reason = "unknown" if certificate else "missing"
@@ -98,11 +102,17 @@ class Access:
         return principal
 
     def recheck(self, caller: Caller, roles: tuple[Role, ...]) -> None:
-        """Check that the caller would still be accepted. Raises Unauthorized or Forbidden."""
+        """Check that the caller would still be accepted. Raises Unauthorized or Forbidden.
+
+        A call can stay open while its token expires, or while a reload revokes it.
+        """
         self.principals.recheck(caller.principal, roles, now_s=time.time(), secure=caller.secure)
 
     def can_read(self, name: str) -> bool:
-        """Return whether some credential of that name has the role reader. This grants nothing to a call."""
+        """Return whether some credential of that name has the role reader. This grants nothing to a call.
+
+        It lets an admin's request fail early if it gives a consumer an owner who could never read.
+        """
         return self.principals.is_open or name in self.principals.names_with(Role.READER)
 
 

@@ -1,4 +1,8 @@
-"""Choose which of a node's two addresses a caller gets: the one for the kind of port that it uses itself."""
+"""Choose which of a node's two addresses a caller gets: the one for the kind of port that it uses itself.
+
+With TLS, each node has a port for callers with a token, and a *mutual* port for callers with a certificate. A caller
+that is sent to the master's other kind of port could not log in there.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What a handler knows about the call that it answers."""
+"""What a handler knows about the call that it answers.
+
+The *gate* authenticates and limits each call before its handler runs. A *principal* is a caller with a name and roles.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,11 @@ class Call:
         return None if request is aio.EOF else bytes(request)
 
     def has_role(self, role: Role) -> bool:
-        """Return whether the caller's token or certificate has the role now. Raises Unauthorized if it was revoked."""
+        """Return whether the caller's token or certificate has the role now. Raises Unauthorized if it was revoked.
+
+        It is for handlers whose answer depends on a further role: a writer gets the receipts of its own records, and a
+        reader those of all.
+        """
         try:
             self._access.recheck(self.caller, (role,))
         except Forbidden:
@@ -51,7 +58,11 @@ class Call:
 
     @property
     def share(self) -> Share:
-        """This call's part of its principal's memory for records. It is given back when the call ends."""
+        """This call's part of its principal's memory for records. It is given back when the call ends.
+
+        A handler takes from it before it reads records, so that a client with many slow reads cannot fill the node's
+        memory.
+        """
         if self._share is None:
             self._share = self._quota.share(self.principal.name)
         return self._share

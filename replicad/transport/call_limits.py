@@ -9,6 +9,8 @@ There are four kinds of calls:
 - An admin whom these limits refuse still has ADMIN_CALLS calls, to see the status and to act.
 
 ``peer`` is gRPC's name for a connection: the caller's address and port.
+
+A *principal* is a caller's name. Its *share* is three quarters of what the other principals leave.
 """
 
 from __future__ import annotations
@@ -60,7 +62,10 @@ class CallLimits:
         return len(self._client_calls_by_peer)
 
     def busy_peers(self) -> list[str]:
-        """Return the connections on which an authenticated caller has an open call."""
+        """Return the connections on which an authenticated caller has an open call.
+
+        They are spared when the node closes idle connections of a crowded port.
+        """
         return [*self._client_calls_by_peer, *self._exempt_calls_by_peer]
 
     def counting(self, call: Call) -> AbstractContextManager[None]:

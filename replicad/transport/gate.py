@@ -10,6 +10,9 @@ For each call, the gate
 
 Every method is registered with gRPC as a stream of requests, even if its client sends only one. gRPC would otherwise
 read a whole request before we see the call, even from an unauthenticated caller.
+
+A *principal* is a caller with a name and roles. A method is *open* if it needs no token, and *public* if it belongs to
+the documented API and not to that of replicad's own clients and nodes.
 """
 
 from __future__ import annotations
@@ -242,6 +245,7 @@ async def _send_all(responses: AsyncGenerator[bytes, None], stream: OpenStream) 
 
 
 async def _abort(context: Context, ending: CallFailure) -> None:
+    """End the call with this status. The trailer has the error in a form that programs can read."""
     context.set_trailing_metadata(((STATUS_TRAILER, ending.trailer),))
     await context.abort(ending.code, ending.text)
 

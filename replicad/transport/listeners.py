@@ -1,4 +1,8 @@
-"""Resolve the addresses in a config, and find the node's ports that other hosts cannot reach."""
+"""Resolve the addresses in a config, and find the node's ports that other hosts cannot reach.
+
+A node that listens on loopback by mistake would start well, but no other node could call it. So the start and
+``--check-config`` look for such ports.
+"""
 
 from __future__ import annotations
 

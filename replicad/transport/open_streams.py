@@ -1,6 +1,9 @@
 """End open streams whose caller is no longer accepted, or does not read what is sent to it.
 
 All streams are checked once a second, so that a stream costs nothing between its messages.
+
+The *gate* authenticates a call only at its start, but a stream can stay open for days. It must not outlast a revoked
+token, and a client that has stopped reading must not keep the node's memory.
 """
 
 from __future__ import annotations

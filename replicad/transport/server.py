@@ -1,4 +1,8 @@
-"""The node's gRPC server. It serves the handlers that it is given, each behind the gate. Messages are bytes here."""
+"""The node's gRPC server. It serves the handlers that it is given, each behind the gate. Messages are bytes here.
+
+The *gate* authenticates and limits each call. The *forwarder* passes a call on to the master if this node is a worker.
+With TLS there are two ports: one for callers with a token, and a *mutual* one for callers with a certificate.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 gRPC reports no connection before its first call, and cannot close a single one. So this module finds the sockets among
 the open files of the process, and shuts them down. gRPC then sees a client that has left.
+
+Without that, one caller could open connections up to the limit, send nothing, and lock out all others. A *principal* is
+the name of an authenticated caller.
 """
 
 from __future__ import annotations
@@ -76,6 +79,7 @@ class Sockets:
                 await self._check()
 
     async def _check(self) -> None:
+        """Update ``count``, and make room on each port that has more than three quarters of its limit."""
         known_before = self._known
         self._known = await self._scan()
         by_port: dict[int, list[_Socket]] = {port: [] for port in self._ports}
@@ -150,7 +154,11 @@ def _endpoint_of(peer: str) -> _Endpoint:
 
 @contextmanager
 def _borrowed(descriptor: int) -> Iterator[socket.socket]:
-    """Use a socket that gRPC owns. Not a duplicate: if the number were a database's by now, closing would unlock it."""
+    """Use a socket that gRPC owns.
+
+    A duplicate of the descriptor would be unsafe. gRPC may have closed the socket, and SQLite may have got its number.
+    Closing any duplicate of a file drops all POSIX locks that the process has on it.
+    """
     borrowed = socket.socket(fileno=descriptor)
     try:
         yield borrowed
@@ -159,6 +167,7 @@ def _borrowed(descriptor: int) -> Iterator[socket.socket]:
 
 
 def _describe(descriptor: int, inode: int) -> _Socket:
+    """Return the local port and the caller of a socket; port 0, which matches no port of ours, if it has no caller."""
     with suppress(OSError), _borrowed(descriptor) as borrowed:  # OSError: it is not connected
         if borrowed.family in (socket.AF_INET, socket.AF_INET6):
             peer_host, peer_port, *_ = borrowed.getpeername()

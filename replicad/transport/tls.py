@@ -2,6 +2,9 @@
 
 Also ends connections that the current CA bundle no longer trusts, and warns before the certificate expires
 (docs/understand/adr/0017, 0018). :mod:`replicad.security.certificates` checks that the files fit together.
+
+An *identity* is the checked content of three files: certificate, private key, and the *bundle* of trusted CAs. A node
+has two ports. On the *mutual* one, callers must show a certificate too; the other is for callers with a token.
 """
 
 from __future__ import annotations
@@ -100,7 +103,11 @@ class NodeTls:
     # --- callers ----------------------------------------------------------------------------------------------------
 
     def admit(self, context: Context) -> None:
-        """Check that the certificate of a call's connection is still trusted. Raises Unauthorized."""
+        """Check that the certificate of a call's connection is still trusted. Raises Unauthorized.
+
+        TLS checks a certificate only at the handshake, and a connection can outlive it. This also notes the call's
+        port, so that a redirect to another node names the same kind of port.
+        """
         pem = peer_pem(context.auth_context())
         by_mutual_port.set(bool(pem))  # only that port asks callers for a certificate
         if pem and not self.trusts(pem):
@@ -231,7 +238,10 @@ def expiry_notice(left_s: float, config: TlsConfig) -> ExpiryNotice | None:
 
 
 def node_names(context: Context) -> frozenset[str]:
-    """Return the DNS names (SAN) of the caller's certificate; none without one, or if it is only valid for clients."""
+    """Return the DNS names (SAN) of the caller's certificate; none without one, or if it is only valid for clients.
+
+    They show whether a caller really is the node that its request names.
+    """
     return certificates.names_in(peer_pem(context.auth_context()), of_server=True)
 
 

@@ -1,4 +1,8 @@
-"""The paths of the metrics port, and who may read them."""
+"""The paths of the metrics port, and who may read them.
+
+/metrics is for Prometheus. The *probes* need no token, and answer 200 or 503: /livez whether the node runs, /readyz
+whether a post to it can commit, and /syncz whether it has the log and keeps up.
+"""
 
 from __future__ import annotations
 
@@ -54,11 +58,11 @@ class MetricsPort:
 
         current_context = None
         if node.tls is not None and not config.is_local:
-            current_context = self._following(node.tls)
+            current_context = self._context_getter(node.tls)
         listener = listening_socket(*host_and_port(config.listen), key="metrics.listen")
         self.http = HttpServer(listener, self._answer, current_context, timeout_s=node.tuning.http_timeout_s)
 
-    def _following(self, tls: NodeTls) -> Callable[[], ssl.SSLContext]:
+    def _context_getter(self, tls: NodeTls) -> Callable[[], ssl.SSLContext]:
         """Return a function that gives the context of the current certificate, and builds it once for each rotation."""
         context_of = lru_cache(maxsize=1)(self._context)
         return lambda: context_of(tls.identity)
@@ -104,6 +108,7 @@ class MetricsPort:
             raise Unavailable(f"the event loop did not answer within {timeout_s:g} s") from None
 
     async def _probe(self, service: str) -> None:
+        """Raise Unavailable if the health check fails. It is a coroutine only so that it runs on the event loop."""
         if why := self._health.why_not_serving(service):
             raise Unavailable(why)
 

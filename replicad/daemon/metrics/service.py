@@ -56,6 +56,7 @@ class Monitoring(Service):
         return self._port.http.listener if self._port else None
 
     async def run(self) -> None:
+        """Measure by how much a timer is late. Heartbeats and calls share the event loop, and are delayed as much."""
         if self._port is None:
             return
         while True:

@@ -8,6 +8,9 @@ Retention can wait for a consumer, so these rules also decide what may be delete
 - A *plain* consumer allows to drop the records below its position.
 - An archiver allows only what it has *released*: expired records that it has just found intact in the archive.
 - An admin can *give up* records, which allows to drop them although the consumer may lack them.
+
+A *consumer* is a named reader, and its *position* is the next offset that it must process. It *commits* to move that
+position. The *origin* is the log's name, which a restore changes, and the *begin* is its oldest kept offset.
 """
 
 from __future__ import annotations

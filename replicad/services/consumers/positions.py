@@ -1,4 +1,9 @@
-"""Find the state and the lag of consumers among the committed records."""
+"""Find the state and the lag of consumers among the committed records.
+
+A *consumer* is a named reader, and its *position* is the next offset that it must process. Each change appends a
+*position record* with the whole state, whose id has the name and a rising number. Retention *drops* the records below
+the log's *begin*.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 A change reads the consumer's newest record linearizably, and appends the record with the next number. The number is
 part of the record's id, and the log has each id only once. So of two concurrent changes, one fails.
+
+A *consumer* is a reader whose *position*, the next offset to process, is kept in the log. To read *linearizably* is to
+see all that was acknowledged before. The *origin* is the log's name, which a restore changes. An archiver *releases*
+expired records that it has found intact in its archive, so that retention may drop them.
 """
 
 from __future__ import annotations

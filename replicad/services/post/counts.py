@@ -1,4 +1,7 @@
-"""Count the results and durations of posts, once for each frame."""
+"""Count the results and durations of posts, once for each frame.
+
+A *frame* is the messages of one request. The counts are for the metrics, and the codes are those of HTTP.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,9 @@ steps, of which the cheap ones come first:
 1. :meth:`Intake.wait_for_room` waits for room in the master's queue, and for a turn on the processor.
 2. :meth:`Intake.admit` refuses it by its number of messages, before they are decoded.
 3. :meth:`Intake.submit` counts the decoded messages against the rate limits, and gives them to the master.
+
+A *frame* is the messages of one request. A *principal* is a named caller, and the *author* of its records. A *write
+concern* says how many nodes must have a record before its post is answered.
 """
 
 from __future__ import annotations
@@ -59,6 +62,7 @@ class RateLimits:
         self._admit(author, message_count=len(messages), size_bytes=stored_bytes(messages, author), take=True)
 
     def _admit(self, author: str, *, message_count: int, size_bytes: int, take: bool) -> None:
+        """Raise RateLimited if these amounts exceed a limit. With ``take``, count them if they do not."""
         limits = self._live.config.limits
         principal = self._access.principals.names.get(author, ANONYMOUS)
         wait_s, limit = self._rates.admit(

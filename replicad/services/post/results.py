@@ -1,4 +1,7 @@
-"""The results of one call's posts, from their submission until they are sent."""
+"""The results of one call's posts, from their submission until they are sent.
+
+A *frame* is the messages of one request. Its *weight* measures the memory that it keeps: a small post has 1.
+"""
 
 from __future__ import annotations
 

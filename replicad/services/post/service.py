@@ -1,4 +1,9 @@
-"""The methods that post: Post and PostStream of the public API, and the stream of replicad's own clients."""
+"""The methods that post: Post and PostStream of the public API, and the stream of replicad's own clients.
+
+A *frame* is the messages of one request. The *intake* checks it against the limits, and gives it to the master. Its
+result has *runs*: messages with consecutive offsets. Work within a caller's *turn* counts for its share of the
+processor.
+"""
 
 from __future__ import annotations
 
@@ -91,7 +96,7 @@ class PostService(Service):
         with closing(self._intake.new_results(author)) as results:
             with node.runtime.turns.of(author):
                 try:
-                    self._intake.admit(results, 1)
+                    self._intake.admit(results, message_count=1)
                     frame = public.decode_post(
                         call.request,
                         payload_bytes=node.config.limits.payload_bytes,
@@ -111,6 +116,10 @@ class PostService(Service):
         return self._public_responses(call)
 
     async def _public_responses(self, call: Call) -> AsyncGenerator[bytes, None]:
+        """Yield the stream's responses.
+
+        ACCEPTED comes first: a worker that forwards the stream sends nothing before it.
+        """
         await call.context.send_initial_metadata((ACCEPTED,))
         stream = PostStream(call, self._node, self._intake, decode=self._decode_public, encode=_encode_public)
         has_sent_results = False

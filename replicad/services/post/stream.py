@@ -4,6 +4,9 @@ A stream carries many frames at a time. One task reads and submits them, so they
 their arrival. The call's own task sends the results, in the order in which they are done.
 
 Decoding and encoding take processor time, so they run in the principal's *turn* (:mod:`replicad.net.turns`).
+
+A *frame* is the messages of one request, and its *ticket* is the number by which the master knows it. The *intake*
+checks frames against the limits, and gives them to the master.
 """
 
 from __future__ import annotations

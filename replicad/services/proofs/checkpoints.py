@@ -3,6 +3,9 @@
 In a *round*, the master signs its commit size, and asks all other voters at once to cosign it. A caller takes the
 newest round that is good enough for it, as soon as that has enough cosignatures. It starts another round only if no
 running one can serve it. So all waiting callers share a round, and a silent voter delays no later round.
+
+A *checkpoint* is a signed statement of the log's name, size and root hash. With its *cosignature*, a voter confirms
+that it has the same committed records, so that a verifier need not trust the master alone.
 """
 
 from __future__ import annotations
@@ -136,6 +139,7 @@ class Checkpoints:
         task.add_done_callback(self._tasks.discard)
 
     async def _run_round(self, master: Master, round_: _Round) -> None:
+        """Sign here first, because the voters' answers are verified against that checkpoint. Then ask them all."""
         settings = master.settings
         log_id = master.log.membership.log_id
         request = CosignRequest(cluster=settings.cluster, log_id=log_id, epoch=master.epoch, size=round_.size)

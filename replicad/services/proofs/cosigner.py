@@ -2,6 +2,10 @@
 
 The request has no root, so a master cannot make a voter sign another log. A cosignature has a time, and states that
 the size was the greatest that the voter had signed by then. So a voter never signs a smaller size later.
+
+A *checkpoint* states the log's name (its *origin*), a number of records (its *size*), and the *root* hash of the Merkle
+tree over them. The name has a random part, the *history*, which changes whenever committed records may have been lost.
+*Tiles* are the stored hashes of the tree.
 """
 
 from __future__ import annotations
@@ -50,6 +54,7 @@ class Cosigner:
             return self._signed(Checkpoint(origin_at(runtime.machine), size, root), as_master=as_master)
 
     def _signed(self, checkpoint: Checkpoint, *, as_master: bool) -> Checkpoint:
+        """Add this node's cosignature. A master first signs in the log's name, with the same private key."""
         signer = self._keys.signer
         signatures = []
         if as_master:
@@ -79,7 +84,7 @@ class Cosigner:
 
 def _root_at(store: Store, size: int) -> bytes:
     """Return the root at the end of a batch. Raises BadRequest, or DamagedError if the batch and the tiles differ."""
-    batches = store.read(size - 1, max_bytes=1) if size else []
+    batches = store.read(size - 1, max_bytes=1) if size else []  # one batch: the store returns at least one
     if not batches or batches[0].end != size:
         raise BadRequest(f"no batch ends at size {size}")
     if store.root_at(size) != batches[0].root:

@@ -1,6 +1,10 @@
 """Receipt, Checkpoint and Policy, which only the master answers, and Cosign, which it calls on the voters.
 
 Each proof is verified before it is sent. The stored tree may be damaged, and a wrong proof would look like tampering.
+
+A *checkpoint* is a signed statement of the log's name (its *origin*), its size, and the *root* hash of its Merkle tree.
+Each voter with the same records adds a *cosignature*. A *receipt* proves that a record's *leaf*, its entry in the tree,
+is below that root. A *policy* lists the keys that a verifier trusts.
 """
 
 from __future__ import annotations
@@ -99,7 +103,7 @@ class ProofService(Service):
         estimate_bytes = self._node.tuning.read_bytes
         await call.share.take(estimate_bytes)
         response = await self._receipt_response(request, call, offset, checkpoint)
-        call.share.give(estimate_bytes - len(response))
+        call.share.give(estimate_bytes - len(response))  # keep the true size; a negative amount takes more
         return response
 
     async def _committed_offset(self, request: pb.ReceiptRequest, call: Call, master: Master, deadline: float) -> int:
@@ -165,6 +169,7 @@ class ProofService(Service):
         return pb.PolicyResponse(policy=text).SerializeToString()
 
     async def _cosign(self, call: Call) -> bytes:
+        """Handle Cosign: return this voter's signature of its own log at the size that the master names."""
         checkpoint = await self._cosigner.cosign(parse_request(CosignRequest, call.request))
         [signature] = checkpoint.signatures
         return CosignResponse(signature=signature.line.rstrip()).SerializeToString()

@@ -5,6 +5,9 @@ A read has one of three levels:
 - ``local``: all records on this node's disk. A new master may still truncate the last ones.
 - ``committed``: the records that this node knows a majority to have. They never change.
 - ``linearizable``: as ``committed``, and with every record that was acknowledged before the read began.
+
+Readers see a record as committed (it is *visible*) only when this node's disk has the commit size too, so that a
+restart cannot take back what they have seen.
 """
 
 from __future__ import annotations
@@ -74,7 +77,7 @@ class LogReader:
         return size
 
     def is_stale(self, level: str) -> bool:
-        """Return whether other nodes may have more records. Raises Unavailable if they have another history."""
+        """Return whether other nodes may have more records. Raises Unavailable if their committed ones differ."""
         self._runtime.check_readable(level)
         return not self._runtime.is_in_sync
 

@@ -4,6 +4,10 @@ The *body* of a batch has its records in their stored encoding. Bodies are sent 
 but the first and the last one, which it cuts to the range.
 
 A slow client can keep a response waiting for long. So the handlers delete what they no longer need before they yield.
+
+A read's *level* says how far it goes: ``local`` to the end of this node's disk, ``committed`` as far as a majority has
+the records, and ``linearizable`` also includes all that was acknowledged before. Each read counts its bytes in
+``call.share``, the caller's memory limit, and the handler gives them back when they are sent.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Accept the replication streams of other nodes."""
+"""Accept the replication streams of other nodes.
+
+A *frame* is one message of such a stream. The caller is a master or a node that looks for one, and the *runtime* passes
+its frames to this node's state machine. With TLS, a frame's sender must be named in the caller's certificate, so that
+one node cannot pose as another.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +70,7 @@ class Acceptor:
         except PeerError as error:
             reason = f"{error.reason}: {error}"
             self._logger.error("refused", f"refused a frame from {call.context.peer()}: {error}", reason=error.reason)
-            outbox.send(Refused(error.reason, str(error), 0))
+            outbox.send(Refused(error.reason, str(error), promised_epoch=0))
         except (grpc.RpcError, asyncio.CancelledError):
             reason = "the connection to the master was lost"
         finally:

@@ -30,7 +30,7 @@ async def connect(node: NodeEntry, tls: NodeTls | None, *, timeout_s: float) -> 
         name=node.name if tls else "",
         credentials=tls.channel_credentials() if tls else None,
         shows_certificate=True,
-        options=[("grpc.http2.max_pings_without_data", 0)],
+        options=[("grpc.http2.max_pings_without_data", 0)],  # 0: no limit for pings on an idle connection
     )
     try:
         async with asyncio.timeout(timeout_s):

@@ -3,6 +3,9 @@
 A dialer connects, passes frames between the stream and the runtime until the stream ends, waits, and connects again.
 The wait doubles while the other node is unreachable or refuses. It is cut short when that node connects to this one,
 or when this node needs votes.
+
+A *frame* is one message of the stream. The *runtime* passes frames to this node's state machine, and puts those to send
+into the stream's *outbox*.
 """
 
 from __future__ import annotations
@@ -90,7 +93,10 @@ class Dialer:
         self._rng = random.Random()  # noqa: S311 - jitter
 
     def redial(self, reason: str) -> None:
-        """End the current stream, also one that is being opened; the next one uses a new connection."""
+        """End the current stream, also one that is being opened; the next one uses a new connection.
+
+        TLS checks a certificate only when it connects, so this is needed after a CA was removed.
+        """
         self._must_redial = True
         if self._outbox is not None:
             self._outbox.hang_up(reason)
@@ -205,12 +211,17 @@ class Dialer:
         result.reason = await call.details() or result.reason
 
     def _report_unknown(self, error: aio.AioRpcError, outbox: Outbox) -> None:
-        """Give the state machine the frame that a node without TLS sends to a node that it does not know."""
+        """Give the state machine the frame that a node without TLS sends to a node that it does not know.
+
+        With TLS, the other node refuses the certificate before it reads any frame. The state machine needs the same
+        news in both cases, to notice that this node was removed from the cluster.
+        """
         text = f"{self._live.config.node} is not listed under nodes in the config of {self.name}"
         outbox.hang_up(f"{error.code().name}: {text}")
-        self._runtime.frame_arrived(self.name, outbox, Refused("unknown", text, 0))
+        self._runtime.frame_arrived(self.name, outbox, Refused("unknown", text, promised_epoch=0))
 
     def _report_end(self, outbox: Outbox, reason: str) -> None:
+        """Tell the runtime that the stream has ended or, if it never opened, that the node is unreachable."""
         was_open = self._outbox is not None
         self._outbox = None
         if was_open:
@@ -250,7 +261,7 @@ class Peers:
         for dialer in self.dialers:
             dialer.reconnect_now()
 
-    def called_by(self, name: str) -> None:
+    def connect_back(self, name: str) -> None:
         """Connect soon to the node ``name``, which has just connected to this one."""
         for dialer in self.dialers:
             if dialer.name == name:

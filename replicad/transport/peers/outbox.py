@@ -1,4 +1,8 @@
-"""The frames that wait to be sent on a replication stream."""
+"""The frames that wait to be sent on a replication stream.
+
+A *frame* is one message between two nodes. The state machine cannot wait for the network, so it puts frames here, and
+gRPC takes them out. A worker's *window* is the limit for the bytes that it was sent and has not acknowledged.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +57,10 @@ class Outbox:
 
 
 class BatchEncoder:
-    """Encode a batch once for all workers that get it."""
+    """Encode a batch once for all workers that get it.
+
+    The master sends a new batch to one worker right after another, so it is enough to remember the last one.
+    """
 
     def __init__(self) -> None:
         self._last: AppendBatch | None = None

@@ -43,6 +43,10 @@ class PortWatch:
             await self._watch(self._node.address, for_clients=False)
 
     async def _watch(self, address: str, *, for_clients: bool) -> None:
+        """Try one port again and again.
+
+        A name that does not resolve says nothing about the port, and ends the watch.
+        """
         if not for_clients:
             await asyncio.sleep(PORT_CHECK_S)  # the stream has just connected to this port
         try:
