@@ -17,7 +17,7 @@ from replicad.files import sync_directory
 from replicad.storage.data_dir import open_log
 from replicad.storage.draft import draft_directory
 from replicad.storage.errors import translated
-from replicad.storage.lock import ANOTHER_INSTANCE_NAME, FORK_NAME, LOCK_NAME, DirectoryLock
+from replicad.storage.lock import ANOTHER_INSTANCE_NAME, FORK_NAME, LOCK_NAME, DirectoryLock, Owner, set_owner
 from replicad.storage.sqlite import SqliteStore, database
 from replicad.storage.sqlite.database import sync_closed
 from replicad.storage.sqlite.reader import LogReader
@@ -43,7 +43,7 @@ def rebuilding(data_dir: Path, *, cluster: str, node: str) -> Iterator[tuple[Sal
     path = database.existing_database(data_dir)
     if not path.stat().st_size:
         raise PromiseLostError(f"{path} is empty")
-    with closing(DirectoryLock(data_dir)):
+    with _locked(data_dir):
         apply_wal(path)
         with draft_directory(data_dir / _DRAFT) as draft:
             with (
@@ -63,7 +63,7 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
     DiskFullError; DiskFailedError.
     """
     path = database.existing_database(data_dir)
-    with closing(DirectoryLock(data_dir)), draft_directory(data_dir / _DRAFT) as draft:
+    with _locked(data_dir), draft_directory(data_dir / _DRAFT) as draft:
         apply_wal(path)
         SqliteStore(draft, cluster=cluster, node=node).close()  # creates the empty log
         with open_log(data_dir) as old:
@@ -76,6 +76,22 @@ def emptying(data_dir: Path, *, cluster: str, node: str) -> Iterator[OldLog]:
             (data_dir / ANOTHER_INSTANCE_NAME).unlink(missing_ok=True)
             (data_dir / FORK_NAME).unlink(missing_ok=True)
             sync_directory(data_dir)
+
+
+@contextmanager
+def _locked(data_dir: Path) -> Iterator[None]:
+    """Lock the data directory. That may create the lock's file, which stays even if the block fails."""
+    with closing(DirectoryLock(data_dir)):
+        with translated(f"write to {data_dir}"):
+            _give_to_owner(data_dir / LOCK_NAME, of=database.database_path(data_dir))
+        yield
+
+
+def _give_to_owner(file: Path, *, of: Path) -> None:
+    """If this process is root, give a file to the owner of another, so that the daemon's user can open it."""
+    if os.geteuid() == 0:
+        status = of.stat()
+        set_owner(Owner(status.st_uid, status.st_gid), file)
 
 
 def _finish(old: Salvaged, store: SqliteStore) -> None:
@@ -98,10 +114,7 @@ def _swap(path: Path, rebuilt: Path, *, kept_as: str) -> None:
     """Replace the old file by the new one in one step, and keep the old one under another name."""
     sync_closed(rebuilt)
     with translated(f"replace {path}"):
-        owner = path.stat()
-        if os.geteuid() == 0:  # the daemon's user must be able to open what root has created
-            for file in (rebuilt, path.with_name(LOCK_NAME)):  # DirectoryLock may have created the lock
-                os.chown(file, owner.st_uid, owner.st_gid)
+        _give_to_owner(rebuilt, of=path)
         now_ms = time.time_ns() // 1_000_000
         # A link, not a rename: after a crash without a log.db, the node would start with a new one.
         os.link(path, path.with_name(f"{path.name}.{kept_as}-{now_ms}"))

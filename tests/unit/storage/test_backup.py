@@ -397,6 +397,18 @@ def test_files_restored_by_root_get_the_directory_owner(node: Node, outside: Pat
             assert (path.stat().st_uid, path.stat().st_gid) == (4321, 1234), path
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_a_refused_restore_leaves_a_lock_that_the_daemon_can_open(node: Node, outside: Path, tmp_path: Path) -> None:
+    backup_of(node, outside / "one")
+    data_dir = tmp_path / "new"
+    data_dir.mkdir(mode=0o700)
+    (data_dir / "other").touch()
+    os.chown(data_dir, 4321, 1234)
+    with pytest.raises(DataDirectoryError, match="is not empty"):
+        restored(outside / "one", data_dir)
+    assert (data_dir / "lock").stat().st_uid == 4321
+
+
 def test_a_full_disk_during_a_restore_leaves_the_directory_unchanged(
     node: Node, outside: Path, small_disk: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

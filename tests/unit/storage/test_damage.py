@@ -17,7 +17,7 @@ from replicad.log.check import check_batch
 from replicad.log.keyring import Keyring, TrustedKey
 from replicad.log.limits import MAX_INT64
 from replicad.log.tree import Tree
-from replicad.storage.salvage import rebuilding
+from replicad.storage.salvage import emptying, rebuilding
 from replicad.storage.sqlite import SqliteStore
 from replicad.storage.store import Gap, ScrubStep
 from replicad.storage.verify import verify_directory
@@ -627,6 +627,19 @@ def test_a_rebuild_by_root_keeps_the_owner_of_all_files_and_the_lock(data_dir: P
     with rebuilding(data_dir, cluster=CLUSTER, node=NODE) as (_, store):
         store.append(LogMaker().appends(*[RECORDS] * BATCHES), commit_size=0)
     assert {path.stat().st_uid for path in (data_dir / "lock", data_dir / "log.db")} == {65534}
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+@pytest.mark.parametrize("command", ["rebuild", "reset"])
+def test_a_failure_as_root_leaves_a_lock_that_the_daemon_can_open(data_dir: Path, command: str) -> None:
+    filled(data_dir)
+    (data_dir / "lock").unlink()  # it is a copy
+    for path in (data_dir, data_dir / "log.db"):
+        os.chown(path, 65534, 65534)
+    replacing = rebuilding if command == "rebuild" else emptying
+    with pytest.raises(DamagedError, match="no node answers"), replacing(data_dir, cluster=CLUSTER, node=NODE):
+        raise DamagedError("no node answers")
+    assert {path.stat().st_uid for path in data_dir.iterdir()} == {65534}
 
 
 def test_records_of_a_later_epoch_raise_the_promise(data_dir: Path) -> None:
