@@ -134,13 +134,17 @@ def _history_of(archive: Archive, directory: str, *, unproved: bool) -> History:
 def _check_end(archive: Archive, history: History, later_directories: set[str], *, unproved: bool) -> None:
     """Raise an error if the history is not proved, or if files that may continue it would be left out."""
     files = archive.by_directory[history.directory]
-    doubtful = [file for file in files if file.name.first >= history.size]
+    doubtful = [file for file in files if file.end.size > history.size]
     if not archive.proofs.is_proved(history.last):
         doubtful = files
     if doubtful and not unproved:
         first = doubtful[0].name.first
-        text = f"the records from offset {first} on are not proved: {doubtful[-1].refusal}"
         leave_out = f"--before {first} to leave them out, " if first else ""
+        if archive.proofs.is_proved(history.last) and first < history.size:
+            # The file overlaps proved ones, which --before could leave out with it.
+            first = history.size
+            leave_out = f"a copy of the archive without {doubtful[0].name.path}, "
+        text = f"the records from offset {first} on are not proved: {doubtful[-1].refusal}"
         raise VerificationError("unproved", f"{text}; give the --policy of that time, {leave_out}or --unproved")
     for entry in archive.unusable:
         name = entry.name

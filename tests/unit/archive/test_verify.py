@@ -262,6 +262,16 @@ def test_a_file_that_one_node_has_signed_is_not_proved(archive: Archive) -> None
     assert archive.restored_size(unproved=True) == size + 2
 
 
+def test_an_unproved_file_that_overlaps_the_end_is_not_left_out_silently(archive: Archive) -> None:
+    size = archive.log.size
+    archive.log.add(2)
+    note = write_file(archive.root, archive.log, size - 1, cosigners=["n1"])
+    with pytest.raises(VerificationError, match=f"from offset {size} on are not proved") as refusal:
+        archive.restored_size()
+    assert f"without {note.name.path}" in str(refusal.value)
+    assert archive.restored_size(unproved=True) == size + 2
+
+
 def test_a_consistent_forgery_of_the_first_file_is_named(archive: Archive) -> None:
     forged = LogBuilder(seed=5)
     forged.add(archive.notes[1].name.first)
